@@ -128,7 +128,8 @@ pub fn quiet(system: Option<&str>, since: Option<Stamp>, lasted: Duration) -> St
              heartbeats do not reach this subscriber{of}"
         ),
         None => format!(
-            "no heartbeat for {lasted} s, and none before: no watcher is running, its heartbeats do not reach this subscriber, or its --interval is longer"
+            "no heartbeat for {lasted} s, and none before: no watcher is running, its heartbeats do not \
+             reach this subscriber, or its --interval is longer"
         ),
     }
 }
