@@ -451,12 +451,12 @@ async def step_down(operator: Operator) -> None:
 async def rejoin_after_a_removal(operator: Operator) -> None:
     servers = operator.servers
     await operator.application.fill_archives()
-    # The `nats` CLI does not find the meta leader among the peers.
-    remove = "nats server cluster peer-remove s3 --force || { nats server cluster step-down; false; }"
-    await servers.insist(remove, "admin")
+    # A running server can apply the reassignment of its streams before it disables JetStream, which deletes them
+    # (seen on 2.15.3). The procedure warns of that, and cannot undo it.
+    await servers.stop("s3", signal.SIGTERM)
+    await servers.insist("nats server cluster peer-remove s3 --force", "admin")
     await operator.application.writes_again()
     async with operator.protecting_interest_streams():
-        await servers.stop("s3", signal.SIGTERM)
         saved = (servers.store("s3") / "jetstream").rename(servers.folder / "saved")
         await servers.start("s3")
         await operator.gate("--any", 300 + TIMEOUT)
@@ -536,11 +536,19 @@ async def rename_one_by_one(operator: Operator) -> None:
 
 async def give_the_names_back(operator: Operator) -> list[str]:
     """Returns the IDs of the peers that had to be removed."""
+    view = ""
+
+    async def has_leader() -> bool:
+        nonlocal view
+        _, view = await operator.servers.attempt("metawatch view | cat")
+        return " online, quorum " in view and "META_006" not in view
+
     await operator.stop_all()
     await operator.start_all()
+    # The first leader can count a new name that was never committed, and then steps down after 10 seconds.
     await operator.application.insist("INFO")
     await asyncio.sleep(10)
-    _, view = await operator.servers.attempt("metawatch view | cat")
+    await until("the meta group has a leader", has_leader)
     dead: list[str] = re.findall(r" (\w{8})  +\S+  +offline, ", view)
     for peer in dead:
         await operator.servers.insist(f"nats server cluster peer-remove {peer} --force", "admin")
