@@ -114,7 +114,10 @@ impl PostedStates {
         };
         let told = at.since(ended);
         if told < ENDS_TOLD && !alert.is_foreign {
-            return Some(ended.max(at.plus(told.clamp(END_AGAIN, AGAIN))));
+            // The Alertmanager's group must be gone when the flap window ends, because a later alert has no `flaps`
+            // label to give it a new one.
+            let again = at.plus(told.max(END_AGAIN));
+            return Some(again.clamp(ended, ended.plus(ENDS_TOLD)));
         }
         // Both the alert and its resolution were rejected. Only another attempt can show that this was repaired.
         self.critical_since.contains_key(&alert.identity).then(|| at.plus(PAGE_AGAIN))

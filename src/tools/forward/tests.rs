@@ -180,8 +180,27 @@ fn a_page_is_told_every_ten_seconds_with_an_end_ahead_and_its_end_for_a_while() 
     stage.run(1_000, &[], |_| OK);
     let ends = stage.alerts();
     assert!(ends.iter().all(|(_, _, end)| *end == wall(130)), "{ends:?}");
-    assert_eq!(ends.iter().map(|(at, ..)| *at).collect::<Vec<_>>(), [131, 132, 134, 138, 146, 162, 194]);
+    assert_eq!(ends.iter().map(|(at, ..)| *at).collect::<Vec<_>>(), [131, 132, 134, 138, 146, 162, 190]);
     assert!(stage.lines.is_empty(), "{:?}", stage.lines);
+}
+
+#[test]
+fn resolution_is_repeated_for_one_minute_whatever_the_heartbeat_interval() {
+    for interval in 1..=7 {
+        let mut stage = Stage::new(&[ReceiverKind::Alertmanager]);
+        stage.event("a", 1, State::Firing);
+        stage.post(|_| OK);
+        stage.event("a", 2, State::Resolved);
+        for now in 0..200 {
+            stage.now = now;
+            if now.is_multiple_of(interval) {
+                stage.heartbeat("ok", &[]);
+            }
+            stage.post(|_| OK);
+        }
+        let (last, ..) = stage.alerts().pop().unwrap();
+        assert!((MINUTE..MINUTE + interval).contains(&last), "every {interval} s: last at {last} s");
+    }
 }
 
 #[test]
