@@ -161,13 +161,14 @@ fn failures_before_repair(history: &History, expected: &Expected) -> Vec<String>
     failures
 }
 
-/// Returns the steps of the fault and the alerts, in order, without updates that repeat a summary.
+/// Returns the steps of the fault and the alerts, in order, without updates that change nothing for a reader.
 fn timeline(history: &History) -> Vec<String> {
     let mut lines: Vec<_> = history.steps.iter().map(|(at, step)| (*at, format!("({step})"))).collect();
     let mut last = BTreeMap::new();
     for (at, event) in history.events.iter().filter(|(_, event)| event["state"] != "suspected") {
         let [check, state, summary] = ["/check", "/state", "/summary"].map(|pointer| text(event, pointer));
-        if last.insert(text(event, "/incident"), summary) != Some(summary) {
+        let told = (summary, is_page(event));
+        if last.insert(text(event, "/incident"), told) != Some(told) {
             let step = if state == "firing" { text(event, "/advice/0/do") } else { "" };
             let kind = if is_page(event) { "page" } else { state };
             lines.push((*at, format!("{check} {kind}: {summary} [{step}]")));
