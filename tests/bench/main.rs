@@ -88,6 +88,9 @@ commands:
   network LAYOUT …  fails clusters, gateway links and hosts of a supercluster such as 3+3+3 or 3+2, and checks that the
            first notification names the fault; alternates between nats-server 2.12 and 2.15; needs root, ip and nft;
            takes --seed, --fault, --jobs, --against, and a folder in --record; about 2 minutes a trial
+  topologies  fails peers, sites and links of eight topologies on nats-server 2.12 and 2.15, and checks that a page
+           names each outage and resolves; needs root, ip and nft; takes --version, --jobs, a folder in --record, and
+           rows in --fault, as in leaf-domain/crash-edge,freeze; about 2 minutes a row
   impact   kills two of five servers with 740 streams and consumers, and compares the impact with what an application
            finds; about 3 minutes
   rolls    rolling restarts behind `ok-to-stop` with a backlog of a million messages: counts what is lost, and wrong
@@ -106,7 +109,7 @@ commands:
 
 options:
   --rounds N     how often each fault is made [default: 5]
-  --fault TEXT   `faults`, `network`, `pages`, `disks` and `stops` make only those whose name holds this
+  --fault TEXT   `faults`, `network`, `topologies`, `pages`, `disks` and `stops` make only those whose name holds this
   --for TIME     how long `churn` lasts [default: 1h]
   --stress NAME  what `churn` does instead: pauses, flaps, load, wan, or disk (as root); NATS_SERVER chooses the server
   --streams N    how many streams exist throughout `churn` [default: 0]
@@ -115,7 +118,7 @@ options:
   --percent N    the size of `impact`, `rolls`, `stops` and `inventory` [default: 100]
   --version V    their nats-server [default: 2.10.25 and 2.15.1]
   --against PATH another build of metawatch, with which `inventory` and `network LAYOUT` compare this one
-  --jobs N       how many trials `network LAYOUT` runs at once [default: 4]
+  --jobs N       how many trials `network LAYOUT` and `topologies` run at once [default: 4]
   --seed N       other random choices for `churn`, `network` and `stops` [default: 1]
   --grace TIME   the --planned-grace of `upgrade`, 45s or more [default: the shipped one]
   --seeds N      how many random runs `elections` makes [default: 10]
@@ -253,7 +256,7 @@ async fn measure(arguments: &Arguments) -> io::Result<()> {
     let usual: &[&str] = match arguments.command.as_str() {
         "stops" if arguments.busy => &stops::busy::VERSIONS,
         "stops" => &stops::VERSIONS,
-        "network" => &network::supercluster::VERSIONS,
+        "network" | "topologies" => &network::supercluster::VERSIONS,
         _ => &assets::VERSIONS,
     };
     let versions = arguments.version.as_deref().map_or(usual.to_vec(), |version| vec![version]);
@@ -298,6 +301,11 @@ async fn measure(arguments: &Arguments) -> io::Result<()> {
             let sizes = if watchers.is_empty() { &[3, 5] } else { &watchers[..] };
             let (rounds, seed, version) = (*rounds, churn.seed, version.as_deref());
             network::run(&network::Plan { sizes, rounds, seed, fault, version, record }).await
+        }
+        "topologies" => {
+            let (filter, jobs) = (&arguments.fault, arguments.jobs);
+            network::topologies::run(&network::topologies::Plan { versions: &versions, filter, jobs, record })
+                .await
         }
         "inventory" => match &arguments.against {
             Some(other) => inventory::compare(&versions, percent, other).await,

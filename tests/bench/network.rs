@@ -3,10 +3,12 @@
 //! Each host is a network namespace with a server and a sidecar, and two hosts also run `forward`. Dropped packets
 //! stall a connection, which later delivers what it held. A relay that closes connections does not show that.
 
+mod client;
 mod hosts;
 mod receivers;
 mod site;
 pub(crate) mod supercluster;
+pub(crate) mod topologies;
 
 use std::collections::BTreeMap;
 use std::io;

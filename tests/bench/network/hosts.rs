@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use std::{env, fs, io};
 
+use serde::de::DeserializeOwned;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, Command};
 
@@ -15,6 +16,8 @@ use tokio::process::{Child, Command};
 pub(super) const OUTSIDE: usize = 254;
 /// The network namespace in which the benchmark was started.
 const STARTED_IN: &str = "BENCH_STARTED_IN";
+/// The variable that tells a child process the index of its trial.
+const TRIAL: &str = "BENCH_TRIAL";
 
 pub(super) fn address(host: usize) -> String {
     format!("10.42.0.{host}")
@@ -42,7 +45,7 @@ pub(super) fn is_isolated() -> io::Result<bool> {
 }
 
 /// Returns a command that runs this program again, with the same arguments, in new namespaces.
-pub(super) fn isolated_command() -> io::Result<Command> {
+fn isolated_command() -> io::Result<Command> {
     let mut command = Command::new("unshare");
     command.args(["--net", "--pid", "--fork", "--kill-child", "--mount-proc"]).arg(env::current_exe()?);
     command.args(env::args_os().skip(1)).env(STARTED_IN, own_namespace()?).kill_on_drop(true);
@@ -55,6 +58,19 @@ pub(super) async fn run_isolated() -> io::Result<()> {
         return Ok(());
     }
     Err(io::Error::other("the run has failed, as said above"))
+}
+
+/// Runs one trial through [`isolated_command`], and returns the result that it prints as JSON.
+pub(super) async fn run_trial<T: DeserializeOwned>(index: usize) -> io::Result<T> {
+    let child = isolated_command()?.env(TRIAL, index.to_string()).stdout(Stdio::piped()).spawn()?;
+    let output = child.wait_with_output().await?;
+    serde_json::from_slice(&output.stdout).map_err(|_| io::Error::other("the trial did not finish"))
+}
+
+/// Returns the trial for which [`run_trial`] has started this process.
+pub(super) fn own_trial<T>(trials: &[T]) -> io::Result<&T> {
+    let trial = env::var(TRIAL).ok().and_then(|index| trials.get(index.parse::<usize>().ok()?));
+    trial.ok_or_else(|| io::Error::other(format!("{TRIAL} names no trial")))
 }
 
 /// Packets that are dropped.

@@ -17,6 +17,7 @@ use tokio::task::JoinSet;
 pub(super) const PAGERS: [&str; 3] = ["pagerduty", "webhook", "alertmanager"];
 
 /// An alert that went from closed to firing at a pager.
+#[derive(Clone)]
 pub(super) struct Page {
     pub(super) at: Instant,
     pub(super) pager: &'static str,
@@ -29,8 +30,8 @@ pub(super) struct Page {
 
 struct Received {
     pages: Vec<Page>,
-    /// Whether each open alert is critical, by pager and key.
-    open: BTreeMap<(&'static str, String), bool>,
+    /// The notification that opened or escalated each open alert, by pager and key.
+    open: BTreeMap<(&'static str, String), Page>,
     idempotency_keys: BTreeSet<String>,
     /// The incidents of the lost quorums that the webhook has got.
     lost_quorums: BTreeSet<String>,
@@ -70,14 +71,16 @@ impl Receivers {
     }
 
     pub(super) fn have_open_pages(&self) -> bool {
-        lock(&self.received).open.values().any(|is_critical| *is_critical)
+        lock(&self.received).open.values().any(|page| page.is_critical)
+    }
+
+    pub(super) fn open_pages(&self) -> Vec<Page> {
+        lock(&self.received).open.values().filter(|page| page.is_critical).cloned().collect()
     }
 
     pub(super) fn all_have_an_open_page(&self) -> bool {
         let received = lock(&self.received);
-        PAGERS
-            .iter()
-            .all(|pager| received.open.iter().any(|((at, _), is_critical)| at == pager && *is_critical))
+        PAGERS.iter().all(|pager| received.open.values().any(|page| page.pager == *pager && page.is_critical))
     }
 
     /// No other forwarder knows the incident of a lost host's page, so a plain webhook gets no end for it.
@@ -89,7 +92,7 @@ impl Receivers {
     /// Returns the pages since the last call and the keys of those that are open, and forgets both.
     pub(super) fn take(&self) -> (Vec<Page>, Vec<(&'static str, String)>) {
         let mut received = lock(&self.received);
-        let open = std::mem::take(&mut received.open).into_iter().filter(|(_, is_critical)| *is_critical);
+        let open = std::mem::take(&mut received.open).into_iter().filter(|(_, page)| page.is_critical);
         (std::mem::take(&mut received.pages), open.map(|(key, _)| key).collect())
     }
 }
@@ -175,9 +178,10 @@ impl Received {
 
     fn fire(&mut self, key: (&'static str, String), is_critical: bool, words: [&Value; 3]) {
         let (pager, [check, peer, summary]) = (key.0, words.map(text));
-        if self.open.get(&key) < Some(&is_critical) {
-            self.open.insert(key, is_critical);
-            self.pages.push(Page { at: Instant::now(), pager, is_critical, check, peer, summary });
+        if self.open.get(&key).map(|page| page.is_critical) < Some(is_critical) {
+            let page = Page { at: Instant::now(), pager, is_critical, check, peer, summary };
+            self.open.insert(key, page.clone());
+            self.pages.push(page);
         }
     }
 }

@@ -9,10 +9,9 @@ mod layout;
 mod system;
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::Path;
-use std::process::Stdio;
 use std::time::Duration;
-use std::{env, io};
 
 use futures_util::{StreamExt, stream};
 use metawatch::shell::demo::binary::nats_server;
@@ -26,8 +25,6 @@ pub(crate) use layout::Layout;
 use system::System;
 
 pub(crate) const VERSIONS: [&str; 2] = ["2.12.8", "2.15.3"];
-/// The variable that tells a child process the index of its trial.
-const TRIAL: &str = "BENCH_TRIAL";
 
 /// What to measure.
 pub(crate) struct Plan<'a> {
@@ -80,8 +77,7 @@ fn trials<'a>(plan: &Plan<'a>) -> Vec<Trial<'a>> {
 pub(crate) async fn run(plan: &Plan<'_>) -> io::Result<()> {
     let trials = trials(plan);
     if hosts::is_isolated()? {
-        let trial = env::var(TRIAL).ok().and_then(|index| trials.get(index.parse::<usize>().ok()?));
-        let trial = trial.ok_or_else(|| io::Error::other(format!("{TRIAL} names no trial")))?;
+        let trial = hosts::own_trial(&trials)?;
         return say(&serde_json::to_string(&run_trial(plan, trial).await?)?);
     }
     if trials.is_empty() {
@@ -132,15 +128,9 @@ fn columns(outcomes: &[&Outcome]) -> String {
 
 /// Runs a trial in a child process. A trial that breaks off counts as failed, and the others go on.
 async fn run_child(index: usize, trial: &Trial<'_>) -> (usize, Outcome) {
-    let outcome = async {
-        // Spreads the starts, which cost the most CPU.
-        tokio::time::sleep(Duration::from_secs(index as u64 % 10)).await;
-        let mut command = hosts::isolated_command()?;
-        let child = command.env(TRIAL, index.to_string()).stdout(Stdio::piped()).spawn()?;
-        let output = child.wait_with_output().await?;
-        serde_json::from_slice(&output.stdout).map_err(|_| io::Error::other("the trial did not finish"))
-    };
-    let outcome: Outcome = outcome
+    // Spreads the starts, which cost the most CPU.
+    tokio::time::sleep(Duration::from_secs(index as u64 % 10)).await;
+    let outcome: Outcome = hosts::run_trial(index)
         .await
         .unwrap_or_else(|error| Outcome { failures: vec![error.to_string()], ..Outcome::default() });
     let failures = outcome.failures.iter().map(|failure| format!("WRONG: {failure}"));

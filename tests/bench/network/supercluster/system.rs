@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use async_nats::{Client, ConnectOptions};
 use futures_util::StreamExt;
 use serde_json::{Value, json};
 use tokio::process::{Child, Command};
@@ -16,6 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use super::judge::{History, open_alerts};
 use super::layout::{CLUSTERS, Layout};
+use crate::network::client::{PATIENCE, connect, request, retry};
 use crate::network::hosts::{Hosts, Rule, address};
 use crate::tools;
 
@@ -27,8 +27,6 @@ const STREAMS: [&str; 3] = ["ORDERS", "CLICKS", "AUDIT"];
 const WARM_UP: Duration = Duration::from_secs(10);
 /// A trial ends when no alert has been open for this long, which gives a false alert time to appear.
 const CALM_FOR: Duration = Duration::from_secs(15);
-/// The limit of every wait. It is long because TCP backs off during a partition.
-const PATIENCE: Duration = Duration::from_secs(120);
 
 pub(super) struct System<'a> {
     pub(super) layout: &'a Layout,
@@ -292,26 +290,4 @@ fn configuration(layout: &Layout, host: usize) -> String {
          {}",
         crate::network::site::accounts()
     )
-}
-
-async fn connect(host: usize, user: &str, password: &str) -> io::Result<Client> {
-    let options = ConnectOptions::with_user_and_password(user.to_owned(), password.to_owned());
-    let options = options.ignore_discovered_servers().retry_on_initial_connect();
-    options.connect(format!("nats://{}:4222", address(host))).await.map_err(io::Error::other)
-}
-
-async fn request(client: &Client, subject: &str, body: &Value) -> Option<Value> {
-    let reply = timeout(Duration::from_secs(2), client.request(subject.to_owned(), body.to_string().into()));
-    serde_json::from_slice(&reply.await.ok()?.ok()?.payload).ok()
-}
-
-async fn retry<T>(what: &str, attempt: impl AsyncFn() -> Option<T>) -> io::Result<T> {
-    let began = Instant::now();
-    while began.elapsed() < PATIENCE {
-        if let Some(result) = attempt().await {
-            return Ok(result);
-        }
-        sleep(Duration::from_millis(500)).await;
-    }
-    Err(io::Error::other(format!("timed out waiting for {what}")))
 }

@@ -1,0 +1,167 @@
+//! The topologies, their servers' configuration, and where the manual places metawatch in each.
+
+use crate::network::hosts::address;
+use crate::network::site::accounts;
+use Link::{ExtendingLeaf, Gateway, LeafDomain, Root};
+
+/// How a site is connected to the first site. Every leaf node shares the system account.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Link {
+    /// This is the first site.
+    Root,
+    Gateway,
+    /// Leaf nodes with their own JetStream domain.
+    LeafDomain,
+    /// Leaf nodes that extend the hub's meta group.
+    ExtendingLeaf,
+}
+
+/// A cluster or a single server. Each server has its own host.
+#[derive(PartialEq, Eq)]
+pub(super) struct Site {
+    pub(super) name: &'static str,
+    pub(super) link: Link,
+    servers: usize,
+    /// How many of the servers run JetStream.
+    jetstream: usize,
+}
+
+pub(super) struct Topology {
+    pub(super) name: &'static str,
+    pub(super) sites: &'static [Site],
+}
+
+const fn site(name: &'static str, link: Link, servers: usize, jetstream: usize) -> Site {
+    Site { name, link, servers, jetstream }
+}
+
+pub(super) static TOPOLOGIES: [Topology; 8] = [
+    Topology { name: "one-cluster", sites: &[site("east", Root, 3, 3)] },
+    Topology { name: "mixed-cluster", sites: &[site("east", Root, 5, 3)] },
+    // The quorum survives the loss of west, but not of east.
+    Topology { name: "supercluster", sites: &[site("east", Root, 3, 3), site("west", Gateway, 2, 2)] },
+    Topology { name: "core-gateway", sites: &[site("east", Root, 3, 3), site("west", Gateway, 2, 0)] },
+    Topology { name: "leaf-domain", sites: &[site("hub", Root, 3, 3), site("edge", LeafDomain, 3, 3)] },
+    Topology {
+        name: "core-hub",
+        sites: &[site("hub", Root, 3, 0), site("plant", LeafDomain, 3, 3), site("edge", LeafDomain, 3, 3)],
+    },
+    Topology {
+        name: "single-leaves",
+        sites: &[site("hub", Root, 3, 3), site("kiosk", LeafDomain, 1, 0), site("shop", LeafDomain, 1, 1)],
+    },
+    Topology { name: "extended-hub", sites: &[site("hub", Root, 3, 3), site("edge", ExtendingLeaf, 2, 2)] },
+];
+
+impl Site {
+    /// Returns how many of the servers belong to a meta group. A single server has none.
+    pub(super) fn peers(&self) -> usize {
+        if self.servers > 1 { self.jetstream } else { 0 }
+    }
+
+    pub(super) fn is_mixed(&self) -> bool {
+        (1..self.servers).contains(&self.jetstream)
+    }
+}
+
+impl Topology {
+    pub(super) fn root(&self) -> &'static Site {
+        &self.sites[0]
+    }
+
+    pub(super) fn sites_with_peers(&self) -> impl DoubleEndedIterator<Item = &'static Site> {
+        self.sites.iter().filter(|site| site.peers() > 0)
+    }
+
+    pub(super) fn hosts(&self) -> Vec<usize> {
+        self.sites.iter().flat_map(|site| self.hosts_in(site)).collect()
+    }
+
+    pub(super) fn hosts_except(&self, excluded: &[usize]) -> Vec<usize> {
+        self.hosts().into_iter().filter(|host| !excluded.contains(host)).collect()
+    }
+
+    pub(super) fn hosts_in(&self, site: &Site) -> Vec<usize> {
+        let before: usize = self.sites.iter().take_while(|other| *other != site).map(|it| it.servers).sum();
+        (before + 1..=before + site.servers).collect()
+    }
+
+    pub(super) fn peers_in(&self, site: &Site) -> Vec<usize> {
+        self.hosts_in(site)[..site.peers()].to_vec()
+    }
+
+    /// Returns a host's site, and its number there, which counts from 1.
+    fn locate(&self, host: usize) -> (&'static Site, usize) {
+        let mut places =
+            self.sites.iter().flat_map(|site| (1..=site.servers).map(move |number| (site, number)));
+        places.nth(host - 1).expect("every host is in a site")
+    }
+
+    /// Returns the name of a host's server, such as `edge2`.
+    pub(super) fn server_name(&self, host: usize) -> String {
+        let (site, number) = self.locate(host);
+        format!("{}{number}", site.name)
+    }
+
+    /// Returns the hosts that run a watcher, which are also the only addresses that metawatch is given.
+    pub(super) fn watchers(&self) -> Vec<usize> {
+        self.sites
+            .iter()
+            .filter(|site| site.link != LeafDomain)
+            .flat_map(|site| self.hosts_in(site))
+            .collect()
+    }
+
+    /// Returns the hosts that run a forwarder. They are in different clusters if the watchers are.
+    pub(super) fn forwarders(&self) -> [usize; 2] {
+        let watchers = self.watchers();
+        [watchers[0], watchers[watchers.len() - 1]]
+    }
+
+    pub(super) fn configuration(&self, host: usize) -> String {
+        let ((site, number), name, own) = (self.locate(host), self.server_name(host), address(host));
+        let mut lines = vec![
+            format!("server_name: {name}\nlame_duck_grace_period: 2s\nlame_duck_duration: 30s"),
+            accounts(),
+            self.link_configuration(site, &own),
+        ];
+        let domain = match site.link {
+            LeafDomain => format!(", domain: {}", site.name),
+            Root | Gateway | ExtendingLeaf => String::new(),
+        };
+        if number <= site.jetstream {
+            lines.push(format!("jetstream {{ store_dir: {name}, max_mem: 64MB, max_file: 256MB{domain} }}"));
+        }
+        if site.servers > 1 {
+            let routes = self.urls(site, "", 6222);
+            lines
+                .push(format!("cluster {{ name: {}, listen: \"{own}:6222\", routes: {routes} }}", site.name));
+        }
+        lines.join("\n")
+    }
+
+    fn link_configuration(&self, site: &Site, own: &str) -> String {
+        if self.sites.iter().any(|site| site.link == Gateway) {
+            let remote =
+                |site: &Site| format!("{{ name: {}, urls: {} }}", site.name, self.urls(site, "", 7222));
+            let remotes = self.sites.iter().map(remote).collect::<Vec<_>>().join(", ");
+            format!("gateway {{ name: {}, listen: \"{own}:7222\", gateways: [{remotes}] }}", site.name)
+        } else if site.link != Root {
+            // All leaf nodes prefer the same hub server, which is the worst case when that server fails.
+            let remotes = [("SYS", "admin:admin@"), ("APP", "app:APP_PASSWORD@")].map(|(account, user)| {
+                let urls = self.urls(self.root(), user, 7422);
+                format!("{{ account: {account}, no_randomize: true, urls: {urls} }}")
+            });
+            format!("leafnodes {{ remotes: [{}] }}", remotes.join(", "))
+        } else if self.sites.len() > 1 {
+            format!("leafnodes {{ listen: \"{own}:7422\" }}")
+        } else {
+            String::new()
+        }
+    }
+
+    fn urls(&self, site: &Site, credentials: &str, port: u16) -> String {
+        let url = |host| format!("\"nats://{credentials}{}:{port}\"", address(host));
+        format!("[{}]", self.hosts_in(site).into_iter().map(url).collect::<Vec<_>>().join(", "))
+    }
+}
