@@ -1,8 +1,9 @@
 //! What `curl HOST:8222/jsz` prints. Such an answer does not name its server. Only that of a leader can be
 //! recognised: it lists the peers, and the leader that it names is not among them.
 
+mod selection;
+
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::json;
@@ -15,10 +16,9 @@ use crate::decide::check::{Subject, Verdict};
 use crate::observe::view::{Answer, RemarkKind, RemarkScope, label};
 use crate::observe::wire::{JetStream, Reply, Row, decode_jsz};
 use crate::pipeline::{EpochResult, Step};
+use crate::present::assessment::{Assessment, Status};
 use crate::shell::failure::{Failure, FailureKind};
-
-/// Answers that are this much older than the latest one belong to an earlier look, in nanoseconds.
-const ONE_LOOK_NS: i64 = 60_000_000_000;
+use crate::tools::recording::{Player, RecordedEpoch};
 
 /// The answer of one server.
 struct Report<'a> {
@@ -26,6 +26,8 @@ struct Report<'a> {
     head: Head,
     /// Its content, with the id of the server in place of its name.
     reply: Reply,
+    /// `None` for a pasted table or excerpt.
+    time: Option<i64>,
 }
 
 #[derive(Deserialize)]
@@ -39,38 +41,37 @@ impl<'a> Report<'a> {
     fn read(data: &'a RawValue) -> Option<Self> {
         let head: Head = serde_json::from_str(data.get()).ok()?;
         let reply = format!(r#"{{"server":{},"data":{data}}}"#, json!({"name": head.server_id}));
-        Some(Self { data, head, reply: decode_jsz(reply.as_bytes()).ok()? })
-    }
-
-    fn time(&self) -> i64 {
-        parse_wall_ns(&self.head.now).unwrap_or_default()
+        Some(Self { data, time: parse_wall_ns(&head.now), head, reply: decode_jsz(reply.as_bytes()).ok()? })
     }
 
     fn leader(&self) -> Option<&Name> {
         self.reply.jetstream.meta()?.leader.as_ref()
     }
 
-    /// Whether this leader has heard a majority since another member of its group named another leader, or none.
-    /// A leader that was cut off goes on claiming to lead, but hears nobody.
-    fn supersedes(&self, other: &Self) -> bool {
-        let Some((own, theirs)) = self.reply.jetstream.meta().zip(other.reply.jetstream.meta()) else {
-            return false;
-        };
-        let is_of_its_group = self.reply.server.domain == other.reply.server.domain
-            && theirs
-                .leader_id
-                .map_or(own.cluster == theirs.cluster, |id| own.rows.iter().any(|row| row.peer == id));
-        let since = Duration::from_nanos(self.time().saturating_sub(other.time()).try_into().unwrap_or(0));
-        let heard = own.rows.iter().filter(|row| row.last_contact().is_some_and(|ago| ago < since)).count();
-        is_of_its_group && (heard + 1) * 2 > own.rows.len() + 1
+    fn rows(&self) -> &[Row] {
+        self.reply.jetstream.meta().map_or(&[], |meta| &meta.rows[..])
+    }
+
+    fn is_leader(&self) -> bool {
+        self.reply.jetstream.meta().is_some_and(|meta| {
+            meta.leader.is_some()
+                && !meta.rows.is_empty()
+                && meta.rows.iter().all(|row| Some(row.peer) != meta.leader_id)
+        })
+    }
+
+    /// Returns what `check` says about this response alone.
+    fn status(&self, mut player: Player) -> Status {
+        let Some(reply) = self.as_leader() else { return Status::Unknown };
+        let mut result =
+            player.run_epoch(&RecordedEpoch { replies: vec![&reply], ..RecordedEpoch::of_replies() });
+        LatestAnswers::default().correct(&mut result);
+        Assessment::new(&result, player.pipeline().alert_table()).status
     }
 
     /// Returns the reply that the server would have sent over NATS, if it is the leader.
     fn as_leader(&self) -> Option<Box<RawValue>> {
-        let meta = self.reply.jetstream.meta()?;
-        if meta.rows.is_empty() || meta.rows.iter().any(|row| Some(row.peer) == meta.leader_id) {
-            return None;
-        }
+        let meta = self.reply.jetstream.meta().filter(|_| self.is_leader())?;
         let Head { server_id, now } = &self.head;
         let (name, cluster) = (self.leader()?.as_str(), meta.cluster.as_str());
         let server = json!({"name": name, "id": server_id, "cluster": cluster, "time": now});
@@ -94,27 +95,28 @@ impl<'a> Report<'a> {
     }
 }
 
-/// The latest answers in a file.
+/// The responses in a file that are evaluated.
+#[derive(Default)]
 pub(super) struct LatestAnswers {
     /// Those of leaders, as replies.
     pub(super) leaders: Vec<Box<RawValue>>,
     /// The members that follow none of these leaders, in words, by domain.
     dissenters: BTreeMap<Name, String>,
+    /// Whether a view was left out although no timestamp shows that it is outdated.
+    has_unordered_views: bool,
 }
 
 impl LatestAnswers {
-    pub(super) fn new(answers: &[Box<RawValue>], name: &str) -> Result<Self, Failure> {
+    pub(super) fn new(
+        answers: &[Box<RawValue>],
+        name: &str,
+        new_player: &dyn Fn() -> Player,
+    ) -> Result<Self, Failure> {
         let mut reports: Vec<_> = answers.iter().filter_map(|answer| Report::read(answer)).collect();
-        reports.sort_by_cached_key(Report::time);
-        let since = reports.last().map_or(0, Report::time).saturating_sub(ONE_LOOK_NS);
-        let recent = reports.iter().filter(|report| report.time() >= since);
-        let mut latest: BTreeMap<_, _> = recent.map(|report| (&report.head.server_id, report)).collect();
-        let leading: Vec<_> =
-            latest.values().copied().filter(|report| report.as_leader().is_some()).collect();
-        latest.retain(|_, report| !leading.iter().any(|leader| leader.supersedes(report)));
-        let key = |report: &Report<'_>| (report.reply.server.domain.clone(), report.leader().cloned());
-        let leaders: BTreeMap<_, _> =
-            latest.values().filter_map(|report| Some((key(report), report.as_leader()?))).collect();
+        reports.sort_by_key(|report| report.time);
+        let status = |report: &Report<'_>| report.status(new_player());
+        let (leaders, others): (Vec<_>, Vec<_>) =
+            selection::without_outdated(&reports, &status).into_iter().partition(|report| report.is_leader());
         if leaders.is_empty() {
             let message = match reports.last().map(Report::in_words) {
                 Some(server) => format!(
@@ -125,13 +127,19 @@ impl LatestAnswers {
             let hint = "pass the /jsz of the meta leader, or the output of `nats server request jetstream`";
             return Err(Failure::new(FailureKind::Input, message, hint));
         }
-        let members = latest.values().filter(|report| report.reply.jetstream.meta().is_some());
+        let members = others.iter().filter(|report| report.reply.jetstream.meta().is_some());
         let mut dissenters: BTreeMap<Name, Vec<String>> = BTreeMap::new();
-        for report in members.filter(|report| !leaders.contains_key(&key(report))) {
+        for report in members.filter(|report| !leaders.iter().any(|leader| report.has_same_leader(leader))) {
             dissenters.entry(report.reply.server.domain.clone()).or_default().push(report.in_words());
         }
         let dissenters = dissenters.into_iter().map(|(domain, words)| (domain, join_some(words))).collect();
-        Ok(Self { leaders: leaders.into_values().collect(), dissenters })
+        let worst = selection::worst_of_each_group(leaders.clone(), &status);
+        let has_unordered_views = worst.len() < leaders.len();
+        Ok(Self {
+            leaders: worst.into_iter().filter_map(Report::as_leader).collect(),
+            dissenters,
+            has_unordered_views,
+        })
     }
 
     /// Takes back what the pipeline concludes from the silence of the followers, because nobody has asked them.
@@ -154,6 +162,11 @@ impl LatestAnswers {
         let limits = "this is only the leader's view at one moment, so it doesn't show the other servers' load or \
                       routes, or whether they respond";
         result.remarks.add(RemarkKind::Caveat, RemarkScope::System, limits.to_owned());
+        if self.has_unordered_views {
+            let caveat = "the input shows a meta group more than once and no timestamps show which state is the \
+                          latest, so only the worst occurrence was evaluated";
+            result.remarks.add(RemarkKind::Caveat, RemarkScope::System, caveat.to_owned());
+        }
         for (domain, dissenters) in &self.dissenters {
             let warning = format!("the file also contains the /jsz of {dissenters}");
             result.remarks.add(RemarkKind::Warning, RemarkScope::Domain(domain.clone()), warning);

@@ -4,7 +4,10 @@
 mod cells;
 mod excerpt;
 mod report;
+mod responses;
 mod table;
+
+use std::ops::Range;
 
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Value, json};
@@ -12,18 +15,20 @@ use serde_json::{Value, json};
 use crate::base::name::Name;
 use crate::observe::view::RemarkKind;
 use crate::shell::failure::{Failure, FailureKind};
-use crate::tools::recording::items;
-use crate::tools::recording::items::{InvalidItem, item_of};
+pub(super) use report::is_same_server;
+use responses::Responses;
 
 /// Longer input is read only as JSON. The report of 100 servers has about 35 KiB.
 pub(super) const BYTES_MAX: usize = 250 << 10;
+pub(super) const SKIPPED: &str = "part of the input may show an outage but was not evaluated, because it is \
+    incomplete or the input is too long for a paste; pass that part by itself";
 
 /// The content of a paste.
-#[derive(Default)]
-pub(super) struct Paste {
-    /// One `/jsz` response for each table or excerpt that is evaluated.
-    pub(super) responses: Vec<Box<RawValue>>,
-    pub(super) remarks: Vec<(RemarkKind, String)>,
+pub(super) enum Paste {
+    /// One `/jsz` response for each table, excerpt, response and reply.
+    Views { responses: Vec<Box<RawValue>>, remarks: Vec<(RemarkKind, String)> },
+    /// Only server replies or recorded polls, with the quote markers removed.
+    Json(String),
 }
 
 /// One server's view of its meta group, from a table or an excerpt.
@@ -44,68 +49,74 @@ struct Unusable {
 
 /// Returns `None` if the text is not a paste, and should be read as JSON.
 pub(super) fn read(bytes: &[u8], name: &str) -> Result<Option<Paste>, Failure> {
-    let text = cells::plain_text(&String::from_utf8_lossy(bytes));
-    if !text.lines().any(table::is_title) && has_complete_responses(bytes, &text) {
-        return Ok(None);
-    }
-    parse(&text).map_err(|Unusable { reason, hint }| {
+    parse(bytes).map_err(|Unusable { reason, hint }| {
         Failure::new(FailureKind::Input, format!("{name} {reason}"), hint)
     })
 }
 
-/// Replies count even if they are damaged, so that a truncated recording is not mistaken for an excerpt.
-fn has_complete_responses(bytes: &[u8], text: &str) -> bool {
-    let mut values = items(bytes, 1);
-    ["\"server\":", "\"replies\":"].iter().any(|key| text.contains(key))
-        || std::iter::from_fn(|| values.next_value(true))
-            .flatten()
-            .any(|(line, value)| !matches!(item_of(value, line), Err(InvalidItem::Other(_))))
-}
-
-fn parse(text: &str) -> Result<Option<Paste>, Unusable> {
-    let report::Reports { mut snapshots, mut remarks, other_table } = report::parse(text)?;
-    // Other JSON, such as the output of `nats server list --json`, has a `cluster_size` too.
-    if snapshots.is_empty() || text.contains(excerpt::KEY) {
-        snapshots.extend(excerpt::parse(text)?);
-    }
-    if snapshots.is_empty() {
-        let Some(title) = other_table else { return Ok(None) };
+fn parse(bytes: &[u8]) -> Result<Option<Paste>, Unusable> {
+    let text = cells::plain_text(&String::from_utf8_lossy(bytes));
+    let complete = Responses::find(text.as_bytes());
+    let rest = without(&text, &complete.ranges);
+    let report::Reports { mut snapshots, mut remarks, other_table } = report::parse(&rest)?;
+    let is_recording = text.contains("\"replies\":");
+    let is_quoted = complete.ranges.len() > Responses::find(bytes).ranges.len();
+    // The JSON reader skips replies or `/jsz` responses if it gets both.
+    let is_pasted_jsz = !is_recording && complete.has_jsz() && (is_quoted || !complete.replies.is_empty());
+    // A truncated recording or reply must not be mistaken for an excerpt.
+    let is_json = snapshots.is_empty() && !is_pasted_jsz && (is_recording || rest.contains("\"server\":"));
+    let (excerpts, ranges): (Vec<_>, Vec<_>) =
+        if is_json { Vec::new() } else { excerpt::parse(&rest)? }.into_iter().unzip();
+    snapshots.extend(excerpts);
+    if snapshots.is_empty() && !is_pasted_jsz {
+        let Some(title) = other_table.filter(|_| complete.ranges.is_empty()) else {
+            return Ok(is_quoted.then_some(Paste::Json(text)));
+        };
         let reason = format!("contains the table \"{title}\", which doesn't describe the meta group");
         return Err(Unusable { reason, hint: report::RUN_REPORT });
     }
     snapshots.sort_by_key(|snapshot| snapshot.line);
-    let latest = latest_of_each_group(snapshots, &mut remarks);
-    Ok(Some(Paste { responses: latest.iter().filter_map(Snapshot::as_jsz).collect(), remarks }))
+    remarks.extend(rival_leaders(&snapshots).map(|warning| (RemarkKind::Warning, warning)));
+    remarks
+        .extend(flags_offline(&without(&rest, &ranges)).then(|| (RemarkKind::Warning, SKIPPED.to_owned())));
+    let responses = snapshots.iter().filter_map(Snapshot::as_jsz).chain(complete.as_jsz()).collect();
+    Ok(Some(Paste::Views { responses, remarks }))
 }
 
-/// A paste has no timestamps, so the order of the text is taken as the order in time.
-fn latest_of_each_group(snapshots: Vec<Snapshot>, remarks: &mut Vec<(RemarkKind, String)>) -> Vec<Snapshot> {
-    let mut latest: Vec<Snapshot> = Vec::new();
-    let mut has_dropped = false;
-    for snapshot in snapshots.into_iter().rev() {
-        let Some(later) = latest.iter().find(|later| later.replaces(&snapshot)) else {
-            latest.push(snapshot);
-            continue;
-        };
-        has_dropped = true;
-        // One run of the CLI prints a table for each server that claims to lead.
-        if !snapshot.leader().is_some_and(|leader| later.is_led_by(leader))
-            && later.summary_line == snapshot.summary_line
-        {
-            let [earlier, later] = [&snapshot, later].map(|one| Name::new(one.leader().unwrap_or_default()));
-            let warning = format!(
-                "the input shows both {earlier} and {later} as leader, either because of an election or because \
-                 both claim to lead; only the view of {later} was evaluated"
-            );
-            remarks.push((RemarkKind::Warning, warning));
-        }
+/// Removes these ascending ranges from the text. Line numbers are preserved.
+fn without(text: &str, ranges: &[Range<usize>]) -> String {
+    let (mut rest, mut end) = (String::new(), 0);
+    for range in ranges {
+        rest.push_str(&text[end..range.start]);
+        rest.extend(text[range.clone()].matches('\n'));
+        end = range.end;
     }
-    if has_dropped {
-        let caveat =
-            "the input shows a meta group more than once, and only the last occurrence was evaluated";
-        remarks.push((RemarkKind::Caveat, caveat.to_owned()));
-    }
-    latest
+    rest + &text[end..]
+}
+
+/// Whether text that the JSON reader has skipped is part of a report, or flags a peer as offline.
+pub(super) fn may_show_outage(skipped: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(skipped);
+    table::is_title(&text) || text.contains(report::NO_LEADER) || flags_offline(&text)
+}
+
+fn flags_offline(text: &str) -> bool {
+    text.split("\"offline\":").skip(1).any(|value| value.trim_start().starts_with("true"))
+}
+
+/// One run of the CLI prints a table for each server that claims to lead.
+fn rival_leaders(snapshots: &[Snapshot]) -> Option<String> {
+    snapshots.iter().enumerate().find_map(|(index, earlier)| {
+        let leader = earlier.leader()?;
+        let later = snapshots[index + 1..].iter().find(|later| {
+            later.summary_line == earlier.summary_line && !later.is_led_by(leader) && later.leads_group_of(earlier)
+        })?;
+        let [earlier, later] = [leader, later.leader()?].map(Name::new);
+        Some(format!(
+            "the input shows both {earlier} and {later} as leader, either because of an election or because both \
+             claim to lead"
+        ))
+    })
 }
 
 impl Snapshot {
@@ -114,7 +125,7 @@ impl Snapshot {
     }
 
     fn is_led_by(&self, name: &str) -> bool {
-        self.leader().is_some_and(|leader| report::is_same_server(leader, name))
+        self.leader().is_some_and(|leader| is_same_server(leader, name))
     }
 
     fn replicas(&self) -> impl Iterator<Item = &str> {
@@ -128,7 +139,7 @@ impl Snapshot {
     }
 
     /// Whether both are leaders' views of the same group.
-    fn replaces(&self, earlier: &Self) -> bool {
+    fn leads_group_of(&self, earlier: &Self) -> bool {
         let is_known = |snapshot: &Self| !snapshot.domain.is_empty();
         let domains_differ = is_known(self) && is_known(earlier) && self.domain != earlier.domain;
         let mut members = self.replicas().chain(self.leader());

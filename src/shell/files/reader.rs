@@ -15,7 +15,7 @@ use super::archive;
 use super::monitoring_port::LatestAnswers;
 use super::pasted::{self, Paste};
 use super::unpack::{self, FileContent, unreadable};
-use super::values::{ReadBuffer, VALUE_BYTES_MAX, is_of_other_endpoint, without_accounts};
+use super::values::{ReadBuffer, VALUE_BYTES_MAX, is_of_other_endpoint, sent_at, without_accounts};
 use crate::decide::check::Verdict;
 use crate::observe::view::RemarkKind;
 use crate::pipeline::{EpochResult, Settings};
@@ -97,6 +97,8 @@ pub(super) struct InputReader<'a> {
     bad_lines: BadLines,
     /// The line of a broken value after which nothing was of use.
     broken_end: Option<u64>,
+    /// Whether text that could not be read may show an outage.
+    has_skipped_outage: bool,
 }
 
 impl<'a> InputReader<'a> {
@@ -127,6 +129,7 @@ impl<'a> InputReader<'a> {
             events: 0,
             bad_lines: BadLines::default(),
             broken_end: None,
+            has_skipped_outage: false,
         }
     }
 
@@ -156,6 +159,10 @@ impl<'a> InputReader<'a> {
             }
             None => {}
         }
+        // A recording is in chronological order, so its later polls supersede a damaged one.
+        if self.has_skipped_outage && self.is_recording != Some(true) {
+            remarks.push((RemarkKind::Warning, pasted::SKIPPED.to_owned()));
+        }
         for (kind, text) in remarks {
             result.remark(kind, text);
         }
@@ -178,13 +185,18 @@ impl<'a> InputReader<'a> {
         limited.read_to_end(&mut head).map_err(|error| unreadable(&self.name, &error))?;
         if head.len() > pasted::BYTES_MAX {
             self.read_text(Box::new(Cursor::new(head).chain(text)))?;
-        } else if let Some(Paste { responses, remarks }) = pasted::read(&head, &self.name)? {
-            self.port_answers = responses;
-            return Ok(remarks);
-        } else {
-            // Reading a terminal again would wait for a second end of input.
-            self.read_text(Box::new(Cursor::new(head)))?;
+            return Ok(Vec::new());
         }
+        let json = match pasted::read(&head, &self.name)? {
+            Some(Paste::Views { responses, remarks }) => {
+                self.port_answers = responses;
+                return Ok(remarks);
+            }
+            Some(Paste::Json(unquoted)) => unquoted.into_bytes(),
+            None => head,
+        };
+        // Reading a terminal again would wait for a second end of input.
+        self.read_text(Box::new(Cursor::new(json)))?;
         Ok(Vec::new())
     }
 
@@ -198,14 +210,17 @@ impl<'a> InputReader<'a> {
                     "has a line or value over the limit of {limit} MiB, at line {line}"
                 )));
             }
-            let mut items = buffer.items();
+            let (mut items, mut start) = (buffer.items(), 0);
             while useless_values <= USELESS_MAX
                 && let Some(found) = items.next_value(buffer.is_last)
             {
                 useless_values += 1;
                 if self.take(found)? {
                     (useful_line, useless_values) = (items.line, 0);
+                } else {
+                    self.has_skipped_outage |= pasted::may_show_outage(&buffer.bytes()[start..items.at]);
                 }
+                start = items.at;
             }
             let (at, line) = (items.at, items.line);
             if useless_values.max(line - useful_line) > USELESS_MAX {
@@ -309,7 +324,14 @@ impl<'a> InputReader<'a> {
         without_other_endpoints(&held)
             .filter_map(|value| item_of(value, 1).ok())
             .for_each(|item| epochs.add(item));
-        let epochs = epochs.into_vec();
+        let mut epochs = epochs.into_vec();
+        if self.purpose == Purpose::Verdict && self.is_recording == Some(false) {
+            // A mail has its newest replies at the top. The earliest reply dates a request, so that the fast clock of a
+            // server that has since failed cannot move a healthy state to the end.
+            epochs.sort_by_cached_key(|epoch| {
+                epoch.replies.iter().copied().filter_map(sent_at).min().unwrap_or(i64::MAX)
+            });
+        }
         self.interval = self.interval.or_else(|| recording::interval(&epochs));
         epochs.iter().try_for_each(|epoch| self.play(epoch))
     }
@@ -320,10 +342,13 @@ impl<'a> InputReader<'a> {
         }
         if self.player.is_some() {
             self.complain(InvalidItem::OfMonitoringPort);
+            self.has_skipped_outage |=
+                self.port_answers.iter().any(|it| pasted::may_show_outage(it.get().as_bytes()));
             return Ok(None);
         }
-        let answers = LatestAnswers::new(&self.port_answers, &self.name)?;
-        self.player = Some(self.new_player().asking_only_leaders());
+        let new_player = || self.new_player().asking_only_leaders();
+        let answers = LatestAnswers::new(&self.port_answers, &self.name, &new_player)?;
+        self.player = Some(new_player());
         self.play_together(&answers.leaders)?;
         Ok(Some(answers))
     }

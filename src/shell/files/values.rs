@@ -7,6 +7,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 
+use crate::base::stamp::parse_wall_ns;
 use crate::tools::recording::{Items, items};
 
 /// The longest line or value, in bytes: a little more than the largest epoch.
@@ -50,6 +51,10 @@ impl ReadBuffer {
         items(&self.text, self.line)
     }
 
+    pub(super) fn bytes(&self) -> &[u8] {
+        &self.text
+    }
+
     /// Drops the first `bytes`, which end on `line`.
     pub(super) fn advance(&mut self, bytes: usize, line: u64) {
         self.text.drain(..bytes);
@@ -90,4 +95,17 @@ pub(super) fn without_accounts(value: &RawValue) -> Box<RawValue> {
         RawValue::from_string([&text[..start], "null", &text[start + details.len()..]].concat()).ok()
     };
     shortened().unwrap_or_else(|| value.to_owned())
+}
+
+/// Returns when a server sent this reply, in nanoseconds.
+pub(super) fn sent_at(reply: &RawValue) -> Option<i64> {
+    #[derive(Deserialize)]
+    struct Envelope {
+        server: Server,
+    }
+    #[derive(Deserialize)]
+    struct Server {
+        time: String,
+    }
+    parse_wall_ns(&serde_json::from_str::<Envelope>(reply.get()).ok()?.server.time)
 }

@@ -1,8 +1,10 @@
 //! Pasted output. The files in `tests/data/files/pasted` are from nats-server 2.15 and nats CLI 0.5.0, except for
 //! `ascii.txt`, which has the layout of the first CLI with this report.
 
+use serde_json::{Value, json};
+
 use super::{feed, utf16};
-use crate::cli::check;
+use crate::cli::{check, lines, member, row};
 use crate::support::path;
 
 const CHECK: &[&str] = &["check", "--format", "text", "--from", "-"];
@@ -102,15 +104,15 @@ fn excerpts_need_no_enclosing_object() {
 }
 
 #[test]
-fn the_last_report_of_each_group_is_evaluated() {
+fn the_worst_report_of_each_group_is_evaluated() {
     let [healthy, down, no_leader] = ["healthy.txt", "down.txt", "no-leader.txt"].map(sample);
     let led_by_n1 =
         meta_table("healthy.txt").replace("n1 ", "nx ").replace("n2 ", "n1 ").replace("nx ", "n2 ");
     for (parts, code, words) in [
-        ([&healthy, &down], 2, "only the last occurrence"),
-        ([&down, &healthy], 0, "only the last occurrence"),
-        ([&no_leader, &healthy], 0, "an earlier report in the input found no meta leader"),
-        ([&down, &sample("leader.json")], 0, "only the last occurrence"),
+        ([&healthy, &down], 2, "only the worst occurrence"),
+        ([&down, &healthy], 2, "only the worst occurrence"),
+        ([&no_leader, &healthy], 3, "has no leader"),
+        ([&down, &sample("leader.json")], 2, "only the worst occurrence"),
         ([&format!("{{\"cluster_size\": 3}}\n{}", sample("server-list.json")), &down], 2, "n3 is offline"),
         ([&each_line(&sample("ascii.txt"), "nats-box  | ", "\n"), &String::new()], 2, "bus-2 is offline"),
         ([&healthy, &no_leader], 3, "has no leader"),
@@ -131,6 +133,8 @@ fn a_domain_without_a_table_is_not_ok() {
     };
     check(CHECK, &with_row("l1 │ edge │ leaf"), 1, &["no meta leader in the domain of l1"], &[]);
     check(CHECK, &with_row("l1* │ edge │ leaf"), 3, &["marks 2 leaders"], &[]);
+    check(CHECK, &(with_row("l1 │ edge │ leaf") + &sample("healthy.txt")), 1, &["domain of l1"], &[]);
+    check(CHECK, &(with_row("l1* │ edge │ leaf") + &sample("healthy.txt")), 3, &["marks 2 leaders"], &[]);
     check(CHECK, &with_row("l1 │ l1 │ leaf"), 0, &[], &[]);
 }
 
@@ -164,4 +168,84 @@ fn incomplete_and_unrelated_output_gets_a_specific_error() {
     }
     check(&["view", "--from", "-"], &sample("server-list.json"), 1, &[], &["error: "]);
     check(CHECK, &leader.replace("\"cluster_size\": 3", "\"cluster_size\": 5"), 3, &["not complete"], &[]);
+}
+
+/// Returns the replies of the servers in `healthy.txt` or `down.txt`, starting with the leader's.
+fn replies(is_down: bool, second: u32) -> Vec<Value> {
+    let rows = [row("n1", json!({})), row("n3", json!({"offline": is_down}))];
+    let mut replies = vec![member("n2", Some("n2"), 3, &rows), member("n1", Some("n2"), 3, &[])];
+    replies.extend((!is_down).then(|| member("n3", Some("n2"), 3, &[])));
+    for reply in &mut replies {
+        let time = format!("2026-11-22T12:{:02}:{:02}Z", second / 60, second % 60);
+        (reply["server"]["time"], reply["data"]["now"]) = (json!(time), json!(time));
+        (reply["server"]["domain"], reply["data"]["config"]["domain"]) = (json!("hub"), json!("hub"));
+    }
+    replies
+}
+
+fn jsz(is_down: bool, second: u32) -> String {
+    format!("{:#}", replies(is_down, second)[0]["data"])
+}
+
+fn with_timestamp(is_down: bool, second: u32) -> Vec<String> {
+    vec![jsz(is_down, second), lines(&replies(is_down, second))]
+}
+
+fn without_timestamp(is_down: bool) -> Vec<String> {
+    let meta = &replies(is_down, 0)[0]["data"]["meta_cluster"];
+    let report = sample(if is_down { "down.txt" } else { "healthy.txt" });
+    vec![report, format!("\"meta_cluster\": {meta:#}"), format!("{meta:#}")]
+}
+
+/// Checks every pair in both orders, with and without quoting the lower part.
+fn check_mails(ones: &[String], others: &[String], code: i32) {
+    for (one, other) in ones.iter().flat_map(|one| others.iter().map(move |other| (one, other))) {
+        for (upper, lower, quote) in
+            [(one, other, ""), (other, one, ""), (one, other, "> "), (other, one, "> ")]
+        {
+            let mail = format!("{upper}\n\nKim wrote:\n{}", each_line(lower, quote, "\n"));
+            let said = feed(CHECK, mail.as_bytes());
+            assert_eq!(said.code, Some(code), "{said:?}\n{mail}");
+        }
+    }
+}
+
+#[test]
+fn outage_wins_in_any_mix() {
+    let [outages, healthy] = [(true, 20), (false, 10)]
+        .map(|(is_down, second)| [without_timestamp(is_down), with_timestamp(is_down, second)].concat());
+    check_mails(&outages, &healthy, 2);
+}
+
+#[test]
+fn healthy_mix_is_ok() {
+    let healthy = [without_timestamp(false), with_timestamp(false, 10)].concat();
+    check_mails(&healthy, &[sample("healthy.txt"), jsz(false, 300)], 0);
+}
+
+#[test]
+fn only_a_later_view_of_the_group_ends_an_outage() {
+    check_mails(&with_timestamp(true, 10), &with_timestamp(false, 20), 0);
+    let outage = [jsz(true, 10)];
+    check_mails(&outage, &[format!("{}\n{}", jsz(false, 300), sample("healthy.txt"))], 0);
+    let other_domain = jsz(false, 300).replace("hub", "edge").replace("Nn2", "Nedge");
+    let before_restart = jsz(false, 0).replace("Nn2", "Nold");
+    let follower = format!("{}\n{}", replies(false, 300)[1]["data"], sample("healthy.txt"));
+    check_mails(&outage, &[jsz(false, 10), other_domain, before_restart, follower], 2);
+}
+
+#[test]
+fn partial_evidence_of_an_outage_is_not_ok() {
+    let (healthy, offline) = ([sample("healthy.txt"), jsz(false, 10)], sample("offline.json"));
+    let leaderless = r#"{"name": "c1", "cluster_size": 3}"#.to_owned();
+    let without_top = offline[offline.find("\"replicas\"").unwrap()..].to_owned();
+    check_mails(&[leaderless, without_top], &healthy, 1);
+    check_mails(&[sample("no-leader.txt"), offline[..200].to_owned()], &healthy, 3);
+}
+
+#[test]
+fn report_in_oversized_input_is_not_ok() {
+    let mut large = replies(false, 10)[0]["data"].take();
+    large["account_details"] = json!([{"name": "x".repeat(300 << 10)}]);
+    check(CHECK, &format!("{large}\n{}", sample("down.txt")), 1, &["may show an outage"], &[]);
 }

@@ -1,14 +1,17 @@
 //! Finds `meta_cluster` objects that were copied or filtered out of `/jsz`.
 
+use std::ops::Range;
+
 use serde_json::Value;
 
 use super::{Snapshot, Unusable};
 use crate::base::name::parser_error;
 
-pub(super) const KEY: &str = "\"meta_cluster\"";
+const KEY: &str = "\"meta_cluster\"";
 const COPY_AGAIN: &str = "pass the complete output of `curl HOST:8222/jsz`, from the meta leader";
 
-pub(super) fn parse(text: &str) -> Result<Vec<Snapshot>, Unusable> {
+/// Returns each excerpt with its position in the text.
+pub(super) fn parse(text: &str) -> Result<Vec<(Snapshot, Range<usize>)>, Unusable> {
     let (mut snapshots, mut end) = (Vec::new(), 0);
     let (mut line, mut counted) = (1, 0);
     for start in starts(text) {
@@ -35,24 +38,32 @@ pub(super) fn parse(text: &str) -> Result<Vec<Snapshot>, Unusable> {
             return Err(unusable("has no `cluster_size`, so peers may be missing from it"));
         }
         end = start + length;
-        snapshots.push(Snapshot { line, summary_line: None, domain: String::new(), meta_cluster });
+        snapshots
+            .push((Snapshot { line, summary_line: None, domain: String::new(), meta_cluster }, start..end));
     }
     Ok(snapshots)
 }
 
 /// Returns the offsets at which the values of `meta_cluster` start.
 fn starts(text: &str) -> Vec<usize> {
-    if !text.contains(KEY) && text.contains("\"cluster_size\"") {
-        // `jq .meta_cluster` prints the object without its key.
-        let starts_line = |at: &usize| *at == 0 || text[..*at].ends_with('\n');
-        return text.match_indices('{').map(|(at, _)| at).filter(starts_line).collect();
-    }
     let values = text.match_indices(KEY).filter_map(|(at, _)| {
         let value = text[at + KEY.len()..].trim_start().strip_prefix(':')?.trim_start();
         // The key can also be part of the `jq` command before the output.
         (!value.starts_with('.')).then_some(text.len() - value.len())
     });
-    values.collect()
+    let bare = text.match_indices('{').map(|(at, _)| at).filter(|at| is_bare_excerpt(text, *at));
+    let mut starts: Vec<usize> = values.chain(bare).collect();
+    starts.sort_unstable();
+    starts
+}
+
+/// `jq .meta_cluster` prints the object without its key, so it is recognized by its first fields.
+fn is_bare_excerpt(text: &str, brace: usize) -> bool {
+    let fields = text[brace + 1..].split(['{', '}']).next().unwrap_or_default();
+    let has_any = |keys: [&str; 2]| keys.iter().any(|key| fields.contains(key));
+    has_any(["\"name\"", "\"leader\""])
+        && has_any(["\"replicas\"", "\"cluster_size\""])
+        && !text[..brace].trim_end().ends_with("\":")
 }
 
 /// Returns the length of the object at the start of `text`, and a copy of it without trailing commas.

@@ -13,7 +13,7 @@ use crate::observe::view::RemarkKind;
 
 pub(super) const RUN_REPORT: &str = "run `nats server report jetstream` in the system account, without filters, \
     and pass its complete output";
-const NO_LEADER: &str = "No cluster meta leader found";
+pub(super) const NO_LEADER: &str = "No cluster meta leader found";
 const COMPACTED: &str = "the server names in the table are shortened or edited, so the leader's ID and the names \
     in suggested commands may be wrong; `nats server report jetstream --no-compact` prints the full names";
 
@@ -38,18 +38,14 @@ struct Summary<'a> {
 
 pub(super) fn parse(text: &str) -> Result<Reports, Unusable> {
     let mut lines = (1..).zip(text.lines()).filter(|(_, line)| !line.is_empty());
-    let (mut reports, mut summary, mut no_leader) = (Reports::default(), None::<Summary<'_>>, None);
+    let (mut reports, mut summaries) = (Reports::default(), Vec::<Summary<'_>>::new());
     let (mut is_compacted, mut follows_border) = (false, false);
     while let Some((at, line)) = lines.next() {
         let row = cells(line);
         if table::is_title(line) {
             let table = table::parse((at, line), &mut lines)?;
             is_compacted |= table.is_compacted;
-            if no_leader.take().is_some() {
-                let caveat = "an earlier report in the input found no meta leader, and was not evaluated";
-                reports.remarks.push((RemarkKind::Caveat, caveat.to_owned()));
-            }
-            reports.snapshots.push(snapshot(at, table, summary.as_mut()));
+            reports.snapshots.push(snapshot(at, table, summaries.last_mut()));
         } else if line.trim_start_matches(['#', ' ']).starts_with(TITLE)
             && is_borderless(lines.clone().next())
         {
@@ -64,22 +60,21 @@ pub(super) fn parse(text: &str) -> Result<Reports, Unusable> {
         } else if table::is_peer_row(&row) {
             return Err(table::damaged(at, "is cut off at the top"));
         } else if line.contains(NO_LEADER) {
-            no_leader = Some(line);
+            return Err(without_leader(line));
         } else if row.first().is_some_and(|title| title.starts_with("JetStream Summary")) {
-            summary = Some(Summary { line: at, ..Summary::default() });
+            summaries.push(Summary { line: at, ..Summary::default() });
         } else if ["Server", "Cluster", "Streams"].iter().all(|header| row.contains(header)) {
-            summary = Some(Summary { line: at, headers: row, ..Summary::default() });
-        } else if let Some(summary) = summary.as_mut().filter(|summary| summary.continues_with(&row)) {
+            // The headers belong to the title above them, if that was copied too.
+            summaries.pop_if(|summary| summary.headers.is_empty());
+            summaries.push(Summary { line: at, headers: row, ..Summary::default() });
+        } else if let Some(summary) = summaries.last_mut().filter(|summary| summary.continues_with(&row)) {
             summary.rows.push(row);
         } else if let ([title], true) = (&row[..], follows_border) {
             reports.other_table.get_or_insert_with(|| Name::new(title));
         }
         follows_border = is_border(line);
     }
-    if let Some(line) = no_leader {
-        return Err(without_leader(line));
-    }
-    if let Some(summary) = summary {
+    for summary in summaries {
         summary.check_complete()?;
         reports.remarks.extend(summary.leaderless_domains().map(|warning| (RemarkKind::Warning, warning)));
     }
@@ -131,7 +126,7 @@ fn snapshot(line: usize, table: MetaTable, summary: Option<&mut Summary<'_>>) ->
 }
 
 /// The CLI removes the trailing labels that all names in a table share, so one server can appear under two names.
-pub(super) fn is_same_server(one: &str, other: &str) -> bool {
+pub(in crate::shell::files) fn is_same_server(one: &str, other: &str) -> bool {
     one.split('.').zip(other.split('.')).all(|(one, other)| one == other)
 }
 

@@ -1,0 +1,110 @@
+//! Chooses among several views of a meta group. Their order in the text means nothing, because a mail has its newest
+//! part at the top and a chat at the bottom. Only timestamps can make a view outdated, and otherwise the worst counts.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::Report;
+use crate::base::name::Name;
+use crate::present::assessment::Status;
+use crate::shell::files::pasted::is_same_server;
+
+/// Responses that are closer in time than this may come from one round of requests to all servers.
+const ONE_ROUND: Duration = Duration::from_secs(60);
+
+/// Returns the reports that no later one supersedes. `reports` must be sorted by time.
+pub(super) fn without_outdated<'a>(
+    reports: &'a [Report<'a>],
+    status: &impl Fn(&Report<'_>) -> Status,
+) -> Vec<&'a Report<'a>> {
+    // Reducing each server's responses first keeps the comparison of all pairs short.
+    let mut newest = BTreeMap::new();
+    for report in reports {
+        let key = (&report.head.server_id, report.leader(), report.is_leader(), report.time.is_some());
+        let kept = newest.entry(key).or_insert(report);
+        if kept.time < report.time || (kept.data.get() != report.data.get() && status(kept) <= status(report))
+        {
+            *kept = report;
+        }
+    }
+    let is_outdated = |report: &Report<'_>| {
+        let mut later = newest.values().filter(|later| later.supersedes(report)).peekable();
+        // Only a leader can show that a peer is back.
+        later.peek().is_some()
+            && (!report.is_leader() || later.any(|later| later.is_leader()) || status(report) == Status::Ok)
+    };
+    newest.values().copied().filter(|report| !is_outdated(report)).collect()
+}
+
+/// Returns one leader's view of each group, or several if timestamps show that they claimed to lead at the same time.
+pub(super) fn worst_of_each_group<'a>(
+    mut leaders: Vec<&'a Report<'a>>,
+    status: &impl Fn(&Report<'_>) -> Status,
+) -> Vec<&'a Report<'a>> {
+    leaders.sort_by_cached_key(|report| {
+        let offline = report.rows().iter().filter(|row| row.offline).count();
+        (status(report), offline, report.time, report.known_domain().is_some())
+    });
+    let mut worst: Vec<&Report<'_>> = Vec::new();
+    for report in leaders.into_iter().rev() {
+        let is_covered = worst.iter().any(|worse| {
+            worse.has_same_leader(report)
+                || (worse.time.and(report.time).is_none() && worse.shares_group(report))
+        });
+        if !is_covered {
+            worst.push(report);
+        }
+    }
+    worst
+}
+
+impl Report<'_> {
+    /// Returns `None` for an excerpt, or a table that doesn't show its domain.
+    fn known_domain(&self) -> Option<&Name> {
+        Some(&self.reply.server.domain).filter(|domain| self.time.is_some() || !domain.as_str().is_empty())
+    }
+
+    /// Whether `name`, as it appears in `source`, is the leader in this report.
+    fn is_led_by(&self, name: Option<&Name>, source: &Self) -> bool {
+        self.known_domain().zip(source.known_domain()).is_none_or(|(own, theirs)| own == theirs)
+            && self
+                .leader()
+                .zip(name)
+                .is_some_and(|(leader, name)| is_same_server(leader.as_str(), name.as_str()))
+    }
+
+    pub(super) fn has_same_leader(&self, other: &Self) -> bool {
+        self.is_led_by(other.leader(), other)
+    }
+
+    fn shares_group(&self, other: &Self) -> bool {
+        let lists_leader =
+            |list: &Self, of: &Self| list.rows().iter().any(|row| of.is_led_by(row.name.as_ref(), list));
+        self.has_same_leader(other) || lists_leader(self, other) || lists_leader(other, self)
+    }
+
+    /// Whether this is a later state of the same server or group.
+    fn supersedes(&self, other: &Self) -> bool {
+        let Some((now, then)) = self.time.zip(other.time).filter(|(now, then)| now > then) else {
+            return false;
+        };
+        if self.head.server_id == other.head.server_id {
+            return true;
+        }
+        let Some((own, theirs)) = self.reply.jetstream.meta().zip(other.reply.jetstream.meta()) else {
+            return false;
+        };
+        let is_same_group = self.reply.server.domain == other.reply.server.domain
+            && if self.leader().and(other.leader()).is_some() {
+                self.shares_group(other)
+            } else {
+                own.cluster == theirs.cluster
+            };
+        let since = Duration::from_nanos(now.abs_diff(then));
+        // A leader that was cut off goes on claiming to lead, but hears nobody.
+        let heard = own.rows.iter().filter(|row| row.last_contact().is_some_and(|ago| ago < since)).count();
+        let has_led_since =
+            self.is_leader() && (self.has_same_leader(other) || (heard + 1) * 2 > own.rows.len() + 1);
+        is_same_group && (has_led_since || since > ONE_ROUND)
+    }
+}
