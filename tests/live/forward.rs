@@ -15,6 +15,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::{Child, Command};
 
+use crate::cluster::config::User;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
 use crate::cluster::{Cluster, LONG, Layout};
@@ -42,6 +43,23 @@ async fn a_test_takes_the_way_of_a_real_alert_and_tells_which_receiver_does_not_
     assert_eq!(alerts[0]["labels"]["alertname"], "META_001", "{alerts:#}");
     let (_, test) = refusing.sent(1).await.remove(0);
     assert_eq!(test["type"], "io.metawatch.forward.v1.test", "{test:#}");
+}
+
+#[tokio::test]
+async fn no_pings_without_heartbeat_permission() {
+    let subscribe = vec!["metawatch.alert.>".to_owned()];
+    let user = User { account: "SYS", name: "alerts", publish: Vec::new(), subscribe };
+    let cluster = alone(Layout::cluster(1).user(user)).await;
+    let (pager, switch) = (Mock::default(), Mock::default());
+    let [hook, ping] =
+        [pager.listen().await, switch.listen().await].map(|address| format!("http://{address}/"));
+    let credentials = [("NATS_USER", "alerts"), ("NATS_PASSWORD", "alerts")];
+    let forwarder = Forwarder::start_in(&cluster, &["--webhook", &hook, "--ping-url", &ping], &credentials);
+    forwarder.says("pings stop: this user may not subscribe to heartbeats").await;
+    publish(&cluster, &event(1, "firing")).await;
+    assert_eq!(pager.sent(1).await[0].1["state"], "firing");
+    forwarder.stop().await;
+    assert_eq!(switch.requests.lock().unwrap().concat(), "");
 }
 
 /// Starts an https receiver. Returns it with its address and its self-signed certificate.

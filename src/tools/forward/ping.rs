@@ -1,8 +1,9 @@
 //! The dead man's switch: decides when to call `--ping-url`.
 //!
 //! An outside service pages when the pings stop, so a ping means "this forwarder can page". It is withheld while a
-//! critical notification has been waiting for a minute. A forwarder that has no NATS connection keeps pinging as long
-//! as its receivers accept the notification about that.
+//! critical notification has been waiting for a minute, and while the forwarder may not subscribe to heartbeats, without
+//! which it cannot report that all servers are down. A forwarder that has no NATS connection keeps pinging as long as
+//! its receivers accept the notification about that.
 
 use std::time::Duration;
 
@@ -18,6 +19,13 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 /// one that keeps crashing sooner cannot page, and must not ping.
 const FIRST_AFTER: Duration = Duration::from_secs(30);
 
+/// Why the pings have stopped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Withheld {
+    HeartbeatsDenied,
+    NotificationWaiting,
+}
+
 /// The schedule of the pings, and what has been logged about them.
 #[derive(Clone, Debug)]
 pub(crate) struct PingSchedule {
@@ -25,14 +33,14 @@ pub(crate) struct PingSchedule {
     service: String,
     due_at: Stamp,
     has_pinged: bool,
-    is_withheld: bool,
+    withheld: Option<Withheld>,
     is_failing: bool,
 }
 
 impl PingSchedule {
     pub(crate) fn new(service: String, now: Stamp) -> Self {
         let due_at = now.plus(FIRST_AFTER);
-        Self { service, due_at, has_pinged: false, is_withheld: false, is_failing: false }
+        Self { service, due_at, has_pinged: false, withheld: None, is_failing: false }
     }
 
     /// Returns whether to ping now, and a line to log if the pings stop or resume. Call this after every change of
@@ -41,18 +49,29 @@ impl PingSchedule {
         if !now.has_reached(self.due_at) {
             return (false, None);
         }
+        if forward.deaf {
+            let text = "pings stop: this user may not subscribe to heartbeats, so nobody would be paged if all servers \
+                        or watchers failed";
+            let line = Line::error(text.to_owned()).hint("allow the subscription, and restart the forwarder");
+            return self.withhold(Withheld::HeartbeatsDenied, line);
+        }
         match forward.longest_wait(now) {
             Some((since, receiver)) if now.since(since) >= WAIT_MAX => {
                 let text = format!("pings stop: a critical notification has waited a minute for {receiver}");
                 let line = Line::error(text).hint("repair the receiver; the pings then resume by themselves");
-                return (false, (!std::mem::replace(&mut self.is_withheld, true)).then_some(line));
+                return self.withhold(Withheld::NotificationWaiting, line);
             }
             // Waiting times are not saved, so this notification may have been waiting since long before a restart.
             Some(_) if !self.has_pinged => return (false, None),
             Some(_) | None => {}
         }
         (self.due_at, self.has_pinged) = (now.plus(INTERVAL), true);
-        (true, std::mem::take(&mut self.is_withheld).then(|| Line::warn("pings resume")))
+        (true, self.withheld.take().map(|_| Line::warn("pings resume")))
+    }
+
+    /// Skips the ping, and returns the line to log only if the reason is new.
+    fn withhold(&mut self, reason: Withheld, line: Line) -> (bool, Option<Line>) {
+        (false, (self.withheld.replace(reason) != Some(reason)).then_some(line))
     }
 
     /// Handles the outcome of a ping. A failed one is not retried, because the next is only a minute away.
@@ -68,7 +87,7 @@ impl PingSchedule {
         }
     }
 
-    /// When the next ping is due; `None` while it waits for a receiver.
+    /// When the next ping is due; `None` while it is withheld.
     pub(crate) fn next_wake(&self, now: Stamp) -> Option<Stamp> {
         Some(self.due_at).filter(|at| !now.has_reached(*at))
     }

@@ -114,6 +114,21 @@ fn waiting_warnings_and_resolutions_do_not_stop_the_pings() {
 }
 
 #[test]
+fn no_pings_while_heartbeats_are_denied() {
+    let mut it = Pinging::new(&RECEIVERS);
+    (it.stage.forward.deaf, it.hears_heartbeats) = (true, false);
+    it.run(100, &[], |_| OK);
+    it.stage.forward.set_link(LinkState::Lost, at(100));
+    it.run(300, &[], |_| OK);
+    assert_eq!((it.pings.len(), it.logged("may not subscribe to heartbeats")), (0, 1));
+    assert_eq!(it.schedule.next_wake(at(300)), None, "a withheld ping must not busy-loop");
+    it.stage.forward.set_link(LinkState::Up, at(300));
+    it.hears_heartbeats = true;
+    it.run(310, &[], |_| OK);
+    assert_eq!((it.pings.len(), it.logged("pings resume")), (1, 1));
+}
+
+#[test]
 fn alertmanagers_count_as_one_receiver() {
     let [alertmanager, webhook, ..] = RECEIVERS;
     for (failing, pings) in [([0].as_slice(), 5), (&[1], 5), (&[0, 1], 2), (&[2], 2)] {
