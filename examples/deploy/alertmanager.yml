@@ -2,7 +2,7 @@
 # warnings page nobody. Configure your own receiver under `pager`. Under `notice`, configure one that reaches the same
 # people without waking them, such as their chat.
 #
-# If you already have an Alertmanager configuration, keep it. Copy the two entries under `routes` to the top of your own
+# If you already have an Alertmanager configuration, keep it. Copy the entries under `routes` to the top of your own
 # `routes`, name your receivers in them, and run `amtool check-config` before you reload. They match no other alerts.
 #
 # If both `forward` and the rules report a fault, each of them pages. `metawatch example compose/prometheus.yml` shows
@@ -28,10 +28,17 @@ route:
       # Don't raise this. Alertmanager misses a resolution during a silence and mistakes that server's next crash for
       # the old one, so the new crash pages only when the notification is repeated.
       repeat_interval: 15m
-    # Lost messages are detected only after the server's critical alert has resolved.
-    - matchers: ['alertname="META_109"']
+    # These warnings need attention although every server is online: a missing route or gateway link (META_104), a
+    # replica that is down or missing messages (META_107), and lost messages (META_109).
+    - matchers: ['alertname=~"META_(104|107|109)"']
       receiver: notice
-      group_by: [system, group]
+      group_by: [alertname, system, group]
+      group_wait: 1s
+      repeat_interval: 24h
+    # The same warnings from the rules, in case you run no forwarder.
+    - matchers: ['alertname="MetawatchIncident"', 'check=~"META_(104|107|109)"']
+      receiver: notice
+      group_by: [job, check]
       group_wait: 1s
       repeat_interval: 24h
 
@@ -43,5 +50,5 @@ receivers:
   - name: notice
     webhook_configs:
       - url: http://127.0.0.1:5001/
-        # This alert also resolves if the messages haven't been restored.
+        # META_109 also resolves if the messages haven't been restored.
         send_resolved: false

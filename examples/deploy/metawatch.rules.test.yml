@@ -113,6 +113,20 @@ tests:
               summary: META_002 is firing (2 open)
               description: The status page and `metawatch check` say what it is about and what to do.
 
+  - name: an unreachable meta group pages until it is back
+    interval: 15s
+    input_series:
+      - { series: 'metawatch_incidents{job="metawatch",instance="a",check="META_101",severity="critical",state="firing"}', values: '0 0 1x7 0x4' }
+    alert_rule_test:
+      - eval_time: 90s
+        alertname: MetawatchIncident
+        exp_alerts:
+          - exp_labels: { severity: critical, job: metawatch, check: META_101 }
+            exp_annotations:
+              summary: META_101 is firing (1 open)
+              description: The status page and `metawatch check` say what it is about and what to do.
+      - { eval_time: 3m, alertname: MetawatchIncident }
+
   - name: a leader that changes all the time
     interval: 15s
     input_series:

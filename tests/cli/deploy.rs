@@ -204,14 +204,19 @@ fn the_route_pages_for_every_critical_alert_of_ours_and_for_nothing_else() {
     let checks = metawatch::check::CHECKS.iter();
     let ours = of_rules.chain(checks.map(|check| check.code)).chain(["MetawatchQuiet"]);
     let others = [
+        ("META_104", "warning", "notice"),
+        ("META_107", "warning", "notice"),
         ("META_109", "warning", "notice"),
+        ("MetawatchIncident check=META_104", "warning", "notice"),
+        ("MetawatchIncident check=META_002", "warning", "nobody"),
+        ("MetawatchIncident check=META_101", "critical", "pager"),
         ("META_001", "warning", "nobody"),
         ("DiskFull", "critical", "nobody"),
     ];
     for (name, severity, receiver) in ours.map(|name| (name, "critical", "pager")).chain(others) {
         let mut amtool = Command::new("amtool");
         amtool.args(["config", "routes", "test", "--config.file", "examples/deploy/alertmanager.yml"]);
-        amtool.args([format!("alertname={name}"), format!("severity={severity}")]).current_dir(root());
+        amtool.args(format!("alertname={name} severity={severity}").split(' ')).current_dir(root());
         let Some(output) = output(&mut amtool, "the route of the Alertmanager") else { return };
         assert_eq!(String::from_utf8_lossy(&output.stdout).trim(), receiver, "{name} {severity}");
     }
