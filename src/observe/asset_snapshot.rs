@@ -134,6 +134,8 @@ pub(super) struct StreamSettings {
     /// Whether it has an age, size or count limit. Each server enforces it by its own clock, and applies a change
     /// to it at its own moment, so the replicas can start at different sequences.
     pub(super) has_limit: bool,
+    /// 0 if it has no age limit.
+    pub(super) max_age_ns: i64,
     /// Whether messages can have their own time to live.
     pub(super) has_ttls: bool,
     pub(super) retention: Retention,
@@ -158,6 +160,8 @@ pub(super) struct Replica {
     pub(super) sequence: u64,
     pub(super) messages: u64,
     pub(super) subjects: u64,
+    /// The age of its oldest message by its server's clock; 0 if it is empty or gives no timestamp.
+    pub(super) oldest_age_ns: i64,
     /// A count that grows at least as fast as the Raft log: messages stored and removed, or delivered and
     /// acknowledged.
     pub(super) work: u64,

@@ -17,6 +17,12 @@ use crate::support::{Random, say};
 const TOPICS: [&str; 3] = ["order", "mail", "debug"];
 /// The gate is asked about the first of the three servers.
 const STOPPING: usize = 0;
+/// Limits that no queue here comes near, so they explain no missing message.
+const LIMITS: [(&str, u64); 3] = [
+    ("/config/max_age", 604_800_000_000_000),
+    ("/config/max_msgs", 1_000_000),
+    ("/config/max_bytes", 1 << 30),
+];
 
 #[derive(Clone, Debug)]
 struct Consumer {
@@ -25,13 +31,14 @@ struct Consumer {
     leader: usize,
     /// It has acknowledged all its messages up to this sequence.
     ack_floor: u64,
-    /// Whether it reads on while the gate asks. Otherwise its backlog grows.
+    /// Whether it reads as fast as messages arrive, however far behind it is. Otherwise its backlog grows.
     keeps_up: bool,
 }
 
 #[derive(Clone, Debug)]
 struct Queue {
     is_work_queue: bool,
+    limit: Option<(&'static str, u64)>,
     /// Whether each message has a subject of its own, as `order.17`. The filters then have a wildcard.
     has_numbered_subjects: bool,
     /// The topics of the messages, which repeat.
@@ -80,13 +87,15 @@ impl Queue {
         // The filters of a work queue must not overlap.
         let filters = filters[random.below(if is_work_queue { 3 } else { 5 })];
         let consumer = |topic: &Option<usize>| {
-            let keeps_up = random.one_in(3);
-            let ack_floor = if keeps_up { last } else { up_to(random, last) * up_to(random, 1) };
+            let keeps_up = random.one_in(2);
+            let is_current = keeps_up && random.one_in(2);
+            let ack_floor = if is_current { last } else { up_to(random, last) * up_to(random, 1) };
             Consumer { topic: *topic, leader: random.below(3), ack_floor, keeps_up }
         };
         let consumers = filters.iter().map(consumer).collect();
         let (kinds, rate) = (1 + random.below(TOPICS.len()), [0, 10, 100][random.below(3)]);
         let mut queue = Self {
+            limit: LIMITS.get(random.below(LIMITS.len() + 1)).copied(),
             has_numbered_subjects: random.one_in(2),
             topics: (0..17).map(|_| random.below(kinds)).collect(),
             skew: if rate == 100 { 3 * random.below(2) } else { 0 },
@@ -143,6 +152,11 @@ impl Queue {
         for consumer in later.consumers.iter_mut().filter(|consumer| consumer.keeps_up) {
             consumer.ack_floor += published.saturating_sub(2);
         }
+        // A missing message stops mattering once every consumer has acknowledged it.
+        later.holes = self
+            .holes
+            .each_ref()
+            .map(|hole| hole.iter().copied().filter(|seq| later.is_awaited(*seq)).collect());
         later
     }
 
@@ -163,6 +177,9 @@ impl Queue {
             "/config/retention",
             if self.is_work_queue { "workqueue" } else { "interest" },
         );
+        if let Some((limit, value)) = self.limit {
+            world.change(number, "S", limit, value);
+        }
         let name = |server: usize| format!("s{}", server + 1);
         let row = |other: usize| json!({"peer": PeerId::of_server(&name(other)), "active": 1});
         let consumer = |(index, consumer): (usize, &Consumer)| {
@@ -247,22 +264,27 @@ impl Queue {
         let sampled = [1_200, 1_500].map(|ms| self.after(self.rate * ms / 1_000));
         let unseen_hole = |server| sampled[0].unseen_hole(server).min(sampled[1].unseen_hole(server));
         let is_whole = |server: usize| self.holes[server].is_empty();
-        let fewer = |server: usize| self.stored(STOPPING).len().saturating_sub(self.stored(server).len());
-        let lacking = || (1..3).filter(|server| !self.holes[*server].is_subset(&self.holes[STOPPING]));
+        // Consumers advance during the call, so a refusal may rest on any moment, but an OK only on what lasts.
+        let fewer_at = |server: usize| {
+            [self, &sampled[0], &sampled[1]]
+                .map(|it| it.stored(STOPPING).len().saturating_sub(it.stored(server).len()))
+        };
+        let was_short = |server: usize| fewer_at(server).iter().any(|fewer| *fewer > 0);
+        let stays_short = |server: usize| fewer_at(server).iter().all(|fewer| *fewer > self.skew);
+        let holes = &sampled[1].holes;
+        let lacking = || (1..3).filter(|server| !holes[*server].is_subset(&holes[STOPPING]));
         let reasons = || decision.blocking.iter().flat_map(|it| &it.quorum.because);
         let is_blamed =
             |server: usize| reasons().any(|why| why.starts_with(&format!("s{} lacks", server + 1)));
         match decision.safety() {
             _ if (1..3).any(|server| is_whole(server) && is_blamed(server)) => Outcome::WholeReplicaBlamed,
             Safety::Unsafe if (1..3).any(is_blamed) => Outcome::RefusedForAHole,
-            Safety::Unknown if strict && (1..3).all(|server| fewer(server) > 0) => Outcome::FullestKept,
+            Safety::Unknown if strict && (1..3).all(was_short) => Outcome::FullestKept,
             Safety::Unsafe | Safety::Unknown => Outcome::NotAllowedWithoutReason,
-            Safety::Safe if strict && (1..3).all(|server| fewer(server) > self.skew) => Outcome::FalseOk,
+            Safety::Safe if strict && (1..3).all(stays_short) => Outcome::FalseOk,
             // A replica with a hole may stop if a whole one stays.
             Safety::Safe if !is_whole(STOPPING) && (1..3).any(is_whole) => Outcome::Allowed,
-            Safety::Safe
-                if decision.diverged.is_empty() && (1..3).any(|server| fewer(server) > self.skew) =>
-            {
+            Safety::Safe if decision.diverged.is_empty() && (1..3).any(stays_short) => {
                 Outcome::DifferenceNotNamed
             }
             Safety::Safe => lacking().map(unseen_hole).max().unwrap_or(Outcome::Allowed),
@@ -293,6 +315,7 @@ fn the_gate_blames_no_whole_replica_and_passes_only_holes_of_the_stated_kinds() 
 fn orders(topics: &[usize], last: u64, rate: u64, leader: usize) -> Queue {
     Queue {
         is_work_queue: false,
+        limit: None,
         has_numbered_subjects: true,
         topics: topics.to_vec(),
         skew: 0,
@@ -313,6 +336,19 @@ fn a_growing_backlog_does_not_excuse_the_holes_of_two_new_replicas() {
             Safety::Unsafe,
             "{rate}"
         );
+    }
+}
+
+#[test]
+fn lagging_consumer_blocks_until_past_gap() {
+    for limit in LIMITS {
+        let mut queue = Queue { limit: Some(limit), ..orders(&[0], 800, 10, 0) };
+        queue.consumers[0].keeps_up = true;
+        queue.holes[2] = (100..200).collect();
+        // The consumer is before the gap, reaches it during the call, is inside it, and has passed it.
+        let answers =
+            [0, 95, 150, 210].map(|read| queue.after(read).ask_gate(false, &mut Random::new(0)).safety());
+        assert_eq!(answers, [Safety::Unsafe, Safety::Unsafe, Safety::Unsafe, Safety::Safe], "{limit:?}");
     }
 }
 

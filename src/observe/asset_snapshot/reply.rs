@@ -130,6 +130,7 @@ struct Origin {
 struct State {
     #[serde(default)]
     first_seq: u64,
+    first_ts: Option<Box<str>>,
     last_seq: u64,
     messages: u64,
     #[serde(default)]
@@ -273,6 +274,13 @@ impl StreamConfig {
     }
 }
 
+impl State {
+    fn oldest_age_ns(&self, now_ns: i64) -> i64 {
+        let first_ns = wall_ns(self.first_ts.as_deref());
+        if self.messages > 0 && first_ns > 0 { now_ns.saturating_sub(first_ns).max(0) } else { 0 }
+    }
+}
+
 impl ConsumerConfig {
     /// A client makes its ephemeral consumer again, as a KV watch does, and nobody can edit one.
     fn is_meant_to_last(&self) -> bool {
@@ -386,11 +394,12 @@ impl AssetSnapshot {
                 own,
                 &State::default(),
                 delivered.consumer_seq.saturating_add(ack_floor.consumer_seq),
+                now_ns,
             );
         }
         let asset = self.assets.entry(key).or_default();
         let work = state.last_seq.saturating_mul(2).saturating_sub(state.messages);
-        asset.add(server, cluster, &state, work);
+        asset.add(server, cluster, &state, work, now_ns);
         asset.created_ns = asset.created_ns.max(wall_ns(created.as_deref()));
         asset.listed_ns = asset.listed_ns.max(now_ns);
         if let Some(config) = config {
@@ -451,6 +460,7 @@ impl StreamSettings {
         self.in_memory |= config.storage.as_str() == "memory";
         self.is_mirror |= config.mirror.is_some();
         self.has_limit |= config.max_age > 0 || config.max_bytes > 0 || config.max_msgs > 0;
+        self.max_age_ns = self.max_age_ns.max(config.max_age);
         self.allows_deletes |= !config.deny_delete;
         self.has_ttls |= config.allow_msg_ttl;
         self.retention = config.retention();
@@ -459,7 +469,7 @@ impl StreamSettings {
 }
 
 impl Asset {
-    fn add(&mut self, server: PeerId, cluster: Cluster, state: &State, work: u64) {
+    fn add(&mut self, server: PeerId, cluster: Cluster, state: &State, work: u64, now_ns: i64) {
         self.migrating |= cluster.desired.is_some();
         self.replicas.reserve_exact(1);
         self.replicas.push(Replica {
@@ -472,6 +482,7 @@ impl Asset {
             sequence: state.last_seq,
             messages: state.messages,
             subjects: state.num_subjects,
+            oldest_age_ns: state.oldest_age_ns(now_ns),
             work,
         });
         self.raft_group = self.raft_group.take().or(cluster.raft_group);

@@ -25,6 +25,8 @@ const WHOLE_LEAD: usize = 3;
 const HOLE_SAMPLES_MIN: usize = 5;
 /// A server removes the messages whose own time to live is over at most four times a second.
 const TTL_STEP: Duration = Duration::from_millis(300);
+/// A message this close to its `max_age` may already be gone on a server whose clock is ahead.
+const EXPIRY_MARGIN_NS: i64 = 60_000_000_000;
 
 /// Returns what the next sample must cover; `None` if no more is needed, or none can be had.
 pub(crate) fn sample_wanted(earlier: &AssetSnapshot, later: &AssetSnapshot) -> Option<SampleScope> {
@@ -161,6 +163,8 @@ struct Pair<'a> {
     /// The counts of both in the two snapshots.
     listed: [(ReplicaCounts, ReplicaCounts); 2],
     is_listed_twice: bool,
+    /// The age of the oldest message on `peer` in the later snapshot.
+    oldest_age_ns: i64,
 }
 
 impl<'a> Pair<'a> {
@@ -175,7 +179,17 @@ impl<'a> Pair<'a> {
         let counts = |asset: &Asset| Some((asset.replica(peer)?.counts(), asset.replica(other)?.counts()));
         let listed @ [then, now] = [counts(before)?, counts(asset)?];
         let is_listed_twice = !std::ptr::eq(before, asset);
-        let pair = Self { before, samples: &asset.samples, apart, peer, other, listed, is_listed_twice };
+        let oldest_age_ns = asset.replica(peer)?.oldest_age_ns;
+        let pair = Self {
+            before,
+            samples: &asset.samples,
+            apart,
+            peer,
+            other,
+            listed,
+            is_listed_twice,
+            oldest_age_ns,
+        };
         (peer != other && now.1.last >= then.0.last && now.0.last >= then.1.last).then_some(pair)
     }
 
@@ -234,7 +248,7 @@ impl<'a> Pair<'a> {
         if fewer > passing {
             votes.fewer.push(fewer - passing);
             let is_beyond_expiry =
-                fewer > expired(if self.limits_explain_front(own, fewer) { in_front } else { 0 });
+                fewer > expired(if self.limits_explain_front(other) { in_front } else { 0 });
             match need::is_below_need(self.before, self.peer, self.other, samples) {
                 Some(true) if is_beyond_expiry => votes.below_need += 1,
                 Some(_) => votes.enough += 1,
@@ -268,13 +282,17 @@ impl<'a> Pair<'a> {
         }
     }
 
-    /// Whether the stream's limits can explain why a replica with `fewer` messages starts at a later sequence.
-    fn limits_explain_front(&self, own: ReplicaCounts, fewer: u64) -> bool {
+    /// Whether the stream's limits can explain why the replica starts at a later sequence than the `other` one.
+    fn limits_explain_front(&self, other: ReplicaCounts) -> bool {
         let settings = self.before.settings;
-        // A restart can drop the entire backlog of a queue, which is also a difference at the front. A changed limit
-        // accounts for only a few messages.
-        let has_lost_backlog = settings.retention != Retention::Limits && fewer > own.messages;
-        settings.has_ttls || (settings.has_limit && !has_lost_backlog)
+        // Everything before the replica's own oldest message is older still. The other replica's oldest message
+        // would prove nothing, because a whole backlog of recent messages can follow it.
+        let is_expiring =
+            settings.max_age_ns > 0 && self.oldest_age_ns >= settings.max_age_ns - EXPIRY_MARGIN_NS;
+        // A raised limit must not excuse a queue, where every gap moves to the front just as a consumer needs it.
+        let may_have_raised_limit =
+            settings.retention == Retention::Limits && settings.has_limit && other.front() > 1;
+        settings.has_ttls || is_expiring || may_have_raised_limit
     }
 
     /// Returns how many messages with their own time to live one server may have removed before the other.

@@ -48,15 +48,17 @@ fn a_replica_has_holes_only_if_another_keeps_what_it_lacks() {
     let for_a_day: Edit = |cluster| cluster.change_all("S", "/config/max_age", DAY_NS);
     let expiring: Edit = |cluster| cluster.change_all("S", "/config/max_age", 600_000_000_000_u64);
     let (plain, whole): (Edit, _) = (|_| {}, [1, 1000, 1000]);
+    let trimmed = [291, 1000, 710];
     let stores = |cluster: &mut FakeCluster, all: [[u64; 3]; 3]| {
         (1..).zip(all).for_each(|(at, it)| cluster.store(at, "S", it))
     };
-    let cases: [(&str, Edit, _, Edit, _); 12] = [
+    let cases: [(&str, Edit, _, Edit, _); 13] = [
         ("a block is lost", plain, [whole, whole, [1, 1000, 700]], plain, [InSync, InSync, Holes]),
         ("on the leader", plain, [[1, 1000, 700], whole, whole], plain, [Holes, InSync, InSync]),
         ("on two", plain, [whole, [1, 1000, 700], [1, 1000, 700]], plain, [InSync, Holes, Holes]),
         ("the first block", plain, [whole, whole, [301, 1000, 700]], plain, [InSync, InSync, Holes]),
-        ("max_age was raised", for_a_day, [whole, whole, [301, 1000, 700]], plain, [InSync; 3]),
+        ("far from max_age", for_a_day, [whole, whole, [301, 1000, 700]], plain, [InSync, InSync, Holes]),
+        ("max_age was raised", for_a_day, [trimmed, trimmed, [301, 1000, 700]], plain, [InSync; 3]),
         ("a clock is ahead", expiring, [whole, whole, [301, 1000, 700]], plain, [InSync; 3]),
         ("a block, during expiry", expiring, [whole, whole, [11, 1000, 690]], plain, [InSync, InSync, Holes]),
         ("a block of a queue", queue, [whole, whole, [1, 1000, 700]], plain, [InSync, InSync, Holes]),

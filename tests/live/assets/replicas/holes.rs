@@ -3,9 +3,10 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use async_nats::HeaderMap;
+use async_nats::{HeaderMap, Request};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -27,7 +28,7 @@ const BUCKET: &str = "KV_PRICES";
 const SESSIONS: &str = "$MQTT_sess";
 /// A log of which s2 and s3 lose the same block.
 const TRACKS: &str = "TRACKS";
-/// A log without limits, of which s2 loses the first block.
+/// A log that has not reached its limit, of which s2 loses the first block.
 const LEDGER: &str = "LEDGER";
 /// A stream with one message per subject, in which a crash brings deleted tasks back.
 const TASKS: &str = "TASKS";
@@ -53,7 +54,6 @@ async fn holes_block_and_alert_and_leftovers_are_only_named() {
 
     site.stream_with_small_blocks(TRACKS, 3).await;
     site.stream_with_small_blocks(LEDGER, 3).await;
-    site.api(&format!("STREAM.UPDATE.{LEDGER}"), json!({"name": LEDGER, "num_replicas": 3})).await;
     site.lose_blocks("s3", &[(TRACKS, 2)]).await;
     site.lose_blocks("s2", &[(TRACKS, 2), (LEDGER, 1)]).await;
     let (orders, _publisher) = site.empty_a_replica_on_s2().await;
@@ -91,6 +91,33 @@ async fn a_gap_in_one_of_five_replicas_blocks_every_stop_but_its_own() {
     site.lose_blocks("s2", &[(TRACKS, 2)]).await;
     allowed(&site.urls, ADMIN, "s2").await;
     site.expect_blocking("s5", TRACKS, "s2 lacks").await;
+}
+
+#[tokio::test]
+async fn lagging_worker_keeps_backlog() {
+    const JOBS: &str = "JOBS";
+    let mut site = Site::start(Layout::cluster(3), "2.12.8").await;
+    site.app = Application(connect(&site.cluster.url("s3"), "app").await);
+    let config = json!({"num_replicas": 3, "retention": "workqueue", "max_bytes": 120_000,
+        "max_age": 604_800_000_000_000_u64});
+    site.stream(JOBS, config, 800).await;
+    let config = json!({"durable_name": "worker", "ack_policy": "explicit"});
+    site.api(&format!("CONSUMER.CREATE.{JOBS}.worker"), json!({"stream_name": JOBS, "config": config})).await;
+    site.lose_blocks("s2", &[(JOBS, 2)]).await;
+    site.move_consumer_off_s2(JOBS).await;
+    let [total, incomplete, _] = site.counts(JOBS).await;
+    let block = total - incomplete;
+    site.expect_blocking("s1", JOBS, &format!("s2 lacks {block} messages")).await;
+
+    // With the worker inside the second block, s2 merely starts at a later sequence.
+    site.work_off(JOBS, 1..=2 * block - 20).await;
+    site.expect_blocking("s1", JOBS, "s2 lacks 20 messages").await;
+
+    site.work_off(JOBS, 2 * block - 19..=2 * block).await;
+    allowed(&site.urls, ADMIN, "s1").await;
+    site.restart("s1").await;
+    allowed(&site.urls, ADMIN, "s2").await;
+    site.work_off(JOBS, 2 * block + 1..=total).await;
 }
 
 /// What metawatch must answer.
@@ -159,6 +186,17 @@ impl Site {
             self.app.insist(&wanted, &json!(number)).await.unwrap();
         }
         self.keep_publishing(format!("{name}.other"))
+    }
+
+    /// Expects the worker to receive exactly these sequences next, and acknowledges them.
+    async fn work_off(&self, stream: &str, sequences: RangeInclusive<u64>) {
+        let next = format!("$JS.API.CONSUMER.MSG.NEXT.{stream}.worker");
+        for sequence in sequences {
+            let request = Request::new().inbox(self.app.0.new_inbox());
+            let ack = self.app.0.send_request(next.clone(), request).await.unwrap().reply.unwrap();
+            assert_eq!(ack.split('.').nth(5), Some(&*sequence.to_string()), "{ack}");
+            self.app.0.request(ack, "".into()).await.unwrap();
+        }
     }
 
     fn keep_publishing(&self, subject: String) -> JoinSet<()> {

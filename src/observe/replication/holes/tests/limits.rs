@@ -1,6 +1,6 @@
 //! Streams whose limits or deletes make healthy replicas differ.
 
-use super::{Difference, Edit, bucket, compare, interest, store};
+use super::{Difference, Edit, bucket, compare, interest, store, work_queue};
 
 const LIMITS: [&str; 3] = ["/config/max_age", "/config/max_bytes", "/config/max_msgs"];
 
@@ -18,14 +18,57 @@ fn growing(setup: Edit, limit: Option<&'static str>, rate: u64, front: u64, insi
 }
 
 #[test]
-fn a_difference_at_the_front_is_a_gap_only_without_limits() {
-    let setups: [Edit; 2] = [|_| {}, interest];
-    for (setup, rate) in setups.into_iter().flat_map(|setup| [(setup, 0), (setup, 10)]) {
-        assert_eq!(growing(setup, None, rate, 4, 0).0, [3]);
+fn raised_limit_excuses_front_of_log() {
+    for rate in [0, 10] {
+        assert_eq!(growing(|_| {}, None, rate, 4, 0).0, [3]);
         for limit in LIMITS {
-            assert_eq!(growing(setup, Some(limit), rate, 4, 0), (vec![], true), "{limit}");
-            assert_eq!(growing(setup, Some(limit), rate, 4, 1).0, [3], "{limit}");
+            assert_eq!(growing(|_| {}, Some(limit), rate, 4, 0), (vec![], true), "{limit}");
+            assert_eq!(growing(|_| {}, Some(limit), rate, 4, 1).0, [3], "{limit}");
         }
+    }
+}
+
+#[test]
+fn gap_at_front_of_queue() {
+    for queue in [interest, work_queue] {
+        for limit in LIMITS.map(Some).into_iter().chain([None]) {
+            for (rate, inside) in [(0, 0), (10, 0), (0, 1), (10, 1)] {
+                assert_eq!(growing(queue, limit, rate, 4, inside).0, [3], "{limit:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn lost_first_block_below_limit() {
+    for limit in LIMITS {
+        let found = compare(
+            |cluster| cluster.change_all("S", limit, 86_400_000_000_000_u64),
+            |cluster, _| store(cluster, [[1, 900, 900], [1, 900, 900], [301, 900, 600]]),
+        );
+        assert_eq!(found.holed, [3], "{limit}");
+    }
+}
+
+#[test]
+fn max_age_excuses_only_expiring_messages() {
+    // The oldest message of s1 and s2 is about to expire. `age` is that of the oldest message on s3.
+    for (what, max_age, age, counts, holed) in [
+        ("clock skew", 3_600_u64, Some(3_550), [305, 1_000, 696], &[][..]),
+        ("clock skew and a gap", 3_600, Some(3_550), [305, 1_000, 695], &[3]),
+        ("recent messages are missing too", 3_600, Some(3_530), [321, 1_000, 680], &[3]),
+        ("no timestamp", 3_600, None, [305, 1_000, 696], &[3]),
+        ("emptied", 3_600, Some(3_599), [1_001, 1_000, 0], &[3]),
+        ("all messages expire within seconds", 10, None, [1_001, 1_000, 0], &[]),
+    ] {
+        let found = compare(interest, |cluster, _| {
+            cluster.change_all("S", "/config/max_age", max_age * 1_000_000_000);
+            cluster.change_all("S", "/state/first_ts", cluster.ago(max_age));
+            let first_ts = age.map_or("0001-01-01T00:00:00Z".to_owned(), |age| cluster.ago(age));
+            cluster.change(3, "S", "/state/first_ts", first_ts);
+            store(cluster, [[301, 1_000, 700], [301, 1_000, 700], counts]);
+        });
+        assert_eq!(found.holed, holed, "{what}");
     }
 }
 
