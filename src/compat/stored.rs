@@ -46,7 +46,7 @@ fn released_runs_open_whole() {
 
 #[test]
 fn the_files_of_later_releases_open_whole() {
-    for release in ["ceade69", "4849147", "61dccd4", "fa4bd9a", "294a590"] {
+    for release in ["ceade69", "4849147", "61dccd4", "fa4bd9a", "294a590", "1b37eb2"] {
         let file =
             |name: &str| read_to_string(path(&format!("releases/{release}/run.state.{name}"))).unwrap();
         let log = read_and_written::<IncidentLog>(&file("incidents"));

@@ -18,8 +18,8 @@ use super::{Said, finish, metawatch};
 use crate::core::recordings::read;
 use crate::support::{holds, path, pipeline};
 
-pub(crate) const RELEASES: [&str; 8] =
-    ["ae79cf5", "56180db", "7cbc2ad", "ceade69", "4849147", "61dccd4", "fa4bd9a", "294a590"];
+pub(crate) const RELEASES: [&str; 9] =
+    ["ae79cf5", "56180db", "7cbc2ad", "ceade69", "4849147", "61dccd4", "fa4bd9a", "294a590", "1b37eb2"];
 
 /// The names that other programs can depend on, one a line.
 #[derive(Default)]
@@ -151,12 +151,12 @@ fn list_the_surface_of_commands() {
 
 #[test]
 fn stored_and_replayed_events_fit_the_released_schema_and_the_current_one() {
-    let released = ["7cbc2ad", "ceade69", "4849147", "61dccd4", "fa4bd9a", "294a590"]
+    let released = ["7cbc2ad", "ceade69", "4849147", "61dccd4", "fa4bd9a", "294a590", "1b37eb2"]
         .map(|release| std::fs::read_to_string(path(&format!("releases/{release}/schema.json"))).unwrap());
     let replayed = super::run(&["replay", "-", "--format", "json", "--quiet"], &pause("7cbc2ad")).out;
     let mut all: Vec<Value> = replayed.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert!(!all.is_empty());
-    for release in ["7cbc2ad", "ceade69", "4849147", "61dccd4", "fa4bd9a", "294a590"] {
+    for release in ["7cbc2ad", "ceade69", "4849147", "61dccd4", "fa4bd9a", "294a590", "1b37eb2"] {
         let (_, stored) = open::<ReplicatedState>(&format!("releases/{release}/run.state"));
         all.extend(stored["waiting"].as_array().unwrap().iter().cloned());
     }

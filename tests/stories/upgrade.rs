@@ -143,7 +143,7 @@ async fn released_subjects_fields_routes_and_metrics_remain() {
 #[tokio::test]
 async fn a_watcher_starts_with_the_released_state_and_the_files_beside_it() {
     let cluster = three().await;
-    for release in ["7cbc2ad", "ceade69", "4849147", "61dccd4", "fa4bd9a", "294a590"] {
+    for release in ["7cbc2ad", "ceade69", "4849147", "61dccd4", "fa4bd9a", "294a590", "1b37eb2"] {
         start_with_files_of(release, &cluster).await;
     }
 }

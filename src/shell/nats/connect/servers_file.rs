@@ -193,7 +193,7 @@ mod tests {
 
     #[tokio::test]
     async fn released_addresses_keep_their_cluster_login_and_date() {
-        for release in ["61dccd4", "fa4bd9a", "294a590"] {
+        for release in ["61dccd4", "fa4bd9a", "294a590", "1b37eb2"] {
             let content =
                 || read(&crate::support::path(&format!("releases/{release}/run.state.servers"))).unwrap();
             let Content { given, advertised, saved_at, .. } = content();
