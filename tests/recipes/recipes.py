@@ -9,11 +9,12 @@ import re
 import shutil
 import signal
 from collections.abc import AsyncIterator, Awaitable, Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import Any
 
+import nats
 from application import ARCHIVED, ARCHIVES, Application, Stream
 from servers import TIMEOUT, Failed, Servers, until
 
@@ -21,12 +22,18 @@ ALL = ("s1", "s2", "s3")
 FIVE = (*ALL, "s4", "s5")
 # More messages than a replica can be behind with its acknowledgements.
 LEFTOVERS = 10
+# Each server takes a meta snapshot once a minute, even without a quorum (`monitorCluster`, 2.12.8 and 2.15.3).
+SNAPSHOT_WAIT = 65
+# R3 streams with one message each, which are created just before two servers lose their stores.
+RECENT = tuple(f"RECENT{number}" for number in range(15))
 
 
 @dataclass
 class Operator:
     servers: Servers
     application: Application
+    # Losses that the manual warns of, which are printed with the result.
+    notes: list[str] = field(default_factory=list)
 
     def streams(self, kind: str | None = None, replicas: int | None = None) -> list[Stream]:
         streams = self.application.streams + self.application.idle_streams
@@ -40,11 +47,11 @@ class Operator:
         ignored = " ".join(f"--ignore {name}" for name in self.unprotected())
         await self.servers.run(f"metawatch ok-to-stop {arguments} --wait {seconds}s {ignored}")
 
-    async def named(self, field: str) -> list[Stream]:
+    async def named(self, key: str) -> list[Stream]:
         """Returns the protected streams that the gate's answer has in this list."""
         ignored = " ".join(f"--ignore {name}" for name in self.unprotected())
         _, answer = await self.servers.attempt(f"metawatch ok-to-stop --any --format json {ignored} 2>/dev/null")
-        names = {entry["stream"] for entry in json.loads(answer)[field]}
+        names = {entry["stream"] for entry in json.loads(answer)[key]}
         return [stream for stream in self.streams() if stream.name in names]
 
     async def removed(self, stream: Stream) -> dict[str, int]:
@@ -90,7 +97,10 @@ class Operator:
             await self.let_lead(fullest, "consumer", stream.name, name)
 
     async def copy_fullest(self, stream: Stream) -> None:
-        await self.let_lead(await self.fullest(stream), "stream", stream.name)
+        await self.copy_from(await self.fullest(stream), stream)
+
+    async def copy_from(self, server: str, stream: Stream) -> None:
+        await self.let_lead(server, "stream", stream.name)
         await self.raise_consumers(stream.name)
         await self.edit_one(stream.name, "--replicas 1")
         await self.application.writes_again()
@@ -220,7 +230,7 @@ class Operator:
         for stream in self.streams("SWITCHED"):
             await self.switch_to_limits(stream)
         # Until the next snapshot of the meta group, a server that replays its log creates them with interest retention.
-        await asyncio.sleep(65)
+        await asyncio.sleep(SNAPSHOT_WAIT)
         yield
         await self.edit(self.streams("SWITCHED"), "--retention interest")
         for stream in self.streams("PAUSED"):
@@ -236,15 +246,61 @@ class Operator:
         stream = self.streams("SWITCHED")[0]
         cluster = (await self.application.insist(f"STREAM.INFO.{stream.name}"))["cluster"]
         dead = [cluster["leader"], cluster["replicas"][0]["name"]]
-        # No procedure can save a message that had reached only these two.
+        await self.crash(*dead)
+        await asyncio.sleep(25)
+        return dead
+
+    async def crash(self, *dead: str) -> None:
+        # No procedure can save a message that had reached only these servers.
         for stream in self.streams():
             stream.is_paused = True
         await asyncio.sleep(3)
         await asyncio.gather(*(self.servers.stop(name, signal.SIGKILL) for name in dead))
         for stream in self.streams():
             stream.is_paused = False
-        await asyncio.sleep(25)
-        return dead
+
+    async def lose_stores(self, *names: str) -> None:
+        await self.crash(*names)
+        for name in names:
+            shutil.rmtree(self.servers.store(name))
+
+    async def create_recent_streams(self) -> None:
+        async def accepts_message(name: str) -> bool:
+            with contextlib.suppress(nats.errors.Error):
+                return "error" not in json.loads((await self.application.client.request(name, b"message", 2)).data)
+            return False
+
+        for name in RECENT:
+            await self.application.insist(f"STREAM.CREATE.{name}", {"name": name, "num_replicas": 3})
+            await until(f"{name} accepts a message", partial(accepts_message, name))
+
+    async def emptied_recent_streams(self) -> list[str]:
+        return [it for it in RECENT if not (await self.application.insist(f"STREAM.INFO.{it}"))["state"]["messages"]]
+
+    async def entries_since_snapshot(self) -> int:
+        ask = """nats request '$SYS.REQ.SERVER.PING.JSZ' '{"server_name":"s1"}' --raw"""
+        return int(json.loads(await self.servers.run(ask))["data"]["meta_cluster"]["snapshot"]["pending_entries"])
+
+    async def save_surviving_store(self) -> None:
+        # `cp` fails if the running server removes a file meanwhile.
+        await self.servers.insist("rm -rf saved && cp -a s1/jetstream saved")
+
+    async def refill_from_survivor(self) -> None:
+        # The second wait is for a survivor that has restarted, which takes no snapshot until it has a route.
+        for name in ("s2", "s3"):
+            await asyncio.sleep(SNAPSHOT_WAIT)
+            await self.servers.start(name)
+        await self.repair_interest_streams()
+        if emptied := await self.emptied_recent_streams():
+            raise Failed(f"emptied despite the wait for a meta snapshot: {emptied}")
+
+    async def repair_interest_streams(self) -> None:
+        """Copies them from s1 again, because they could not be protected without a quorum."""
+        await self.application.writes_again()
+        async with self.protecting_interest_streams():
+            for stream in self.streams("SWITCHED"):
+                await self.copy_from("s1", stream)
+            await self.gate("--any")
 
     async def await_new_replicas(self) -> None:
         async def none_is_behind() -> bool:
@@ -315,6 +371,59 @@ async def start_with_two_empty_stores(operator: Operator) -> None:
             shutil.rmtree(operator.servers.store(name))
             await operator.servers.start(name)
         await operator.gate("--any")
+
+
+async def recover_from_one_store(operator: Operator) -> None:
+    await operator.create_recent_streams()
+    await operator.lose_stores("s2", "s3")
+    await operator.save_surviving_store()
+    await operator.refill_from_survivor()
+
+
+async def recover_before_a_snapshot(operator: Operator) -> None:
+    """Skips the waits. That may empty the recent streams, but must not harm the application's older ones."""
+
+    async def has_snapshot() -> bool:
+        return await operator.entries_since_snapshot() == 0
+
+    await until("s1 takes a meta snapshot", has_snapshot)
+    await operator.create_recent_streams()
+    await operator.lose_stores("s2", "s3")
+    if await has_snapshot():
+        raise Failed("the recent streams are already in a meta snapshot")
+    for name in ("s2", "s3"):
+        await operator.servers.start(name)
+    await operator.application.writes_again()
+    emptied = await operator.emptied_recent_streams()
+    operator.notes.append(f"{len(emptied)} of {len(RECENT)} recent streams were emptied")
+    # `ok-to-stop` rightly refuses while s1 has a message that the stream's leader lacks.
+    for name in emptied:
+        await operator.application.ask(f"STREAM.DELETE.{name}")
+    await operator.repair_interest_streams()
+
+
+async def recover_from_an_empty_group(operator: Operator) -> None:
+    """Recovers from META_105 with nothing but a copy of one store, which was taken while its server ran."""
+    servers = operator.servers
+
+    async def is_reported() -> bool:
+        return "META_105" in (servers.folder / "watcher.log").read_text()
+
+    await operator.create_recent_streams()
+    await operator.lose_stores("s2", "s3")
+    await operator.save_surviving_store()
+    await operator.lose_stores("s1")
+    # An empty server takes the number of its routes for the size of the group, so these two elect a leader.
+    servers.routes = ("s2", "s3")
+    for name in servers.routes:
+        await servers.start(name)
+    await operator.application.insist("INFO")
+    await until("the watcher raises META_105", is_reported)
+    await operator.lose_stores("s2", "s3")
+    servers.routes = ALL
+    shutil.copytree(servers.folder / "saved", servers.store("s1") / "jetstream")
+    await servers.start("s1")
+    await operator.refill_from_survivor()
 
 
 async def rebuild_a_replica(operator: Operator) -> None:
@@ -600,6 +709,9 @@ RECIPES = {
     "two-empty-stores": Recipe(
         start_with_two_empty_stores, since=(2, 12), servers=FIVE, servers_left=5, routes=FIVE, has_operator=True
     ),
+    "one-store-left": Recipe(recover_from_one_store, since=(2, 12)),
+    "one-store-left-no-wait": Recipe(recover_before_a_snapshot, since=(2, 12)),
+    "empty-group": Recipe(recover_from_an_empty_group, since=(2, 12), gives_up="memory"),
     "rebuild-replica": Recipe(rebuild_a_replica),
     "rebuild-operator": Recipe(rebuild_a_replica, has_operator=True),
     "stale-voters": Recipe(drop_stale_voters),

@@ -117,10 +117,11 @@ async def attempt(servers: Servers, recipe: Recipe) -> tuple[bool, list[str]]:
         await application.start()
         await servers.watch()
         await application.writes_again()
-        await recipe.steps(Operator(servers, application))
+        operator = Operator(servers, application)
+        await recipe.steps(operator)
         await application.writes_again()
         passed, lines = await judge(admin, application, recipe)
-        lines += sorted(alerts)
+        lines += operator.notes + sorted(alerts)
         if len(recipe.routes) == 1 and not await rejoins(servers):
             return False, [*lines, "s1 does not rejoin after a restart"]
         return passed, lines

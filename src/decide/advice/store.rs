@@ -10,10 +10,12 @@ use crate::observe::view::{GroupView, StoreUsage};
 pub(super) fn for_lost_streams() -> Vec<Advice> {
     vec![
         say("check that `store_dir` of each server is on the persistent volume that it had before"),
-        say("if the old store directories still exist, copy them first; then stop all servers and start \
-             them all with their old stores, because a single server that joins the empty group deletes its \
-             streams"),
-        say("if they are gone, restore the streams from a backup or create them again; this alert resolves \
+        say(
+            "if any old store directory still exists, copy it and follow `metawatch explain META_105` before \
+             you start its server, because a server that joins the empty group deletes its streams; on \
+             nats-server 2.12 or later, one store of three is enough to recover the R3 file streams",
+        ),
+        say("if all are gone, restore the streams from a backup or create them again; this alert resolves \
              when the group has streams"),
     ]
 }
@@ -104,7 +106,7 @@ pub(super) fn for_stuck_election(
         advice = case.bring_back("the missing servers", |who| {
             format!(
                 "start {who} with the old store directory: if a peer has lost its store, the election waits \
-                 for all peers"
+                 for all peers; before you start one without its store, read `metawatch explain lost-store`"
             )
         });
     }
