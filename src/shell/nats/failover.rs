@@ -1,8 +1,7 @@
 //! Takes a poller whose server lacks routes, or is frozen, to a server that works.
 //!
 //! From behind a missing route, healthy peers look dead and other watchers cannot be heard. A poller moves
-//! only to where more servers answer, so it never goes back and forth. It does not move to a server that reaches none
-//! of those that it knows, because another system may have taken over that address.
+//! only to where more servers answer, so it never goes back and forth.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -96,16 +95,14 @@ impl Failover {
 
     pub(super) fn epoch_ended(&mut self, epoch: &EpochData) {
         let reach = GroupReachability::of(epoch);
-        let answering = || epoch.replies.iter().map(|reply| reply.server.id.to_string()).collect();
         let ids = match reach {
-            Some(GroupReachability::Majority | GroupReachability::LessThanTheLeader) => answering(),
+            Some(GroupReachability::Majority | GroupReachability::LessThanTheLeader) => {
+                epoch.replies.iter().map(|reply| reply.server.id.to_string()).collect()
+            }
             Some(GroupReachability::All | GroupReachability::Minority | GroupReachability::Nobody) | None => {
                 BTreeSet::new()
             }
         };
-        if reach == Some(GroupReachability::All) || !ids.is_empty() {
-            self.failover_handle.majority_answered(answering());
-        }
         if *self.majority.borrow() != ids {
             self.majority.send_replace(ids);
         }
@@ -145,24 +142,27 @@ impl Failover {
 }
 
 async fn hears_more(there: Client, here: FailoverHandle) -> bool {
-    count_replies(&there, &here).await.is_some_and(|(there, here)| there > here.max(1))
+    ask_both(&there, &here).await.is_some_and(|(there, here)| there.len() > here.len().max(1))
 }
 
 /// Takes a watcher back to its own server whenever as many servers answer there. Never returns.
+///
+/// Some server must answer through both, because another system may have taken over the address of a retired server.
 pub(crate) async fn return_home(failover_handle: FailoverHandle) {
     let here = &failover_handle;
     let hears_as_much = |there: Client| async move {
-        count_replies(&there, here).await.is_some_and(|(there, here)| there >= here.max(2))
+        let Some((there, here)) = ask_both(&there, here).await else { return false };
+        there.len() >= here.len().max(2) && there.iter().any(|id| here.contains(id))
     };
     failover_handle.return_home(hears_as_much).await;
 }
 
-/// Returns how many servers answer there and here; `None` if a request fails, or `there` is another system.
+/// Returns the IDs of the servers that answer there and here; `None` if a request fails.
 ///
 /// Asks through both at once, so that a server that has just returned counts for both.
-async fn count_replies(there: &Client, here: &FailoverHandle) -> Option<(usize, usize)> {
-    let (ids_there, ids_here) = tokio::join!(answering_ids(there), answering_ids(&here.client));
-    Some((ids_there.filter(|ids| !here.would_leave_system(ids))?.len(), ids_here?.len()))
+async fn ask_both(there: &Client, here: &FailoverHandle) -> Option<(Vec<String>, Vec<String>)> {
+    let (there, here) = tokio::join!(answering_ids(there), answering_ids(&here.client));
+    there.zip(here)
 }
 
 /// Returns the server id in each reply. It is empty if the reply cannot be read.

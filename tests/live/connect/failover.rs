@@ -8,6 +8,7 @@ use metawatch::event::heartbeat::Status;
 use metawatch::shell::demo::process::free_port;
 
 use super::*;
+use crate::cluster::delay::Distance;
 use crate::cluster::proxy::Proxy;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
@@ -19,6 +20,10 @@ const AS_APP: [&str; 4] = ["--alert-user", "app", "--alert-password", "app"];
 
 fn advertised() -> Layout {
     Layout { advertised: true, ..Layout::cluster(3).version(tested_version().as_deref()) }
+}
+
+fn client_port(cluster: &Cluster, name: &str) -> u16 {
+    cluster.url(name).rsplit(':').next().unwrap().parse().unwrap()
 }
 
 pub(super) async fn says(log: impl Fn() -> String, words: &str) {
@@ -123,7 +128,7 @@ async fn another_cluster_at_a_remembered_address_gets_no_login() {
 async fn working_server_is_not_left_for_another_cluster_at_a_configured_address() {
     let (mut ours, theirs) =
         tokio::try_join!(Cluster::start(advertised()), Cluster::start(advertised())).unwrap();
-    let retired = Proxy::start(theirs.url("s1").rsplit(':').next().unwrap().parse().unwrap()).unwrap();
+    let retired = Proxy::start(client_port(&theirs, "s1")).unwrap();
     retired.set(Mode::Reset);
     let servers = format!("127.0.0.1:{},{}", retired.port(), ours.url("s1"));
     let watcher = Sidecar::start(&ours, Path::new(BINARY), "watcher", &servers, &[]).unwrap();
@@ -131,11 +136,75 @@ async fn working_server_is_not_left_for_another_cluster_at_a_configured_address(
     watch.expect_status(Status::Ok).await;
     // It has the same names and the same credentials.
     retired.set(Mode::Pass);
+    // The watcher probes its first address every 4 seconds.
+    sleep(Duration::from_secs(8)).await;
     ours.kill("s3").unwrap();
     watch.expect_peer("s3", State::Firing).await;
-    ours.kill("s2").unwrap();
-    watch.expect("a lost quorum", |event| event.check == "META_006").await;
     assert_eq!(ours.server_of("watcher").await.unwrap(), "s1", "{}", watcher.log());
+}
+
+#[tokio::test]
+async fn failover_to_another_cluster_pages() {
+    let mut other = advertised();
+    for node in &mut other.nodes {
+        (node.name, node.cluster) = (node.name.replace('s', "x"), "other".to_owned());
+    }
+    let (mut ours, theirs) = tokio::try_join!(Cluster::start(advertised()), Cluster::start(other)).unwrap();
+    let retired = Proxy::start(client_port(&theirs, "x1")).unwrap();
+    retired.set(Mode::Reset);
+    let (servers, pager) = (format!("127.0.0.1:{},{}", retired.port(), ours.url("s1")), Mock::default());
+    let hook = format!("http://{}/", pager.listen().await);
+    let watcher =
+        Sidecar::start(&ours, Path::new(BINARY), "watcher", &servers, &["--system", "prod"]).unwrap();
+    says(|| watcher.log(), "3 of 3 meta peers online").await;
+    let forwarder = Forwarder::start(&ours, &["--server", &servers, "--webhook", &hook, "--only-critical"]);
+    forwarder.says("forwarding to").await;
+    // The other cluster accepts the same credentials.
+    retired.set(Mode::Pass);
+    ours.kill("s2").unwrap();
+    ours.kill("s3").unwrap();
+    says(|| watcher.log(), "the server is cut off").await;
+    says(|| pager.requests.lock().unwrap().concat(), r#""check":"META_101""#).await;
+}
+
+/// As in a rolling change of the route password, each restarted server loses its route to `s1`.
+#[tokio::test]
+async fn failover_to_restarted_majority() {
+    let mut cluster = Cluster::start(advertised().proxied()).await.unwrap();
+    let watcher = Sidecar::start(&cluster, Path::new(BINARY), "watcher", &cluster.urls(), &[]).unwrap();
+    says(|| watcher.log(), "3 of 3 meta peers online").await;
+    for name in ["s2", "s3"] {
+        cluster.stop(name).await.unwrap();
+        cluster.route("s1", name, Mode::Reset);
+    }
+    says(|| watcher.log(), "META_006").await;
+    cluster.boot("s2").unwrap();
+    cluster.boot("s3").unwrap();
+    says(|| watcher.log(), "the server is cut off").await;
+    let beyond = Watching { servers: cluster.url("s2"), ..Watching::default() };
+    let mut watch = cluster.observe(beyond).await.unwrap();
+    watch
+        .expect_heartbeat("one offline peer and a quorum", |heartbeat| {
+            let count = |check: &str| heartbeat.active.iter().filter(|alert| alert.check == check).count();
+            (count("META_001"), count("META_006")) == (1, 0)
+        })
+        .await;
+}
+
+#[tokio::test]
+async fn failover_to_distant_server() {
+    let cluster = Cluster::start(Layout { advertised: false, ..advertised() }.proxied()).await.unwrap();
+    let own = cluster.follower("").await.unwrap();
+    let (other, distance) = (cluster.follower(&own).await.unwrap(), Distance::start().unwrap());
+    distance.set_millis(300);
+    let distant = distance.proxy(client_port(&cluster, &other)).unwrap();
+    let servers = format!("{},127.0.0.1:{distant}", cluster.url(&own));
+    let _watcher = Sidecar::start(&cluster, Path::new(BINARY), "watcher", &servers, &[]).unwrap();
+    let beyond = Watching { servers: cluster.url(&other), ..Watching::default() };
+    let mut watch = cluster.observe(beyond).await.unwrap();
+    watch.expect_status(Status::Ok).await;
+    cluster.routes(&own, Mode::Reset);
+    watch.expect_peer(&own, State::Firing).await;
 }
 
 #[tokio::test]

@@ -1,6 +1,5 @@
 //! Keeps a link able to go to another server, and takes it there when its own is of no use.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -70,16 +69,6 @@ impl FailoverHandle {
     /// Returns the address that is connected. Other links trust it, so there is none while the connection is lost.
     pub(crate) fn address(&self) -> Option<ServerAddr> {
         self.generation().and_then(|_| self.state.servers().current().cloned())
-    }
-
-    /// Records the ids of the servers that answer while they are a majority.
-    pub(crate) fn majority_answered(&self, ids: BTreeSet<String>) {
-        self.state.servers().majority_answered(ids);
-    }
-
-    /// Whether a server through which these ids answer belongs to another system than the connected one.
-    pub(crate) fn would_leave_system(&self, there: &[String]) -> bool {
-        self.state.servers().would_leave_system(&self.client.server_info().server_id, there)
     }
 
     /// Returns the subjects that the server refuses from now on.

@@ -1,7 +1,6 @@
 //! Chooses which server to try next while there is no connection. Reads no clock and opens no socket.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use async_nats::{Server, ServerAddr};
@@ -13,8 +12,11 @@ use super::pause;
 pub(super) const LEARNED_MAX: usize = 32;
 /// The head start of each address over the next one.
 const HEAD_START: Duration = Duration::from_millis(100);
-/// The head start of all others over the address that was left on purpose, and of the one it was left for.
+/// The head start of all others over the address that was left on purpose.
 const LONG_HEAD_START: Duration = Duration::from_millis(700);
+/// The head start of the server that was chosen for a failover. Its probe takes several round trips, and must finish
+/// before that of a local server even if the chosen one is in another region.
+const CHOSEN_HEAD_START: Duration = Duration::from_secs(3);
 
 /// Why a connection ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,8 +69,6 @@ pub(super) struct ServerPool {
     learned: Vec<ServerAddr>,
     /// Those of `learned` that are known only from an earlier run.
     unconfirmed: Vec<ServerAddr>,
-    /// The ids of the servers that answered when a majority of our system last did.
-    members: BTreeSet<String>,
     /// Why we are about to leave the server, and for which one.
     leaving: Option<(DisconnectReason, Option<ServerAddr>)>,
     /// The server that is connected or was tried last; `None` before the first connection.
@@ -133,7 +133,6 @@ impl ServerPool {
             resolved: Vec::new(),
             learned: remembered.to_vec(),
             unconfirmed: remembered.to_vec(),
-            members: BTreeSet::new(),
             leaving: None,
             current: None,
             login_is_over: false,
@@ -179,20 +178,6 @@ impl ServerPool {
         // Release 0.7.0 saved these as if they had been advertised.
         self.learned.retain(|server| !(self.unconfirmed.contains(server) && resolved.contains(server)));
         self.resolved = resolved;
-    }
-
-    /// Records the ids of the servers that answer while they are a majority. If all are new, a reconnect may have led
-    /// to another system, so they count only at the first configured address. Otherwise we could never return there.
-    pub(super) fn majority_answered(&mut self, ids: BTreeSet<String>) {
-        let is_at_first = self.current.as_ref() == self.given.first();
-        if is_at_first || self.members.is_empty() || !self.members.is_disjoint(&ids) {
-            self.members = ids;
-        }
-    }
-
-    /// Whether the server with the id `here` is ours, and none of those that answer through another one is.
-    pub(super) fn would_leave_system(&self, here: &str, there: &[String]) -> bool {
-        self.members.contains(here) && !there.iter().any(|id| self.members.contains(id))
     }
 
     /// Returns the advertised addresses.
@@ -306,8 +291,9 @@ impl ServerPool {
             // (nats-server `server/server.go`, updateServerINFOAndSendINFOToClients).
             (search.failures(server), is_last(server), given.is_none(), given, Reverse(index))
         });
+        let last_after = if search.wanted.is_some() { CHOSEN_HEAD_START } else { LONG_HEAD_START };
         let planned = servers.into_iter().zip(0_u32..).map(|((_, server), place)| {
-            plan(server, if is_last(server) { LONG_HEAD_START } else { HEAD_START * place })
+            plan(server, if is_last(server) { last_after } else { HEAD_START * place })
         });
         Some(planned.collect())
     }
@@ -346,13 +332,13 @@ mod tests {
     }
 
     #[test]
-    fn given_servers_start_first_and_one_that_was_left_starts_last_but_within_a_second() {
+    fn redial_order_and_head_starts() {
         for (reason, to, order) in [
             (DisconnectReason::Closed, None, "a+0 b+100 other+200 own+300"),
             (DisconnectReason::Login, None, "a+0 b+100 other+200 own+300"),
             (DisconnectReason::Silent, None, "b+0 other+100 own+200 a+700"),
             (DisconnectReason::LameDuck, None, "b+0 other+100 own+200 a+700"),
-            (DisconnectReason::CutOff, Some("other"), "other+0 a+700 b+700 own+700"),
+            (DisconnectReason::CutOff, Some("other"), "other+0 a+3000 b+3000 own+3000"),
         ] {
             let mut servers = connected(&["a", "b"], "a");
             assert!(servers.leave(reason, to.map(addr)));
@@ -413,21 +399,6 @@ mod tests {
         servers.set_resolved(vec![addr("new")]);
         assert_eq!(servers.pool(), ["name", "new", "both"].map(addr));
         assert_eq!(servers.learned(), [addr("both")]);
-    }
-
-    #[test]
-    fn our_system_is_not_left_for_unknown_servers_but_another_system_is() {
-        let ids = |ids: &str| ids.split(' ').map(str::to_owned).collect::<Vec<_>>();
-        let mut servers = connected(&["first", "second"], "second");
-        assert!(!servers.would_leave_system("a", &ids("b c")), "we may have started in a minority");
-        servers.majority_answered(ids("a b c").into_iter().collect());
-        assert!(servers.would_leave_system("a", &ids("x y z")));
-        assert!(!servers.would_leave_system("a", &ids("b restarted")));
-        servers.majority_answered(ids("x y z").into_iter().collect());
-        assert!(!servers.would_leave_system("x", &ids("all have restarted")));
-        servers.begin(&addr("first"));
-        servers.majority_answered(ids("all have restarted").into_iter().collect());
-        assert!(servers.would_leave_system("all", &ids("x y z")));
     }
 
     #[test]
