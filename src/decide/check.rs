@@ -37,6 +37,7 @@ mod server_002;
 mod server_008;
 mod server_017;
 mod server_019;
+mod site;
 mod supercluster;
 pub(crate) mod unreachable;
 
@@ -63,6 +64,7 @@ pub(crate) use headline::offline;
 pub(crate) use meta_006::conclude_early;
 pub(crate) use meta_107::broken_assets;
 pub(crate) use probable_cause::ProbableCause;
+pub(crate) use site::Site;
 
 /// A check, as a row of the table [`CHECKS`].
 #[derive(Debug)]

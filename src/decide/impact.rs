@@ -20,10 +20,11 @@ pub(crate) use health_checks::{HealthAnswer, HealthAnswers, HealthRound};
 pub(crate) use keeper::{InventoryKeeper, InventoryOptions};
 pub(crate) use published::{PublishedImpacts, carries_impact};
 
+use crate::base::code;
 use crate::base::name::{Name, PeerId, printable, shortened};
 use crate::base::stamp::{Stamp, between, millis};
 use crate::decide::alert::{Alert, AlertTable, Identity, ReplicaProgress, State};
-use crate::decide::check::{self, Finding, Verdict};
+use crate::decide::check::{self, Finding, Site, Verdict};
 use crate::observe::asset_snapshot::{AccountNames, AssetKey};
 use crate::observe::inventory::{Inventories, Inventory, Placement};
 pub(crate) use crate::observe::replication::Availability;
@@ -124,7 +125,7 @@ pub(crate) struct AssetReport {
     names: bool,
 }
 
-/// Returns a report for each group that has an inventory and is heard.
+/// Returns a report for each group that has an inventory, and either responds or is reported as unreachable.
 pub(crate) fn reports(
     inventories: &Inventories,
     view: &ClusterView,
@@ -133,8 +134,14 @@ pub(crate) fn reports(
     names: bool,
 ) -> AssetReports {
     let reports = inventories.iter().filter_map(|(key, inventory)| {
-        let group = view.group(key).filter(|group| group.heard && !inventory.hosts.is_empty())?;
-        let online = online(group, check::of_group(findings, key), alerts);
+        let group = view.group(key).filter(|_| !inventory.hosts.is_empty())?;
+        let findings = check::of_group(findings, key);
+        let is_unreachable = || findings.iter().any(|it| it.check == code::META_101 && it.verdict.is_bad());
+        let online = if group.heard {
+            online(group, findings, alerts)
+        } else {
+            is_unreachable().then(BTreeSet::new)?
+        };
         Some((key.clone(), AssetReport::new(inventory, group, online, names, view.epoch.closed)))
     });
     reports.collect()
@@ -207,6 +214,17 @@ impl AssetReport {
         let mut report = Self { impact, catch_up, online, inventory: inventory.clone(), labels, names };
         report.impact = report.counted();
         report
+    }
+
+    /// Returns the report for a group that a command knows only from a watcher.
+    pub(crate) fn of_unreachable(inventory: &Inventory, site: &Site, now: Stamp) -> Self {
+        Self::new(
+            inventory,
+            &GroupView { size: site.size, ..GroupView::default() },
+            BTreeSet::new(),
+            true,
+            now,
+        )
     }
 
     /// Returns what a peer has to catch up after an outage. A loss from before that belongs to another one.

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use super::check::Site;
 use super::open_alert::OpenAlert;
+use crate::base::code;
 use crate::base::name::{Name, join_some};
 use crate::observe::view::{ClusterView, GroupView};
 
@@ -27,14 +29,17 @@ pub(crate) struct KnownGroup {
     pub(crate) domain: Name,
     /// How many members answered its last epoch.
     pub(crate) answering: u64,
+    /// Its servers, if none of them responded to the last poll. Watchers up to 0.8.0 do not send this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) unreachable: Option<Site>,
 }
 
 /// The meta groups that a watcher knows, and that have not answered a command.
 #[derive(Debug)]
 pub(crate) struct UnheardGroups {
     names: BTreeSet<Name>,
-    /// Whether the watcher hears one of them, or pages for it. The others may have been shut down for good, and a
-    /// watcher remembers those for days.
+    /// Whether the watcher can reach one of them, or pages for it. A page for a lost site doesn't count, because a
+    /// leaf site that is down for days must not block restarts in the hub.
     pub(crate) forbids_ok: bool,
 }
 
@@ -44,12 +49,23 @@ impl KnownGroup {
             name: group.key.clone(),
             domain: group.domain.clone(),
             answering: group.answering,
+            unreachable: (!group.heard).then(|| Site::of(group)),
         };
         view.groups.iter().take(GROUPS_MAX).map(known).collect()
     }
 }
 
 impl WatcherReport {
+    /// Returns the groups of which no peer responds to the watcher.
+    pub(crate) fn unreachable(&self) -> impl Iterator<Item = (&Name, &Site)> {
+        self.groups.iter().filter_map(|group| Some((&group.name, group.unreachable.as_ref()?)))
+    }
+
+    fn is_about_lost_site(&self, alert: &OpenAlert) -> bool {
+        alert.check == code::META_101
+            && self.unreachable().any(|(name, site)| name.as_str() == alert.group && !site.cluster_responds)
+    }
+
     /// Returns the groups that the view of a command lacks, if there are any.
     pub(crate) fn unheard_in(&self, view: &ClusterView) -> Option<UnheardGroups> {
         // Groups that share a domain are named in the order in which they were heard, so a watcher may have
@@ -64,7 +80,10 @@ impl WatcherReport {
                 || self.groups.iter().any(|it| it.name == *name && has_another_name(it))
         };
         let listed = self.groups.iter().map(|group| (group.name.clone(), group.answering > 0));
-        let alerted = self.alerts.iter().map(|alert| (Name::new(&alert.group), alert.is_critical()));
+        let alerted = self
+            .alerts
+            .iter()
+            .map(|alert| (Name::new(&alert.group), alert.is_critical() && !self.is_about_lost_site(alert)));
         let mut unheard = UnheardGroups { names: BTreeSet::new(), forbids_ok: false };
         for (name, forbids_ok) in listed.chain(alerted).filter(|(name, _)| !is_heard(name)) {
             unheard.names.insert(name);
@@ -92,14 +111,21 @@ mod tests {
     use crate::observe::view::{self, History};
 
     #[test]
-    fn an_unheard_group_forbids_an_ok_if_the_watcher_hears_it_or_pages_for_it() {
+    fn group_known_only_to_watcher() {
         let mut history = History::default();
         let gathered =
             FakeCluster::new(3, &[]).epoch(|number, now, timeout| history.plan(number, now, timeout));
         let view = view::merge(&gathered, &mut history, &Rules::default());
         let group = |name, domain, answering| json!({"name": name, "domain": domain, "answering": answering});
         let alert = |severity| json!({"check": "META_101", "group": "edge", "name": "_", "state": "firing", "severity": severity, "since": ""});
+        let lost = |cluster_responds: bool| {
+            let mut edge = group("edge", "edge", 0);
+            edge["unreachable"] = json!({"clusters": [], "peers": [], "cluster_responds": cluster_responds});
+            json!({"alerts": [alert("critical")], "groups": [edge]})
+        };
         for (reply, forbids_ok) in [
+            (lost(false), Some(false)),
+            (lost(true), Some(true)),
             (json!({"alerts": [], "groups": [group("default", "", 3)]}), None),
             (json!({"alerts": [], "groups": [group("default-c1", "", 3)]}), None),
             (

@@ -76,7 +76,7 @@ pub(crate) fn merge_with_remarks(
     let gathered = &*history.follow_domains(gathered);
     let mut remarks = Remarks::default();
     inconsistencies::conflicts(gathered, &mut remarks);
-    history.recall_groups_without_jetstream(gathered);
+    history.restore_missing_groups(gathered);
     history.begin(gathered, rules);
     let links = grouping::link(gathered, history, &mut remarks);
     let (groups, superseded) = group::merge_all(gathered, links, history, rules, &mut remarks);

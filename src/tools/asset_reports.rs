@@ -4,12 +4,15 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::base::name::Name;
+use crate::base::name::{Name, printable};
 use crate::base::stamp::human_duration;
 use crate::decide::asset_words::unchecked_in_words;
-use crate::decide::impact::{AffectedAsset, AssetFilter, AssetImpact, AssetReports, Availability, CatchUp};
+use crate::decide::impact::{
+    AffectedAsset, AssetFilter, AssetImpact, AssetReport, AssetReports, Availability, CatchUp,
+};
 use crate::decide::lost_data::LostData;
-use crate::decide::watcher_report::UnheardGroups;
+use crate::decide::watcher_report::WatcherReport;
+use crate::observe::inventory::Inventories;
 use crate::observe::view::{ClusterView, PeerView};
 
 const VOTERS_UNCHECKED: &str = "\
@@ -39,6 +42,9 @@ pub(crate) struct ImpactList {
     unchecked: Vec<String>,
     #[serde(skip)]
     several_groups: bool,
+    /// A headline for each meta group of which no server is reachable.
+    #[serde(skip)]
+    lost_sites: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -53,22 +59,7 @@ impl ImpactList {
         let mut list = Self { v: 1, several_groups: view.groups.len() > 1, ..Self::default() };
         list.sums.complete = reports.len() == view.groups.len();
         for (key, report) in reports {
-            let (sums, own) = (&mut list.sums, &report.impact);
-            for (sum, counts) in [(&mut sums.streams, own.streams), (&mut sums.consumers, own.consumers)] {
-                sum.unavailable += counts.unavailable;
-                sum.no_margin += counts.no_margin;
-            }
-            sums.complete &= own.complete;
-            sums.voters_unchecked |= own.voters_unchecked;
-            sums.age_ms = sums.age_ms.max(own.age_ms);
-            let listed = |availability| {
-                report.list(availability).into_iter().map(|asset| ImpactRow { asset, group: key.clone() })
-            };
-            list.unavailable.extend(listed(Availability::Unavailable));
-            list.lost
-                .extend(report.lost_data().into_iter().map(|asset| ImpactRow { asset, group: key.clone() }));
-            list.no_margin.extend(listed(Availability::Degraded));
-            list.catch_up.extend(report.catch_up.values().cloned());
+            list.add(key, report);
             let label = |(peer, why)| Some((view.group(key)?.label_of(peer), why));
             list.unchecked.extend(unchecked_in_words(report.health_unchecked().filter_map(label)));
             let peers = view.group(key).into_iter().flat_map(|group| &group.peers);
@@ -78,8 +69,42 @@ impl ImpactList {
         list
     }
 
-    /// Says that the assets of these groups are missing from the list.
-    pub(crate) fn lacking(mut self, unheard: Option<UnheardGroups>) -> Self {
+    fn add(&mut self, group: &Name, report: &AssetReport) {
+        let (sums, own) = (&mut self.sums, &report.impact);
+        for (sum, counts) in [(&mut sums.streams, own.streams), (&mut sums.consumers, own.consumers)] {
+            sum.unavailable += counts.unavailable;
+            sum.no_margin += counts.no_margin;
+        }
+        sums.complete &= own.complete;
+        sums.voters_unchecked |= own.voters_unchecked;
+        sums.age_ms = sums.age_ms.max(own.age_ms);
+        let listed = |availability| {
+            report.list(availability).into_iter().map(|asset| ImpactRow { asset, group: group.clone() })
+        };
+        self.unavailable.extend(listed(Availability::Unavailable));
+        self.lost
+            .extend(report.lost_data().into_iter().map(|asset| ImpactRow { asset, group: group.clone() }));
+        self.no_margin.extend(listed(Availability::Degraded));
+        self.catch_up.extend(report.catch_up.values().cloned());
+    }
+
+    /// Adds the groups that only a watcher knows. The streams of a lost site come from that watcher's inventory.
+    pub(crate) fn with_missing_groups(
+        mut self,
+        watcher: &WatcherReport,
+        view: &ClusterView,
+        inventories: &Inventories,
+    ) -> Self {
+        for (key, site) in watcher.unreachable().filter(|(key, _)| view.group(key).is_none()) {
+            self.lost_sites.push(site.unreachable_headline(key));
+            self.offline.extend(site.peers.iter().map(|peer| printable(peer).into_owned()));
+            self.several_groups = true;
+            if let Some(inventory) = inventories.get(key) {
+                self.add(key, &AssetReport::of_unreachable(inventory, site, view.epoch.closed));
+            }
+        }
+        self.offline.sort();
+        let unheard = watcher.unheard_in(view);
         self.sums.complete &= unheard.is_none();
         self.unchecked.extend(unheard.map(|it| it.words()));
         self
@@ -142,7 +167,7 @@ impl ImpactList {
                 format!("  {asset}{group}: {}", asset.reason)
             }));
         }
-        lines.join("\n") + "\n"
+        [self.lost_sites.clone(), lines].concat().join("\n") + "\n"
     }
 }
 

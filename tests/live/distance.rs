@@ -122,6 +122,42 @@ async fn every_command_names_a_group_that_only_a_watcher_knows() {
     futures_util::future::join_all(COMMANDS.into_iter().chain(["ok-to-stop e1"]).map(names_it)).await;
 }
 
+/// `check` and `impact` lead with the lost site, which must not block restarts in the hub.
+#[tokio::test]
+async fn lost_leaf_site() {
+    let mut cluster = two_regions(true).await;
+    let url = &cluster.url("s1");
+    let _watcher = Sidecar::start(&cluster, Path::new(BINARY), "one", url, &[]).unwrap();
+    let admin = connect(url, "admin").await;
+    let watcher_says = async |subject: &'static str, pointer: &str, expected: Value| {
+        eventually(async || {
+            let reply = admin.request(subject, "".into()).await.map(|reply| reply.payload);
+            let reply: Value = serde_json::from_slice(&reply.unwrap_or_default()).unwrap_or_default();
+            (reply.pointer(pointer) == Some(&expected), reply)
+        })
+        .await;
+    };
+    watcher_says("metawatch.alerts", "/groups/1/answering", json!(3)).await;
+    watcher_says("metawatch.impact", "/complete", json!(true)).await;
+    ["e1", "e2", "e3"].into_iter().for_each(|name| cluster.kill(name).unwrap());
+    watcher_says("metawatch.impact", "/streams/unavailable", json!(1)).await;
+    watcher_says("metawatch.alerts", "/alerts/0/severity", json!("critical")).await;
+    allowed(url, ADMIN, "--any").await;
+    let (_, impact) = ask(url, ADMIN, "impact").await;
+    assert_eq!(impact["offline"], json!(["e1", "e2", "e3"]), "{impact:#}");
+    assert_eq!(impact["unavailable"][0]["group"], "edge", "{impact:#}");
+    let (code, check) = ask(url, ADMIN, "check").await;
+    assert_eq!(code, 2, "{check:#}");
+    cluster.kill("s3").unwrap();
+    for command in ["check", "impact"] {
+        let arguments = [command, "--server", url, "--format", "text"].into_iter().chain(ADMIN.split(' '));
+        let output = tokio::process::Command::new(BINARY).args(arguments).env_clear().output().await.unwrap();
+        let text = String::from_utf8(output.stdout).unwrap();
+        let headline = text.trim_start_matches("CRITICAL").trim_start();
+        assert!(headline.starts_with("all 3 servers of cluster edge are unreachable"), "{text}");
+    }
+}
+
 #[tokio::test]
 async fn seven_distant_addresses_with_tls_connect() {
     let (mut server, distance) = (Server::new(), Distance::start().unwrap());

@@ -1,7 +1,9 @@
 //! A watcher restarts, and a group that it knew shows in no reply.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use metawatch::alert::State;
 use metawatch::check::Severity;
 use metawatch::pipeline::Pipeline;
 use metawatch::stamp::Stamp;
@@ -56,9 +58,149 @@ fn a_group_that_is_well_under_another_domain_pages_nobody() {
 }
 
 #[test]
-fn a_server_that_only_has_the_name_of_a_silent_member_pages_nobody() {
+fn namesake_is_not_a_peer_without_jetstream() {
     for cluster in ["edge", "shop"] {
         let namesake = Server { answers: Answers::Disabled, run: 7, ..server("e1", cluster, "", 15) };
         assert!(!pages_after_a_restart(Some(namesake), |it| it.answers = Answers::Not), "{cluster}");
     }
+}
+
+const HUB: &str = "group h1 h2 h3 leader h1 version 2.15 domain hub cluster hub";
+const EDGE: &str = "group e1 e2 e3 leader e1 version 2.15 domain edge cluster edge";
+const EDGE_WITHOUT_DOMAIN: &str = "group e1 e2 e3 leader e1 version 2.15 cluster edge";
+const EDGE_IS_LOST: &str = "all 3 servers of cluster edge are unreachable";
+const DAY: u64 = 86_400;
+
+/// Two sites, and a watcher that has seen both of them healthy.
+struct Sites {
+    script: Script,
+    watcher: Pipeline,
+    second: u64,
+    /// The summaries of the open pages, by incident ID.
+    pages: BTreeMap<String, String>,
+}
+
+impl Sites {
+    fn new(headers: [&str; 2]) -> Self {
+        let mut script = Script::default();
+        assert!(headers.iter().all(|header| script.header(header)));
+        let mut sites = Self { script, watcher: new_watcher(), second: 0, pages: BTreeMap::new() };
+        sites.expect_pages(&[]);
+        sites
+    }
+
+    fn change(&mut self, site: usize, change: impl Fn(&mut Server)) {
+        self.script.world.groups[site].servers.iter_mut().for_each(change);
+    }
+
+    fn lose(&mut self, site: usize) {
+        self.change(site, |it| it.answers = Answers::Not);
+    }
+
+    fn start(&mut self, site: usize) {
+        self.change(site, |it| (it.answers, it.run) = (server("", "", "", 15).answers, it.run + 100));
+    }
+
+    fn restart_watcher(&mut self, downtime: u64) {
+        let runs = serde_json::to_string(&self.watcher.history().save_runs(true, at(self.second))).unwrap();
+        let state = self.watcher.replicated_state(std::iter::empty());
+        self.second += downtime;
+        self.watcher = new_watcher();
+        self.watcher.adopt(state, at(self.second));
+        self.watcher.history().recall_runs(serde_json::from_str(&runs).unwrap(), at(self.second));
+    }
+
+    fn poll(&mut self) {
+        self.second += 1;
+        self.script.world.epoch = self.second;
+        let step = play(&mut self.script, &mut self.watcher, self.second, at(self.second)).0;
+        // A site that returns with new server IDs also raises META_108, which is not the subject here.
+        for event in step.events.iter().map(|it| &it.event).filter(|it| it.check != "META_108") {
+            if event.state == State::Firing && event.severity == Severity::Critical {
+                self.pages.insert(event.incident.clone(), event.summary.clone());
+            } else {
+                self.pages.remove(&event.incident);
+            }
+        }
+    }
+
+    /// Polls for 40 s, after which exactly these pages must be open.
+    #[track_caller]
+    fn expect_pages(&mut self, expected: &[&str]) {
+        (0..40).for_each(|_| self.poll());
+        let are_expected = self.pages.values().zip(expected).all(|(summary, part)| summary.contains(part));
+        assert!(self.pages.len() == expected.len() && are_expected, "{:?}", self.pages);
+    }
+}
+
+#[test]
+fn site_stays_down_after_power_cut() {
+    let same_names = "group e1 e2 e3 leader e1 version 2.15 domain north cluster edge";
+    let no_domain = "group h1 h2 h3 leader h1 version 2.10 cluster hub";
+    for headers in [[HUB, EDGE], [same_names, EDGE], [no_domain, EDGE], [no_domain, EDGE_WITHOUT_DOMAIN]] {
+        for downtime in [60, 3 * DAY] {
+            let mut sites = Sites::new(headers);
+            sites.lose(1);
+            sites.start(0);
+            for _ in 0..2 {
+                sites.restart_watcher(downtime);
+                sites.expect_pages(&[EDGE_IS_LOST]);
+            }
+            sites.start(1);
+            sites.expect_pages(&[]);
+        }
+    }
+}
+
+#[test]
+fn only_jetstream_site_stays_down() {
+    let mut sites = Sites::new([HUB, EDGE]);
+    sites.change(0, |it| (it.answers, it.domain) = (Answers::Disabled, String::new()));
+    sites.watcher = new_watcher();
+    sites.expect_pages(&[]);
+    sites.lose(1);
+    sites.restart_watcher(60);
+    sites.expect_pages(&[EDGE_IS_LOST]);
+}
+
+#[test]
+fn saved_site_expires_after_a_week() {
+    let mut sites = Sites::new([HUB, EDGE]);
+    sites.lose(1);
+    sites.restart_watcher(8 * DAY);
+    sites.expect_pages(&[]);
+}
+
+/// The site returns under another domain, either before or after the watcher's second restart.
+#[test]
+fn new_domain_resolves_page() {
+    for (edge, restarts_again) in
+        [(EDGE, false), (EDGE, true), (EDGE_WITHOUT_DOMAIN, false), (EDGE_WITHOUT_DOMAIN, true)]
+    {
+        let mut sites = Sites::new([HUB, edge]);
+        sites.lose(1);
+        sites.restart_watcher(60);
+        sites.expect_pages(&[EDGE_IS_LOST]);
+        if restarts_again {
+            sites.restart_watcher(60);
+            // A sidecar can poll before its own server is up.
+            sites.lose(0);
+            sites.poll();
+            sites.start(0);
+        }
+        sites.change(1, |it| it.domain = "eu".to_owned());
+        sites.start(1);
+        sites.expect_pages(&[]);
+    }
+}
+
+#[test]
+fn old_domain_stays_forgotten_in_later_outage() {
+    let mut sites = Sites::new([HUB, EDGE]);
+    sites.restart_watcher(60);
+    sites.change(1, |it| it.domain = "eu".to_owned());
+    sites.start(1);
+    sites.expect_pages(&[]);
+    sites.lose(1);
+    sites.expect_pages(&[EDGE_IS_LOST]);
 }

@@ -167,7 +167,7 @@ pub fn for_group(cause: CauseKind, case: &GroupCase<'_>) -> Vec<Advice> {
             vec![say("wait: an election takes up to 10 s, or longer on a busy system"), raft()]
         }
         CauseKind::GroupUnheard => vec![
-            say("check whether its servers are running"),
+            say("check whether that site has power and its servers are running"),
             say("if they are, check the network to them, such as a gateway or leaf node connection, and \
                  whether metawatch's account reaches them"),
             list(),

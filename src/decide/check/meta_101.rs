@@ -1,10 +1,8 @@
-//! META_101: no member of a meta group is heard any more, while other servers are. This check is in no
-//! published catalogue; the code is our own.
+//! META_101: no peer of a meta group responds, while other servers do. The code is metawatch's own.
 //!
-//! Without an answer from any member, nothing is known about the peers, and no other check reports anything.
-//! If the other servers are in other clusters, this is a suspicion and then a warning: the group may
-//! be lost, or the gateway or leaf connection to it, or our own path to it. If servers of the group's own
-//! cluster answer, no such connection is between them and the group. Then this is critical.
+//! Suppose that a leaf site with its own domain loses power. None of its servers is left to report the others as
+//! offline, and the hub keeps the heartbeats going, so only this check can page. It first waits for an interrupted
+//! gateway or leaf node connection to return, unless servers of the group's own cluster respond, which rules that out.
 
 use std::time::Duration;
 
@@ -15,13 +13,13 @@ use crate::base::stamp::human_duration;
 use crate::observe::view::GroupView;
 
 /// A gateway or a leaf connection that was only interrupted is back by then.
-const WARNING_AFTER: Duration = Duration::from_secs(30);
+const FAULT_AFTER: Duration = Duration::from_secs(30);
 
 pub(super) const CHECK: Check = Check {
     code: code::META_101,
     title: "NATS Meta Group Not Heard",
     category: "Health",
-    severity: Severity::Warning,
+    severity: Severity::Critical,
     event: "group_unheard",
     usual: true,
     about: Subject::Membership,
@@ -34,7 +32,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
         .unheard
         .filter(|streak| streak.epochs >= STANDING_EPOCHS_MIN && streak.duration() >= UNHEARD_MIN);
     let verdict = match lasting {
-        Some(streak) if group.neighbours_answer || streak.duration() >= WARNING_AFTER => Verdict::Fault,
+        Some(streak) if group.neighbours_answer || streak.duration() >= FAULT_AFTER => Verdict::Fault,
         Some(_) => Verdict::Suspect,
         None if group.heard => Verdict::Clear,
         None => Verdict::Unknown,
@@ -42,11 +40,9 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     let mut result = CheckResult::new(check, group, None, verdict);
     if let Some(streak) = lasting {
         let duration = human_duration(context.now.since(streak.since));
-        let others = if group.neighbours_answer { "other servers of its cluster" } else { "other servers" };
-        let because = vec![format!("no member of the group has answered for {duration}, but {others} have")];
-        if group.neighbours_answer {
-            result.severity = Severity::Critical;
-        }
+        let others = if group.neighbours_answer { "other servers in their cluster" } else { "other servers" };
+        let because = vec![format!("none of them has responded for {duration}, but {others} have")];
+        result.is_impact_local = !group.neighbours_answer;
         let problem = Problem {
             grounds: (verdict == Verdict::Fault).then_some(Grounds::Observed),
             witnesses: vec![Witness::Unheard],

@@ -65,7 +65,9 @@ impl CheckReport {
             let series =
                 self.checks.iter_mut().filter(|it| it.check == finding.check && it.group == finding.group);
             series.for_each(|it| it.verdict = Verdict::Fault);
-            let at = self.findings.iter().take_while(|own| own.status() >= finding.status()).count();
+            // A lost site leads the report, ahead of any single peer.
+            let rank = |it: &FindingReport| (it.status(), it.check == code::META_101);
+            let at = self.findings.iter().take_while(|own| rank(own) >= rank(&finding)).count();
             self.findings.insert(at, finding);
         }
         let mut assessment = assessment.clone();

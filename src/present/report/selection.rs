@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use crate::base::name::{Name, join_some};
 pub use crate::compat::present::only_problems;
 pub use crate::compat::present::remarks::only_groups;
+use crate::decide::watcher_report::WatcherReport;
 use crate::observe::view::GroupView;
 use crate::pipeline::{EpochResult, Step};
 
@@ -91,10 +92,21 @@ impl ChosenGroups {
 /// Keeps only what is about the groups with these names or domains; without any name, everything. Fails if a
 /// name matches nothing.
 pub(crate) fn select_groups(result: &mut EpochResult, names: &[String]) -> Result<(), UnknownGroup> {
+    select_known_groups(result, names, None)
+}
+
+/// Like [`select_groups`], but also accepts the name of a group that a watcher reports as unreachable.
+pub(crate) fn select_known_groups(
+    result: &mut EpochResult,
+    names: &[String],
+    watcher: Option<&WatcherReport>,
+) -> Result<(), UnknownGroup> {
     if !names.is_empty() {
         let mut chosen = ChosenGroups::new(names);
+        let unreachable = || watcher.into_iter().flat_map(WatcherReport::unreachable);
+        chosen.names.retain(|name| unreachable().all(|(key, _)| key.as_str() != name));
         chosen.learn(&result.step)?;
-        chosen.select(result);
+        ChosenGroups { names: names.to_vec(), ..chosen }.select(result);
     }
     Ok(())
 }

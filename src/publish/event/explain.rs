@@ -1,6 +1,7 @@
 //! A check result in words, for reports without an alert.
 
 use super::summary;
+use crate::base::code;
 use crate::decide::advice::{self, Advice, AdviceContext};
 use crate::decide::check::{self, CheckResult, Verdict};
 
@@ -25,6 +26,9 @@ pub(crate) fn explain_check_result(result: &CheckResult, context: AdviceContext<
         }
         (Verdict::Fault, Some(name)) => check::offline(&name, Some(result)),
         (Verdict::Suspect, Some(name)) => summary::suspected(&name, Some(result)),
+        (Verdict::Fault | Verdict::Suspect, None) if check.code == code::META_101 => {
+            summary::group_headline(result.check, group, Some(result), diagnosis)
+        }
         (Verdict::Fault | Verdict::Suspect, None) => {
             summary::group_fault(result.check, group, Some(result), diagnosis)
         }

@@ -9,7 +9,9 @@ use crate::decide::alert::{Alert, Reason, State};
 use crate::decide::check::attribution::Attribution;
 use crate::decide::check::clusters;
 use crate::decide::check::unreachable::{absentees, may_work_elsewhere};
-use crate::decide::check::{CauseKind, Check, CheckResult, Grounds, Impact, ProbableCause, Witness, offline};
+use crate::decide::check::{
+    CauseKind, Check, CheckResult, Grounds, Impact, ProbableCause, Site, Witness, offline,
+};
 use crate::decide::diagnosis::{Diagnosis, DiagnosisKind};
 use crate::observe::view::{Answer, EpochFacts, GroupView, PeerView, Run};
 
@@ -125,13 +127,21 @@ pub(super) fn of_group(
 ) -> EventText {
     if alert.is_open() {
         let (check, diagnosis) = (alert.identity.check, &alert.diagnosis);
+        let description = group_fault(check, group, result, diagnosis);
+        if check == code::META_101 {
+            return EventText {
+                headline: group_headline(check, group, result, diagnosis),
+                peers: None,
+                description,
+            };
+        }
         let headline = group_words(check, group, result, diagnosis).0;
         let is_short = result.and_then(|result| result.cause()) == Some(CauseKind::TooFewMembers);
         let absentees = absentees(group, lost_clusters(result)).filter(|_| is_short);
         return EventText {
             peers: peers_answering(group).filter(|_| absentees.is_none()),
             headline: absentees.map_or(headline.to_owned(), |absentees| format!("{headline}. {absentees}")),
-            description: group_fault(check, group, result, diagnosis),
+            description,
         };
     }
     let duration = human_duration(alert.settled_since().unwrap_or(now).since(alert.since));
@@ -141,6 +151,9 @@ pub(super) fn of_group(
     let end = |of: &str, leader: &str| match (check.code, reason) {
         (code::META_006, Reason::Withdrawn) => format!("{}, the suspicion is withdrawn", well(check, of)),
         (code::META_006, _) => format!("{of} works again after {duration}{leader}"),
+        (code::META_101, _) => {
+            format!("{} after {duration}{leader}", Site::of(group).reachable_headline(&group.key))
+        }
         _ => format!("{} again after {duration}{leader}", well(check, of)),
     };
     EventText::with_peers(
@@ -260,6 +273,9 @@ pub(crate) fn group_headline(
     result: Option<&CheckResult>,
     diagnosis: &[Diagnosis],
 ) -> String {
+    if check == code::META_101 {
+        return Site::of(group).unreachable_headline(&group.key);
+    }
     if let Some(lost) = clusters::unreachable_in_words(lost_clusters(result)) {
         return format!(
             "meta group {} has lost its quorum ({lost}), the JetStream API is down here",
@@ -328,7 +344,6 @@ fn group_words(
             "the meta leader is probably overloaded",
             "has a leader that does not answer in time and is probably overloaded",
         ),
-        Some(Plain(CauseKind::GroupUnheard)) => ("the meta group does not answer", "does not answer at all"),
         Some(Plain(CauseKind::HiddenFromUs)) => (
             "the meta leader does not answer metawatch",
             "may have lost its leader, which does not answer metawatch",

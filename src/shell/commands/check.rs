@@ -99,7 +99,7 @@ fn check_report(
     };
     let (mut observation, connection) =
         observe_and_then(flags.from.as_deref(), &flags.rules, invocation, depth, args.assets.prefix(), ask)?;
-    selection::select_groups(&mut observation.result, groups)?;
+    selection::select_known_groups(&mut observation.result, groups, asked.as_ref().ok())?;
     let alerts = adopt_causes(&mut observation.result, asked, groups, &rules(&flags.rules));
     let is_ok = Assessment::new(&observation.result, &observation.alerts).status == Status::Ok
         && !alerts.iter().any(OpenAlert::is_critical);

@@ -7,6 +7,8 @@ use super::runtime::block_on;
 use super::settings::{instance, monitor};
 use crate::base::rules::Rules;
 use crate::decide::alert::AlertRules;
+use crate::decide::impact;
+use crate::decide::watcher_report::WatcherReport;
 use crate::observe::inventory::{PEERS_MAX, is_too_large};
 use crate::pipeline::Settings;
 use crate::present::report::{json, selection};
@@ -66,19 +68,22 @@ pub(super) fn run(flags: &ImpactArgs, invocation: &Invocation<'_>, out: &mut Out
             link,
             ..
         } = one_shot::observe_within(&config, settings, how, None, Some(&flags.prefix)).await?;
-        selection::select_groups(&mut result, &flags.group)?;
+        let mut watcher = match link {
+            Some(link) => watcher_report(&link, &flags.prefix).await.unwrap_or_default(),
+            None => WatcherReport::default(),
+        };
+        selection::select_known_groups(&mut result, &flags.group, Some(&watcher))?;
+        let chosen = selection::ChosenGroups::new(&flags.group);
+        watcher.groups.retain(|group| chosen.contains(group.name.as_str()));
+        watcher.alerts.retain(|alert| chosen.contains(&alert.group));
         let step = result.step;
         if is_too_large(&step.view) {
             let message = format!("an inventory covers at most {PEERS_MAX} peers");
             return Err(Failure::new(FailureKind::Input, message, "choose meta groups with --group"));
         }
-        let watcher = match link.filter(|_| flags.group.is_empty()) {
-            Some(link) => watcher_report(&link, &flags.prefix).await.ok(),
-            None => None,
-        };
-        let unheard = watcher.and_then(|report| report.unheard_in(&step.view));
-        let reports = inventory::current_reports(&connection, &flags.prefix, &step, &alerts).await;
-        if reports.is_empty() {
+        let inventories = inventory::take(&connection, &flags.prefix, &step.view).await;
+        let reports = impact::reports(&inventories, &step.view, &step.findings, &alerts, true);
+        if reports.is_empty() && watcher.unreachable().next().is_none() {
             let message = "no member of a meta group has listed its streams";
             return Err(Failure::new(
                 FailureKind::NoReply,
@@ -86,7 +91,7 @@ pub(super) fn run(flags: &ImpactArgs, invocation: &Invocation<'_>, out: &mut Out
                 "run `metawatch view` to see which servers answer",
             ));
         }
-        Ok(ImpactList::new(&step.view, &reports).lacking(unheard))
+        Ok(ImpactList::new(&step.view, &reports).with_missing_groups(&watcher, &step.view, &inventories))
     })?;
     out.write(&match flags.format {
         ImpactFormat::Text => list.text(),

@@ -120,7 +120,11 @@ pub(super) fn adopt_causes(
         result.remark(kind, unheard.words());
     }
     let (mut alerts, view) = (report.alerts, &result.step.view);
-    alerts.retain(|alert| groups.is_empty() || view.group(&alert.group.as_str().into()).is_some());
+    alerts.retain(|alert| {
+        groups.is_empty()
+            || groups.contains(&alert.group)
+            || view.group(&alert.group.as_str().into()).is_some()
+    });
     result.adopt_causes(&alerts, rules);
     alerts
 }

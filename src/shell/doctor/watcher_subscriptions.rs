@@ -69,6 +69,7 @@ impl WatcherSubscriptions {
                 name: Name::new(&group.name),
                 domain: Name::new(&group.domain),
                 answering: group.answering.unwrap_or(0),
+                unreachable: None,
             });
             self.report.groups = known.collect();
             self.system = heartbeat.and_then(|it| it.system);

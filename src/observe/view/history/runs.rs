@@ -11,7 +11,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::saved::SavedGroup;
-use super::{GroupHistory, History};
+use super::{GROUP_FORGOTTEN, GroupHistory, History};
 use crate::base::name::{Name, PeerId};
 use crate::base::stamp::Stamp;
 use crate::observe::epoch::{EpochData, ServerKey};
@@ -20,7 +20,7 @@ use crate::observe::view::mesh::MESH_MAX;
 use crate::observe::view::restarts::{LOOP_WINDOW, Restarts};
 use crate::observe::view::stores::MemberStore;
 use crate::observe::view::total_outages::{SavedGroupState, SavedTotalOutage};
-use crate::observe::wire::JetStream;
+use crate::observe::wire::{JetStream, Reply};
 
 /// A copy is renewed after this long, even if only the stored amounts have changed.
 const RENEWED_AFTER: Duration = Duration::from_secs(600);
@@ -50,7 +50,7 @@ pub(super) struct GroupRuns {
     leader: Option<PeerId>,
     members: BTreeMap<PeerId, MemberStore>,
     restarts: TrackerFields,
-    /// See [`History::recall_groups_without_jetstream`]. Releases up to 0.5.0 neither write nor read it.
+    /// See [`History::restore_missing_groups`]. Releases up to 0.5.0 neither write nor read it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     membership: Option<SavedGroup>,
     #[serde(flatten)]
@@ -145,8 +145,8 @@ impl History {
             let first_heard = known.as_ref().and_then(|group| group.first_heard);
             if age > STORES_VALID_FOR || first_heard.is_some_and(|at| now.since(at) > NEW_FOR) {
                 runs.members.clear();
-                runs.membership = None;
             }
+            runs.membership.take_if(|it| age > GROUP_FORGOTTEN || first_heard.is_some() || !it.is_valid());
             known.into_iter().for_each(|group| group.settled = false);
             let counts_crashes = !saved.stopped && age <= RENEWED_AFTER + LOOP_WINDOW;
             self.restored_runs.insert(key, RestoredRuns { runs, counts_crashes, times });
@@ -160,37 +160,74 @@ impl History {
             && group.members.iter().filter_map(without_domain).any(|it| group.clusters.contains(&it.cluster))
     }
 
-    /// Brings a saved group back if all of its members that answer have JetStream off. No reply shows such a group, so
-    /// the other groups would pass for the whole system. Without another group, the watcher is blind, which pages too.
-    pub(in crate::observe::view) fn recall_groups_without_jetstream(&mut self, gathered: &EpochData) {
-        let is_off = |saved: &mut SavedGroup| {
-            let members = || gathered.replies.iter().filter(|reply| saved.has_member(&reply.server));
-            saved.is_valid()
-                && members().next().is_some()
-                && members().all(|reply| reply.jetstream == JetStream::Disabled)
-                && gathered.replies.iter().any(|reply| reply.jetstream.meta().is_some())
-        };
-        let is_unheard = |key: &Name| self.groups.get(key).is_none_or(|group| group.first_heard.is_none());
-        let off =
-            self.restored_runs.iter_mut().filter(|(key, _)| is_unheard(key)).filter_map(|(key, restored)| {
-                Some((key.clone(), restored.runs.membership.take_if(is_off)?, restored.times))
+    /// Restores the saved groups that no reply shows, because their servers are down or run without JetStream.
+    /// Otherwise, if only one of two sites returns from a power cut, that site would pass for the whole system.
+    pub(in crate::observe::view) fn restore_missing_groups(&mut self, gathered: &EpochData) {
+        let is_unheard = |key: &Name| self.group(key).is_none_or(|group| group.first_heard.is_none());
+        let saved: Vec<_> = (self.restored_runs.iter().filter(|(key, _)| is_unheard(key)))
+            .filter_map(|(key, restored)| {
+                let group = restored.runs.membership.as_ref()?;
+                let is_missing = self.is_missing(key, group, gathered)?;
+                Some((key.clone(), group.clone(), restored.times, is_missing))
+            })
+            .collect();
+        for (key, group, times, is_missing) in &saved {
+            // A group that has moved to a new domain must not be restored under its old one in a later outage.
+            self.restored_runs.entry(key.clone()).and_modify(|restored| restored.runs.membership = None);
+            let others = || saved.iter().filter(|(other, ..)| other != key);
+            // Unless it is restored too, a site with the same names would pass for the missing one.
+            let resembles_missing = others().any(|(_, other, _, is_missing)| {
+                *is_missing && (other.domain == group.domain || other.shares_cluster_with(group))
             });
-        for (key, saved, times) in Vec::from_iter(off) {
-            saved.restore(self, times);
-            let Some(group) = self.groups.get(&key) else { continue };
-            // The members had no namesakes when they were saved, so they count as servers that we have watched.
-            for peer in &group.members {
-                if let Some(server) =
-                    self.servers.get_mut(&ServerKey { peer: *peer, domain: group.domain.clone() })
-                {
-                    server.first_heard.get_or_insert(server.last_heard);
+            if *is_missing || resembles_missing {
+                group.clone().restore(self, *times);
+                if !others().any(|(_, other, ..)| other.shares_cluster_with(group)) {
+                    self.mark_peers_as_seen(key);
                 }
+            }
+        }
+    }
+
+    /// Whether a saved group is missing from the replies; `None` if this poll cannot tell.
+    fn is_missing(&self, key: &Name, saved: &SavedGroup, gathered: &EpochData) -> Option<bool> {
+        let has_meta = |reply: &Reply| reply.jetstream.meta().is_some();
+        let is_of_other_site = |reply: &Reply| {
+            let domain = &reply.server.domain;
+            has_meta(reply) && *domain != saved.domain && self.restored_runs.contains_key(domain)
+        };
+        let peers =
+            || gathered.replies.iter().filter(|it| saved.has_member(&it.server) && !is_of_other_site(it));
+        if peers().any(|reply| has_meta(reply)) {
+            // An open alert about the old domain resolves only if its group is there to be superseded.
+            return Some(self.group(key).is_some() && peers().all(|it| it.server.domain != saved.domain));
+        }
+        let is_down = !gathered.replies.is_empty() && peers().next().is_none();
+        // If JetStream is disabled on every server of the system, the watcher is blind, which pages already.
+        let is_disabled = peers().all(|reply| reply.jetstream == JetStream::Disabled)
+            && gathered.replies.iter().any(|reply| has_meta(reply));
+        (is_down || is_disabled).then_some(true)
+    }
+
+    /// Records that no other server had the names of these peers, so that a reply without a domain counts as theirs.
+    fn mark_peers_as_seen(&mut self, key: &Name) {
+        let Some(group) = self.groups.get(key) else { return };
+        for peer in &group.members {
+            if let Some(server) =
+                self.servers.get_mut(&ServerKey { peer: *peer, domain: group.domain.clone() })
+            {
+                server.first_heard.get_or_insert(server.last_heard);
             }
         }
     }
 
     /// Hands what was recalled to a group that is about to be merged.
     pub(super) fn deliver_recalled(&mut self, key: &Name, group: &mut GroupHistory) {
+        // A group with a saved alert is merged even before any server replies, and may still have to be restored.
+        if group.first_heard.is_none()
+            && self.restored_runs.get(key).is_some_and(|it| it.runs.membership.is_some())
+        {
+            return;
+        }
         let Some(RestoredRuns { runs, counts_crashes, times }) = self.restored_runs.remove(key) else {
             return;
         };

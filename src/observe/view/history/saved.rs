@@ -62,7 +62,7 @@ pub struct AlertedGroup {
 pub(super) struct SavedGroup {
     key: Name,
     #[serde(default, skip_serializing_if = "Name::is_empty")]
-    domain: Name,
+    pub(super) domain: Name,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     clusters: Vec<Name>,
     /// Whether its members come from a complete list.
@@ -163,6 +163,10 @@ impl SavedGroup {
     pub(super) fn has_member(&self, server: &Server) -> bool {
         self.clusters.contains(&server.cluster)
             && self.peers.iter().any(|peer| !peer.outside && peer.name.as_ref() == Some(&server.name))
+    }
+
+    pub(super) fn shares_cluster_with(&self, other: &Self) -> bool {
+        self.clusters.iter().any(|cluster| other.clusters.contains(cluster))
     }
 
     pub(super) fn is_valid(&self) -> bool {

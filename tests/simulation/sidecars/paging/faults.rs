@@ -43,7 +43,7 @@ pub(super) enum Fault {
     ServerLacksJetStream(usize),
     /// Its login may not use `$SYS.>`. It can still publish alerts and heartbeats.
     WatcherLacksRights(usize),
-    /// No server of this leaf cluster answers. That is only a warning.
+    /// No server of this leaf cluster answers.
     LeafIsDark(usize),
     /// PagerDuty accepts triggers, and opens no page for them.
     MaintenanceWindow,

@@ -15,6 +15,18 @@ fn two_servers_crash(from: i64, to: i64) -> impl Iterator<Item = TimedFault> {
     (1..3).map(move |host| Fault::ServerCrashes(host).during(from, to))
 }
 
+#[test]
+fn lost_leaf_cluster() {
+    keeps_the_promises_in(Setup { leaves: 1, ..SITE }, [Fault::LeafIsDark(0).during(0, 70_000)]);
+}
+
+#[test]
+#[ignore = "slow: tests/run runs it"]
+fn leaf_cluster_lost_while_watchers_are_down() {
+    let stops = on_all_hosts(|host| Fault::WatcherDies(host, StateFile::Kept), 0, 5_000);
+    keeps_the_promises_in(Setup { leaves: 1, ..SITE }, stops.chain([Fault::LeafIsDark(0).during(0, 80_000)]));
+}
+
 /// While that page is open, the next silence wakes nobody.
 #[test]
 fn the_page_about_missing_heartbeats_ends_although_a_leaf_cluster_stays_dark() {

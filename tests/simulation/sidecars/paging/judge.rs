@@ -1,8 +1,9 @@
 //! Compares the open pages with the truth.
 //!
-//! 1. While a server is out, the quorum is lost or no watcher sees the servers, a page about that is open at every
-//!    receiver that a running forwarder reaches. It may take 15 s from the time at which that forwarder both reaches
-//!    the receiver and should know.
+//! 1. While a server is out, the quorum is lost, a leaf cluster is lost or no watcher sees the servers, a page about
+//!    that is open at every receiver that a running forwarder reaches. It may take 15 s from the time at which that
+//!    forwarder both reaches the receiver and should know.
+//!    - A leaf cluster is lost once the watchers could have seen it unreachable for 30 s without a break.
 //!    - It should know after 20 s, whatever the watchers say. Up to a minute in which it hears only blind watchers
 //!      does not count. It knows sooner if a watcher calls the fault critical, or if it hears none for 10 s.
 //!    - The page about a lost quorum and that about missing heartbeats count for every server. While the watchers
@@ -12,7 +13,7 @@
 //!      of the fault. Nobody can call a post back, so the next page is then due within the same 15 s. This is counted.
 //! 2. No page is open 60 s after the last repair, unless it is about a fault that lasts.
 //! 3. A forwarder that starts and hears a watcher opens no page for a fault that is over. Each fault pages once, and a
-//!    cut once more from its other side. Further pages are counted.
+//!    cut once more from its other side, and once for a leaf cluster that it hides. Further pages are counted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,6 +36,8 @@ const LISTED_AFTER: i64 = 3_000;
 const DETECTED_WITHIN: i64 = 20_000;
 /// The watchers have this long to see that a fault is over.
 const RESOLVED_WITHIN: i64 = 10_000;
+/// A leaf cluster that is unreachable for less than this may only be reconnecting.
+const LEAF_LOST_AFTER: i64 = 30_000;
 /// A heartbeat is current for two intervals.
 const HEARD_FOR: i64 = 4_000;
 /// Blind watchers page after this long.
@@ -50,6 +53,8 @@ pub(super) const PAGED_WITHIN: i64 = BLIND_FOR + DETECTED_WITHIN + OPENS_WITHIN;
 enum Subject {
     Server(String),
     Quorum,
+    /// The whole leaf cluster. Only the first one ever fails.
+    Leaf,
     /// No watcher sees the servers.
     Watchers,
 }
@@ -60,6 +65,7 @@ impl Subject {
             // After a restart, neither the servers nor a watcher without its state know the name of an absent peer.
             Self::Server(name) => name == peer || PeerId::of_server(name).as_str() == peer,
             Self::Quorum => check == code::META_006,
+            Self::Leaf => check == code::META_101,
             Self::Watchers => false,
         }
     }
@@ -118,6 +124,10 @@ pub(super) struct Judge {
     troubles: BTreeMap<Subject, Trouble>,
     /// When a page about each subject was last true, on any side of a cut.
     true_at: BTreeMap<Subject, i64>,
+    /// Since when the watchers could have seen that the leaf cluster is unreachable.
+    leaf_dark_since: Option<i64>,
+    /// Since when a partition has kept a running server from the leaf cluster.
+    leaf_hidden_since: Option<i64>,
     /// When a page about a subject has last ended at a receiver.
     ended_at: BTreeMap<(Subject, Receiver), i64>,
     /// When the process of each forwarder has started. One that thaws does not start.
@@ -214,13 +224,18 @@ impl Judge {
         }
     }
 
-    pub(super) fn see_servers(&mut self, servers: &Servers, is_watched: bool, now: i64) {
+    pub(super) fn see_servers(&mut self, servers: &Servers, is_watched: bool, is_leaf_dark: bool, now: i64) {
         let out = servers.all().filter(|who| servers.is_out(*who));
         let pages = |who| 1 + usize::from(servers.is_cut_off(who));
         let mut wrong: BTreeMap<Subject, usize> =
             out.map(|who| (Subject::Server(servers.system.servers[who].name.clone()), pages(who))).collect();
         wrong.extend(servers.lack_a_quorum().then_some((Subject::Quorum, 1)));
         wrong.extend((!is_watched).then_some((Subject::Watchers, 0)));
+        self.leaf_dark_since = self.leaf_dark_since.or(Some(now)).filter(|_| is_leaf_dark && is_watched);
+        let is_leaf_lost = self.troubles.contains_key(&Subject::Leaf)
+            || self.leaf_dark_since.is_some_and(|since| now >= since + LEAF_LOST_AFTER);
+        wrong.extend((is_leaf_dark && is_leaf_lost).then_some((Subject::Leaf, 1)));
+        self.true_at.extend(is_leaf_dark.then_some((Subject::Leaf, now)));
         self.true_at.extend(wrong.keys().map(|subject| (subject.clone(), now)));
         // Before 2.14, a leader that cannot write still takes part. A page about it is true, but is not owed.
         let unwritable = servers.system.servers.iter().filter(|server| server.write_failed);
@@ -238,6 +253,12 @@ impl Judge {
                 Trouble { since: now, ..Trouble::default() }
             });
         }
+    }
+
+    /// Allows a page about a leaf cluster from the side of a partition that cannot reach it.
+    pub(super) fn see_leaf_link(&mut self, is_hidden: bool, now: i64) {
+        self.leaf_hidden_since = self.leaf_hidden_since.or(Some(now)).filter(|_| is_hidden);
+        self.justified += usize::from(self.leaf_hidden_since == Some(now - LEAF_LOST_AFTER));
     }
 
     /// Judges the first promise.
@@ -299,7 +320,7 @@ impl Judge {
     /// knows that its fault is over.
     pub(super) fn last_true(&self, page: &Page) -> i64 {
         let reasons = self.true_at.iter().filter(|(subject, _)| match subject {
-            Subject::Server(_) => subject.is_named_by(&page.check, &page.peer),
+            Subject::Server(_) | Subject::Leaf => subject.is_named_by(&page.check, &page.peer),
             Subject::Quorum | Subject::Watchers => true,
         });
         reasons.map(|(_, at)| *at).max().unwrap_or(0)

@@ -224,7 +224,11 @@ impl Site {
         self.servers.tick();
         let now = self.story.now;
         let is_watched = self.servers.all().any(|host| self.watcher_sees(host));
-        self.judge.see_servers(&self.servers, is_watched, now);
+        let is_leaf_dark = self.faults.iter().any(|fault| matches!(fault, Fault::LeafIsDark(_)));
+        self.judge.see_servers(&self.servers, is_watched, is_leaf_dark, now);
+        let lacks_leaf = |via| self.servers.system.runs(via) && self.leaf_servers(via).next().is_none();
+        let is_leaf_hidden = self.setup.leaves > 0 && !is_leaf_dark && self.servers.all().any(lacks_leaf);
+        self.judge.see_leaf_link(is_leaf_hidden, now);
         if self.receivers.is_in_maintenance {
             self.judge.pagerduty_forgets();
         }

@@ -1,0 +1,60 @@
+//! Describes the servers of a whole meta group by their clusters, because the group's own name is often `default`.
+
+use serde::{Deserialize, Serialize};
+
+use super::clusters;
+use crate::base::name::Name;
+use crate::observe::view::{GroupView, PeerView};
+
+/// The most peers that are named, to bound the reply on `<prefix>.alerts`.
+const PEERS_MAX: usize = 32;
+
+/// The servers of a meta group. Watchers send this to commands, which cannot see a group that is unreachable.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Site {
+    clusters: Vec<Name>,
+    pub(crate) size: Option<u64>,
+    pub(crate) peers: Vec<String>,
+    /// Whether servers without JetStream respond from the same cluster, while none of the peers does.
+    pub(crate) cluster_responds: bool,
+}
+
+impl Site {
+    pub(crate) fn of(group: &GroupView) -> Self {
+        Self {
+            clusters: group.clusters.iter().filter(|cluster| !cluster.is_empty()).cloned().collect(),
+            size: group.size,
+            peers: group
+                .peers
+                .iter()
+                .filter(|peer| peer.member)
+                .take(PEERS_MAX)
+                .map(PeerView::label)
+                .collect(),
+            cluster_responds: group.neighbours_answer,
+        }
+    }
+
+    /// Returns `cluster hub`, or the name of the group if only a saved alert is known of it.
+    fn label(&self, group: &Name) -> String {
+        clusters::in_words(&self.clusters).unwrap_or_else(|| format!("meta group {group}"))
+    }
+
+    /// Returns `all 3 servers of cluster hub are unreachable`.
+    pub(crate) fn unreachable_headline(&self, group: &Name) -> String {
+        let (site, server) =
+            (self.label(group), if self.cluster_responds { "JetStream server" } else { "server" });
+        match self.size {
+            Some(1) => format!("the only {server} of {site} is unreachable"),
+            Some(2) => format!("both {server}s of {site} are unreachable"),
+            Some(size) => format!("all {size} {server}s of {site} are unreachable"),
+            None => format!("all {server}s of {site} are unreachable"),
+        }
+    }
+
+    /// Returns `cluster hub is reachable again`.
+    pub(crate) fn reachable_headline(&self, group: &Name) -> String {
+        let verb = if self.clusters.len() > 1 { "are" } else { "is" };
+        format!("{} {verb} reachable again", self.label(group))
+    }
+}
