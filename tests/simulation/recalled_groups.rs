@@ -113,7 +113,7 @@ impl Sites {
     fn poll(&mut self) {
         self.second += 1;
         self.script.world.epoch = self.second;
-        let step = play(&mut self.script, &mut self.watcher, self.second, at(self.second)).0;
+        let step = play(&self.script, &mut self.watcher, self.second, at(self.second)).0;
         // A site that returns with new server IDs also raises META_108, which is not the subject here.
         for event in step.events.iter().map(|it| &it.event).filter(|it| it.check != "META_108") {
             if event.state == State::Firing && event.severity == Severity::Critical {

@@ -42,7 +42,7 @@ impl Forward {
             orphans.may_have_been_cut |= former.orphans.may_have_been_cut;
             std::mem::take(&mut former.orphans).ends.into_iter().for_each(|end| orphans.note_end(end));
         }
-        // A group that is out of reach is only a warning here, while its own hosts may page.
+        // Forwarders at an unreachable site may open pages that we never hear of.
         for group in heartbeat.groups.iter().filter(|group| group.is_dark()) {
             orphans.may_have_been_cut |= orphans.swept.contains(&group.name);
             orphans.note_outage(Some(&group.name));

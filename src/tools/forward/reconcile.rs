@@ -5,6 +5,7 @@
 use super::notice::{Notice, lost_quorum};
 use super::receiver::ReceiverBacklog;
 use super::{Forward, TRIGGER_AGAIN};
+use crate::base::code;
 use crate::base::stamp::Stamp;
 use crate::decide::alert::State;
 use crate::publish::event::Heartbeat;
@@ -64,7 +65,9 @@ impl Forward {
         let Some(open) = self.open_incidents.get_mut(&page.incident) else { return };
         let page = Notice { identity: open.identity.clone(), ..page.clone() };
         // A host that is cut off keeps the alert of a server that may be back, and must not open its page again.
-        if (has_quorum || open.identity.is_quorum()) && now.since(open.posted_at) >= TRIGGER_AGAIN {
+        // A lost quorum and a lost site are exempt, because their group never shows a quorum while they last.
+        let is_group_outage = matches!(open.identity.check.code(), Some(code::META_006 | code::META_101));
+        if (has_quorum || is_group_outage) && now.since(open.posted_at) >= TRIGGER_AGAIN {
             open.posted_at = now;
             let body = open.page_body.clone().unwrap_or_else(|| page.body.clone());
             self.enqueue_at_pagers(&Notice { body, ..page.clone() }, now);

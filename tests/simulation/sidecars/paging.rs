@@ -44,19 +44,19 @@ const FAILED_ONCE: &[u64] = &[
 /// The seeds whose [`complicated_story`] breaks a promise.
 const KNOWN_FAILURES: &[KnownFailure] = &[
     KnownFailure {
-        seeds: &[30257],
-        report: r#"promise 1: no page about Server("s1") is open at PagerDuty, owed since 19100 ms"#,
-        exception: "A watcher that has just started may not know which server is silent",
-    },
-    KnownFailure {
         seeds: &[30902],
         report: r#"promise 1: no page about Server("s5") is open at PagerDuty, owed since 91200 ms"#,
         exception: "pages only after a leader has missed it",
     },
     KnownFailure {
-        seeds: &[40234],
-        report: r#"promise 1: no page about Server("s1") is open at PagerDuty, owed since 278500 ms"#,
-        exception: "A host that is cut off just as its watcher resolves an alert",
+        seeds: &[40023],
+        report: "promise 1: the page about Leaf has ended at PagerDuty",
+        exception: "the only running watcher has lost its state",
+    },
+    KnownFailure {
+        seeds: &[40192],
+        report: "promise 2: still open: metawatch.BDXwIIl8sWSdNHPJnYyZhc",
+        exception: "no running watcher knew of an alert",
     },
     KnownFailure {
         seeds: &[40316],

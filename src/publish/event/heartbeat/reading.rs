@@ -42,9 +42,12 @@ impl Heartbeat {
         }
     }
 
-    /// Whether the watcher sees nothing, and lists nothing that pages.
+    /// Whether the watcher sees nothing, and lists no critical alert that covers the outage. A site can be lost for
+    /// days, so its alert covers only its own group.
     pub(crate) fn is_blind(&self) -> bool {
-        self.hears_no_member() && self.active.iter().all(|it| it.severity != Severity::Critical)
+        let critical = || self.active.iter().filter(|it| it.severity == Severity::Critical);
+        let every_group_pages = self.groups.iter().all(|group| critical().any(|it| it.group == group.name));
+        self.hears_no_member() && !critical().any(|it| it.check != code::META_101 || every_group_pages)
     }
 
     /// Whether no more will be known about a group. Servers with JetStream off do not answer as members, but they are

@@ -27,6 +27,23 @@ fn leaf_cluster_lost_while_watchers_are_down() {
     keeps_the_promises_in(Setup { leaves: 1, ..SITE }, stops.chain([Fault::LeafIsDark(0).during(0, 80_000)]));
 }
 
+/// PagerDuty discards the first trigger, so only a repetition can open the page.
+#[test]
+#[ignore = "slow: tests/run runs it"]
+fn leaf_cluster_lost_in_maintenance_window() {
+    let faults = [Fault::LeafIsDark(0).during(0, 140_000), Fault::MaintenanceWindow.during(0, 45_000)];
+    keeps_the_promises_in(Setup { leaves: 1, ..SITE }, faults);
+}
+
+/// The open page for the leaf cluster must not hide that nobody sees the hub.
+#[test]
+#[ignore = "slow: tests/run runs it"]
+fn permissions_revoked_while_leaf_cluster_is_lost() {
+    let faults = [Fault::LeafIsDark(0).during(0, NEVER), Fault::ServerCrashes(2).during(45_000, 150_000)];
+    let blind = on_all_hosts(Fault::WatcherLacksRights, 40_000, 140_000);
+    keeps_the_promises_in(Setup { leaves: 1, ..SITE }, blind.chain(faults));
+}
+
 /// While that page is open, the next silence wakes nobody.
 #[test]
 fn the_page_about_missing_heartbeats_ends_although_a_leaf_cluster_stays_dark() {
