@@ -75,15 +75,17 @@ impl std::error::Error for Failure {}
 
 impl From<UnknownGroup> for Failure {
     fn from(unknown: UnknownGroup) -> Self {
-        let hint =
-            format!("{}; --group takes a domain, or default for the group without one", unknown.there_are);
+        let hint = format!(
+            "{}; --group takes a domain, or \"default\" for the group without one",
+            unknown.there_are
+        );
         Self::new(FailureKind::Input, unknown.to_string(), hint)
     }
 }
 
 impl From<serde_json::Error> for Failure {
     fn from(error: serde_json::Error) -> Self {
-        let hint = "this is a bug in metawatch: please report it";
+        let hint = "this is a bug in metawatch, so please report it";
         Self::new(FailureKind::Io, format!("cannot write JSON: {error}"), hint)
     }
 }

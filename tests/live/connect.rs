@@ -8,7 +8,7 @@ use std::net::TcpListener;
 use std::time::Duration;
 
 use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use metawatch::shell::config::{ConnectFlags, Secret};
 use metawatch::shell::connect::{Link, LinkEvent, Operation, Retry, connect};
 use metawatch::shell::failure::FailureKind;
@@ -17,6 +17,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::cluster::tested_version;
 use crate::fixtures::server::{Certificates, SOON, Server, config, fails, once, works};
+use crate::helper::Helper;
 use metawatch::shell::demo::process::Process;
 
 fn free_port() -> u16 {
@@ -319,4 +320,22 @@ async fn the_inbox_prefix_and_the_name_reach_the_server() {
     let reply = link.client.request("$SYS.REQ.SERVER.PING.CONNZ", "{\"subscriptions\": true}".into()).await;
     let text = String::from_utf8(reply.expect("a reply").payload.to_vec()).expect("UTF-8");
     assert!(text.contains("\"name\":\"next door\"") && text.contains("_MY.inbox."), "{text}");
+}
+
+#[tokio::test]
+async fn errors_wrap_only_in_terminal() {
+    let (binary, url) = (env!("CARGO_BIN_EXE_metawatch"), format!("nats://127.0.0.1:{}", free_port()));
+    let arguments = ["view", "--no-context", "--server", url.as_str()];
+    let piped = tokio::process::Command::new(binary).args(arguments).output().await.unwrap();
+    let piped = String::from_utf8(piped.stderr).unwrap();
+    assert!(piped.lines().count() == 2 && piped.lines().all(|line| line.len() > 40), "{piped}");
+
+    let arguments = [&["40", "24", binary][..], &arguments[..]].concat();
+    let mut terminal = Helper::start("../live/terminal.py", &arguments, &[]);
+    assert_eq!(terminal.tell(serde_json::json!(["end", 30])).await, 1);
+    let written = terminal.tell(serde_json::json!(["screen"])).await;
+    let shown = String::from_utf8(STANDARD.decode(written.as_str().unwrap()).unwrap()).unwrap();
+    assert!(shown.lines().all(|line| line.len() <= 40), "{shown}");
+    assert!(shown.split_whitespace().eq(piped.split_whitespace()), "{shown}");
+    terminal.end().await;
 }

@@ -52,7 +52,7 @@ pub(in crate::shell) async fn ask<T: DeserializeOwned>(
                 Some(reply) = replies.next() => match serde_json::from_slice(&reply.payload) {
                     Ok(answer) => return Ok(answer),
                     Err(_) if reply.status.is_some() => return Err(NoAnswer::NoWatcher),
-                    Err(error) => tracing::debug!(%error, subject, "a watcher's reply is unusable"),
+                    Err(error) => tracing::debug!(%error, subject, "invalid reply from a watcher"),
                 },
                 Ok(refused) = refusals.recv() => if refused == subject || refused == inbox {
                     return Err(NoAnswer::NoPermission);

@@ -174,8 +174,8 @@ async fn list(
         let asked = ask_all::<Gateways>(link, &subject, vec!["{}".to_owned()], &run, reply_timeout);
         if !asked.await.is_ok_and(|replies| replies.iter().any(|it| it.has_gateway_to(&target.cluster))) {
             return Err(format!(
-                "it was not asked, because a reply above max_payload ({}) would close a leaf node \
-                 connection on the way: connect to a server of its cluster",
+                "skipped, because a reply above max_payload ({}) would close a leaf node connection; \
+                 connect to a server in its cluster",
                 bytes(own.max_payload as u64)
             ));
         }
@@ -248,7 +248,7 @@ pub(super) async fn broken(link: &mut Link, concerns_us: impl Fn(&str) -> bool) 
                 return format!("no permission for {subject}");
             }
             Some(LinkEvent::Disconnected | LinkEvent::Closed) | None => {
-                return "the connection was lost, as it is when a reply exceeds max_pending".to_owned();
+                return "the connection was lost, possibly because a reply exceeded max_pending".to_owned();
             }
             Some(_) => {}
         }

@@ -120,7 +120,7 @@ impl Collector<NatsTransport> {
     /// Sends what is still buffered, and closes the connection.
     pub async fn close(mut self) {
         if let Err(error) = self.transport.client().drain().await {
-            return tracing::debug!(%error, "the connection has ended already");
+            return tracing::debug!(%error, "the connection is already closed");
         }
         while !matches!(self.transport.next().await, Incoming::Link(LinkEvent::Closed)) {}
     }

@@ -181,7 +181,7 @@ pub(crate) async fn connect_reporting(
                     _ if logged.is_some() => tracing::warn!(server, "{prefix}connected"),
                     Some(failure) => {
                         let reason = word(failure).to_string();
-                        tracing::warn!(server, reason, "{prefix}connected to another server");
+                        tracing::warn!(server, reason, "{prefix}connected to a fallback server");
                     }
                     None => {}
                 }
@@ -261,7 +261,7 @@ async fn round_with_inbox(
     let Some(needs_shipped) = inbox::needs_shipped(&mut link).await else { return Ok((link, passed_over)) };
     found.set(needs_shipped).ok();
     if needs_shipped {
-        tracing::debug!(inbox = dialer.config.inbox(), "the default inbox is not permitted; reconnecting");
+        tracing::debug!(inbox = dialer.config.inbox(), "no permission for the default inbox; reconnecting");
         let dialer = dialer.preferring(link.failover_handle().address());
         link = round(&dialer, connect_timeout).await?.0;
     }

@@ -167,7 +167,7 @@ async fn put(
     };
     // Replies that arrived in time count, even if others are missing.
     if timeout(ANSWER_MAX, asking).await.is_err() {
-        tracing::debug!(?question, replies = heard.replies.len(), "not everybody answered in time");
+        tracing::debug!(?question, replies = heard.replies.len(), "some servers did not respond in time");
     }
     heard
 }
@@ -215,7 +215,7 @@ async fn exchange(
 ) {
     let replies = match OpenRequest::new(question.subject(), payload).send(client).await {
         Ok(replies) => replies,
-        Err(error) => return tracing::debug!(error, ?question, "could not be asked"),
+        Err(error) => return tracing::debug!(error, ?question, "cannot send the follow-up request"),
     };
     let mut replies = replies.take(wanted);
     while let Some(message) = replies.next().await {

@@ -27,7 +27,7 @@ pub(super) async fn send(client: &Client, prefix: &str, reports: &[GateReport]) 
         client.flush().await.ok()
     };
     if !matches!(timeout(FLUSH_MAX, sending).await, Ok(Some(()))) {
-        tracing::debug!("the watchers were not told the answer");
+        tracing::debug!("cannot report the result to the watchers");
     }
 }
 

@@ -219,7 +219,7 @@ async fn healthz(
 ) -> Result<HealthCheck, String> {
     let (subject, run) = (Question::Health(target.run.clone()).subject(), target.run.clone());
     if !is_subject(&subject) {
-        return Err("its id is not valid in a subject".to_owned());
+        return Err("its server ID is not valid in a subject".to_owned());
     }
     let decode = move |json: &mut dyn Read| HealthCheck::read(json, &run).map(Some);
     requester.in_time(ask(requester.link, &subject, "$SYS.REQ.SERVER.*.HEALTHZ", payload, decode)).await

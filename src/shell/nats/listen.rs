@@ -195,7 +195,7 @@ async fn fetch(link: &mut Option<FailoverHandle>, prefix: &str) -> Vec<IncidentR
     let reply = ask::<HistoryReply>(failover_handle, subject, body).await;
     if matches!(reply, Err(NoAnswer::NoPermission)) {
         let hint = format!("allow this user to publish to {prefix}.alerts, and subscribe to its inbox");
-        tracing::warn!(hint, "cannot query the watchers, so missed alerts lack their summary");
+        tracing::warn!(hint, "cannot query the watchers, so missed alerts will have no summary");
         *link = None;
     }
     reply.map(|excerpt| excerpt.incidents).unwrap_or_default()
@@ -310,7 +310,7 @@ pub(in crate::shell) async fn subscribe(
         Failure::new(
             FailureKind::Config,
             format!("cannot subscribe to {subject}: {error}"),
-            "choose another --prefix like ops.metawatch, without wildcards or spaces",
+            "choose another --prefix such as ops.metawatch, without wildcards or spaces",
         )
     })
 }
@@ -338,7 +338,7 @@ pub(in crate::shell) fn refused(
     if subject == alerts {
         return Err(Failure::new(
             FailureKind::Permission,
-            format!("this user may not subscribe to {subject}"),
+            format!("this user has no permission to subscribe to {subject}"),
             hint,
         ));
     }

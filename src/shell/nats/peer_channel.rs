@@ -18,8 +18,9 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::base::name::{printable, subject_token};
+use crate::base::name::{elided, printable, subject_token};
 use crate::publish::event::Extended;
+use crate::publish::replicated_state::NAME_MAX;
 use crate::shell::clock::Clock;
 use crate::watcher::daemon::Wake;
 use crate::watcher::election::{Audience, MESSAGE_VERSION, PeerMessage};
@@ -41,8 +42,6 @@ const NEWS_MAX: usize = 64;
 const RETURNS_WITHIN: Duration = Duration::from_secs(10);
 /// How many batches may wait to be sent.
 const BATCHES_MAX: usize = 4;
-/// The longest name of a server that is sent to other watchers, in bytes.
-const SERVER_MAX: usize = 128;
 
 /// The channel to the other watchers. Dropping it ends its tasks.
 #[derive(Debug)]
@@ -253,7 +252,7 @@ impl PeerReceiver {
                     },
                 },
                 Err(error) => {
-                    tracing::error!(%error, "cannot receive messages of other watchers");
+                    tracing::error!(%error, "cannot receive messages from other watchers");
                     return;
                 }
             };
@@ -347,7 +346,7 @@ impl PeerSender {
                 }
             }
             if !sent {
-                tracing::debug!("the connection does not accept messages to the other watchers");
+                tracing::debug!("cannot send messages to the other watchers");
             }
             if report.send(sent).await.is_err() {
                 return;
@@ -379,18 +378,23 @@ impl PeerSender {
             Audience::Electors => &self.subjects.own,
         };
         message.sent_ns = self.clock.now().steady_ns();
-        message.server = self.client.server_info().server_name.chars().take(SERVER_MAX / 4).collect();
+        message.server = bounded_server_name(self.client.server_info().server_name);
         match serde_json::to_vec(&Extended { base: &message, extra_fields: self.roster.greeting(&message) }) {
             Ok(bytes) => {
                 let sent = self.client.publish(subject.clone(), bytes.into()).await;
                 sent.is_ok().then_some(message.sent_ns)
             }
             Err(error) => {
-                tracing::error!(%error, "cannot write a message to the other watchers");
+                tracing::error!(%error, "cannot encode a message for the other watchers");
                 None
             }
         }
     }
+}
+
+/// Other watchers drop a message whose server name exceeds [`NAME_MAX`] bytes. A character takes up to four.
+fn bounded_server_name(name: String) -> String {
+    if name.len() <= NAME_MAX { name } else { elided(&name, NAME_MAX / 4) }
 }
 
 #[cfg(test)]
@@ -426,6 +430,17 @@ mod tests {
             server.send(&format!("MSG p.watcher.me {id} {bytes}\r\n{payload}")).await;
         }
         while !matches!(peers.next().await, Wake::SentToPeers(true)) {}
+    }
+
+    #[test]
+    fn long_server_names() {
+        for name in ["nats-0.nats.prod.svc.cluster.local".to_owned(), "x".repeat(NAME_MAX)] {
+            assert_eq!(bounded_server_name(name.clone()), name);
+        }
+        for letter in ["x", "𝕏"] {
+            let sent = bounded_server_name(format!("{}-1", letter.repeat(NAME_MAX)));
+            assert!(sent.len() <= NAME_MAX && sent.contains('…') && sent.ends_with("-1"), "{sent}");
+        }
     }
 
     /// Messages of watchers of version 0.1.0: joining, standing by, active, with and without a state.

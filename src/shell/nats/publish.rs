@@ -119,7 +119,7 @@ impl Publisher {
                 Some(DeliveryReport::Confirmed { generation, passed: false })
             }
             Order::Store { event, generation } => {
-                let reason = "the connection accepts no more messages".to_owned();
+                let reason = "the connection is not accepting messages".to_owned();
                 let outcome = Stored::NotYet { reason, hint: String::new(), refused: false };
                 Some(DeliveryReport::Stored { place: event.place, generation, outcome })
             }
@@ -371,7 +371,7 @@ impl PublishTask {
         match timeout(HANDING_MAX, client.publish_with_headers(subject, headers, payload.into())).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => self.lose_heartbeat(&error.to_string()),
-            Err(_) => self.lose_heartbeat("the connection does not accept it"),
+            Err(_) => self.lose_heartbeat("timed out"),
         }
     }
 
@@ -387,7 +387,7 @@ impl PublishTask {
         };
         if !std::mem::replace(&mut self.said_deaf, true) {
             let hint =
-                format!("add \"{inbox}.>\" to what the user may subscribe to, or set --alert-inbox-prefix");
+                format!("add \"{inbox}.>\" to the user's subscribe permissions, or set --alert-inbox-prefix");
             tracing::error!(subject, hint, "cannot confirm that alerts arrive, so they are sent repeatedly");
         }
     }
@@ -400,13 +400,14 @@ async fn publish_critical(client: &Client, outgoing: &Outgoing) {
     match timeout(HANDING_MAX, publish(client, &copy)).await {
         Ok(PublishResult::Done) => {}
         Ok(PublishResult::NotNow) | Err(_) => {
-            tracing::debug!(subject = copy.subject, "the copy was not taken")
+            tracing::debug!(subject = copy.subject, "cannot publish the copy of a critical alert")
         }
         Ok(PublishResult::Never(why)) => {
             tracing::warn!(
                 subject = copy.subject,
                 why,
-                "a critical alert is published on its usual subject only"
+                "cannot copy an alert to the subject for critical alerts; publishing it only on its usual \
+                 subject"
             );
         }
     }
@@ -418,8 +419,8 @@ fn span_of(outgoing: &Outgoing) -> Span {
 }
 
 fn tell_unconfirmed() {
-    let hint = format!("add \"{}\" to what the user may publish", barrier::SUBJECT);
-    tracing::warn!(hint, "alerts arrive, but the server logs a permissions violation each time");
+    let hint = format!("add \"{}\" to the user's publish permissions", barrier::SUBJECT);
+    tracing::warn!(hint, "alerts are being delivered, but the server logs a permissions violation each time");
 }
 
 #[cfg(test)]

@@ -262,7 +262,7 @@ impl Requests {
                 written(&Report { check, assets })
             }
             EndpointKind::History | EndpointKind::Impact | EndpointKind::OkToStop => {
-                service_error(501, "this watcher does not offer that")
+                service_error(501, "this watcher does not support this request")
             }
         };
         self.answered.entry(kind).or_insert_with(written).clone()
@@ -286,10 +286,14 @@ impl Requests {
         let ours = subject.starts_with("$SRV.") || is_basic;
         if ours && self.denied.insert(connection) {
             let hint = format!(
-                "let the user subscribe to \"$SRV.>\", \"{prefix}.view\", \"{prefix}.alerts\" and \
+                "allow the user to subscribe to \"$SRV.>\", \"{prefix}.view\", \"{prefix}.alerts\" and \
                  \"{prefix}.check\", and publish replies (allow_responses)"
             );
-            tracing::warn!(subject, hint, "parts of the micro service are not offered on {connection}");
+            tracing::warn!(
+                subject,
+                hint,
+                "some endpoints of the micro service are unavailable on {connection}"
+            );
         }
     }
 
@@ -337,7 +341,7 @@ impl Requests {
         let micro = Arc::new(MicroService::new(id, monitor, self.clock.now(), endpoints));
         let offered = async move {
             if let Err(error) = offer(&client, tasks, &micro, &policy).await {
-                tracing::warn!(%error, "the micro service is not offered");
+                tracing::warn!(%error, "cannot start the micro service");
             }
         };
         Service(tokio::spawn(offered))
@@ -421,8 +425,8 @@ struct EndpointTask {
     answers: mpsc::Sender<Response>,
 }
 
-const STANDS_BY: &str = "this watcher is a standby; ask again";
-const BUSY: &str = "too many requests are waiting; ask again in a second";
+const STANDS_BY: &str = "this watcher is a standby; try again";
+const BUSY: &str = "too many requests are waiting; try again in a second";
 
 impl EndpointTask {
     async fn open(self, mut requests: Subscriber) {
@@ -466,7 +470,7 @@ impl Request {
                 let (limit, smaller) = (self.limit, self.kind.smaller());
                 service_error(
                     507,
-                    &format!("the answer has {size} bytes, and max_payload is {limit}: {smaller}"),
+                    &format!("the response is {size} bytes, but max_payload is {limit}; {smaller}"),
                 )
             }
             _ => Ok(body),
@@ -478,7 +482,7 @@ impl Request {
             _ => &self.refused.failed,
         });
         if self.answers.try_send((self.pending, answer)).is_err() {
-            tracing::debug!("the connection accepts no more answers");
+            tracing::debug!("the connection is not accepting responses");
             counter = Some(&self.refused.failed);
         }
         if let Some(counter) = counter {

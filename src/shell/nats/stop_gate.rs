@@ -190,7 +190,7 @@ impl GateRunner {
         }
         collector
             .finish()
-            .ok_or_else(|| Failure::new(FailureKind::NoReply, "no server has answered", "ask again"))
+            .ok_or_else(|| Failure::new(FailureKind::NoReply, "no server responded", "try again"))
     }
 
     async fn epoch(&mut self, polls: &mut Polls) -> Result<(), Failure> {
@@ -222,7 +222,7 @@ async fn check_health(
         let limit = humantime::format_duration(reply_timeout);
         snapshot
             .failures
-            .push(format!("a server did not answer its health check within {limit} (--timeout)"));
+            .push(format!("a server did not respond to its health check within {limit} (--timeout)"));
     }
 }
 

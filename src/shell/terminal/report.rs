@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tracing_subscriber::EnvFilter;
 
 use crate::base::name::printable;
-use crate::present::report::style::Style;
+use crate::present::report::style::{Style, wrapped};
 use crate::shell::atomic_file::{file_at, replace};
 use crate::shell::cli::{ColorWhen, LineFormat, OutputFlags};
 use crate::shell::failure::{Failure, FailureKind};
@@ -56,8 +56,7 @@ impl Out {
 
     /// Returns the width of the terminal, in columns.
     pub fn columns(&self) -> usize {
-        let (columns, _) = crossterm::terminal::size().unwrap_or((COLUMNS, 0));
-        usize::from(if columns == 0 { COLUMNS } else { columns })
+        terminal_columns()
     }
 
     /// Whether nobody reads the output any more.
@@ -94,6 +93,11 @@ impl Out {
     }
 }
 
+fn terminal_columns() -> usize {
+    let (columns, _) = crossterm::terminal::size().unwrap_or((COLUMNS, 0));
+    usize::from(if columns == 0 { COLUMNS } else { columns })
+}
+
 /// Whether the other end of the pipe is closed, so that further output would be lost.
 #[cfg(unix)]
 fn reader_is_gone() -> bool {
@@ -124,6 +128,36 @@ fn tell(line: &str) {
     drop(writeln!(io::stderr().lock(), "{line}"));
 }
 
+/// Writes a printable message to stderr. It is wrapped only in a terminal, so that logs stay searchable.
+fn tell_labelled(label: &str, message: &str) {
+    if io::stderr().is_terminal() {
+        tell(&wrap_labelled(label, message, terminal_columns()));
+    } else {
+        tell(&format!("{label}{message}"));
+    }
+}
+
+/// Wraps a printable message, and aligns it after its label. Text in backticks and indented lines are never
+/// broken, so that they can be copied.
+fn wrap_labelled(label: &str, message: &str, columns: usize) -> String {
+    // Stands in for a space that must not become a line break. Printable text cannot contain it.
+    const GLUE: &str = "\0";
+    let mut lines = Vec::new();
+    for line in message.split('\n') {
+        if line.starts_with(' ') {
+            lines.push(line.to_owned());
+            continue;
+        }
+        let mut parts: Vec<String> = line.split('`').map(str::to_owned).collect();
+        for command in parts.iter_mut().skip(1).step_by(2) {
+            *command = command.replace(' ', GLUE);
+        }
+        lines.extend(wrapped(&parts.join("`"), columns.saturating_sub(label.len())));
+    }
+    let line_break = format!("\n{}", " ".repeat(label.len()));
+    format!("{label}{}", lines.join(&line_break).replace(GLUE, " "))
+}
+
 /// Whether messages go through the log, as one JSON object per line.
 static AS_JSON: AtomicBool = AtomicBool::new(false);
 
@@ -137,13 +171,13 @@ pub fn failed(failure: &Failure) {
     if is_json() && tracing::enabled!(tracing::Level::ERROR) {
         return tracing::error!(hint = failure.hint(), "{failure}");
     }
-    tell(&format!("error: {}", safe_lines(&failure.to_string())));
+    tell_labelled("error: ", &safe_lines(&failure.to_string()));
     hint(failure);
 }
 
 /// Reports only the hint, for a failure that was already reported.
 pub fn hint(failure: &Failure) {
-    tell(&format!("hint: {}", safe_lines(failure.hint())));
+    tell_labelled("hint: ", &safe_lines(failure.hint()));
 }
 
 /// Reports a problem that does not end the command.
@@ -151,7 +185,7 @@ pub fn warn(message: &str) {
     if is_json() {
         return tracing::warn!("{message}");
     }
-    tell(&format!("warning: {}", printable(message)));
+    tell_labelled("warning: ", &printable(message));
 }
 
 /// Reports what was done.
@@ -159,7 +193,7 @@ pub fn note(message: &str) {
     if is_json() {
         return tracing::info!("{message}");
     }
-    tell(&printable(message));
+    tell_labelled("", &printable(message));
 }
 
 /// Makes control characters visible, except line ends.
@@ -176,7 +210,7 @@ pub fn refused(error: &clap::Error, env: &Env) {
     }
     let color = colored(ColorWhen::Auto, io::stderr().is_terminal(), env);
     let text = if color { error.render().ansi().to_string() } else { error.render().to_string() };
-    tell(text.replace("For more information, try ", "hint: try ").trim_end());
+    tell_labelled("", text.replace("For more information, try ", "hint: try ").trim_end());
 }
 
 /// Sends the log to stderr, filtered by the flags and `METAWATCH_LOG`.
@@ -207,7 +241,7 @@ pub fn trace(output: &OutputFlags, env: &Env) {
         false => subscriber.try_init(),
     });
     if let Some(broken) = broken {
-        warn(&format!("METAWATCH_LOG is ignored, because it is not a valid filter: {broken}"));
+        warn(&format!("ignoring METAWATCH_LOG, because it is not a valid filter: {broken}"));
     }
 }
 
@@ -231,7 +265,7 @@ fn log_writer() -> Box<dyn Write> {
 /// Writes a file atomically: a reader sees either the old or the new text.
 pub fn write_file(path: &Path, text: &str) -> Result<(), Failure> {
     let failed = |why: &str| {
-        let hint = "choose a file in an existing directory that this user may write to";
+        let hint = "choose a file in an existing directory that this user can write to";
         Failure::new(FailureKind::Io, format!("cannot write {}: {why}", path.display()), hint)
     };
     let path = file_at(path).map_err(failed)?;
@@ -243,3 +277,31 @@ pub fn write_file(path: &Path, text: &str) -> Result<(), Failure> {
 #[doc(hidden)]
 #[expect(deprecated, reason = "this keeps the earlier path")]
 pub use crate::compat::report::{json, lines, nagios, prometheus, style, table, text};
+
+#[cfg(test)]
+mod tests {
+    use super::wrap_labelled;
+
+    #[test]
+    fn hint_wraps_after_label() {
+        assert_eq!(
+            wrap_labelled("hint: ", "check the address, the port and the firewall", 24),
+            "hint: check the address,\n      the port and the\n      firewall"
+        );
+    }
+
+    #[test]
+    fn commands_stay_whole() {
+        let hint = "first run `nsc edit user --expiry`, and then this:\n  nsc generate creds";
+        for columns in 0..80 {
+            let text = wrap_labelled("hint: ", hint, columns);
+            assert!(
+                text.contains("`nsc edit user --expiry`,") && text.ends_with("nsc generate creds"),
+                "{text}"
+            );
+            assert!(text.split_whitespace().skip(1).eq(hint.split_whitespace()), "{text}");
+            let mut prose = text.lines().filter(|line| !line.contains("nsc"));
+            assert!(prose.all(|line| line.len() <= columns.max(11)), "{text}");
+        }
+    }
+}

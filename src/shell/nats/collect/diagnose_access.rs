@@ -46,7 +46,7 @@ impl Trouble {
             ),
             Self::MayNotAsk => Failure::new(
                 FailureKind::Permission,
-                format!("this user may not publish to {PING_JSZ}"),
+                format!("this user has no permission to publish to {PING_JSZ}"),
                 format!("add {PING_JSZ:?} to the user's permissions {{ publish: {{ allow: [ … ] }} }}"),
             ),
             Self::MayNotHear => {
@@ -55,22 +55,23 @@ impl Trouble {
                     "add {inbox:?} to the user's permissions {{ subscribe: {{ allow: [ … ] }} }}, \
                      or set --inbox-prefix to a prefix that the user may subscribe to"
                 );
-                let message = format!("this user may not subscribe to the replies on {inbox}");
+                let message = format!("this user has no permission to subscribe to the replies on {inbox}");
                 Failure::new(FailureKind::Permission, message, hint)
             }
             Self::NoReply => Failure::new(
                 FailureKind::NoReply,
-                format!("no server answered {PING_JSZ} in time"),
+                format!("no server responded to {PING_JSZ} in time"),
                 format!(
-                    "usually a permission is missing: check that the user is in the system account, may \
-                     publish to {PING_JSZ:?} and may subscribe to \"{inbox_prefix}.>\" (or set \
-                     --inbox-prefix); if the servers are slow, use a larger --timeout"
+                    "check that the user is in the system account, and has permission to publish to \
+                     {PING_JSZ:?} and subscribe to \"{inbox_prefix}.>\" (or set --inbox-prefix); if the \
+                     servers are slow, increase --timeout"
                 ),
             ),
             Self::Disconnected => Failure::new(
                 FailureKind::Disconnected,
                 "the connection was lost",
-                "check the server's log; if --server has several servers, the next one is used",
+                "check the server's log, and list several servers in --server so that metawatch can fail \
+                 over",
             ),
         }
     }
@@ -106,19 +107,20 @@ impl Access {
                 self.logged = Some(trouble);
                 if trouble == Trouble::NoReply && good {
                     tracing::warn!(
-                        hint = "the connected server still answers pings: check whether its disk hangs, and \
-                                whether this user still has its permissions",
-                        "the servers have stopped answering on this connection"
+                        hint = "the connected server is still responding to pings, so check for a hung \
+                            disk or a change to this user's permissions",
+                        "the servers have stopped responding on this connection"
                     );
                     return;
                 }
                 let failure = trouble.failure(inbox_prefix);
-                tracing::error!(reason = %failure, hint = failure.hint(), "cannot see the cluster; retrying");
+                let hint = failure.hint();
+                tracing::error!(reason = %failure, hint, "cannot poll the servers; retrying");
             }
             None => {
                 self.seen_on = Some(generation);
                 if self.logged.take().is_some() {
-                    tracing::warn!("the cluster can be seen again");
+                    tracing::warn!("polling has resumed");
                 }
             }
         }

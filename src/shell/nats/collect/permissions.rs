@@ -99,20 +99,20 @@ impl Permissions {
             Permission::Shutdown | Permission::Lameduck => tracing::warn!(
                 subject,
                 hint = "allow the user to subscribe to \"$SYS.SERVER.*.SHUTDOWN\" and \"$SYS.SERVER.*.LAMEDUCK\"",
-                "no permission for shutdown and lame duck events: a stop is noticed at the next poll \
-                 instead of immediately",
+                "no permission for shutdown and lame duck events, so a shutdown will be detected at the \
+                 next poll instead of immediately",
             ),
             Permission::OwnStatsz | Permission::PingStatsz => tracing::info!(
                 subject,
                 hint = "allow the user to publish to \"$SYS.REQ.SERVER.PING.STATSZ\" and \"$SYS.REQ.SERVER.*.STATSZ\"",
-                "no permission to request STATSZ: a crash is critical after about 5 s instead of 3 s, and \
-                 the loss of a leader is noticed later",
+                "no permission to request STATSZ, so a crash will page after about 5 s instead of 3 s, \
+                 and a lost leader will be detected later",
             ),
             Permission::Advisories => tracing::info!(
                 subject,
                 hint = "allow the user to subscribe to \"$JS.EVENT.ADVISORY.SERVER.*\"",
-                "no permission for the servers' advisories (full disk, removed peer): when a full disk \
-                 disables JetStream, the alert takes about 4 s and does not name the stream",
+                "no permission for the servers' advisories (full disk, removed peer), so if a full disk \
+                 disables JetStream, the alert will take about 4 s and will not name the stream",
             ),
             Permission::Elected => tracing::debug!(subject, "no permission for election events"),
             Permission::Jsz | Permission::Inbox => {}

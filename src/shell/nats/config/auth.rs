@@ -33,7 +33,7 @@ impl Layers<'_> {
             match (given.as_slice(), embedded) {
                 ([first, second, ..], _) if is_ours && *second != Setting::Token => {
                     let names = (layer.name_of(*first), layer.name_of(*second));
-                    let message = format!("both {} and {} are given", names.0, names.1);
+                    let message = format!("both {} and {} are set", names.0, names.1);
                     return Err(Failure::new(
                         FailureKind::Config,
                         message,
@@ -52,8 +52,12 @@ impl Layers<'_> {
             }
         }
         let alone = [
-            (Setting::Password, "is given without a user", "add --user NAME, or use --token"),
-            (Setting::UserSeed, "is given without a JWT", "add --jwt JWT, or use --nkey for a seed alone"),
+            (Setting::Password, "is set without a user", "add --user NAME, or use --token"),
+            (
+                Setting::UserSeed,
+                "is set without a JWT",
+                "add --jwt JWT, or use --nkey if you only have a seed",
+            ),
         ];
         for (key, what, hint) in alone {
             // Other programs use NATS_SEED on its own.
@@ -120,7 +124,7 @@ impl Layers<'_> {
                 auth.clone()
             },
             token: token.or_else(|| layers().find_map(|layer| self.token(layer))?.ok()),
-            how: "with flags, variables and the context taken together",
+            how: "after combining flags, variables and the context",
             hint: "set all of the credentials in one of these places",
         })
     }
@@ -131,7 +135,7 @@ impl Layers<'_> {
         layers.iter_mut().for_each(|layer| layer.dollars = layer.is_context());
         let (auth, token) = Layers { layers, env: self.env }.auth(embedded).ok()?;
         let (how, hint) =
-            ("with $VAR in the context replaced", "write env://VAR, which the nats CLI reads, too");
+            ("after expanding $VAR in the context", "use env://VAR, which the nats CLI also supports");
         Some(AlternativeLogin { auth, token, how, hint })
     }
 
@@ -153,7 +157,7 @@ impl Layers<'_> {
                 user.map(|user| self.user(user, None, layer)).transpose()?
             }
             Setting::Nsc => {
-                return Err(broken(&layer.name_of(key), "is deprecated, and not supported", NSC_HINT));
+                return Err(broken(&layer.name_of(key), "is deprecated and not supported", NSC_HINT));
             }
             _ => None,
         };

@@ -26,7 +26,7 @@ impl ConnectionRole {
     pub fn account(self) -> &'static str {
         match self {
             Self::Watching => "the system account",
-            Self::Alerts => "the account of the subscribers",
+            Self::Alerts => "the subscribers' account",
         }
     }
 
@@ -34,7 +34,7 @@ impl ConnectionRole {
     pub(super) fn without_context(self) -> &'static str {
         match self {
             Self::Watching => "use --no-context",
-            Self::Alerts => "leave --context out",
+            Self::Alerts => "omit --context",
         }
     }
 

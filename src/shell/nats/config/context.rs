@@ -35,8 +35,8 @@ pub(super) fn load(choice: &ContextChoice, env: &Env, without: &str) -> Result<O
         ContextChoice::Named { value, source } => {
             let directory = directory.ok_or_else(|| {
                 let message =
-                    format!("{source} names the context {value:?}, but the home directory is not known");
-                Failure::new(FailureKind::Config, message, "set HOME, or give the path of the context file")
+                    format!("{source} names the context {value:?}, but the home directory is unknown");
+                Failure::new(FailureKind::Config, message, "set HOME, or pass the path of the context file")
             })?;
             by_name(value, source, &directory, without).map(Some)
         }
@@ -69,7 +69,7 @@ fn selected(file: &Path) -> Result<Option<String>, Failure> {
             tracing::warn!(
                 file = %file.display(),
                 reason = %reason(&error),
-                "cannot read the selected context: none is used"
+                "cannot read the selected context; continuing without it"
             );
             Ok(None)
         }
@@ -101,11 +101,11 @@ fn missing(name: &str, source: &str, contexts: &Path, without: &str) -> Failure 
     let known = known(contexts);
     let hint = if known.is_empty() {
         format!(
-            "there are no contexts in {}; create one with nats context add, or {without}",
+            "there are no contexts in {}; create one with `nats context add`, or {without}",
             contexts.display()
         )
     } else {
-        format!("these contexts exist: {}; or {without}", known.join(", "))
+        format!("choose an existing context ({}), or {without}", known.join(", "))
     };
     Failure::new(FailureKind::Config, format!("the context {name:?} ({source}) does not exist"), hint)
 }
@@ -134,26 +134,26 @@ fn parse(name: &str, path: &Path, text: &str, without: &str) -> Result<Layer, Fa
     };
     let value: Value = serde_json::from_str(text).map_err(|error| {
         let what = format!("is not valid JSON at line {}, column {}", error.line(), error.column());
-        broken(what, &format!("fix it with nats context edit, or {without}"))
+        broken(what, &format!("fix it with `nats context edit`, or {without}"))
     })?;
     let Value::Object(fields) = value else {
         return Err(broken(
             "is not a JSON object".into(),
-            &format!("fix it with nats context edit, or {without}"),
+            &format!("fix it with `nats context edit`, or {without}"),
         ));
     };
     let mut layer = Layer::new(SettingSource::Context(name.to_owned()));
     for (key, field) in SettingSource::fields() {
         let wanted = if key == Setting::TlsFirst { "true or false" } else { "a string" };
         let value = field_text(&fields, field, key).ok_or_else(|| {
-            broken(format!("has a field {field:?} that is not {wanted}"), "fix it with nats context edit")
+            broken(format!("has a field {field:?} that is not {wanted}"), "fix it with `nats context edit`")
         })?;
         layer.set(key, value);
     }
     // Ignoring the proxy silently would be a surprise, and would mostly not work.
     if fields.get("socks_proxy").and_then(Value::as_str).is_some_and(|proxy| !proxy.is_empty()) {
         return Err(broken(
-            "asks for a SOCKS proxy, which is not supported".into(),
+            "uses a SOCKS proxy, which is not supported".into(),
             &format!("remove socks_proxy from the context, or {without} with --server"),
         ));
     }

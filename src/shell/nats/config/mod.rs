@@ -318,12 +318,13 @@ impl Layers<'_> {
             (Some((_, cert)), Some((_, key))) => Some((cert?, key?)),
             (None, None) => None,
             (Some((name, _)), None) => {
-                let hint = "give the private key with --tlskey; if one file has both, give it to both flags";
-                return Err(broken(&name, "is given without its private key", hint));
+                let hint =
+                    "pass the private key with --tlskey; if one file contains both, pass it to both flags";
+                return Err(broken(&name, "is set without its private key", hint));
             }
             (None, Some((name, _))) => {
-                let hint = "give the certificate with --tlscert";
-                return Err(broken(&name, "is given without its certificate", hint));
+                let hint = "pass the certificate with --tlscert";
+                return Err(broken(&name, "is set without its certificate", hint));
             }
         };
         let ca = self.first(Setting::TlsCa, path).transpose()?;
@@ -335,7 +336,7 @@ impl Layers<'_> {
             if is_subject(written.value) {
                 return Ok(written.value.to_owned());
             }
-            let hint = "write a subject like _INBOX.metawatch, without wildcards or spaces";
+            let hint = "use a subject such as _INBOX.metawatch, without wildcards or spaces";
             Err(broken(written.name, "is not a valid subject prefix", hint))
         };
         self.first(Setting::InboxPrefix, check).unwrap_or_else(|| Ok(DEFAULT_INBOX.to_owned()))
@@ -344,7 +345,9 @@ impl Layers<'_> {
     fn timeout(&self) -> Result<Duration, Failure> {
         let parse = |written: ConfigValue<'_>| {
             let parsed = humantime::parse_duration(written.value).ok().filter(|timeout| !timeout.is_zero());
-            parsed.ok_or_else(|| broken(written.name, "is not a duration", "write it like 5s, 500ms or 1m"))
+            parsed.ok_or_else(|| {
+                broken(written.name, "is not a duration", "use a value such as 5s, 500ms or 1m")
+            })
         };
         self.first(Setting::Timeout, parse).unwrap_or(Ok(DEFAULT_TIMEOUT))
     }

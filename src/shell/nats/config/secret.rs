@@ -157,7 +157,7 @@ pub(super) fn secret(written: ConfigValue<'_>, env: &Env) -> Result<SecretSource
         Pointer::Plain(text) if written.dollars => {
             expand(text, |name| Some(env.variable(name).map_or_else(|| format!("${name}"), str::to_owned)))
                 .map(SecretSource::from)
-                .map_err(|_| broken(written.name, "cannot be expanded", "write the full value"))
+                .map_err(|_| broken(written.name, "cannot be expanded", "use the full value"))
         }
         Pointer::Plain(text) => Ok(text.into()),
     }
@@ -223,7 +223,7 @@ fn pointer<'a>(written: ConfigValue<'a>, env: &Env) -> Result<Pointer<'a>, Failu
         let found = env.variable(variable).map(Pointer::value);
         return found.ok_or_else(|| {
             let variable = shown_variable(variable);
-            let hint = format!("export {variable}, or give {name} in another way");
+            let hint = format!("export {variable}, or set {name} in another way");
             broken(name, &format!("points to the variable {variable}, which is not set"), &hint)
         });
     }
@@ -235,12 +235,12 @@ fn pointer<'a>(written: ConfigValue<'a>, env: &Env) -> Result<Pointer<'a>, Failu
             broken(
                 name,
                 "is not a valid data: URI",
-                "write data:;base64,TEXT with standard base64, or data:,TEXT",
+                "use data:;base64,TEXT with standard base64, or data:,TEXT",
             )
         });
     }
     if value.starts_with("op://") {
-        let hint = "let 1Password set a variable (op run -- metawatch ...), and use it with env://NAME";
+        let hint = "set a variable with `op run -- metawatch ...`, and refer to it as env://NAME";
         return Err(broken(name, "points to 1Password (op://), which is not supported", hint));
     }
     if value.starts_with("nsc://") {
@@ -251,7 +251,7 @@ fn pointer<'a>(written: ConfigValue<'a>, env: &Env) -> Result<Pointer<'a>, Failu
 
 /// The hint to use a file instead of nsc.
 pub(super) const NSC_HINT: &str =
-    "write the credentials to a file with nsc generate creds, and give it with --creds FILE";
+    "write the credentials to a file with `nsc generate creds`, and pass it with --creds FILE";
 
 /// Decodes a `data:` URI, given without the scheme; `None` if it is malformed or not UTF-8.
 fn decode_data(rest: &str) -> Option<String> {
@@ -289,14 +289,14 @@ pub(super) fn expand_path(name: &str, text: &str, env: &Env) -> Result<PathBuf, 
         expand(text, |variable| env.variable(variable).map(str::to_owned)).map_err(|variable| {
             let variable = if is_plain_path(Path::new(text)) { &variable } else { shown_variable(&variable) };
             let what = format!("names the variable {variable}, which is not set");
-            broken(name, &what, &format!("export {variable}, or write the full path"))
+            broken(name, &what, &format!("export {variable}, or use the full path"))
         })?;
     let Some(rest) = expanded.strip_prefix('~').filter(|rest| rest.is_empty() || rest.starts_with('/'))
     else {
         return Ok(PathBuf::from(expanded));
     };
     let home = env.home().ok_or_else(|| {
-        broken(name, "begins with ~, but HOME is not set", "set HOME, or write the full path")
+        broken(name, "begins with ~, but HOME is not set", "set HOME, or use the full path")
     })?;
     Ok(home.join(rest.trim_start_matches('/')))
 }
@@ -340,11 +340,11 @@ pub(super) fn broken(name: &str, what: &str, hint: &str) -> Failure {
 pub(crate) fn unreadable(name: &str, path: &Path, error: &std::io::Error) -> Failure {
     let message = format!("{name}: {} cannot be read: {}", shown_path(path), reason(error));
     let hint = if !is_plain_path(path) {
-        "give the path of a file that exists; write a secret in base64 as data:;base64,TEXT"
+        "pass the path of an existing file, or a base64-encoded secret as data:;base64,TEXT"
     } else if error.kind() == std::io::ErrorKind::InvalidData {
         "save the file as UTF-8"
     } else {
-        "check the path, and that this user may read the file"
+        "check the path, and that this user can read the file"
     };
     Failure::new(FailureKind::Config, message, hint)
 }

@@ -79,7 +79,7 @@ pub(super) fn encrypted(address: ServerAddr) -> ServerAddr {
     if is_changed { ServerAddr::from_url(url).unwrap_or(address) } else { address }
 }
 
-const HINT: &str = "write nats://HOST:4222, or tls://, ws:// or wss://, with commas between several";
+const HINT: &str = "use nats://HOST:4222 (or tls://, ws:// or wss://), and separate servers with commas";
 const ESCAPE_HINT: &str = "pass the credentials with --user and --password, or encode , / ? # in them as \
     %2C %2F %3F %23; in a list, begin every address with its scheme";
 
@@ -90,7 +90,11 @@ fn parse_one(name: &str, text: &str) -> Result<(ServerAddr, Option<Login>), Fail
     // A URL's host ends at any of these, so a part of the login would be taken for it.
     let rest = text.split_once("://").map_or(text, |(_, rest)| rest);
     if rest.rsplit_once('@').is_some_and(|(login, _)| login.contains(['/', '?', '#'])) {
-        return Err(broken(name, &format!("has one of / ? # in the credentials for {shown:?}"), ESCAPE_HINT));
+        return Err(broken(
+            name,
+            &format!("has an unescaped /, ? or # in the credentials for {shown:?}"),
+            ESCAPE_HINT,
+        ));
     }
     let parsed: ServerAddr = text.parse().map_err(|_| bad("which is not a valid address"))?;
     if parsed.host().is_empty() {

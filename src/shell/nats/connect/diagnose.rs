@@ -53,11 +53,9 @@ fn describe(server: &ServerAddr, config: &ConnectConfig, limit: Duration, error:
             Failure::new(FailureKind::Config, why, "check the seed and the credentials file")
         }
         ConnectErrorKind::TimedOut => too_late(server, limit),
-        ConnectErrorKind::ServerParse => Failure::new(
-            FailureKind::Config,
-            format!("{url} is not a valid address"),
-            "write nats://HOST:4222",
-        ),
+        ConnectErrorKind::ServerParse => {
+            Failure::new(FailureKind::Config, format!("{url} is not a valid address"), "use nats://HOST:4222")
+        }
         ConnectErrorKind::Dns => {
             unreachable(format!("{url}: the host cannot be resolved"), "check the host name and DNS")
         }
@@ -81,9 +79,9 @@ fn describe(server: &ServerAddr, config: &ConnectConfig, limit: Duration, error:
 pub(super) fn too_late(server: &ServerAddr, limit: Duration) -> Failure {
     let waited = humantime::format_duration(Duration::from_millis(millis(limit)));
     unreachable(
-        format!("no answer from {} within {waited}", server.as_url_str()),
-        "check the address, the port and the firewall; the server may also be frozen, or wait for TLS \
-         (--tlsfirst)",
+        format!("no response from {} within {waited}", server.as_url_str()),
+        "check the address, the port and the firewall; the server may also be frozen, or waiting for a \
+         TLS handshake (--tlsfirst)",
     )
 }
 
@@ -91,8 +89,8 @@ pub(super) fn too_late(server: &ServerAddr, limit: Duration) -> Failure {
 pub(super) fn http_port(server: &ServerAddr) -> Failure {
     let url = server.as_url_str();
     unreachable(
-        format!("{url} answers with HTTP: it is the monitoring or WebSocket port, or not a NATS server"),
-        &format!("{PORT_HINT}; for the WebSocket port, write ws://HOST:PORT"),
+        format!("{url} responded with HTTP, so it is the monitoring or WebSocket port, or not a NATS server"),
+        &format!("{PORT_HINT}; for the WebSocket port, use ws://HOST:PORT"),
     )
 }
 
@@ -106,8 +104,13 @@ pub(super) fn unknown_host(server: &ServerAddr, error: &io::Error) -> Failure {
 
 /// Returns the failure for a refused login. The server is known only on the first connect.
 pub(super) fn refused(server: Option<&ServerAddr>, auth: &Auth, role: ConnectionRole) -> Failure {
+    refused_with(server, auth, role, "Authorization Violation")
+}
+
+/// Like [`refused`], but quotes another error from the server.
+fn refused_with(server: Option<&ServerAddr>, auth: &Auth, role: ConnectionRole, error: &str) -> Failure {
     let login = format!(
-        "authenticate as a user of {}: --creds FILE, --user and --password, --nkey FILE, --token, or \
+        "authenticate as a user in {}, with --creds FILE, --user and --password, --nkey FILE, --token, or \
          --context NAME",
         role.account()
     );
@@ -115,28 +118,31 @@ pub(super) fn refused(server: Option<&ServerAddr>, auth: &Auth, role: Connection
         Auth::Nothing => ("a connection without credentials", login.as_str()),
         Auth::Token(_) => (
             "the token",
-            "check the token; with a user name, add --password: without it, the name is sent as a token",
+            "check the token, or add --password if you passed a user name, which is otherwise sent as a \
+             token",
         ),
         Auth::Password { .. } => (
-            "the user and the password",
+            "the user name or password",
             "check --user and --password, or the context; if the user is new, look in the \
              server's log for a failed reload",
         ),
         Auth::Nkey(_) => (
             "the NKey",
-            "check that the server knows the public key of this seed; if the user is new, look in the \
-             server's log for a failed reload",
+            "check that this seed's public key is in the server's configuration; if the user is new, look \
+             in the server's log for a failed reload",
         ),
-        Auth::Jwt { seed: None, .. } => {
-            ("the credentials", "add the seed of the JWT with --seed; only a bearer JWT needs none")
-        }
+        Auth::Jwt { seed: None, .. } => (
+            "the credentials",
+            "pass the user's seed with --seed, which is required unless the JWT is a bearer token",
+        ),
         Auth::Creds(_) | Auth::Jwt { .. } => (
             "the credentials",
-            "check that they are not expired or revoked, and that the server knows their account",
+            "check that the credentials have not expired or been revoked, and that the server can resolve \
+             their account",
         ),
     };
     let who = server.map_or("the server", ServerAddr::as_url_str);
-    Failure::new(FailureKind::Credentials, format!("{who} refuses {what}"), hint)
+    Failure::new(FailureKind::Credentials, format!("{who} rejected {what} ({error})"), hint)
 }
 
 /// Whether the error message of a server is about the login.
@@ -163,14 +169,14 @@ pub(super) fn most_telling(failures: Vec<(ServerAddr, Failure)>) -> Failure {
     let message = failures.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
     match failures.iter().min_by_key(|failure| rank(failure)) {
         Some(best) => Failure::new(best.kind(), message, best.hint()),
-        None => unreachable("no server is configured".into(), "give one with --server"),
+        None => unreachable("no server is configured".into(), "pass one with --server"),
     }
 }
 
-const CA_HINT: &str = "give the CA certificate that signed the server's certificate with --tlsca FILE";
-const PORT_HINT: &str = "use the client port: 4222, unless the server's configuration has another one";
-const PLAIN_HINT: &str = "the server probably does not use TLS: use nats:// or ws://, and remove --tlsca, --tlscert, \
-    --tlskey and --tlsfirst, or turn TLS on at the server";
+const CA_HINT: &str = "pass the CA certificate that signed the server's certificate with --tlsca FILE";
+const PORT_HINT: &str = "use the client port (4222 by default)";
+const PLAIN_HINT: &str = "the server probably does not use TLS, so either enable it there, or use nats:// \
+    or ws:// and remove --tlsca, --tlscert, --tlskey and --tlsfirst";
 
 fn unreachable(message: String, hint: &str) -> Failure {
     Failure::new(FailureKind::Unreachable, message, hint)
@@ -210,14 +216,14 @@ impl<'a> ErrorChain<'a> {
 fn tls_failure(server: &ServerAddr, config: &ConnectConfig, error: &TlsError) -> Failure {
     let url = server.as_url_str();
     let (what, hint) = match error {
-        TlsError::InvalidMessage(_) => ("the answer is not TLS".into(), PLAIN_HINT),
+        TlsError::InvalidMessage(_) => ("the response is not TLS".into(), PLAIN_HINT),
         TlsError::InvalidCertificate(CertificateError::UnknownIssuer) => {
             ("the server's certificate is signed by an unknown authority".into(), CA_HINT)
         }
         TlsError::InvalidCertificate(
             CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
         ) => (
-            format!("the server's certificate is not for {:?}", server.host()),
+            format!("the server's certificate is not valid for {:?}", server.host()),
             "use a name from the certificate in --server, or create a certificate for this name",
         ),
         TlsError::InvalidCertificate(CertificateError::Expired | CertificateError::ExpiredContext { .. }) => {
@@ -228,11 +234,11 @@ fn tls_failure(server: &ServerAddr, config: &ConnectConfig, error: &TlsError) ->
             "pass that same certificate with --tlsca, or create a server certificate with CA:FALSE",
         ),
         TlsError::AlertReceived(alert) => (
-            format!("the server ended the handshake: {alert:?}"),
+            format!("the server aborted the handshake: {alert:?}"),
             match (alert, &config.tls.client) {
                 (AlertDescription::CertificateRequired, _) | (_, None) => {
-                    "the server wants a client certificate: give one with --tlscert and --tlskey; if this is \
-                     the cluster or gateway port, use the client port (4222 by default)"
+                    "pass a client certificate with --tlscert and --tlskey; if this is the cluster or \
+                     gateway port, use the client port (4222 by default)"
                 }
                 (_, Some(_)) => "check that the server trusts the CA of the client certificate (--tlscert)",
             },
@@ -246,8 +252,7 @@ fn tls_failure(server: &ServerAddr, config: &ConnectConfig, error: &TlsError) ->
 fn server_failure(server: &ServerAddr, config: &ConnectConfig, text: &str) -> Failure {
     let url = server.as_url_str();
     if is_login_error(text) {
-        let refused = refused(Some(server), &config.auth, config.role);
-        return Failure::new(FailureKind::Credentials, format!("{refused}: {text}"), refused.hint());
+        return refused_with(Some(server), &config.auth, config.role, text);
     }
     let lower = text.to_ascii_lowercase();
     if let Some(port) = other_port(&lower) {
@@ -257,15 +262,19 @@ fn server_failure(server: &ServerAddr, config: &ConnectConfig, text: &str) -> Fa
     if lower.contains("unknown protocol operation") || lower.contains("parser error") {
         return Failure::new(
             FailureKind::Tls,
-            format!("{url}: TLS: the server answered: {text}"),
+            format!("{url}: TLS: the server returned an error: {text}"),
             PLAIN_HINT,
         );
     }
     if lower.contains("tls") || lower.contains("secure connection") {
-        return Failure::new(FailureKind::Tls, format!("{url}: the server answered: {text}"), CA_HINT);
+        return Failure::new(
+            FailureKind::Tls,
+            format!("{url}: the server returned an error: {text}"),
+            CA_HINT,
+        );
     }
     unreachable(
-        format!("{url}: the server answered: {text}"),
+        format!("{url}: the server returned an error: {text}"),
         "check the server's log and its connection limits",
     )
 }
@@ -292,20 +301,20 @@ fn io_failure(
     let wants_tls = config.tls.required() || server.tls_required();
     match io {
         Some(io::ErrorKind::ConnectionRefused) => unreachable(
-            format!("nothing listens at {url}"),
-            "start the server, or give another address with --server",
+            format!("{url}: connection refused"),
+            "start the server, or pass another address with --server",
         ),
         Some(io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe)
             if wants_tls =>
         {
-            let hint = "check the server's log: it may not use TLS, or want a client certificate (--tlscert \
-                        and --tlskey)";
-            Failure::new(FailureKind::Tls, format!("{url}: the server ended the TLS handshake"), hint)
+            let hint = "check the server's log, because it may have TLS disabled or require a client \
+                certificate (--tlscert and --tlskey)";
+            Failure::new(FailureKind::Tls, format!("{url}: the server aborted the TLS handshake"), hint)
         }
         Some(kind) => unreachable(format!("{url}: {kind}"), "check the address, the port and the network"),
         None if server.is_websocket() => unreachable(
-            format!("{url}: no WebSocket connection: {}", error.source().map_or_else(String::new, plain)),
-            "use the port of the server's websocket block, with wss:// unless that has no_tls",
+            format!("{url}: WebSocket connection failed: {}", error.source().map_or_else(String::new, plain)),
+            "use the port from the server's websocket block, with wss:// unless no_tls is set",
         ),
         None => {
             let why = error.source().map_or_else(String::new, plain);
@@ -316,8 +325,8 @@ fn io_failure(
             };
             unreachable(
                 format!("{url} {what}"),
-                "if the server starts with TLS (handshake_first), add --tlsfirst; if this is the cluster or \
-                 gateway port, use the client port (4222 by default)",
+                "add --tlsfirst if the server has handshake_first set; if this is the cluster or gateway \
+                 port, use the client port (4222 by default)",
             )
         }
     }

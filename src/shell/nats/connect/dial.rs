@@ -57,8 +57,9 @@ impl Dialer {
             builtin_tls = true;
             tracing::warn!(
                 reason = %error,
-                hint = "set SSL_CERT_FILE to the file of --tlsca, and unset SSL_CERT_DIR",
-                "cannot read the system's certificates: a discovered server needs its IP address in its own"
+                hint = "set SSL_CERT_FILE to the --tlsca file, and unset SSL_CERT_DIR",
+                "cannot read the system's certificates, so a discovered server can be used only if its \
+                 certificate includes its IP address"
             );
         }
         let config = Arc::new(config.clone());
@@ -111,7 +112,7 @@ impl Dialer {
             Err(error) => return Err(error.into()),
         };
         let stranger =
-            |why| io::Error::other(format!("this address now belongs to a server of another system: {why}"));
+            |why| io::Error::other(format!("this address now belongs to a server in another system ({why})"));
         let mut system = self.system().clone();
         system.addresses.extend(self.resolved.beside(&[]));
         system.rules_out(server, &greeting).map_or(Ok(()), |why| Err(stranger(why).into()))

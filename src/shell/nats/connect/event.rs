@@ -181,9 +181,9 @@ impl ConnectionMonitor {
                         }
                         Some(LostConnection { reason: disconnect, server, address }) => {
                             let (reason, what) = (disconnect.reason(), disconnect.what());
-                            tracing::warn!(server, address, reason, to, "{prefix}{what}, connected again");
+                            tracing::warn!(server, address, reason, to, "{prefix}{what}; reconnected");
                         }
-                        None => tracing::info!(to, "{prefix}connected again"),
+                        None => tracing::info!(to, "{prefix}reconnected"),
                     }
                 }
             }

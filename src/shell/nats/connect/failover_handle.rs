@@ -163,7 +163,7 @@ impl FailoverHandle {
         let mut pause = SECOND;
         loop {
             let Err(error) = self.hear_addresses(&server).await;
-            tracing::debug!(%error, "the connection for discovery has ended");
+            tracing::debug!(%error, "the discovery connection was closed");
             sleep(pause).await;
             pause = (pause * 2).min(DISCOVERY_PAUSE_MAX);
         }
@@ -277,13 +277,13 @@ impl FailoverHandle {
         }
         let (prefix, server) = (config.role.prefix(), printable(&info.server_name));
         let text = format!(
-            "{prefix}no other server to fail over to: if {server} fails, this connection is down until it \
-             is back"
+            "{prefix}no other server to fail over to, so metawatch will be disconnected whenever {server} \
+             is down"
         );
         let flag = if prefix.is_empty() { "--server" } else { "--alert-server" };
         let hint = format!(
-            "name two or more servers in {flag}, or let the servers advertise addresses that can be reached \
-             from here and that their certificates cover (client_advertise, no_advertise)"
+            "list two or more servers in {flag}, or have the servers advertise addresses that are \
+             reachable from here and match their certificates (client_advertise, no_advertise)"
         );
         Some(Item::new("connection", Outcome::Warning, text).next(hint))
     }
@@ -300,7 +300,10 @@ impl FailoverHandle {
             let before = std::mem::replace(&mut known, self.state.servers().pool().len());
             probes_left = if known > before { NEW_SERVER_PROBES } else { probes_left.saturating_sub(1) };
             if probes_left > 0 && self.failover().await.is_none() {
-                return tracing::info!("{}another server is known now", self.dialer().config.role.prefix());
+                return tracing::info!(
+                    "{}discovered another server for failover",
+                    self.dialer().config.role.prefix()
+                );
             }
         }
     }

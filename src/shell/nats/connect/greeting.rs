@@ -20,11 +20,11 @@ impl KnownSystem {
         };
         let mut others = greeting.connect_urls.iter().filter(|url| !is_at(address, url)).peekable();
         if greeting.cluster.is_none() || (self.cluster.is_some() && self.cluster != greeting.cluster) {
-            Some("it is not in our cluster")
+            Some("it is not in the same cluster")
         } else if others.peek().is_some() && !others.any(|url| self.addresses.iter().any(|it| is_at(it, url)))
         {
             // Many clusters have the same name, such as that of the Helm chart.
-            Some("it knows none of our other servers")
+            Some("it advertises none of the known servers")
         } else {
             None
         }

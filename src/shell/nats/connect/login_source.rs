@@ -47,7 +47,8 @@ impl LoginSource {
     /// before: the server's clock decides, and a server may want exactly that secret.
     pub(super) async fn explain(&self, refusal: Failure) -> Failure {
         if let Some(expired) = jwt_expiry(&self.auth).await.and_then(|it| it.expired(Clock::new().now())) {
-            let hint = "replace the expired credentials: nsc edit user --expiry, then nsc generate creds";
+            let hint =
+                "renew the expired credentials with `nsc edit user --expiry`, then `nsc generate creds`";
             return Failure::new(refusal.kind(), format!("{refusal}: {expired}"), hint)
                 .with_rejection(refusal.rejection);
         }
@@ -61,9 +62,9 @@ impl LoginSource {
             let (SecretSource::File(path), Ok(text)) = (source, line(what, source).await) else { continue };
             let flaws = [
                 (text.trim().is_empty(), "is empty"),
-                (text.ends_with(char::is_whitespace), "ends in spaces"),
+                (text.ends_with(char::is_whitespace), "has trailing whitespace"),
                 (text.contains('\n'), "has several lines"),
-                (text.starts_with(char::is_whitespace), "begins with spaces"),
+                (text.starts_with(char::is_whitespace), "has leading whitespace"),
             ];
             if let Some((_, flaw)) = flaws.into_iter().find(|(found, _)| *found) {
                 let message = format!("{refusal}: the {what} file {} {flaw}", path.display());
@@ -91,7 +92,7 @@ impl LoginSource {
             self.login_data().await.map_err(AuthError::new)?;
         let mut auth = async_nats::Auth::new();
         if let Some(pair) = pair {
-            auth.signature = Some(pair.sign(nonce).map_err(|_| AuthError::new("the seed cannot sign"))?);
+            auth.signature = Some(pair.sign(nonce).map_err(|_| AuthError::new("cannot sign with the seed"))?);
             // A JWT contains the public key.
             auth.nkey = jwt.is_none().then(|| pair.public_key());
         }
@@ -126,8 +127,9 @@ impl LoginSource {
                 let place = place("the credentials", source);
                 // The shipped units pass an empty file where the operator has put none.
                 if text.expose().trim().is_empty() {
-                    let hint = "give --user and --password, or a credentials file from nsc generate creds";
-                    let message = format!("no credentials are given: {place} are empty");
+                    let hint =
+                        "set --user and --password, or use a credentials file from `nsc generate creds`";
+                    let message = format!("no credentials are set: {place} are empty");
                     return Err(Failure::new(FailureKind::Config, message, hint));
                 }
                 let jwt =
@@ -239,12 +241,12 @@ fn pair(seed: &str, place: &str) -> Result<KeyPair, Failure> {
 }
 
 fn bad_seed(place: &str) -> Failure {
-    let hint = "a user seed has 58 characters and begins with SU; nk -gen user creates one";
+    let hint = "a user seed has 58 characters and begins with SU; create one with `nk -gen user`";
     Failure::new(FailureKind::Config, format!("{place}: no valid NKey seed"), hint)
 }
 
 fn no_block(place: &str, what: &str) -> Failure {
-    let hint = "create the file again with nsc generate creds; for a seed alone, use --nkey";
+    let hint = "recreate the file with `nsc generate creds`, or use --nkey if you only have a seed";
     Failure::new(FailureKind::Config, format!("{place}: no {what}"), hint)
 }
 

@@ -17,7 +17,7 @@ const LOOKUP_SLOW: Duration = Duration::from_millis(700);
 /// Returns the IP addresses of a server.
 pub(super) async fn look_up(server: &ServerAddr) -> io::Result<Vec<SocketAddr>> {
     let late = |_| {
-        io::Error::other(format!("no name server answered within {}", humantime::format_duration(LOOKUP_MAX)))
+        io::Error::other(format!("the DNS lookup timed out after {}", humantime::format_duration(LOOKUP_MAX)))
     };
     Ok(timeout(LOOKUP_MAX, server.socket_addrs()).await.map_err(late)??.collect())
 }

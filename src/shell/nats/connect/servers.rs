@@ -41,17 +41,17 @@ impl DisconnectReason {
         match self {
             Self::Closed | Self::Login => "connection lost",
             Self::Silent => "connection timed out",
-            Self::LameDuck | Self::CutOff | Self::Returned => "connection ended",
+            Self::LameDuck | Self::CutOff | Self::Returned => "connection closed",
         }
     }
 
     /// Returns the reason, for messages.
     pub(super) fn reason(self) -> &'static str {
         match self {
-            Self::Closed => "the server or the network closed it, or pings were not answered",
-            Self::Silent => "requests and pings get no answer: the server is frozen or cut off",
-            Self::LameDuck => "the server is in lame duck mode, about to stop",
-            Self::CutOff => "the server is cut off from servers that another one reaches, or frozen",
+            Self::Closed => "closed by the server or the network, or pings timed out",
+            Self::Silent => "no response to requests or pings, so the server is frozen or partitioned",
+            Self::LameDuck => "the server is in lame duck mode",
+            Self::CutOff => "the server is frozen, or partitioned from other servers",
             Self::Returned => "the first configured server is healthy again",
             Self::Login => "the credentials have expired, or were changed on the server",
         }

@@ -65,7 +65,8 @@ impl ServersFile {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(KnownSystem::default()),
             Err(error) => Err(format!("it cannot be read ({})", reason(&error))),
         };
-        let ignored = |why: &String| tracing::info!("the servers in {} are not tried: {why}", path.display());
+        let ignored =
+            |why: &String| tracing::info!("ignoring the saved server list {}, because {why}", path.display());
         let remembered = remembered.inspect_err(ignored).unwrap_or_default();
         let (latest, changes) = watch::channel(None);
         tokio::spawn(write_changes(path, given, login.clone(), changes));
@@ -86,9 +87,9 @@ impl Content {
     fn usable(self, given: &[String], login: &str, now: Stamp) -> Result<KnownSystem, &'static str> {
         let is_old = |time: &str| parse_wall_ns(time).is_none_or(|ns| between(ns, now.wall_ns()) > VALID_FOR);
         if self.given != given {
-            Err("it was written for other servers")
+            Err("the configured servers changed")
         } else if self.login.is_some_and(|saved| saved != login) {
-            Err("it was written for other credentials")
+            Err("the credentials changed")
         } else if self.saved_at.as_deref().is_some_and(is_old) {
             Err("it is more than a week old")
         } else {
@@ -136,8 +137,8 @@ async fn write_changes(
         if let Ok(Err(error)) = spawn_blocking(move || write(&file, &content)).await {
             tracing::warn!(
                 reason = reason(&error),
-                hint = "check the disk, or name all servers in --server",
-                "cannot write {}: the advertised servers are forgotten at a restart",
+                hint = "check the disk, or list all servers in --server",
+                "cannot write {}, so discovered servers will be forgotten after a restart",
                 path.display()
             );
         }

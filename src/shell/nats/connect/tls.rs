@@ -33,7 +33,7 @@ pub(super) async fn load(tls: &Tls) -> Result<TlsFiles, Failure> {
         let chain = certificates("the client certificate", cert, read(cert).await)?;
         let private = any_supported_type(&private_key(key).await?).map_err(|_| {
             let hint = "use RSA with 2,048 to 4,096 bits, ECDSA with P-256 or P-384, or Ed25519";
-            wrong("the client key", key, "is of a kind that is not supported", hint)
+            wrong("the client key", key, "has an unsupported type", hint)
         })?;
         // The check of rustls refuses X.509 v1, which `openssl x509 -req` makes and servers accept.
         let is_foreign = chain
@@ -41,8 +41,8 @@ pub(super) async fn load(tls: &Tls) -> Result<TlsFiles, Failure> {
             .zip(private.public_key())
             .is_some_and(|(own, public)| memchr::memmem::find(own, &public).is_none());
         if is_foreign {
-            let what = format!("does not belong to the private key {}", key.display());
-            let hint = "give the private key of this certificate with --tlskey";
+            let what = format!("does not match the private key {}", key.display());
+            let hint = "pass this certificate's private key with --tlskey";
             return Err(wrong("the client certificate", cert, &what, hint));
         }
         files.client = Some(Arc::new(CertifiedKey::new(chain, private)));
@@ -76,7 +76,7 @@ pub(crate) fn authorities(
             what,
             path,
             problem,
-            "give the CA certificate that signed the server's certificate",
+            "pass the CA certificate that signed the server's certificate",
         ));
     }
     Ok(all)
@@ -87,7 +87,7 @@ fn certificates(what: &str, path: &Path, content: Content) -> Result<Vec<Certifi
     let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
     let fitting = parsed.ok().filter(|certificates| !certificates.is_empty());
     fitting.ok_or_else(|| {
-        let hint = "give a PEM file with a -----BEGIN CERTIFICATE----- block";
+        let hint = "use a PEM file with a -----BEGIN CERTIFICATE----- block";
         wrong(what, path, "contains no certificate", hint)
     })
 }
@@ -96,7 +96,7 @@ async fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, Failure> {
     let what = "the client key";
     let pem = pem(what, path, read(path).await)?;
     PrivateKeyDer::from_pem_slice(&pem).map_err(|_| {
-        let hint = "give a PEM file with a -----BEGIN PRIVATE KEY----- block, without a passphrase";
+        let hint = "use a PEM file with a -----BEGIN PRIVATE KEY----- block, without a passphrase";
         wrong(what, path, "contains no private key", hint)
     })
 }
@@ -104,7 +104,7 @@ async fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, Failure> {
 fn pem(what: &str, path: &Path, content: Content) -> Result<Vec<u8>, Failure> {
     content.map_err(|error| {
         let problem = format!("cannot be read: {}", reason(&error));
-        wrong(what, path, &problem, "check the path, and that this user may read the file")
+        wrong(what, path, &problem, "check the path, and that this user can read the file")
     })
 }
 

@@ -54,7 +54,7 @@ pub(super) async fn serve(client: Client, prefix: String, mut current: watch::Re
         let mut page = packed.slice(offset.min(packed.len())..);
         page.truncate(PAGE_MAX.min(client.server_info().max_payload));
         if let Err(error) = client.publish(reply, page).await {
-            tracing::debug!(%error, "a request for the inventory was not answered");
+            tracing::debug!(%error, "an inventory request failed");
         }
     }
 }

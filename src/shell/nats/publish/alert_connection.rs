@@ -143,7 +143,7 @@ async fn reach(config: ConnectConfig) -> Link {
             Err(failure) => {
                 if logged.as_ref() != Some(&failure) {
                     let hint = failure.hint();
-                    tracing::error!(hint, "no connection for alerts: {failure}; alerts wait");
+                    tracing::error!(hint, "no connection for alerts: {failure}; queuing alerts");
                     logged = Some(failure);
                 }
                 tokio::time::sleep(AGAIN).await;

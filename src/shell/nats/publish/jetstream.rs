@@ -23,15 +23,15 @@ struct PubAckError {
 }
 
 /// Nobody answered. A missing stream looks like this if the subject has other subscribers.
-const SILENCE: &str = "no stream has acknowledged it in time";
+const SILENCE: &str = "no stream acknowledged it in time";
 const SEE_STREAM: &str = "check `nats stream report` and the limits of the stream";
 
 /// Returns what to do when no stream answers.
 fn no_stream(prefix: &str) -> String {
     format!(
-        "create one: nats stream add ALERTS --subjects '{prefix}.alert.>' --defaults, or check with \
-         `nats stream report` that it has a leader; the system account has no JetStream: use another \
-         account with --alert-context or --alert-user"
+        "create a stream with `nats stream add ALERTS --subjects '{prefix}.alert.>' --defaults`, or check \
+         with `nats stream report` that it has a leader; the system account has no JetStream, so use \
+         another account with --alert-context or --alert-user"
     )
 }
 
@@ -62,12 +62,11 @@ fn read_ack(payload: &[u8]) -> Stored {
     match serde_json::from_slice(payload) {
         Ok(PubAck { error: None, stream: Some(_) }) => Stored::Done,
         Ok(PubAck { error: Some(refusal), .. }) => {
-            let reason = format!("the stream refused it: {}", refusal.description);
+            let reason = format!("the stream rejected it: {}", refusal.description);
             Stored::NotYet { reason, hint: SEE_STREAM.to_owned(), refused: true }
         }
         Ok(PubAck { error: None, stream: None }) | Err(_) => {
-            let hint = "a subscriber replies to alerts, which only a stream may do: stop it, or use \
-                --publish-mode core";
+            let hint = "stop the subscriber that is replying to alerts, or use --publish-mode core";
             let reason = "the reply is not from a stream".to_owned();
             Stored::NotYet { reason, hint: hint.to_owned(), refused: false }
         }

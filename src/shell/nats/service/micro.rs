@@ -190,7 +190,7 @@ impl MicroService {
                 Err(error) => Err(error.to_string()),
             };
             if let Err(error) = answered {
-                tracing::debug!(error, verb = verb.token(), "a question to the service was not answered");
+                tracing::debug!(error, verb = verb.token(), "cannot respond to a service discovery request");
                 policy.count_refused();
             }
         }
@@ -244,7 +244,7 @@ pub(super) async fn deliver(policy: ReplyPolicy, clock: Clock, mut answers: mpsc
             }
         };
         if let Err(error) = sent {
-            tracing::debug!(parent: &span, %error, "a request to the service was not answered");
+            tracing::debug!(parent: &span, %error, "cannot respond to a service request");
             policy.count_refused();
         }
     }

@@ -62,7 +62,7 @@ fn read<'a, T: Deserialize<'a>>(body: &'a [u8], example: &str) -> Result<T, Serv
 }
 
 fn malformed(why: &str, example: &str) -> ServiceError {
-    ServiceError { code: 400, why: format!("{}; write it like {example}", shortened(why, 200)) }
+    ServiceError { code: 400, why: format!("{}; for example, send {example}", shortened(why, 200)) }
 }
 
 /// Returns the answer of `metawatch impact` for a selection.
@@ -73,12 +73,12 @@ pub(super) fn impact(
     names: bool,
 ) -> Result<Bytes, ServiceError> {
     if reports.is_empty() {
-        return service_error(503, "no member of a meta group has listed its streams; ask again");
+        return service_error(503, "no peer has listed its streams; try again");
     }
     // An empty list for a mistyped name would be an all-clear.
     if *filter != AssetFilter::default() && !reports.values().any(|report| report.holds(filter)) {
         let why =
-            "no such account or stream is known: check the spelling, or send {} for all that is affected";
+            "unknown account or stream; check the spelling, or send {} to list everything that is affected";
         return service_error(404, why);
     }
     answer(&ImpactList::new(view, reports).only(filter), names)

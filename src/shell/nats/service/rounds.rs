@@ -62,12 +62,13 @@ impl RequestQueue {
     pub(super) fn push(&self, question: Result<ServiceQuestion, ServiceError>, asked: Request) {
         let refused = match question {
             Err(malformed) => Err(malformed),
-            Ok(_) if self.options.every.is_none() => {
-                service_error(501, "this watcher lists no streams (--inventory off): run the command instead")
-            }
+            Ok(_) if self.options.every.is_none() => service_error(
+                501,
+                "this watcher does not list streams (--inventory off); run the command instead",
+            ),
             Ok(question) if question.names_assets() && !self.options.names => service_error(
                 403,
-                "this watcher hides accounts and streams (--no-asset-names): omit them from the request",
+                "this watcher hides accounts and streams (--no-asset-names); omit them from the request",
             ),
             Ok(question) => {
                 let Err(full) = self.waiting.try_send((question, asked)) else { return };
@@ -195,8 +196,10 @@ impl Worker {
         let answer = move |question: &ServiceQuestion| -> Result<Bytes, ServiceError> {
             match question {
                 ServiceQuestion::Impact(_) if is_too_large(&view) => {
-                    let why =
-                        format!("an inventory covers {PEERS_MAX} peers: run `metawatch impact --group`");
+                    let why = format!(
+                        "a watcher lists the streams of at most {PEERS_MAX} peers; run `metawatch \
+                            impact --group`"
+                    );
                     service_error(501, &why)
                 }
                 ServiceQuestion::Impact(selection) => question::impact(selection, &view, &reports, names),
