@@ -64,7 +64,7 @@ id_of() {
 }
 
 for server; do
-  [ -n "$(id_of "$server")" ] || fail "no single server named $server answers; nothing was restarted"
+  [ -n "$(id_of "$server")" ] || fail "$server is not responding, or is not the full name of exactly one server. Nothing was restarted"
 done
 
 for server; do
@@ -73,12 +73,12 @@ for server; do
   while :; do
     ok_to_stop "$server" --wait "${limit}s" ${strict:+--strict} ${keep:+--keep-messages}
     before=$(id_of "$server")
-    [ -n "$before" ] || fail "$server no longer answers"
+    [ -n "$before" ] || fail "$server stopped responding"
     if ok_to_stop "$server" ${strict:+--strict} ${keep:+--keep-messages} >/dev/null; then break; fi
-    [ "$(date +%s)" -lt "$deadline" ] || fail "no OK for $server has lasted; it was not restarted"
+    [ "$(date +%s)" -lt "$deadline" ] || fail "$server was not restarted, because it did not stay safe to stop"
   done
   echo "restarting $server"
-  sh -c "$restart" restart "$server" || fail "the command failed for $server"
+  sh -c "$restart" restart "$server" || fail "the restart command failed for $server"
   # Wait for a new server ID, because the next stop would look safe while the old process is still running.
   deadline=$(($(date +%s) + limit))
   until after=$(id_of "$server" 2>/dev/null) && [ -n "$after" ] && [ "$after" != "$before" ]; do
@@ -88,6 +88,6 @@ for server; do
 done
 
 for server; do
-  ok_to_stop "$server" --wait "${limit}s" >/dev/null || fail "replicas are still catching up"
+  ok_to_stop "$server" --wait "${limit}s" >/dev/null || fail "all servers have restarted, but may not have caught up. Run: metawatch ok-to-stop $server"
 done
-echo "done: each of these servers could stop again"
+echo "done: all listed servers have restarted, and ok-to-stop passes for each"

@@ -64,8 +64,8 @@ impl StopRequest {
         let is_meant = |group: &&GroupView| self.group.as_ref().is_none_or(|key| key == group.key.as_str());
         let meant = || view.groups.iter().filter(is_meant);
         let nobody = || match &self.group {
-            Some(key) => format!("no meta group {} answers", printable(key)),
-            None => "no meta group answers".to_owned(),
+            Some(key) => format!("meta group {} is unknown or is not responding", printable(key)),
+            None => "no meta group responded".to_owned(),
         };
         if self.any {
             return Some(meant().collect::<Vec<_>>()).filter(|all| !all.is_empty()).ok_or_else(nobody);
@@ -76,7 +76,9 @@ impl StopRequest {
             let answers_as =
                 |part| view.servers.iter().any(|server| server.name == name && server.part == part);
             if answers_as(Part::Standalone) && self.group.is_none() {
-                return Err(format!("{name} runs JetStream without a meta group: its streams stop with it"));
+                return Err(format!(
+                    "{name} is not clustered, so its streams are unavailable while it is stopped"
+                ));
             }
             let mut own: Vec<_> = meant().filter(|group| group.peer(id).is_some()).collect();
             if own.is_empty() && answers_as(Part::Disabled) {
@@ -89,9 +91,9 @@ impl StopRequest {
                 return Err(if peers.is_empty() {
                     nobody()
                 } else if let Some(why) = meant().find_map(missing_peer_list) {
-                    format!("{why}, so {name} cannot be looked up; the known peers are {}", join_some(peers))
+                    format!("{why}, so {name} cannot be looked up. {}", suggest_names(text, peers))
                 } else {
-                    format!("no server named {name} is known; the peers are {}", join_some(peers))
+                    format!("unknown server {name}. {}", suggest_names(text, peers))
                 });
             }
             keys.extend(own.into_iter().map(|group| &group.key));
@@ -100,13 +102,23 @@ impl StopRequest {
     }
 }
 
+/// Offers the full names that `given` is short for, or else lists the peers. A short name is never accepted, because
+/// it may be the full name of a server that did not respond.
+fn suggest_names(given: &str, peers: BTreeSet<String>) -> String {
+    let prefix = format!("{given}.");
+    let full: Vec<String> = peers.iter().filter(|peer| peer.starts_with(&prefix)).cloned().collect();
+    match &full[..] {
+        [] => format!("Known peers: {}", join_some(peers)),
+        [only] => format!("Did you mean {only}?"),
+        _ => format!("Did you mean one of {}?", join_some(full)),
+    }
+}
+
 /// Returns why a group may have peers that no reply names. On older servers, only the leader lists them.
 fn missing_peer_list(group: &GroupView) -> Option<String> {
     match group.silent_leader {
-        Some(leader) => Some(format!("the meta leader {} does not answer", group.label_of(leader))),
-        None => {
-            group.authority.is_none().then(|| format!("meta group {} has no leader that answers", group.key))
-        }
+        Some(leader) => Some(format!("the meta leader {} is not responding", group.label_of(leader))),
+        None => group.authority.is_none().then(|| format!("no leader responded in meta group {}", group.key)),
     }
 }
 

@@ -28,6 +28,7 @@ use crate::shell::nats::publish::Mode;
 use crate::tools::doctor::forwarders::{self, PING_SUBSZ, Subscribers};
 use crate::tools::doctor::judge::{self, AccountFacts, ClockReading, Reach};
 use crate::tools::doctor::rights::{self, Right, Trial, Tried};
+use crate::tools::doctor::text::with_short_names;
 use crate::tools::doctor::user_info::{USER_INFO, UserInfo};
 use crate::tools::doctor::{Connection, Grant, Item, Operation, Outcome};
 use crate::tools::doctor::{expiry, layout};
@@ -102,11 +103,14 @@ pub(crate) async fn examine_users(
     subscriptions.hear_until(clock.instant(Stamp::new(0, 0).plus(timeout))).await;
     if let Some(unheard) = examination.view.as_ref().and_then(|view| subscriptions.report.unheard_in(view)) {
         let item = Item::new("group", Outcome::Warning, unheard.words());
-        (examination.tell)(item.next("check the leaf links and gateways between this server and that group"));
+        (examination.tell)(
+            item.next("check the leaf node connections and gateways between this server and that group"),
+        );
     }
-    (examination.tell)(
-        subscriptions.watchers.judge(visibility == Visibility::WithOthers, env!("CARGO_PKG_VERSION")),
-    );
+    let watchers =
+        subscriptions.watchers.judge(visibility == Visibility::WithOthers, env!("CARGO_PKG_VERSION"));
+    let names = examination.view.as_ref().map(ClusterView::short_names).unwrap_or_default();
+    (examination.tell)(with_short_names(watchers, &names));
     Ok(ExaminationResult { users, system: subscriptions.system })
 }
 
@@ -141,7 +145,7 @@ async fn user_info(probe: &mut Probe) -> Option<UserInfo> {
 /// which a watcher does not need.
 async fn forwarders(probe: &mut Probe, info: Option<&UserInfo>, prefix: &str) -> Option<Item> {
     if !info.is_some_and(|info| info.may(Operation::Publish, PING_SUBSZ)) {
-        return Some(forwarders::unknown("listing subscriptions needs a permission that this user lacks"));
+        return None;
     }
     let mut subscribers = async |subject: &str| {
         let answers = probe.ask(PING_SUBSZ, &forwarders::request(subject), ExpectedReplies::All).await;
@@ -222,8 +226,9 @@ impl Examination<'_> {
             let items =
                 judge::versions(&step.view.servers).into_iter().chain(judge::deadlock(&step.view.servers));
             let items = items.chain(judge::groups(&step)).chain(layout::notes(&step.view.groups));
+            let names = step.view.short_names();
             for item in items.chain(judge::clocks(&readings)) {
-                (self.tell)(item);
+                (self.tell)(with_short_names(item, &names));
             }
         }
         self.view = (facts.heard > 0).then_some(step.view);

@@ -171,16 +171,16 @@ impl DoctorReport {
 fn summary(items: &[Item]) -> String {
     let count = |outcome: Outcome| items.iter().filter(|item| item.outcome == outcome).count();
     let has = |topic, outcome| items.iter().any(|item| item.topic == topic && item.outcome == outcome);
-    let problems =
-        [(Outcome::Failed, "failed"), (Outcome::Warning, "with a warning"), (Outcome::Unknown, "not known")];
+    let warnings = if count(Outcome::Warning) == 1 { "warning" } else { "warnings" };
+    let problems = [(Outcome::Failed, "failed"), (Outcome::Warning, warnings), (Outcome::Unknown, "unknown")];
     let problems = problems
         .into_iter()
         .filter(|(outcome, _)| count(*outcome) > 0)
         .map(|(outcome, words)| format!("{} {words}", count(outcome)))
         .reduce(|all, part| all + ", " + &part);
     let limits = [
-        (has("connection", Outcome::Note), "a listed server cannot be reached"),
-        (has("watchers", Outcome::Note), "no watcher is active, so no alert is sent"),
+        (has("connection", Outcome::Note), "a configured server is unreachable"),
+        (has("watchers", Outcome::Note), "no watcher is active, so you will not be alerted"),
         (
             has("group", Outcome::Note) || has("group", Outcome::Warning),
             "the servers have a problem: run metawatch check",
@@ -192,7 +192,7 @@ fn summary(items: &[Item]) -> String {
         ),
     ];
     let limits = limits.into_iter().filter(|(applies, _)| *applies);
-    limits.fold(problems.unwrap_or_else(|| "the setup is valid".to_owned()), |all, (_, words)| {
+    limits.fold(problems.unwrap_or_else(|| "the configuration is valid".to_owned()), |all, (_, words)| {
         all + "; " + words
     })
 }

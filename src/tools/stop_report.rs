@@ -1,17 +1,14 @@
 //! The output of `metawatch ok-to-stop`.
 
-use std::collections::BTreeSet;
-use std::time::Duration;
-
 use serde::Serialize;
 
 use super::asset_reports::labelled;
 use crate::base::name::{join_some, printable, thousands};
-use crate::base::stamp::human_duration;
-use crate::decide::asset_words::assets_in_words;
+use crate::decide::asset_words::{assets_in_words, counted};
 use crate::decide::stop_gate::{
     AssetQuorum, DivergedStream, EvidenceKind, GateDecision, RemainingQuorum, Safety, StopRequest,
 };
+use crate::present::report::style::{width, wrapped};
 
 /// How many assets of each list are named in text.
 const NAMED_MAX: usize = 20;
@@ -36,9 +33,11 @@ impl<'a> StopReport<'a> {
         let verdict = decision.safety();
         let servers = match (stop.any, verdict) {
             (false, _) => printable(&stop.servers.join(", ")).into_owned(),
-            (true, Safety::Unsafe) if !decision.may_not_stop.is_empty() => {
-                format!("any of {}", join_some(decision.may_not_stop.clone()))
-            }
+            (true, Safety::Unsafe) if !decision.may_not_stop.is_empty() => match &decision.may_not_stop[..] {
+                [only] => only.clone(),
+                [one, other] => format!("{one} or {other}"),
+                several => format!("any of {}", join_some(several.iter().cloned())),
+            },
             (true, _) => "any one server".to_owned(),
         };
         let (code, summary) = match verdict {
@@ -49,26 +48,7 @@ impl<'a> StopReport<'a> {
                 (0, format!("OK to stop {servers}{}", loss.unwrap_or_default()))
             }
             Safety::Unsafe => {
-                let meta =
-                    (!decision.meta.iter().all(RemainingQuorum::holds)).then(|| "the meta group".to_owned());
-                let at_risk = || decision.blocking.iter().filter(|it| !it.loses_messages);
-                let short = count(at_risk().filter(|it| !it.quorum.holds()));
-                let with_quorum =
-                    |has_gap| count(at_risk().filter(|it| it.quorum.holds() && it.has_gap == has_gap));
-                let gap =
-                    with_quorum(true).map(|assets| assets + " could elect a replica that lacks messages");
-                let observers = with_quorum(false).map(|assets| assets + " could not elect a leader");
-                let lacking = meta.into_iter().chain(short).reduce(|meta, assets| meta + ", " + &assets);
-                let quorum = lacking.map(|lacking| lacking + " would lack a quorum in sync");
-                let loss = losses(&decision.blocking, "would");
-                let alert = decision
-                    .alerts
-                    .first()
-                    .map(|alert| format!("a critical alert is open ({})", printable(&alert.check)));
-                let route = decision.broken_routes.first().map(|route| route.words());
-                let reasons: Vec<String> =
-                    [route, quorum, gap, observers, loss, alert].into_iter().flatten().collect();
-                (2, format!("NOT OK to stop {servers}: {}", reasons.join("; ")))
+                (2, format!("NOT OK to stop {servers}: {}", refusal_reasons(decision).join("; ")))
             }
             Safety::Unknown => {
                 let changing =
@@ -101,7 +81,10 @@ impl<'a> StopReport<'a> {
         } = self.decision;
         let mut lines = vec![self.summary.clone()];
         lines.extend(unknown.iter().skip(1).map(|why| format!("  {why}")));
-        lines.extend(meta.iter().map(|quorum| format!("  meta group {}: {}", quorum.group, left(quorum))));
+        lines.extend(
+            meta.iter()
+                .map(|quorum| format!("  meta group {}: {}", quorum.group, left(quorum, "current peer"))),
+        );
         lines.extend(
             broken_routes
                 .iter()
@@ -112,8 +95,8 @@ impl<'a> StopReport<'a> {
             alerts.iter().map(|alert| format!("  alert {}: {}", printable(&alert.check), alert.summary())),
         );
         let lists = [
-            ("Blocking", blocking),
-            ("Being created, scaled, moved or deleted, or with replicas that differ", changing),
+            ("Blocked by", blocking),
+            ("Cannot be evaluated (being created, scaled, moved or deleted, or replicas differ)", changing),
             ("Unavailable during the stop", interrupted),
             ("Ignored, and may fail during the stop", ignored),
         ];
@@ -124,29 +107,33 @@ impl<'a> StopReport<'a> {
             lines.extend(assets.iter().take(NAMED_MAX).map(|entry| format!("  {}", self.line(entry))));
             if assets.len() > NAMED_MAX {
                 let more = thousands((assets.len() - NAMED_MAX) as u64);
-                lines.push(format!("  and {more} more; --format json lists all"));
+                lines.push(format!("  and {more} more (--format json lists all)"));
             }
         }
         lines.extend(self.next_step().map(|step| format!("\n{step}")));
-        lines.extend(self.checked());
         for (title, entries) in self.caveats() {
             lines.extend((!entries.is_empty()).then(|| format!("\n{title}:\n  {}", entries.join("\n  "))));
         }
         if self.verdict == Safety::Safe {
-            lines
-                .push("\nThis answer is not a lock. Act on it now, and let no other server stop.".to_owned());
+            lines.push("\nValid only right now. Make sure that nobody stops another server.".to_owned());
         }
         lines.join("\n") + "\n"
     }
 
-    /// Returns how much the answer rests on, and the age of the oldest part.
-    fn checked(&self) -> Option<String> {
-        let GateDecision { checked, not_checked, .. } = self.decision;
-        let age = human_duration(Duration::from_millis(checked.iter().map(|it| it.age_ms).max()?));
-        let kinds: BTreeSet<&str> = checked.iter().map(|it| topic(it.what)).collect();
-        let lacking: BTreeSet<&str> = not_checked.iter().map(|it| topic(it.what)).collect();
-        let (whole, all) = (kinds.difference(&lacking).count(), kinds.union(&lacking).count());
-        Some(format!("\nChecked: {whole} of {all} kinds of evidence, at most {age} old."))
+    /// Wraps the text for a terminal. If a line with a peer name is too long, all peer names are shortened.
+    pub(crate) fn terminal_text(&self, columns: usize) -> String {
+        let (text, names) = (self.text(), &self.decision.short_names);
+        let overflows = text.lines().any(|line| width(line) > columns && names.apply(line) != line);
+        let wrap = |line: &str| {
+            let line = if overflows { names.apply(line) } else { line.to_owned() };
+            match line.strip_prefix("  ") {
+                _ if width(&line) <= columns => format!("{line}\n"),
+                // A hanging indent shows where the next entry of a list begins.
+                Some(entry) => format!("  {}\n", wrapped(entry, columns.saturating_sub(4)).join("\n    ")),
+                None => wrapped(&line, columns).join("\n") + "\n",
+            }
+        };
+        text.lines().map(wrap).collect()
     }
 
     /// Returns what the answer lacks, and the notes.
@@ -164,7 +151,7 @@ impl<'a> StopReport<'a> {
                 names = format!("{names} and {more} more (--format json lists all)");
             }
             format!(
-                "the replicas differ in {names}; this blocks nothing, but read `metawatch explain differing` \
+                "the replicas of {names} differ. That alone does not block the stop, but read `metawatch explain differing` \
                  before you discard a replica"
             )
         });
@@ -178,23 +165,23 @@ impl<'a> StopReport<'a> {
         };
         if blocks(|it| it.has_gap) {
             Some(
-                "The servers never repair a replica that lacks messages: see\n\
-                 `metawatch explain rebuild`. If you skip the stream with --ignore ACCOUNT/STREAM,\n\
+                "NATS never repairs a replica that is missing messages. See \
+                 `metawatch explain rebuild`. If you skip the stream with --ignore ACCOUNT/STREAM, \
                  those MESSAGES CAN BE LOST, and consumers can skip them.",
             )
         } else if blocks(|it| it.broken) {
             Some(
-                "Waiting may not fix this: see `metawatch explain META_107`. You can skip a stream\n\
+                "Waiting may not fix this. See `metawatch explain META_107`. You can skip a stream \
                  with --ignore ACCOUNT[/STREAM], but it may then lose its quorum or its messages.",
             )
         } else if blocks(|it| it.loses_messages && it.quorum.because.is_empty()) {
             Some(
-                "Scale these up to three replicas (see `metawatch explain scale`), or accept the\n\
+                "Scale these up to three replicas (see `metawatch explain scale`), or accept the \
                  loss with --ignore ACCOUNT/STREAM.",
             )
         } else {
             self.decision.changing.iter().any(|it| it.may_have_holes).then_some(
-                "Before you discard the replica that has the most messages, see\n\
+                "Before you discard the replica that has the most messages, see \
                  `metawatch explain differing`.",
             )
         }
@@ -204,17 +191,43 @@ impl<'a> StopReport<'a> {
         let name = labelled(asset, (self.decision.meta.len() > 1).then_some(&quorum.group));
         let loss = match (loses_messages, &asset.consumer) {
             (false, _) => "",
-            (true, None) => "; it uses memory storage and LOSES ITS MESSAGES",
-            (true, Some(_)) => "; it uses memory storage and LOSES ITS POSITION",
+            (true, None) => ". It uses memory storage and LOSES ITS MESSAGES",
+            (true, Some(_)) => ". It uses memory storage and LOSES ITS POSITION",
         };
         match asset.replicas {
             1 if quorum.because.is_empty() => format!("{name}: it has only one replica{loss}"),
             2 if quorum.because.is_empty() && !quorum.holds() => {
                 format!("{name}: it needs both of its replicas{loss}")
             }
-            _ => format!("{name}: {}{loss}", left(quorum)),
+            _ => format!("{name}: {}{loss}", left(quorum, "current replica")),
         }
     }
+}
+
+fn refusal_reasons(decision: &GateDecision) -> Vec<String> {
+    let blocking = || decision.blocking.iter().filter(|it| !it.loses_messages);
+    let (single, replicated): (Vec<&AssetQuorum>, Vec<&AssetQuorum>) =
+        blocking().filter(|it| !it.quorum.holds()).partition(|it| it.asset.replicas == 1);
+    let consumers = replicated.iter().filter(|it| it.asset.consumer.is_some()).count();
+    let separator = if (1..replicated.len()).contains(&consumers) { ", " } else { " and " };
+    let meta = (!decision.meta.iter().all(RemainingQuorum::holds)).then(|| "the meta group".to_owned());
+    let no_quorum =
+        meta.into_iter().chain(count(replicated)).reduce(|meta, assets| meta + separator + &assets);
+    let with_quorum =
+        |has_gap: bool| count(blocking().filter(|it| it.quorum.holds() && it.has_gap == has_gap));
+    let reasons = [
+        decision.broken_routes.first().map(|route| route.words()),
+        no_quorum.map(|groups| groups + " would have no quorum"),
+        count(single).map(|assets| assets + " would be unavailable"),
+        with_quorum(true).map(|assets| assets + " could elect a leader that is missing messages"),
+        with_quorum(false).map(|assets| assets + " would be unable to elect a leader"),
+        losses(&decision.blocking, "would"),
+        decision
+            .alerts
+            .first()
+            .map(|alert| format!("a critical alert is open ({})", printable(&alert.check))),
+    ];
+    reasons.into_iter().flatten().collect()
 }
 
 fn topic(kind: EvidenceKind) -> &'static str {
@@ -223,15 +236,15 @@ fn topic(kind: EvidenceKind) -> &'static str {
         EvidenceKind::Routes => "routes between the remaining servers",
         EvidenceKind::Replicas => "replicas and storage limits",
         EvidenceKind::NewStreams => "new streams",
-        EvidenceKind::Voters => "stream voters",
+        EvidenceKind::Voters => "Raft voters",
         EvidenceKind::WriteErrors => "write errors",
         EvidenceKind::Watcher => "watcher alerts",
     }
 }
 
-fn left(RemainingQuorum { in_sync, needed, because, .. }: &RemainingQuorum) -> String {
+fn left(RemainingQuorum { in_sync, needed, because, .. }: &RemainingQuorum, noun: &str) -> String {
     let because = if because.is_empty() { String::new() } else { format!(" ({})", because.join("; ")) };
-    format!("{in_sync} left in sync, {needed} needed{because}")
+    format!("{} would remain, quorum is {needed}{because}", counted(*in_sync as u64, noun))
 }
 
 /// Returns `1 stream would lose messages and 2 consumers would lose their position`; `None` if nothing is lost.
@@ -248,4 +261,34 @@ fn count<'a>(assets: impl IntoIterator<Item = &'a AssetQuorum>) -> Option<String
     let (streams, consumers): (Vec<_>, Vec<_>) =
         assets.into_iter().partition(|it| it.asset.consumer.is_none());
     assets_in_words(streams.len() as u64, consumers.len() as u64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::name::{Name, ShortNames};
+
+    #[test]
+    fn long_names_in_terminal() {
+        let names = [0, 1, 2].map(|number| format!("nats-{number}.nats.prod.svc.cluster.local"));
+        let because = vec![format!("{} is in lame duck mode", names[1])];
+        let decision = GateDecision {
+            meta: vec![RemainingQuorum { group: Name::new("default"), in_sync: 1, needed: 2, because }],
+            may_not_stop: vec![names[0].clone()],
+            short_names: ShortNames::of(&names),
+            ..GateDecision::default()
+        };
+        let stop = StopRequest { any: true, ..StopRequest::default() };
+        let report = StopReport::new(&stop, &decision);
+        assert_eq!(
+            report.terminal_text(80).lines().collect::<Vec<_>>(),
+            [
+                "NOT OK to stop nats-0: the meta group would have no quorum",
+                "  meta group default: 1 current peer would remain, quorum is 2 (nats-1 is in",
+                "    lame duck mode)",
+            ]
+        );
+        assert_eq!(report.terminal_text(200), report.text());
+        assert!(report.text().contains(&names[1]) && report.summary.contains(&names[0]));
+    }
 }

@@ -83,10 +83,10 @@ impl AssetDecision {
             decision.record(EvidenceKind::NewStreams, Err(why));
         }
         let raftz_failure = snapshots.earlier.raftz_failure.as_deref();
-        let why = raftz_failure.unwrap_or("no server has listed its Raft groups").to_owned();
+        let why = raftz_failure.unwrap_or("no server responded to RAFTZ").to_owned();
         decision.voters_unchecked = uncounted.contains(&RaftzSupport::Absent);
         let uncounted = uncounted.contains(&RaftzSupport::Needed).then_some(why);
-        let too_old = decision.voters_unchecked.then(|| "that needs nats-server 2.10.26 or later".to_owned());
+        let too_old = decision.voters_unchecked.then(|| "requires nats-server 2.10.26 or later".to_owned());
         if failure.is_none() {
             let unseen = too_old.or_else(|| raftz_failure.map(str::to_owned)).or_else(|| uncounted.clone());
             decision.record(EvidenceKind::Voters, unseen.map_or(Ok(listed), Err));
@@ -262,7 +262,9 @@ impl<'a> RemainingReplicas<'a> {
     }
 
     fn why(&self, evidence: AssetEvidence<'_>, peer: PeerId, own: &JudgedReplica) -> String {
-        let (name, key) = (evidence.group.label_of(peer), self.asset.key);
+        let listed = evidence.snapshots.earlier.peer_names.get(&peer);
+        let name = listed.map_or_else(|| evidence.group.label_of(peer), ToString::to_string);
+        let key = self.asset.key;
         let words = replica_in_words(&name, own.state);
         let accounts =
             evidence.snapshots.later.servers.get(&peer).and_then(|server| server.accounts.as_ref());
@@ -270,7 +272,7 @@ impl<'a> RemainingReplicas<'a> {
             (ReplicaState::Offline, _) => evidence
                 .snapshots
                 .cannot_write(peer)
-                .or_else(|| evidence.group.peer(peer).map(absence))
+                .or_else(|| evidence.group.peer(peer).map(|peer| absence(peer, &name)))
                 .unwrap_or(words),
             (ReplicaState::InSync, _) if own.is_observer => {
                 format!("{name} is an observer and cannot become leader")
@@ -287,7 +289,7 @@ impl<'a> RemainingReplicas<'a> {
                 format!("{name} is at sequence {} of {}", own.sequence, self.asset.target)
             }
             (ReplicaState::Holes, _) => {
-                format!("{name} lacks {} that another replica has", counted(own.lacks, "message"))
+                format!("{name} is missing {} that another replica has", counted(own.lacks, "message"))
             }
             (ReplicaState::Missing, health) => {
                 let is_off = accounts.is_some_and(|accounts| !accounts.contains(&key.account));

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::base::name::Name;
+use crate::base::name::{Name, ShortNames};
 use crate::base::stamp::{Stamp, human_duration, millis};
 use crate::decide::impact::AffectedAsset;
 use crate::decide::open_alert::OpenAlert;
@@ -56,6 +56,9 @@ pub(crate) struct GateDecision {
     pub(crate) diverged: Vec<DivergedStream>,
     /// Remarks that do not change the answer.
     pub(crate) notes: Vec<String>,
+    /// Empty if a server was not found, so that the names on offer are printed in full.
+    #[serde(skip)]
+    pub(crate) short_names: ShortNames,
 }
 
 /// What would be left of a Raft group.
@@ -232,7 +235,7 @@ impl GateDecision {
         let age = polled.map(|polled| now.since(polled.asked)).filter(|age| *age > LAST_POLL_AGE_MAX);
         if let Some(age) = age.filter(|_| self.safety() == Safety::Safe) {
             self.unknown.push(format!(
-                "the last poll of the servers is {} old, and an OK allows {}",
+                "the last poll is too old to rely on ({}, the limit is {})",
                 human_duration(age),
                 human_duration(LAST_POLL_AGE_MAX)
             ));

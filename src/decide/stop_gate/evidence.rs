@@ -8,7 +8,7 @@ use super::members::{has_stopped_following, is_out, members, meta_quorum};
 use super::routes::{RouteEvidence, RouteState, pairs};
 use super::snapshots::GroupSnapshots;
 use super::{REPLICATED, StopRequest, any};
-use crate::base::name::{Name, PeerId, join_some, printable};
+use crate::base::name::{Name, PeerId, ShortNames, join_some, printable};
 use crate::base::stamp::Stamp;
 use crate::decide::open_alert::forbidding;
 use crate::decide::watcher_report::WatcherReport;
@@ -59,7 +59,7 @@ impl GateEvidence {
                 return GateDecision { unknown, ..GateDecision::default() };
             }
         };
-        let mut decision = GateDecision::default();
+        let mut decision = GateDecision { short_names: self.short_names(), ..GateDecision::default() };
         groups.iter().for_each(|group| decision.merge(self.of_group(stop, group)));
         if let Some(unheard) = unheard.filter(|_| stop.group.is_none()) {
             let list =
@@ -72,9 +72,9 @@ impl GateEvidence {
             .unwrap_or_default()
             .into_iter()
             .filter(|it| self.first.group(&it.key).is_none());
-        decision.unknown.extend(late.map(|group| {
-            format!("the meta group {} first answered while this command was running", group.key)
-        }));
+        decision
+            .unknown
+            .extend(late.map(|group| format!("meta group {} responded too late to be checked", group.key)));
         let snapshots: Vec<&GroupSnapshots> =
             groups.iter().filter_map(|group| self.snapshots.get(&group.key)).collect();
         let is_unmatched =
@@ -92,12 +92,22 @@ impl GateEvidence {
         groups.iter().map(|group| any::report(stop, &group.key, &self.of_group(stop, group))).collect()
     }
 
+    /// Includes the peers that only a replica list names.
+    fn short_names(&self) -> ShortNames {
+        ShortNames::of_groups(self.first.groups.iter().map(|group| {
+            let listed =
+                self.snapshots.get(&group.key).into_iter().flat_map(|it| it.earlier.peer_names.values());
+            let polled = group.peers.iter().filter_map(|peer| peer.name.as_ref());
+            polled.chain(listed).map(ToString::to_string).collect::<BTreeSet<String>>()
+        }))
+    }
+
     fn of_group(&self, stop: &StopRequest, first: &GroupView) -> GateDecision {
         let key = &first.key;
         let (Some(last), Some(snapshots), Some(alternatives)) =
             (self.last.group(key), self.snapshots.get(key), self.assets.get(&(stop.clone(), key.clone())))
         else {
-            return GateDecision::cannot_tell(format!("the meta group {key} no longer answers"));
+            return GateDecision::cannot_tell(format!("meta group {key} stopped responding"));
         };
         let mut decision = GateDecision::default();
         for assets in alternatives {
@@ -132,7 +142,7 @@ impl GroupStop<'_> {
         self.quote_failed_health_checks(&mut decision);
         // Voters that were not counted could only raise a quorum, so they cannot make a refusal wrong.
         if let Some(why) = assets.uncounted.as_ref().filter(|_| !decision.is_refused()) {
-            decision.unknown.push(format!("the voters of the streams cannot be counted; {why}"));
+            decision.unknown.push(format!("cannot count the streams' Raft voters, because {why}"));
         }
         decision
     }
@@ -165,7 +175,7 @@ impl GroupStop<'_> {
         for peer in self.stopping {
             let Some(words) = self.snapshots.earlier.faults.quote(*peer) else { continue };
             decision.notes.push(format!(
-                "the health check of {} fails, and a startup probe will also fail unless the restart fixes the cause: {words}",
+                "{} is failing its health check ({words}). A startup probe will also fail, unless the restart fixes the cause",
                 self.last.label_of(*peer)
             ));
         }
@@ -186,13 +196,13 @@ impl GroupStop<'_> {
         }
         decision.record(EvidenceKind::Routes, Ok(since));
         if !unanswered.is_empty() {
-            let why = format!("the route between {} was not reported", join_some(unanswered));
+            let why = format!("the state of the route between {} is unknown", join_some(unanswered));
             decision.unknown.extend((!decision.is_refused()).then(|| why.clone()));
             decision.record(EvidenceKind::Routes, Err(why));
         }
         if !unseen.is_empty() {
             let why = format!(
-                "no STATSZ shows the connection between {}, and no known address leads to either",
+                "STATSZ does not show the connection between {}, and metawatch cannot connect to either directly",
                 join_some(unseen)
             );
             decision.record(EvidenceKind::Routes, Err(why));
@@ -209,13 +219,13 @@ impl GroupStop<'_> {
                 }
                 Ok(*asked)
             }
-            WatcherAnswer::Absent(subject) => Err(format!("no watcher listens on {subject}")),
+            WatcherAnswer::Absent(subject) => Err(format!("no watcher is listening on {subject}")),
             WatcherAnswer::Forbidden(subject) => {
-                Err(format!("this user may not query a watcher on {subject}"))
+                Err(format!("this user has no permission to query a watcher on {subject}"))
             }
             WatcherAnswer::Silent => {
                 let why =
-                    "a watcher, or another subscriber to its subjects, is connected but does not answer";
+                    "a watcher, or another subscriber to its subjects, is connected but is not responding";
                 decision.unknown.extend((!decision.is_refused()).then(|| why.to_owned()));
                 Err(why.to_owned())
             }
@@ -243,7 +253,7 @@ impl GroupStop<'_> {
             spots.insert("a server stopped or started while this command was running".to_owned());
         }
         if evidence.last.epoch.counts.conflicting > 0 {
-            spots.insert("contradictory replies arrive under one server's name".to_owned());
+            spots.insert("conflicting responses arrived with the same server name".to_owned());
         }
         let is_silent = |peer: &&PeerView| matches!(peer.answer, Answer::None | Answer::Unreadable);
         let silent: Vec<&PeerView> = members(last).filter(is_silent).collect();
@@ -251,10 +261,10 @@ impl GroupStop<'_> {
         for peer in &silent {
             let contact = peer.row.as_ref().filter(|row| !row.offline).and_then(|row| row.last_contact());
             if contact.is_some_and(|ago| ago < watched) || peer.answer == Answer::Unreadable {
-                spots.insert(format!("{} is running, but gives no usable answer", peer.label()));
+                spots.insert(format!("{} is running, but sent no usable response", peer.label()));
             } else if strict && stopping.contains(&peer.id) {
                 spots.insert(format!(
-                    "{} does not answer, so it may hold data that no other server has",
+                    "{} is not responding, and may hold data that no other server has",
                     peer.label()
                 ));
             }
@@ -262,11 +272,12 @@ impl GroupStop<'_> {
         let meta = meta_quorum(last, stopping);
         if silent.len() >= REPLICATED && meta.holds() {
             let count = silent.len();
-            spots.insert(format!("{count} servers do not answer, and may hold all replicas of a stream"));
+            spots
+                .insert(format!("{count} servers are not responding, and may hold all replicas of a stream"));
         }
         let staying = answering.iter().filter(|target| !stopping.contains(&target.peer)).count();
         if let Some(leader) = last.silent_leader.filter(|_| staying >= meta.needed) {
-            spots.insert(format!("the meta leader {} does not answer", last.label_of(leader)));
+            spots.insert(format!("the meta leader {} is not responding", last.label_of(leader)));
         }
         spots
     }

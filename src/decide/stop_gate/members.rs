@@ -52,18 +52,18 @@ pub(super) fn has_announced_its_stop(peer: &PeerView) -> bool {
 }
 
 /// Returns why a member takes no part, as a sentence.
-pub(super) fn absence(peer: &PeerView) -> String {
+pub(super) fn absence(peer: &PeerView, name: &str) -> String {
     // In lame duck mode, older servers answer nothing, but keep their routes.
     let runs =
         peer.answer != Answer::None || peer.symptoms.routes.values().any(|route| *route == Route::Held);
     let words = if runs && has_announced_its_stop(peer) {
         "is in lame duck mode"
     } else if peer.answer == Answer::Member {
-        "does not keep up with the meta leader"
+        "is not keeping up with the meta leader"
     } else {
         "is offline"
     };
-    format!("{} {words}", peer.label())
+    format!("{name} {words}")
 }
 
 /// Returns what would be left of the meta group.
@@ -74,7 +74,7 @@ pub(super) fn meta_quorum(group: &GroupView, stopping: &BTreeSet<PeerId>) -> Rem
     let Some(leader) =
         group.authority.as_ref().filter(|leader| leader.complete && !is_disputed(group, &leader.name))
     else {
-        left.because.push("it has no undisputed leader that answers".to_owned());
+        left.because.push("no meta leader could be confirmed".to_owned());
         return left;
     };
     for peer in members(group).filter(|peer| !stopping.contains(&peer.id)) {
@@ -84,7 +84,7 @@ pub(super) fn meta_quorum(group: &GroupView, stopping: &BTreeSet<PeerId>) -> Rem
         if peer.answer == Answer::Member && (follows || peer.id == leader.peer) {
             left.in_sync += 1;
         } else {
-            left.because.push(absence(peer));
+            left.because.push(absence(peer, &peer.label()));
         }
     }
     left

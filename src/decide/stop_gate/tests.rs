@@ -306,6 +306,34 @@ fn a_name_is_not_called_unknown_while_no_leader_lists_the_peers() {
 }
 
 #[test]
+fn short_name_suggests_full_name() {
+    let suggest =
+        |given| suggest_names(given, ["n1.hub", "n10.hub", "n2.edge", "n2.hub"].map(str::to_owned).into());
+    assert_eq!(suggest("n1"), "Did you mean n1.hub?");
+    assert_eq!(suggest("n2"), "Did you mean one of n2.edge, n2.hub?");
+    assert_eq!(suggest("n"), "Known peers: n1.hub, n10.hub, n2.edge, n2.hub");
+}
+
+#[test]
+fn offline_peers_named_without_meta_leader() {
+    let cluster =
+        FakeCluster { leaderless: true, dead: [2, 3].into(), ..FakeCluster::new(3, &[("S", &[1, 2, 3])]) };
+    assert_eq!(ask(&cluster, &stop(&[1])).blocking[0].quorum.because, ["s2 is offline", "s3 is offline"]);
+}
+
+#[test]
+fn strict_refusal_calls_r1_stream_unavailable() {
+    let mut cluster = FakeCluster::new(3, &[("ONE", &[2]), ("TWO", &[1, 2])]);
+    cluster.change_all("ONE", "/config/storage", "file");
+    let strict = StopRequest { strict: true, ..stop(&[2]) };
+    let text = crate::tools::stop_report::StopReport::new(&strict, &ask(&cluster, &strict)).text();
+    assert_eq!(
+        text.lines().next(),
+        Some("NOT OK to stop s2: 1 stream would have no quorum; 1 stream would be unavailable")
+    );
+}
+
+#[test]
 fn streams_that_come_and_go_do_not_block() {
     let deleted_in_steps = |cluster: &mut FakeCluster, snapshot| match snapshot {
         0 => cluster.change(3, "ORDERS", "", Value::Null),

@@ -25,15 +25,15 @@ Examples:
 
 Exit codes:
   0  OK to stop: the remaining servers are running, connected to each other and
-     able to store messages. They keep a quorum in sync for the meta group and
-     for every stream and durable consumer with three or more replicas, and are
-     not missing any data that a stopping server holds
+     able to store messages. A quorum of current peers remains for the meta
+     group and for every stream and durable consumer with three or more
+     replicas. Those peers are not missing any data that a stopping server holds
   2  not OK to stop: one of these conditions is not met, or a running watcher
      has a critical alert about another server
   3  cannot tell
 
-The output lists what was checked and what could not be. An OK does not
-guarantee that the server will start again.
+The output lists anything that could not be checked. An OK does not guarantee
+that the server will start again.
 
 The command is read-only and works without a watcher. It is not a lock: two
 callers can each get an OK for a different server.";
@@ -50,7 +50,7 @@ pub(crate) struct StopArgs {
     /// stream than every remaining replica
     #[arg(long)]
     strict: bool,
-    /// Also refuse if a memory stream would lose its messages, or the sequence that a mirror or source follows
+    /// Also refuse if the stop would empty a memory stream, or reset a sequence that a mirror or source depends on
     #[arg(long)]
     keep_messages: bool,
     /// Ignore an account, or a stream and its consumers; can be repeated
@@ -95,6 +95,7 @@ pub(super) fn run(args: StopArgs, invocation: &Invocation<'_>, out: &mut Out) ->
     };
     let answer = StopReport::new(&stop, &decision);
     out.write(&match format {
+        ImpactFormat::Text if out.is_terminal() => answer.terminal_text(out.columns()),
         ImpactFormat::Text => answer.text(),
         ImpactFormat::Json => json::document(&answer, out.is_terminal())?,
     })?;

@@ -205,9 +205,9 @@ impl Probe {
         sent.map_err(|error| error.to_string())?;
         let reacted = self.barrier().await;
         if self.refused.contains(&(Operation::Publish, subject)) {
-            return Err("this user may not publish there".to_owned());
+            return Err("this user has no permission to publish to it".to_owned());
         }
-        reacted.then_some(()).ok_or_else(|| "the server has not confirmed it".to_owned())
+        reacted.then_some(()).ok_or_else(|| "the server did not confirm the message".to_owned())
     }
 
     /// Tries to publish a message that no server delivers. Returns whether that is allowed, and who would
@@ -247,7 +247,7 @@ impl Probe {
             if self.refused.contains(&refused(subject)) {
                 return (
                     Tried::Refused,
-                    Reach::Unknown("not tested, because this user may not publish alerts"),
+                    Reach::Unknown("not tested, because this user cannot publish alerts"),
                 );
             }
             if heard.nobody {
@@ -255,12 +255,12 @@ impl Probe {
             }
             // A missing "no responders" proves a subscriber only if it could have arrived.
             if self.is_deaf || !reacted {
-                return (Tried::Granted, Reach::Unknown("not known, because no reply arrives"));
+                return (Tried::Granted, Reach::Unknown("unknown, because this user receives no responses"));
             }
             return (Tried::Granted, self.reach(reports_to_us).await);
         }
         self.destination = Some(None);
-        let why = "not tested, because this user may not publish to any test subject";
+        let why = "not tested, because this user cannot publish to any test subject";
         (by_permissions(why), Reach::Unknown(why))
     }
 

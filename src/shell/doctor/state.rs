@@ -7,19 +7,23 @@ use crate::tools::doctor::{Item, Outcome};
 /// Returns the finding. Gives up on a disk that does not answer.
 pub(super) async fn item(location: &StateLocation) -> Item {
     let (StateLocation::In(path) | StateLocation::IfPossible(path)) = location else {
-        return Item::new("state", Outcome::Note, "kept in memory: open incidents do not survive a restart");
+        return Item::new(
+            "state",
+            Outcome::Note,
+            "kept in memory, so open incidents do not survive a restart",
+        );
     };
     let file = path.clone();
     let looking = tokio::task::spawn_blocking(move || usable(&file));
     let shown = path.to_string_lossy();
     let shown = printable(&shown);
     match tokio::time::timeout(super::LISTEN[0], looking).await {
-        Ok(Ok(Ok(Usable::New))) => Item::new("state", Outcome::Ok, format!("{shown}: can be written")),
+        Ok(Ok(Ok(Usable::New))) => Item::new("state", Outcome::Ok, format!("{shown} is writable")),
         Ok(Ok(Ok(Usable::There))) => {
-            Item::new("state", Outcome::Ok, format!("{shown}: exists, and can be written"))
+            Item::new("state", Outcome::Ok, format!("{shown} exists and is writable"))
         }
         Ok(Ok(Ok(Usable::Held))) => {
-            Item::new("state", Outcome::Ok, format!("{shown}: a running metawatch uses it"))
+            Item::new("state", Outcome::Ok, format!("{shown} is in use by a running metawatch"))
         }
         Ok(Ok(Err(failure))) => {
             Item::new("state", Outcome::Warning, failure.to_string()).next(failure.hint())

@@ -4,7 +4,6 @@ use std::future::Future;
 use std::time::Duration;
 
 use super::probe::Probe;
-use crate::base::stamp::human_duration;
 use crate::shell::clock::Clock;
 use crate::shell::daemon::RunOptions;
 use crate::shell::failure::Failure;
@@ -37,8 +36,8 @@ pub(crate) async fn send(
             tell(item(&outgoing.subject, &probe.publish(&outgoing).await));
         }
         let text = format!(
-            "it is resolved in {}, so an Alertmanager with a longer group_wait sends no notification for it",
-            human_duration(LASTS)
+            "the test alert resolves in {} s. Alertmanager drops it if group_wait is longer",
+            LASTS.as_secs()
         );
         tell(Item::new("test", Outcome::Note, text));
         tokio::time::sleep(LASTS).await;

@@ -50,7 +50,7 @@ pub(crate) fn judge(connection: Connection, expiry: JwtExpiry, now: Stamp) -> It
     }
     item(Outcome::Warning, &text).next(
         "extend it with nsc edit user --expiry, then replace the credentials file with the output of \
-         nsc generate creds; metawatch reads the file again when it reconnects",
+         nsc generate creds. metawatch rereads the file when it reconnects, but the systemd units need a restart",
     )
 }
 

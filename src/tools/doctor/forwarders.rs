@@ -61,7 +61,9 @@ impl Subscribers {
 /// name of that account, which can differ on a leaf node.
 pub(crate) fn judge(forwarders: &Subscribers, system: &Subscribers) -> Option<Item> {
     if forwarders.0.is_empty() || system.0.is_empty() {
-        return Some(unknown("no server has listed its subscriptions"));
+        let text = "the forwarder's account is unknown, because no server listed its subscriptions";
+        let next = "no action is needed if forward is running as a user of the system account";
+        return Some(Item::new("forward", Outcome::Note, text).next(next));
     }
     let mut others = BTreeSet::new();
     for (server, accounts) in &forwarders.0 {
@@ -69,18 +71,11 @@ pub(crate) fn judge(forwarders: &Subscribers, system: &Subscribers) -> Option<It
         others.extend(own.into_iter().flat_map(|own| accounts.difference(own)));
     }
     let accounts = join_some(others.iter().map(|account| printable(account).into_owned()));
-    (!others.is_empty()).then(|| outside(&format!("forward runs in {accounts},")))
+    (!others.is_empty()).then(|| outside(&format!("forward is running in {accounts},")))
 }
 
 /// Returns the warning, which begins with these words.
 pub(crate) fn outside(beginning: &str) -> Item {
-    Item::new("forward", Outcome::Warning, format!("{beginning} outside the system account: {RISK}"))
+    Item::new("forward", Outcome::Warning, format!("{beginning} outside the system account, so {RISK}"))
         .next(REMEDY)
-}
-
-/// Says that the account of `forward` could not be checked, and why.
-pub(crate) fn unknown(why: &str) -> Item {
-    let text = format!("its account is not known, because {why}");
-    Item::new("forward", Outcome::Note, text)
-        .next("no action is needed if forward runs as a user of the system account")
 }

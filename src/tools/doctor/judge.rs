@@ -40,18 +40,18 @@ pub struct AccountFacts<'a> {
 }
 
 /// What to do about a login outside the system account. A new server has that account, but no user in it.
-pub(crate) const SYSTEM_LOGIN: &str = "connect as a user of the system account, which is the one that \
-    system_account names in the server's configuration, or $SYS by default. To add a user, follow \
-    \"Permissions\" in the manual: a wrong edit can disable the server's authentication, or lock your \
+pub(crate) const SYSTEM_LOGIN: &str = "connect as a user of the system account, which is set by \
+    system_account in the server's configuration ($SYS by default). To add a user, follow \
+    \"Permissions\" in the manual, because a wrong edit can disable the server's authentication, or lock your \
     clients out";
 
 /// The same for a server that asks for no login. Only such a server gets a line to paste: beside a login in the
 /// server's flags, that line admits everybody after a reload (measured, 2.10 and 2.15).
 pub(crate) const FIRST_SYSTEM_LOGIN: &str = "connect as a user of the system account. If you have just \
     added one, look in the server's log for a failed reload. This server does not require authentication. \
-    If it has no flag but -c, and no accounts, authorization, mqtt or websocket block, add this line to \
+    If its only flag is -c, and it has no accounts, authorization, mqtt or websocket block, add this line to \
     its configuration: accounts { $SYS { users: [ { user: metawatch, password: \"change-me\" } ] } }. \
-    \"Permissions\" in the manual covers the other cases, and how to reload and check the server: a wrong \
+    \"Permissions\" in the manual covers the other cases, and how to reload and check the server. A wrong \
     edit can lock your clients out, or keep the server from starting";
 
 /// Reports whether this is the system account.
@@ -61,20 +61,22 @@ pub fn account(facts: &AccountFacts<'_>) -> Item {
     };
     match facts {
         AccountFacts { nobody_answers: true, .. } => {
-            let text =
-                format!("{} is not the system account: no server answers there", named("this account"));
+            let text = format!(
+                "{} is not the system account (no responders for $SYS requests)",
+                named("this account")
+            );
             Item::new("account", Outcome::Failed, text).next(SYSTEM_LOGIN)
         }
         AccountFacts { heard: 0, .. } => Item::new(
             "account",
             Outcome::Unknown,
-            format!("{}: no server answers", named("the account name is not known")),
+            format!("no server responded in {}", named("this account")),
         )
         .next("check the permissions below"),
         AccountFacts { imported: true, .. } => {
             let text = format!(
-                "{} imports the requests from the system account: shutdown events do not arrive, so a stop \
-                 is only noticed when the server stops answering",
+                "{} imports the requests from the system account. It receives no shutdown events, so a stop \
+                 is only noticed when the server stops responding",
                 named("this account")
             );
             Item::new("account", Outcome::Note, text)
@@ -99,13 +101,14 @@ pub fn leaf(server_id: &str, servers: &[ServerView]) -> Option<Item> {
     let name = printable(own.name.as_str());
     Some(if servers.len() == 1 {
         let text = format!(
-            "only {name} answers, and it is a leaf node: its system account is not the one of its hub"
+            "only the leaf node {name} responded, so its system account is not connected to the hub's"
         );
-        Item::new("account", Outcome::Failed, text).next(
-            "connect to a server of the hub, or bind the system account in the remotes of the leaf node",
-        )
+        Item::new("account", Outcome::Failed, text)
+            .next("connect to a hub server, or add the system account to the leaf node's remotes")
     } else {
-        let text = format!("{name} is a leaf node: if its link breaks, this watcher sees no other server");
+        let text = format!(
+            "{name} is a leaf node, so this watcher cannot see any other server if the leaf connection drops"
+        );
         Item::new("account", Outcome::Note, text)
     })
 }
@@ -139,7 +142,7 @@ pub fn versions(servers: &[ServerView]) -> Option<Item> {
         item(Outcome::Warning, format!("{description}: older than the oldest tested version ({oldest})"))
             .next("upgrade the servers")
     } else if by_version.len() > 1 {
-        item(Outcome::Warning, format!("mixed: {description}")).next("finish the upgrade of the servers")
+        item(Outcome::Warning, format!("mixed: {description}")).next("finish upgrading the servers")
     } else if releases.iter().flatten().any(|release| release > TESTED.end()) {
         item(Outcome::Note, format!("{description}: newer than the newest tested version ({newest})"))
     } else {
@@ -156,7 +159,7 @@ pub(crate) fn deadlock(servers: &[ServerView]) -> Option<Item> {
         "a full health check can hang JetStream on {names}, so metawatch skips it and cannot detect some \
          consumer faults"
     );
-    let next = "upgrade to nats-server 2.12.12, 2.14.3 or later; until then, let no other tool poll the full /healthz";
+    let next = "upgrade to nats-server 2.12.12, 2.14.3 or later. Until then, make sure that nothing polls the full /healthz";
     (!names.is_empty()).then(|| Item::new("versions", Outcome::Note, text).next(next))
 }
 
@@ -168,10 +171,12 @@ fn servers_in_words(count: usize) -> String {
 pub fn groups(step: &Step) -> Vec<Item> {
     let groups = &step.view.groups;
     if groups.is_empty() {
-        let text =
-            format!("no meta group: {}, but without clustered JetStream", answer(step.view.servers.len()));
+        let text = format!(
+            "no meta group: {} responded, but without clustered JetStream",
+            servers_in_words(step.view.servers.len())
+        );
         return vec![Item::new("group", Outcome::Failed, text).next(
-            "nothing to watch: check that this is the right system; do not turn clustering on for a single \
+            "check that this is the right system. Do not enable clustering on a single \
              server that has streams, because it then deletes them",
         )];
     }
@@ -187,17 +192,13 @@ pub fn groups(step: &Step) -> Vec<Item> {
     groups.iter().map(|view| group(view, step)).collect()
 }
 
-fn answer(servers: usize) -> String {
-    if servers == 1 { "1 server answers".to_owned() } else { format!("{servers} servers answer") }
-}
-
 fn group(group: &GroupView, step: &Step) -> Item {
     let impact = check::impact(group, &step.findings);
     let online = event::peers_online(group, impact);
     let well = check::of_group(&step.findings, &group.key).iter().all(|finding| finding.verdict.is_well());
     match &group.authority {
         Some(leader) => {
-            let text = format!("{}, led by {}: {online}", group.key, printable(leader.name.as_str()));
+            let text = format!("{}, leader {}: {online}", group.key, printable(leader.name.as_str()));
             if well {
                 Item::new("group", Outcome::Ok, text)
             } else {
@@ -265,14 +266,14 @@ pub fn clocks(readings: &[ClockReading]) -> Option<Item> {
     let wrong = readings.iter().filter(|reading| off(reading) > CLOCK_MAX).count();
     let side = if worst.ahead_ns() > 0 { "ahead of" } else { "behind" };
     let text = format!(
-        "{} is {} {side} this host: times in alerts and in logs do not match",
+        "{} is {} {side} this host, so times in alerts and server logs will not match",
         worst.server,
         human_duration(distance)
     );
     let whose = if wrong > 1 && wrong == readings.len() {
-        "all servers differ: set the clock of this host".to_owned()
+        "check the clock of this host, because it differs from every server".to_owned()
     } else {
-        format!("set the clocks ({wrong} of {} differ)", servers_in_words(readings.len()))
+        format!("synchronize the clocks ({wrong} of {} differ)", servers_in_words(readings.len()))
     };
     Some(Item::new("clocks", Outcome::Warning, text).next(whose))
 }
@@ -338,19 +339,23 @@ pub fn arrival(reach: &Reach, prefix: &str, account: Option<&str>) -> Item {
         Reach::Somebody(who) => Item::new(
             "alerts",
             Outcome::Ok,
-            format!("{subject} is received by {}", join_some(who.iter().cloned())),
+            format!(
+                "{subject} has {} ({})",
+                if who.len() == 1 { "a subscriber" } else { "subscribers" },
+                join_some(who.iter().cloned())
+            ),
         ),
         Reach::Nobody => {
             let account = account.map_or_else(String::new, |account| format!(" in {}", printable(account)));
-            Item::new("alerts", Outcome::Warning, format!("nobody subscribes to {subject}{account}")).next(
-                "subscribe there, import it into the account of your subscribers, or publish into that \
-                 account (--alert-creds)",
+            Item::new("alerts", Outcome::Warning, format!("{subject} has no subscribers{account}")).next(
+                "start metawatch forward. If your subscribers are in another account, import the subject \
+                 there, or publish to that account with --alert-creds",
             )
         }
         // The user can do nothing to find out more.
         Reach::TooOld => {
-            let why = "only servers of 2.11 or later report them without a test alert";
-            Item::new("alerts", Outcome::Note, format!("subscribers of {subject} are not known: {why}"))
+            let why = "listing them requires nats-server 2.11 or later";
+            Item::new("alerts", Outcome::Note, format!("subscribers of {subject} are unknown, because {why}"))
         }
         Reach::Unknown(why) => {
             Item::new("alerts", Outcome::Unknown, format!("subscribers of {subject}: {why}"))
@@ -375,25 +380,29 @@ pub fn stream(answer: Option<&[u8]>, refused: bool, reach: &Reach, grant: Grant,
     let subjects = if prefix == event::PREFIX {
         String::new()
     } else {
-        format!(", with {prefix}.alert.> as its subject")
+        format!(", and change its subject to {prefix}.alert.>")
     };
     let add = format!(
-        "nats stream add --config FILE, as a user who may create streams in this account; metawatch example \
-         stream-history.json prints the file{subjects}"
+        "nats stream add --config FILE, as a user who may create streams in this account. To get FILE, run metawatch example \
+         stream-history.json{subjects}"
     );
     let names = answer.and_then(|answer| serde_json::from_slice::<Names>(answer).ok());
     let item = |outcome, text: String| Item::new("stream", outcome, text);
     match names {
         Some(Names { error: Some(error), .. }) => {
-            item(Outcome::Failed, format!("JetStream answers: {}", printable(&error.description))).next(add)
+            item(Outcome::Failed, format!("JetStream returned an error: {}", printable(&error.description)))
+                .next(add)
         }
         Some(Names { streams, .. }) => match streams.unwrap_or_default().as_slice() {
             [] => item(Outcome::Failed, "no stream stores alerts, so they stay queued".to_owned()).next(add),
             [name] => item(Outcome::Ok, format!("{} stores alerts", printable(name))),
             several => {
                 let names = join_some(several.iter().map(|name| printable(name).into_owned()));
-                item(Outcome::Warning, format!("{names} all store alerts: any of them may answer"))
-                    .next("keep the subject in only one of them")
+                item(
+                    Outcome::Warning,
+                    format!("{names} all store alerts, so any of them may acknowledge one"),
+                )
+                .next("keep the subject in only one of them")
             }
         },
         None if *reach == Reach::Nobody => item(
@@ -401,13 +410,14 @@ pub fn stream(answer: Option<&[u8]>, refused: bool, reach: &Reach, grant: Grant,
             "nobody receives alerts, so no stream stores them and they stay queued".to_owned(),
         )
         .next(add),
-        None if refused => {
-            item(Outcome::Note, "this user may not ask whether a stream stores alerts".to_owned())
-                .granting(grant)
-        }
-        None => item(Outcome::Failed, "JetStream does not answer in this account".to_owned()).next(
-            "use an account that has JetStream (--alert-context or --alert-creds); the system account has \
-             none",
+        None if refused => item(
+            Outcome::Note,
+            "this user has no permission to check whether a stream stores alerts".to_owned(),
+        )
+        .granting(grant),
+        None => item(Outcome::Failed, "JetStream is not responding in this account".to_owned()).next(
+            "use an account that has JetStream (--alert-context or --alert-creds). The system account \
+             cannot use JetStream",
         ),
     }
 }

@@ -24,7 +24,7 @@ fn of_layout<'a>(group: &Name, size: u64, clusters: impl Iterator<Item = &'a Nam
     let note = |text: String| Item::new("layout", Outcome::Note, format!("{group}: {text}"));
     let mut notes = Vec::new();
     if size == 2 {
-        let text = "the quorum needs both of its 2 peers, so either failure stops the JetStream API";
+        let text = "the quorum needs both peers, so one failure would take down the JetStream API";
         notes.push(note(text.to_owned()).next("add a third server with JetStream"));
     } else if size > 2 && size.is_multiple_of(2) {
         let text = format!("its {size} peers tolerate no more failures than {} would", size - 1);
@@ -37,7 +37,7 @@ fn of_layout<'a>(group: &Name, size: u64, clusters: impl Iterator<Item = &'a Nam
     if members.len() > 1 && size > 2 {
         for (cluster, count) in members.iter().filter(|(_, count)| size.saturating_sub(**count) < quorum) {
             let text = format!(
-                "cluster {cluster} has {count} of its {size} peers, so the loss of {cluster} stops the \
+                "cluster {cluster} has {count} of its {size} peers, so losing it would take down the \
                  JetStream API in the other clusters, too"
             );
             notes.push(

@@ -31,7 +31,7 @@ pub(crate) fn judge(connection: Connection, logins: &[Login]) -> Vec<Item> {
                     Outcome::Failed,
                     &format!("{address} accepts the credentials, but not for the system account"),
                 )
-                .next("add the user to that server too; see \"Permissions\" in the manual"),
+                .next("add the user to that server too (see \"Permissions\" in the manual)"),
             ),
             Login::Refused { reason, hint } => items.push(item(Outcome::Failed, reason).next(hint)),
             Login::Unreachable { reason } => unreachable.push(reason.as_str()),
@@ -39,7 +39,7 @@ pub(crate) fn judge(connection: Connection, logins: &[Login]) -> Vec<Item> {
     }
     // A name often has an IPv6 address on which nothing listens. A server that is down is no fault of the setup.
     if unreachable.len() == logins.len() {
-        let text = format!("the credentials were not tested on a listed server: {}", unreachable.join("; "));
+        let text = format!("the credentials could not be tested on every server: {}", unreachable.join("; "));
         items.push(
             item(Outcome::Note, &text)
                 .next("check that address, or run doctor again when the server is back"),

@@ -45,7 +45,7 @@ impl PermissionFix<'_> {
     /// Returns the instruction, and what to paste or run.
     pub(crate) fn text(&self, users: &Users) -> String {
         let whose = match self.connection {
-            Connection::Watching => "the user that watches",
+            Connection::Watching => "the monitoring user",
             Connection::Alerts => "the user that publishes alerts",
         };
         let step = match (users, self.info) {
@@ -122,7 +122,7 @@ impl PermissionFix<'_> {
         if entries.is_empty() {
             return String::new();
         }
-        format!(" Also narrow these deny entries, which win over any allow list: {}.", entries.join(", "))
+        format!(" Also narrow these deny entries, which override any allow list: {}.", entries.join(", "))
     }
 
     fn block(&self) -> String {

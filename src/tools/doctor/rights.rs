@@ -82,7 +82,7 @@ pub fn of_watching(inbox_prefix: &str, prefix: &str, server_id: &str) -> Vec<Rig
     let others = format!("{prefix}.watcher.*");
     let announcement = (Trial::Undelivered, others.clone(), format!("{prefix}.watcher.doctor"));
     [
-        (Importance::Vital, inbox, "no answer arrives"),
+        (Importance::Vital, inbox, "metawatch cannot receive responses"),
         (Importance::Vital, request(&at("PING.JSZ"), at("PING.JSZ")), "metawatch cannot poll the servers"),
         (
             Importance::Useful,
@@ -128,13 +128,9 @@ pub fn of_watching(inbox_prefix: &str, prefix: &str, server_id: &str) -> Vec<Rig
         (
             Importance::Useful,
             subscribe(others),
-            "this watcher does not hear the others, so each of them sends alerts",
+            "this watcher cannot see the others, so alerts are duplicated",
         ),
-        (
-            Importance::Useful,
-            announcement,
-            "other watchers do not hear this one, so each of them sends alerts",
-        ),
+        (Importance::Useful, announcement, "other watchers cannot see this one, so alerts are duplicated"),
     ]
     .into_iter()
     .map(|(importance, (trial, subject, tried), without)| {
@@ -159,7 +155,7 @@ pub fn of_alerts(connection: Connection, inbox_prefix: &str, prefix: &str, asks:
             Trial::Subscribe,
             granted,
             tried,
-            "metawatch does not know which alerts have arrived",
+            "metawatch cannot confirm that alerts were delivered",
         ));
     }
     let alert = sample_alert(prefix);
@@ -211,7 +207,7 @@ pub fn of_alerts(connection: Connection, inbox_prefix: &str, prefix: &str, asks:
             Trial::Subscribe,
             subject,
             tried,
-            "the micro service is not complete",
+            "watchers cannot respond to requests on this subject",
         ));
     }
     rights
@@ -219,7 +215,7 @@ pub fn of_alerts(connection: Connection, inbox_prefix: &str, prefix: &str, asks:
 
 /// Reports if this user may not reply to requests. No subject that could be tested covers that permission.
 pub fn replies(info: &UserInfo) -> Option<Item> {
-    let text = "may not reply to requests: the micro service gives no answers";
+    let text = "no permission to reply to requests, so the watchers' NATS service cannot respond";
     // Without an allow list, allow_responses would forbid the user to publish anything else.
     let next = if info.allowed(Operation::Publish).is_empty() {
         "narrow the deny list of this user, so that it may publish to _INBOX.>"
@@ -266,7 +262,7 @@ impl Right {
     #[cfg(feature = "shell")]
     pub(crate) fn forgotten_flag(&self) -> Item {
         let next = format!(
-            "give {} {SHIPPED_INBOX}: this user may subscribe there, and the other checks used it",
+            "add {} {SHIPPED_INBOX}, which this user can subscribe to. The other checks used that prefix",
             self.inbox_flag()
         );
         Item { add: None, ..self.judge(&Tried::Refused) }.next(next)
@@ -278,16 +274,15 @@ impl Right {
         let what = format!("{} {}", operation.as_str(), printable(subject));
         match tried {
             Tried::Granted => Item::new("right", Outcome::Ok, what),
-            Tried::Answered(1) => Item::new("right", Outcome::Ok, format!("{what}: 1 answer")),
-            Tried::Answered(count) => Item::new("right", Outcome::Ok, format!("{what}: {count} answers")),
-            Tried::NobodyThere => {
-                Item::new("right", Outcome::Note, format!("{what}: nothing answers it here"))
-            }
+            Tried::Answered(1) => Item::new("right", Outcome::Ok, format!("{what}: 1 response")),
+            Tried::Answered(count) => Item::new("right", Outcome::Ok, format!("{what}: {count} responses")),
+            Tried::NobodyThere => Item::new("right", Outcome::Note, format!("{what}: no responders")),
             Tried::Silence => {
-                Item::new("right", Outcome::Unknown, format!("{what}: not refused, but no answer came")).next(
-                    "check whether this user may subscribe to the answers, and whether servers are slow \
+                Item::new("right", Outcome::Unknown, format!("{what}: not denied, but the request timed out"))
+                    .next(
+                        "check whether this user can subscribe to its inbox, and whether servers are slow \
                      (--timeout)",
-                )
+                    )
             }
             Tried::Refused => {
                 let outcome = match self.importance {
@@ -295,15 +290,22 @@ impl Right {
                     Importance::Useful => Outcome::Warning,
                     Importance::Optional => Outcome::Note,
                 };
-                let text = format!("may not {what}: {}", self.without);
+                let text = format!(
+                    "no permission to {} to {}: {}",
+                    operation.as_str(),
+                    printable(subject),
+                    self.without
+                );
                 let flag =
-                    format!("or give {} with a prefix that this user may subscribe to", self.inbox_flag());
+                    format!("or set {} to a prefix that this user can subscribe to", self.inbox_flag());
                 let item = Item::new("right", outcome, text).granting(self.grant.clone());
                 if self.is_inbox() { item.next(flag) } else { item }
             }
-            Tried::NotTried(why) => Item::new("right", Outcome::Unknown, format!("{what}: {why}")).next(
-                format!("allow this user to publish {USER_INFO}, so that the server reports its permissions"),
-            ),
+            Tried::NotTried(why) => {
+                Item::new("right", Outcome::Unknown, format!("{what}: {why}")).next(format!(
+                    "allow this user to publish to {USER_INFO}, so that the server reports its permissions"
+                ))
+            }
         }
     }
 }

@@ -36,7 +36,7 @@ impl TestAlert<'_> {
             timestamp: now.to_string(),
             state: State::Resolved,
             reason: Reason::Recovered,
-            summary: "TEST: the test alert of metawatch doctor is over".to_owned(),
+            summary: "TEST: the test alert is resolved".to_owned(),
             advice: Vec::new(),
             ..firing
         })
@@ -66,8 +66,7 @@ impl TestAlert<'_> {
             since: self.since.to_string(),
             flaps: 0,
             merged: Vec::new(),
-            summary: "TEST: this alert was sent by metawatch doctor --test-alert, and reports no fault"
-                .to_owned(),
+            summary: "TEST: this is only a test, sent by metawatch doctor --test-alert".to_owned(),
             peer: None,
             group: EventGroup {
                 name: "test".to_owned(),
@@ -86,7 +85,10 @@ impl TestAlert<'_> {
             measure: None,
             cause: None,
             diagnosis: Vec::new(),
-            advice: vec![Advice { action: "do nothing: it ends by itself".to_owned(), command: None }],
+            advice: vec![Advice {
+                action: "no action is needed, because the test alert resolves itself".to_owned(),
+                command: None,
+            }],
             notes: Vec::new(),
             left_out: BTreeMap::new(),
             epoch: EventEpoch {

@@ -6,7 +6,8 @@ use super::permission_fix::PermissionFix;
 pub use super::permission_fix::{JwtUser, Users};
 use super::rights::Right;
 use super::{Connection, DoctorReport, Grant, Item, Operation, Outcome};
-use crate::present::report::style::{Style, Tone, wrapped};
+use crate::base::name::ShortNames;
+use crate::present::report::style::{Style, Tone, width, wrapped};
 
 /// The widths of the columns: the outcome, the topic, and the text.
 const OUTCOME: usize = 9;
@@ -31,6 +32,11 @@ pub fn lines(item: &Item, style: Style) -> String {
     text
 }
 
+/// Shortens the peer names in an item that does not fit on one line.
+pub(crate) fn with_short_names(item: Item, names: &ShortNames) -> Item {
+    if width(&item.text) <= WORDS { item } else { Item { text: names.apply(&item.text), ..item } }
+}
+
 /// Returns what follows the last item.
 pub fn end(report: &DoctorReport, style: Style) -> String {
     let tone = if report.code == 0 { Tone::Good } else { Tone::Strong };
@@ -49,7 +55,7 @@ pub(crate) fn granted(report: &DoctorReport, style: Style) -> String {
     let all = report.items.iter().filter(|item| item.topic == "right").count();
     match report.items.iter().filter(|item| is_counted(item)).count() {
         0 => String::new(),
-        count => lines(&Item::new("right", Outcome::Ok, format!("{count} of {all} are granted")), style),
+        count => lines(&Item::new("right", Outcome::Ok, format!("{count} of {all} granted")), style),
     }
 }
 

@@ -56,7 +56,7 @@ impl Watchers {
                 } else if self.speaking.len() < HEARD_MAX {
                     // Sidecars share a name, and differ in their server.
                     let PeerMessage { name, server, .. } = &message;
-                    let name = if server.is_empty() { name.clone() } else { format!("{name} at {server}") };
+                    let name = if server.is_empty() { name.clone() } else { format!("{name} on {server}") };
                     // One that is joining has not looked yet.
                     if !message.sees_servers && message.role != Role::Joining {
                         let trouble =
@@ -109,9 +109,9 @@ impl Watchers {
             (!names.is_empty())
                 .then(|| Item::new("watchers", outcome, format!("{}: {words}", join_some(names))).next(next))
         };
-        let blind = "not monitoring: no server answers it, or its connection for alerts is down";
-        let next = "check its log: usually --inbox-prefix is missing, or its user lacks a permission";
-        let unfit = "may not publish alerts, or cannot save its state";
+        let blind = "not monitoring, because no server is responding to it or its alert connection is down";
+        let next = "check its log. Usually --inbox-prefix is missing, or its user lacks a permission";
+        let unfit = "has no permission to publish alerts, or cannot save its state";
         report(WatcherProblem::Blind, Outcome::Failed, blind, next)
             .or_else(|| report(WatcherProblem::Unfit, Outcome::Warning, unfit, "check its log"))
     }
@@ -135,18 +135,18 @@ impl Watchers {
         if !self.foreign.is_empty() {
             let foreign = names(self.foreign.iter().map(String::as_str).collect());
             return item(Outcome::Warning, format!("{foreign}: version is not compatible with this one"))
-                .next("upgrade all watchers of the system together; until then, alerts are duplicated");
+                .next("upgrade all watchers of the system together. Until then, alerts are duplicated");
         }
         if active.len() > 1 {
-            let text = format!("{} are active at the same time and do not hear each other", names(active));
+            let text = format!("{} are active at the same time and cannot reach each other", names(active));
             return item(Outcome::Warning, text)
-                .next("check whether each may publish and subscribe PREFIX.watcher.*");
+                .next("check that each has permission to publish and subscribe to PREFIX.watcher.*");
         }
         if !others.is_empty() {
             let others = names(others.into_iter().collect());
             return item(
                 Outcome::Warning,
-                format!("{count} running, version {others}; this is {own_version}"),
+                format!("{count} running, version {others} (this command is version {own_version})"),
             )
             .next("upgrade all watchers of the system together");
         }
@@ -154,13 +154,15 @@ impl Watchers {
             active.first().copied().or_else(|| self.beating.values().next().map(|(name, ..)| name.as_str())),
             count,
         ) {
-            (Some(name), 1) => item(Outcome::Ok, format!("{} runs, version {own_version}", printable(name))),
+            (Some(name), 1) => {
+                item(Outcome::Ok, format!("1 running ({}), version {own_version}", printable(name)))
+            }
             (Some(name), count) => {
                 let text = format!("{count} running, {} is active, version {own_version}", printable(name));
                 item(Outcome::Ok, text)
             }
             (None, 0) if hears => item(Outcome::Note, "no running watcher found".to_owned()),
-            (None, 0) => item(Outcome::Unknown, "other watchers cannot be heard".to_owned()),
+            (None, 0) => item(Outcome::Unknown, "this user cannot receive messages from watchers".to_owned()),
             (None, count) => item(Outcome::Note, format!("{count} found, none is active yet")),
         }
     }
