@@ -4,6 +4,7 @@
 //! Names are for people, peer ids are keys: a leader lists every peer by its id, but may not know its name.
 
 mod shared_str;
+mod short;
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -13,6 +14,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest, Sha256};
 
 use shared_str::SharedStr;
+pub(crate) use short::{ShortNames, elided};
 
 /// The longest name that is kept in full, in bytes. nats-server allows longer ones, but nobody reads them.
 pub const NAME_BYTES_MAX: usize = 128;
@@ -122,7 +124,7 @@ impl Serialize for PeerId {
 impl<'de> Deserialize<'de> for PeerId {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = Cow::<'de, str>::deserialize(deserializer)?;
-        Self::parse(&text).ok_or_else(|| serde::de::Error::custom("no peer id"))
+        Self::parse(&text).ok_or_else(|| serde::de::Error::custom("invalid peer ID"))
     }
 }
 

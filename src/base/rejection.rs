@@ -50,9 +50,9 @@ impl Rejection {
     /// `client` comes last, because a long host name may be truncated in a notification.
     pub(crate) fn headline(self, client: &str) -> String {
         match self {
-            Self::ByAll => format!("the servers answer, but reject the credentials of {client}"),
+            Self::ByAll => format!("NATS rejected the credentials of {client}"),
             Self::BySome => {
-                format!("some servers do not answer, and the others reject the credentials of {client}")
+                format!("some servers are unreachable, and the rest rejected the credentials of {client}")
             }
         }
     }
@@ -60,12 +60,12 @@ impl Rejection {
     pub(crate) fn advice(self) -> &'static str {
         match self {
             Self::ByAll => {
-                "renew or correct the credentials, because metawatch cannot report an outage until then; \
-                 run `metawatch doctor` with the same flags for details"
+                "renew or correct the credentials, because metawatch cannot report an outage until then. \
+                 Run `metawatch doctor` with the same flags for details"
             }
             Self::BySome => {
-                "check the servers that do not answer, which may be down, and renew or correct the credentials; \
-                 run `metawatch doctor` with the same flags for details"
+                "check whether the unreachable servers are down, and renew or correct the credentials. \
+                 Run `metawatch doctor` with the same flags for details"
             }
         }
     }

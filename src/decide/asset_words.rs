@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::base::name::{PeerId, join_some, printable, shortened, thousands};
+use crate::base::name::{PeerId, elided, join_some, printable, thousands};
 use crate::observe::replication::{AssetCondition, Difference, ReplicaState};
 
 pub(crate) fn counted(count: u64, noun: &str) -> String {
@@ -19,22 +19,22 @@ pub(crate) fn assets_in_words(streams: u64, consumers: u64) -> Option<String> {
 /// Returns `APP/ORDERS and 2 more` for the first of so many assets, short enough for a headline.
 pub(super) fn some_names(first: &str, count: u64) -> String {
     let more = (count > 1).then(|| format!(" and {} more", thousands(count - 1)));
-    shortened(first, 48) + &more.unwrap_or_default()
+    elided(first, 48) + &more.unwrap_or_default()
 }
 
 /// Returns the state of the replica on a server as a sentence.
 pub(super) fn replica_in_words(server: &str, state: ReplicaState) -> String {
     let words = match state {
-        ReplicaState::InSync => "is in sync",
+        ReplicaState::InSync => "is current",
         ReplicaState::Offline => "is offline",
         ReplicaState::Missing => "has not created its replica",
-        ReplicaState::NoRaftNode => "runs no Raft node for it",
+        ReplicaState::NoRaftNode => "is not running a Raft node for it",
         ReplicaState::WriteFailed => "cannot write its replica",
-        ReplicaState::Stopped => "has stopped its Raft node for it, as after a failed write",
+        ReplicaState::Stopped => "has stopped its Raft node for it, possibly after a failed write",
         ReplicaState::Full => "is at its storage limit",
         ReplicaState::Behind => "is behind",
-        ReplicaState::Holes => "lacks messages that another replica has",
-        ReplicaState::Lagging => "does not keep up with the leader",
+        ReplicaState::Holes => "is missing messages that another replica has",
+        ReplicaState::Lagging => "is not keeping up with the leader",
         ReplicaState::Leaderless => return "it has no leader".to_owned(),
     };
     format!("{server} {words}")
@@ -51,7 +51,7 @@ pub(crate) fn unchecked_in_words<'a>(servers: impl Iterator<Item = (String, &'a 
     for (name, why) in servers {
         by_reason.entry(why).or_default().insert(name);
     }
-    let words = |(why, names)| format!("a write error on {} may go unseen: {why}", join_some(names));
+    let words = |(why, names)| format!("a write error on {} may go undetected: {why}", join_some(names));
     by_reason.into_iter().map(words).collect()
 }
 
@@ -91,11 +91,11 @@ pub(crate) fn difference_in_words(difference: Difference) -> String {
         Difference::InQueue(messages) => (messages, "one may have kept messages that no consumer needs"),
         Difference::UnderLimits(messages) => (messages, "one may have kept deleted or expired messages"),
         Difference::Unclear => {
-            return "its counts change too fast to rule out a few missing messages".to_owned();
+            return "its message counts change too fast to rule out a few missing messages".to_owned();
         }
     };
     format!(
-        "its replicas differ by {}; {meaning}, or another may be missing some",
+        "its replicas differ by {}, so {meaning}, or another may be missing some",
         counted(messages, "message")
     )
 }

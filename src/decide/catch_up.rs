@@ -129,10 +129,10 @@ impl CatchUp {
         let progress = match self.state {
             CatchUpState::CaughtUp => Some("has caught up".to_owned()),
             CatchUpState::CatchingUp if self.percent == 0 => Some(format!("is catching up: {behind}")),
-            CatchUpState::CatchingUp => Some(format!("is catching up: {behind} ({} % done)", self.percent)),
+            CatchUpState::CatchingUp => Some(format!("is catching up: {behind} ({}% done)", self.percent)),
             CatchUpState::Stalled => {
                 let stalled = human_duration(Duration::from_millis(self.stalled_ms));
-                Some(format!("has made no progress in catching up for {stalled}: {behind}"))
+                Some(format!("has made no progress catching up for {stalled}: {behind}"))
             }
             CatchUpState::Unknown => None,
         };

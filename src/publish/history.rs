@@ -63,7 +63,7 @@ pub(crate) struct HistoryReply {
 
 /// The text names no moment.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
-#[error("write a duration like 24h, or a time like 2026-01-31T22:00:00Z")]
+#[error("expected a duration like 24h, or a time like 2026-01-31T22:00:00Z")]
 pub(crate) struct InvalidTime;
 
 /// Returns the moment that [`HistoryQuery::since`] names, in nanoseconds since 1970.

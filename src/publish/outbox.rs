@@ -28,7 +28,7 @@ pub enum Loss {
     #[error("too many events are waiting")]
     NoRoom,
     /// It was refused, and a newer event of its incident has replaced it.
-    #[error("it was refused, and a newer event of its incident has replaced it")]
+    #[error("it was rejected, and a newer event for the same incident has replaced it")]
     Superseded,
     /// No server or stream can ever accept it.
     #[error("it cannot be published: {0}")]

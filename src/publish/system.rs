@@ -40,7 +40,7 @@ pub struct SystemId(String);
 
 /// The text is not a valid system id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("write 1 to {SYSTEM_MAX} letters, digits, dots, hyphens and underscores")]
+#[error("expected 1 to {SYSTEM_MAX} letters, digits, dots, hyphens and underscores")]
 pub struct NoSystemId;
 
 impl SystemId {

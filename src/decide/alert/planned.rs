@@ -138,21 +138,21 @@ fn headline(state: PlannedStop, stop: &AnnouncedStop<'_>, check_result: &CheckRe
         | PlannedStop::NotAlone(_) => stop.peer.answer != Answer::None && cause != CauseKind::Unknown,
     });
     let rest = match state {
-        PlannedStop::InGrace(grace) => format!("planned for up to {}", human_duration(grace)),
+        PlannedStop::InGrace(grace) => format!(". Pages if down for over {}", human_duration(grace)),
         PlannedStop::Overdue(grace) if has_other_cause => {
-            format!("and the grace of {} for its stop is over", human_duration(grace))
+            format!(", and its grace period of {} has expired", human_duration(grace))
         }
-        PlannedStop::Overdue(grace) => format!("not back within {}", human_duration(grace)),
-        PlannedStop::FailedAfterRestart => "and it failed after its restart".to_owned(),
-        PlannedStop::Repeated => "and it keeps being stopped".to_owned(),
-        PlannedStop::QuorumLost => "and the quorum is lost".to_owned(),
-        PlannedStop::NotAlone(other) => format!("and so is {}", stop.group.label_of(other)),
+        PlannedStop::Overdue(grace) => format!(", not back within {}", human_duration(grace)),
+        PlannedStop::FailedAfterRestart => ", and it failed after its restart".to_owned(),
+        PlannedStop::Repeated => ", and has been stopped repeatedly".to_owned(),
+        PlannedStop::QuorumLost => ", and the quorum is lost".to_owned(),
+        PlannedStop::NotAlone(other) => format!(", and {} is offline too", stop.group.label_of(other)),
     };
     let name = stop.peer.label();
     if has_other_cause || stop.is_lame_duck {
-        format!("{}, {rest}", check::offline(&name, Some(check_result)))
+        format!("{}{rest}", check::offline(&name, Some(check_result)))
     } else {
-        format!("{name} is offline (stopped), {rest}")
+        format!("{name} is offline (stopped){rest}")
     }
 }
 

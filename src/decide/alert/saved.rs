@@ -79,22 +79,22 @@ pub struct SavedAlert {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidAlert {
     /// This version does not know the check.
-    #[error("its check is not known")]
+    #[error("its check is unknown")]
     Check,
     /// The peer id is invalid.
-    #[error("its peer id is invalid")]
+    #[error("its peer ID is invalid")]
     Peer,
     /// An incident id is invalid.
-    #[error("its incident id is invalid")]
+    #[error("its incident ID is invalid")]
     Incident,
     /// A list is longer than an alert can have.
     #[error("it has a list that is too long")]
     TooLong,
     /// It has had no event, so no subscriber can know of it.
-    #[error("it has had no event")]
+    #[error("no event was published for it")]
     NoEvent,
     /// A number or a time is impossible.
-    #[error("it has an impossible number")]
+    #[error("it has a number that is out of range")]
     Number,
 }
 

@@ -27,7 +27,7 @@ pub(super) fn keep_announced(results: &mut [CheckResult], group: &GroupView, con
                 || is_starting(group, peer, kind, context)
         });
         let (Some(known), Some(peer)) = (known, peer) else { continue };
-        let mut because = vec!["this is the cause that was reported first".to_owned()];
+        let mut because = vec!["this cause was reported earlier in the incident".to_owned()];
         result.problem.change(|problem| {
             problem.words = None;
             because.extend(problem.cause.take().into_iter().flat_map(|cause| cause.because));

@@ -10,10 +10,10 @@ pub(crate) fn offline(name: &str, result: Option<&CheckResult>) -> String {
     let cause = result.and_then(|result| result.problem.cause.as_ref());
     match cause.map(|cause| cause.kind) {
         Some(CauseKind::FlagContradicted) => {
-            format!("{name} is flagged as offline by its leader, but it answers and is in contact")
+            format!("{name} is marked offline, but is responding and in contact with the leader")
         }
         Some(CauseKind::PartlyCutOff) => {
-            format!("{name} is cut off: the leader and metawatch cannot reach it, but other servers can")
+            format!("{name} is partitioned from the leader and metawatch, but other servers can reach it")
         }
         _ => format!("{name} is offline{}", cause_in_brackets(cause)),
     }
@@ -27,8 +27,8 @@ fn cause_in_brackets(cause: Option<&Cause>) -> String {
         Some(CauseKind::JetstreamDisabled) => "JetStream disabled",
         Some(CauseKind::FrozenOrPartitioned) => "frozen or partitioned",
         Some(CauseKind::DownBeforeTerm) => "stopped or down since before the last election",
-        Some(CauseKind::DamagedId) => "no server can have this id",
-        Some(CauseKind::Replaced) => "perhaps replaced",
+        Some(CauseKind::DamagedId) => "invalid peer ID",
+        Some(CauseKind::Replaced) => "possibly replaced",
         // The most useful detail here is how long it has been gone.
         Some(CauseKind::Ghost) => {
             cause.and_then(|cause| cause.because.first()).map_or("offline for a long time", String::as_str)

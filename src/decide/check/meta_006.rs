@@ -136,7 +136,7 @@ fn without_routes(group: &GroupView, context: &Context<'_>) -> ExplainedCause {
 
 fn answering(group: &GroupView) -> String {
     let size = group.size.map_or_else(|| "the".to_owned(), |size| size.to_string());
-    format!("{} of {size} members answer", group.answering)
+    format!("{} of {size} peers responding", group.answering)
 }
 
 /// Returns since when the peers that META_001 calls offline have left too few for a quorum. This alert must not come
@@ -193,7 +193,7 @@ fn as_seen_from_our_server(
         && context.history.has_survivor(group)
     {
         cause.0 = ProbableCause::MajorityUnreachable;
-        cause.1.push("the silent members may have a quorum of their own".to_owned());
+        cause.1.push("the unreachable peers may have a quorum of their own".to_owned());
     }
     cause
 }
@@ -247,8 +247,8 @@ fn hidden_leader(group: &GroupView, streak: Streak, context: &Context<'_>) -> Ex
     (
         if is_loaded { ProbableCause::LeaderOverloaded } else { CauseKind::HiddenFromUs.into() },
         vec![
-            format!("{named} is the leader for the other members ({} answering)", group.answering),
-            format!("it has not answered metawatch for {}", human_duration(streak.duration())),
+            format!("the other peers ({} responding) still report {named} as leader", group.answering),
+            format!("it has not responded to metawatch for {}", human_duration(streak.duration())),
         ],
     )
 }
@@ -257,11 +257,11 @@ fn hidden_leader(group: &GroupView, streak: Streak, context: &Context<'_>) -> Ex
 fn without_a_leader(group: &GroupView, streak: Streak) -> ExplainedCause {
     let duration = human_duration(streak.duration());
     let mut because = if group.without_list.is_empty() {
-        vec![format!("no member has claimed to lead for {duration}")]
+        vec![format!("no meta leader seen for {duration}")]
     } else {
         let names = join_some(group.without_list.iter().map(Name::to_string));
         vec![format!(
-            "no leader has had a list of its peers for {duration}, although {names} claimed to lead"
+            "no leader has reported a peer list for {duration}, although {names} claimed to be the leader"
         )]
     };
     let outsiders = !group.outsiders.is_empty();
@@ -269,7 +269,7 @@ fn without_a_leader(group: &GroupView, streak: Streak) -> ExplainedCause {
     because.extend(switched_off(group));
     if outsiders {
         let names = join_some(group.outsiders.iter().map(Name::to_string));
-        because.push(format!("{names} answer, but no member lists them"));
+        because.push(format!("servers that are not in the peer list are responding ({names})"));
     }
     if let Some(quorum) = group.quorum {
         because.push(format!("the quorum is {quorum}"));
@@ -289,7 +289,7 @@ fn without_a_leader(group: &GroupView, streak: Streak) -> ExplainedCause {
 fn switched_off(group: &GroupView) -> Option<String> {
     let off = group.peers.iter().filter(|peer| peer.member && peer.answer == Answer::Disabled);
     let off = join_some(off.map(PeerView::label).collect::<BTreeSet<_>>());
-    (!off.is_empty()).then(|| format!("JetStream is off on {off}"))
+    (!off.is_empty()).then(|| format!("JetStream is disabled on {off}"))
 }
 
 /// Explains a leader that has too few peers in contact, or has removed peers without a majority.
@@ -298,14 +298,14 @@ fn too_few_online(group: &GroupView) -> Option<ExplainedCause> {
     if group.size == Some(1) {
         let leader = group.authority.as_ref()?;
         let version = group.peer(leader.peer)?.load.as_ref().map(|load| &load.version);
-        let version = version.map_or_else(String::new, |version| format!(" of nats-server {version}"));
+        let version = version.map_or_else(String::new, |version| format!(" on nats-server {version}"));
         let because = format!(
-            "{} is the only member, and a leader{version} cannot commit changes on its own",
+            "{} is the only peer, and a leader{version} cannot commit changes on its own",
             leader.name
         );
         return Some((CauseKind::LeaderAlone.into(), vec![because]));
     }
-    let mut because = vec![format!("the leader's list has {online} online, the quorum is {quorum}")];
+    let mut because = vec![format!("the leader reports only {online} online (quorum is {quorum})")];
     because.extend(switched_off(group));
     let Some(held) = &group.unagreed_removal else {
         return Some((CauseKind::TooFewMembers.into(), because));
@@ -313,7 +313,7 @@ fn too_few_online(group: &GroupView) -> Option<ExplainedCause> {
     let mut lacks: Vec<String> = held.lacks.iter().map(|id| group.label_of(*id)).collect();
     lacks.sort();
     because.push(format!(
-        "its list no longer has {}: too few peers were online to commit the removal, so it had no effect",
+        "the leader no longer lists {}, but the removal had no effect because too few peers were online to commit it",
         join_some(lacks)
     ));
     Some((CauseKind::RemovalNotAgreed.into(), because))

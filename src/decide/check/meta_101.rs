@@ -23,7 +23,7 @@ pub(super) const CHECK: Check = Check {
     event: "group_unheard",
     usual: true,
     about: Subject::Membership,
-    well: "{} answers",
+    well: "{} is reachable",
     run: super::findings_only,
 };
 

@@ -40,15 +40,25 @@ impl Site {
         clusters::in_words(&self.clusters).unwrap_or_else(|| format!("meta group {group}"))
     }
 
-    /// Returns `all 3 servers of cluster hub are unreachable`.
+    /// Returns `all 3 servers in cluster hub are unreachable`.
     pub(crate) fn unreachable_headline(&self, group: &Name) -> String {
+        let verb = if self.size == Some(1) { "is" } else { "are" };
+        format!("{} {verb} unreachable", self.servers(group))
+    }
+
+    /// Returns the headline for a silence that may still turn out to be a brief reconnect.
+    pub(crate) fn suspected_headline(&self, group: &Name) -> String {
+        format!("{} may be unreachable", self.servers(group))
+    }
+
+    fn servers(&self, group: &Name) -> String {
         let (site, server) =
             (self.label(group), if self.cluster_responds { "JetStream server" } else { "server" });
         match self.size {
-            Some(1) => format!("the only {server} of {site} is unreachable"),
-            Some(2) => format!("both {server}s of {site} are unreachable"),
-            Some(size) => format!("all {size} {server}s of {site} are unreachable"),
-            None => format!("all {server}s of {site} are unreachable"),
+            Some(1) => format!("the only {server} in {site}"),
+            Some(2) => format!("both {server}s in {site}"),
+            Some(size) => format!("all {size} {server}s in {site}"),
+            None => format!("all {server}s in {site}"),
         }
     }
 

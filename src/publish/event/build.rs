@@ -9,7 +9,6 @@ use super::{
     AlertEvent, Details, EVENT_TYPE, EventEpoch, EventGroup, EventPeer, Evidence, LIST_MAX, Monitor,
     NOTES_MAX, Outgoing, explain_command, summary,
 };
-use crate::base::code;
 use crate::base::name::{Name, PeerId, printable};
 use crate::base::stamp::{Stamp, millis};
 use crate::decide::advice::{self, AdviceContext};
@@ -165,27 +164,28 @@ fn words_of(
 
 /// Returns the summary, and puts the same in full into the details.
 fn summarize(
-    Transition { alert, reason, .. }: &Transition,
+    Transition { alert, .. }: &Transition,
     EventText { mut headline, peers, mut description }: EventText,
     labels: &Labels,
     details: &mut Details,
 ) -> String {
     description += &summary::diagnosis(&alert.diagnosis);
-    // A suspicion does not claim an outage. A quorum can return while streams stay down.
-    let is_quorum_back = alert.identity.check == code::META_006 && *reason == Reason::Recovered;
-    let impact = details.impact.as_ref().filter(|_| (alert.is_open() && alert.fired) || is_quorum_back);
+    // A suspicion does not claim an outage. Neither does a resolution, because healthy streams may still be
+    // electing their leaders.
+    let impact = details.impact.as_ref().filter(|_| alert.is_open() && alert.fired);
     let is_local = details.local_impact.is_some();
-    let side = if is_local { "from here, " } else { "" };
-    description.extend(impact.and_then(AssetImpact::words).map(|words| format!("; {side}{words}")));
+    let side = if is_local { "Impact from here: " } else { "Impact: " };
+    description.extend(impact.and_then(AssetImpact::words).map(|words| format!(". {side}{words}")));
     if let Some(catch_up) =
         details.catch_up.as_ref().filter(|catch_up| catch_up.state != CatchUpState::CaughtUp)
     {
-        description += &format!("; {}", catch_up.words());
+        description += &format!(". {}", catch_up.words());
         match catch_up.loss_in_words() {
             Some(loss) => headline += &format!(", but {loss}"),
-            None if catch_up.lacking.is_some() => headline += ", but has not copied all its streams",
+            None if catch_up.lacking.is_some() => headline += ", but some of its replicas are incomplete",
             None if catch_up.state == CatchUpState::Unknown => headline += ", and may be behind",
-            None => headline += ", but is behind",
+            None if catch_up.is_stalled() => headline += ", but is behind",
+            None => headline += " and is catching up",
         }
     }
     details.description = Some(description);
@@ -193,6 +193,7 @@ fn summarize(
         system: &labels.system,
         headline: &printable(&headline),
         server: labels.server.as_deref(),
+        group_peers: &labels.group_peers,
         places: &labels.places,
         impact,
         is_local,
@@ -205,6 +206,7 @@ fn summarize(
 struct Labels {
     system: String,
     server: Option<String>,
+    group_peers: Vec<String>,
     /// The clusters and other servers that an attribution may name.
     places: Vec<String>,
 }
@@ -221,6 +223,12 @@ impl Labels {
         Self {
             system: system_label(system, group, peer),
             server: peer.map(PeerView::label),
+            group_peers: group
+                .peers
+                .iter()
+                .filter_map(|peer| peer.name.as_ref())
+                .map(Name::to_string)
+                .collect(),
             places: places.map(Name::to_string).collect(),
         }
     }

@@ -298,7 +298,7 @@ fn summary(
     if view.groups.len() > GROUPS_NAMED_MAX {
         return summary_of_many(view, findings, table, status, unwell);
     }
-    let heard = format!("{} of {} servers answered", view.epoch.heard, view.epoch.expected);
+    let heard = format!("{} of {} servers responded", view.epoch.heard, view.epoch.expected);
     let groups = view.groups.iter().map(|group| {
         let online = super::summary::peers_online(group, table.impact(group, findings));
         if view.groups.len() == 1 { online } else { format!("{}: {online}", group.key) }

@@ -10,7 +10,7 @@ use crate::decide::check::attribution::Attribution;
 use crate::decide::check::clusters;
 use crate::decide::check::unreachable::{absentees, may_work_elsewhere};
 use crate::decide::check::{
-    CauseKind, Check, CheckResult, Grounds, Impact, ProbableCause, Site, Witness, offline,
+    CauseKind, Check, CheckResult, Grounds, Impact, ProbableCause, Site, Verdict, Witness, offline,
 };
 use crate::decide::diagnosis::{Diagnosis, DiagnosisKind};
 use crate::observe::view::{Answer, EpochFacts, GroupView, PeerView, Run};
@@ -36,7 +36,11 @@ impl EventText {
     }
 
     fn with_peers(headline: String, in_full: &str, group: &GroupView, impact: Impact) -> Self {
-        let description = format!("{in_full}: {}", peers_online(group, impact));
+        let mut peers = peers_online(group, impact);
+        if let Some(initial) = peers.get_mut(..1) {
+            initial.make_ascii_uppercase();
+        }
+        let description = format!("{in_full}. {peers}");
         Self { headline, peers: peers_in_summary(group, impact), description }
     }
 }
@@ -45,12 +49,11 @@ impl EventText {
 pub(super) fn of_unconfirmed_end(reason: Reason, subject: &str) -> Option<EventText> {
     let (headline, description) = if reason == Reason::Forgotten {
         let gone = format!("no server reports {subject} any more");
-        (format!("{gone}: closed, not confirmed"), format!("{gone}: its alert is closed"))
+        (format!("{gone}. Recovery not confirmed"), format!("{gone}, so its alert was closed"))
     } else if reason == Reason::Displaced {
-        let full = "too many open alerts";
         (
-            format!("{full}: closed for {subject}, not confirmed"),
-            format!("{full}: the one about {subject} is closed"),
+            format!("recovery of {subject} not confirmed (too many open alerts)"),
+            format!("there are too many open alerts, so the alert for {subject} was closed"),
         )
     } else {
         return None;
@@ -94,7 +97,7 @@ pub(super) fn of_peer(
                 (false, true) => (format!("{name} crashed"), what),
                 (false, false) => (what.clone(), what),
             };
-            let confirmed = if is_confirmed { ", now reported by the servers too" } else { "" };
+            let confirmed = if is_confirmed { ", now confirmed by the servers" } else { "" };
             // A leader that cannot write may stop listing its peers. It still answers, so that number would mislead.
             let cannot_write =
                 result.is_some_and(|result| result.probable_cause == Some(ProbableCause::CannotWrite));
@@ -105,10 +108,10 @@ pub(super) fn of_peer(
         State::Suspected => suspected(name, result),
         State::Resolved if reason == Reason::Removed => format!("{name} was removed from the meta group"),
         State::Resolved if reason == Reason::Withdrawn && !has_restarted(alert, group) => {
-            format!("{name} is healthy, the suspicion is withdrawn")
+            format!("{name} is healthy again")
         }
         State::Resolved => match alert.recovered_at() {
-            Some(at) => format!("{name} has caught up, {} after its return", human_duration(now.since(at))),
+            Some(at) => format!("{name} caught up in {}", human_duration(now.since(at))),
             None => format!("{name} is back after {duration}"),
         },
     };
@@ -127,14 +130,11 @@ pub(super) fn of_group(
 ) -> EventText {
     if alert.is_open() {
         let (check, diagnosis) = (alert.identity.check, &alert.diagnosis);
-        let description = group_fault(check, group, result, diagnosis);
         if check == code::META_101 {
-            return EventText {
-                headline: group_headline(check, group, result, diagnosis),
-                peers: None,
-                description,
-            };
+            let headline = site_headline(group, alert.state == State::Suspected);
+            return EventText { description: with_reasons(&headline, result), headline, peers: None };
         }
+        let description = group_fault(check, group, result, diagnosis);
         let headline = group_words(check, group, result, diagnosis).0;
         let is_short = result.and_then(|result| result.cause()) == Some(CauseKind::TooFewMembers);
         let absentees = absentees(group, lost_clusters(result)).filter(|_| is_short);
@@ -146,22 +146,28 @@ pub(super) fn of_group(
     }
     let duration = human_duration(alert.settled_since().unwrap_or(now).since(alert.since));
     let leader =
-        group.authority.as_ref().map_or_else(String::new, |leader| format!(", led by {}", leader.name));
+        group.authority.as_ref().map_or_else(String::new, |leader| format!(", leader {}", leader.name));
     // Of these checks, only META_006 shows that the group did not work, and only if it has fired.
-    let end = |of: &str, leader: &str| match (check.code, reason) {
-        (code::META_006, Reason::Withdrawn) => format!("{}, the suspicion is withdrawn", well(check, of)),
-        (code::META_006, _) => format!("{of} works again after {duration}{leader}"),
+    let name = format!("meta group {}", group.key);
+    let (headline, in_full) = match (check.code, reason) {
+        (code::META_006, Reason::Withdrawn) => (
+            "the meta leader is responding again".to_owned(),
+            format!("the leader of {name} is responding again"),
+        ),
+        (code::META_006, _) => (
+            format!("quorum restored after {duration}"),
+            format!("quorum restored in {name} after {duration}{leader}"),
+        ),
         (code::META_101, _) => {
-            format!("{} after {duration}{leader}", Site::of(group).reachable_headline(&group.key))
+            let headline = format!("{} after {duration}", Site::of(group).reachable_headline(&group.key));
+            (headline.clone(), headline + &leader)
         }
-        _ => format!("{} again after {duration}{leader}", well(check, of)),
+        _ => (
+            format!("{} again after {duration}", well(check, "the meta group")),
+            format!("{} again after {duration}{leader}", well(check, &name)),
+        ),
     };
-    EventText::with_peers(
-        end("the meta group", ""),
-        &end(&format!("meta group {}", group.key), &leader),
-        group,
-        impact,
-    )
+    EventText::with_peers(headline, &in_full, group, impact)
 }
 
 /// Returns the words of an event for a check with words of its own ([`Subject::Condition`]). `subject` is
@@ -183,7 +189,7 @@ pub(super) fn of_condition(
         }
         (State::Resolved, _) => {
             let words = result.and_then(|result| result.problem.words.clone());
-            words.unwrap_or_else(|| format!("{} again, after {duration}", well(check, subject)))
+            words.unwrap_or_else(|| format!("{} again after {duration}", well(check, subject)))
         }
         (State::Firing | State::Suspected, Reason::Reminder) => {
             format!("{}, for {duration} now", condition(check, subject, result))
@@ -195,7 +201,7 @@ pub(super) fn of_condition(
 /// Returns what is wrong, in the words of the check.
 pub(super) fn condition(check: &Check, subject: &str, result: Option<&CheckResult>) -> String {
     let words = result.and_then(|result| result.problem.words.clone());
-    words.unwrap_or_else(|| format!("{subject}: {}, unchanged", check.title))
+    words.unwrap_or_else(|| format!("the alert for {subject} is still open ({})", check.title))
 }
 
 /// Returns what the check says if all is well: `s3 is healthy`.
@@ -203,9 +209,9 @@ pub fn well(check: &Check, subject: &str) -> String {
     check.well.replace("{}", subject)
 }
 
-/// Returns the most important answers, as far as they fit into one line: `; s3 says: JetStream not enabled`.
+/// Returns the most important answers, as far as they fit into one line: `. s3 says: JetStream not enabled`.
 pub(super) fn diagnosis(diagnosis: &[Diagnosis]) -> String {
-    let quoted = |quoted: &Diagnosis| format!("; {}", quoted.in_words());
+    let quoted = |quoted: &Diagnosis| format!(". {}", quoted.in_words());
     let mut quoted: String = diagnosis.iter().take(QUOTED_MAX).map(quoted).collect();
     if quoted.len() > QUOTED_BYTES_MAX {
         let mut end = QUOTED_BYTES_MAX;
@@ -223,25 +229,24 @@ fn is_gone_for_good(result: Option<&CheckResult>) -> bool {
     matches!(result.and_then(|result| result.cause()), Some(CauseKind::Ghost | CauseKind::Replaced))
 }
 
-/// Returns a headline such as `s3 may be offline (it does not answer)`.
+/// Returns a headline such as `s3 may be offline (it is not responding)`.
 pub(super) fn suspected(name: &str, result: Option<&CheckResult>) -> String {
     if let Some(words) = result.and_then(|result| result.problem.words.clone()) {
         return words;
     }
     match result.and_then(|result| result.cause()) {
         Some(CauseKind::HiddenFromUs) => {
-            format!("{name} does not answer metawatch, but the leader hears from it")
+            format!("{name} is unreachable from metawatch, but still in contact with the meta leader")
         }
         Some(CauseKind::MonitoringStuck) => {
-            format!("{name} takes part in the group, but its monitoring is stuck: it answers STATSZ, not JSZ")
-        }
-        Some(CauseKind::Unlisted) => {
             format!(
-                "{name} runs, but is not a member of the meta group: it follows the leader, which does not \
-                 list it"
+                "{name} is in the meta group, but its monitoring is stuck (it responds to STATSZ, but not JSZ)"
             )
         }
-        _ => format!("{name} may be offline ({})", result.map_or("no details known", why_suspected)),
+        Some(CauseKind::Unlisted) => {
+            format!("{name} is following the meta leader, but is missing from its peer list")
+        }
+        _ => format!("{name} may be offline ({})", result.map_or("reason unknown", why_suspected)),
     }
 }
 
@@ -260,10 +265,19 @@ pub(super) fn group_fault(
     result: Option<&CheckResult>,
     diagnosis: &[Diagnosis],
 ) -> String {
-    let cause = result.and_then(|result| result.problem.cause.as_ref());
-    let because = cause.map(|cause| join_some(cause.because.clone()));
-    let because = because.unwrap_or_else(|| "unchanged".to_owned());
-    format!("{}: {because}", group_headline(check, group, result, diagnosis))
+    with_reasons(&group_headline(check, group, result, diagnosis), result)
+}
+
+fn with_reasons(headline: &str, result: Option<&CheckResult>) -> String {
+    match result.and_then(|result| result.problem.cause.as_ref()) {
+        Some(cause) => format!("{headline}: {}", join_some(cause.because.clone())),
+        None => format!("{headline} (no new information)"),
+    }
+}
+
+fn site_headline(group: &GroupView, is_suspected: bool) -> String {
+    let site = Site::of(group);
+    if is_suspected { site.suspected_headline(&group.key) } else { site.unreachable_headline(&group.key) }
 }
 
 /// Does the same as [`group_fault`], without the reasons.
@@ -274,16 +288,15 @@ pub(crate) fn group_headline(
     diagnosis: &[Diagnosis],
 ) -> String {
     if check == code::META_101 {
-        return Site::of(group).unreachable_headline(&group.key);
+        return site_headline(group, result.is_some_and(|result| result.verdict == Verdict::Suspect));
     }
     if let Some(lost) = clusters::unreachable_in_words(lost_clusters(result)) {
         return format!(
-            "meta group {} has lost its quorum ({lost}), the JetStream API is down here",
+            "meta group {} has lost its quorum ({lost}), so the JetStream API is down here",
             group.key
         );
     }
-    let separator = if check == code::META_002 { ":" } else { "" };
-    format!("meta group {}{separator} {}", group.key, group_words(check, group, result, diagnosis).1)
+    format!("meta group {} {}", group.key, group_words(check, group, result, diagnosis).1)
 }
 
 /// Returns the clusters to which a lost quorum is attributed.
@@ -301,59 +314,58 @@ fn group_words(
     use ProbableCause::Plain;
     match result.and_then(|result| result.probable_cause) {
         _ if check == code::META_002 => {
-            ("the peers do not agree on the meta leader", "its members do not agree on the leader")
+            ("the peers do not agree on the meta leader", "has peers that do not agree on the leader")
         }
         Some(Plain(CauseKind::NoLeaderElected)) => (
             "no meta leader, JetStream API down",
-            "has no leader although enough members answer, the JetStream API does not work",
+            "has no leader although enough peers are responding, so the JetStream API is down",
         ),
         Some(Plain(CauseKind::ElectionUnderWay)) => (
             "electing a meta leader, JetStream API down",
-            "has no leader, the JetStream API does not work; enough members answer again, an election is \
-             under way",
+            "is electing a leader, and the JetStream API is down until it has one",
         ),
         Some(Plain(CauseKind::Renamed)) => (
             "servers probably renamed, JetStream API down",
-            "has no leader, the JetStream API does not work; its servers were probably renamed",
+            "has no leader (its servers were probably renamed), so the JetStream API is down",
         ),
         Some(Plain(CauseKind::RemovalNotAgreed)) => (
             "quorum lost and peers removed, JetStream API down",
-            "has lost its quorum, and peers were removed without a majority: the JetStream API does not work",
+            "has lost its quorum (peers were removed without a majority), so the JetStream API is down",
         ),
         Some(Plain(CauseKind::LeaderAlone)) => (
             "only one peer is left, JetStream API down",
-            "is down to one member, the JetStream API does not work",
+            "has only one peer left, so the JetStream API is down",
         ),
         Some(Plain(CauseKind::TooFewMembers) | ProbableCause::GroupOutOfSight)
             if is_new(diagnosis) && !group.had_list =>
         {
             (
                 "no meta leader yet, JetStream API down",
-                "has not elected a leader yet, the JetStream API does not work",
+                "has not elected a leader yet, so the JetStream API is down",
             )
         }
         Some(ProbableCause::GroupOutOfSight) => (
-            "quorum lost, or metawatch's server is cut off",
-            "is out of sight: metawatch's server has no routes and may be the one that is cut off",
+            "quorum lost, or metawatch's server is partitioned",
+            "is unreachable from metawatch's server, which may itself be partitioned",
         ),
         Some(ProbableCause::MajorityUnreachable) => (
             "quorum lost, JetStream API down",
-            "has lost its quorum, or metawatch's server is cut off; the JetStream API is down here",
+            "has lost its quorum as seen from metawatch's server, where the JetStream API is down",
         ),
         Some(ProbableCause::LeaderOverloaded) => (
             "the meta leader is probably overloaded",
-            "has a leader that does not answer in time and is probably overloaded",
+            "has a leader that is not responding in time and is probably overloaded",
         ),
         Some(Plain(CauseKind::HiddenFromUs)) => (
-            "the meta leader does not answer metawatch",
-            "may have lost its leader, which does not answer metawatch",
+            "the meta leader is unreachable from metawatch",
+            "may have lost its leader, which is unreachable from metawatch",
         ),
         // The alert outlasts its fault, for example while the watchers merge their alerts after a partition.
         None if group.answering > 0 && !group.quorum_gone() => (
             "quorum was lost, recovery not confirmed yet",
-            "lost its quorum; enough members answer again, but its recovery is not confirmed yet",
+            "lost its quorum, and its recovery is not confirmed yet although enough peers are responding again",
         ),
-        _ => ("quorum lost, JetStream API down", "has lost its quorum, the JetStream API does not work"),
+        _ => ("quorum lost, JetStream API down", "has lost its quorum, so the JetStream API is down"),
     }
 }
 
@@ -362,11 +374,11 @@ pub const GROUPS_NAMED_MAX: usize = 4;
 /// How many groups are named next to the totals.
 pub const WORST_NAMED_MAX: usize = 3;
 
-/// Returns totals such as `1,112 groups, 9,999 of 10,001 servers answered`.
+/// Returns totals such as `1,112 groups, 9,999 of 10,001 servers responded`.
 pub fn sums(groups: usize, epoch: &EpochFacts) -> String {
     let number = |number: usize| thousands(number as u64);
     format!(
-        "{} groups, {} of {} servers answered",
+        "{} groups, {} of {} servers responded",
         number(groups),
         number(epoch.heard),
         number(epoch.expected)
@@ -385,27 +397,27 @@ pub fn more_unwell(more: u64) -> String {
 /// Returns why no complete peer list shows how many peers are online.
 pub fn without_a_list(group: &GroupView) -> String {
     if group.authority.is_some() {
-        return "the leader's list is not complete".to_owned();
+        return "the leader's peer list is incomplete".to_owned();
     }
     if !group.claimants.is_empty() {
         let names: Vec<String> = group.claimants.iter().take(3).map(ToString::to_string).collect();
-        return format!("{} claim to lead", names.join(" and "));
+        return format!("several peers claim to be the leader ({})", names.join(", "));
     }
     match &group.unreadable_leader {
-        Some(leader) => format!("the answer of the leader {leader} cannot be read"),
+        Some(leader) => format!("the leader {leader} sent an unreadable response"),
         None if group.followed => {
             let named: BTreeSet<String> =
                 group.named_leaders.values().flatten().map(ToString::to_string).collect();
             let leader = group.silent_leader.and_then(|leader| group.peer(leader));
             let is_off = leader.is_some_and(|leader| leader.answer == Answer::Disabled);
-            let state = if is_off { "has its JetStream off" } else { "does not answer metawatch" };
+            let state = if is_off { "has JetStream disabled" } else { "is unreachable from metawatch" };
             format!("the leader {} {state}", join_some(named))
         }
         None => "no leader".to_owned(),
     }
 }
 
-/// Returns text such as `2 of 3 meta peers online, the next failure stops the JetStream API`.
+/// Returns text such as `2 of 3 peers online, one more failure would take down the JetStream API`.
 pub fn peers_online(group: &GroupView, impact: Impact) -> String {
     let (first, rest) = numbers(group, impact);
     rest.map_or_else(|| first.clone(), |rest| format!("{first}, {rest}"))
@@ -438,26 +450,26 @@ fn peers_in_summary(group: &GroupView, impact: Impact) -> Option<String> {
 }
 
 fn peers_answering(group: &GroupView) -> Option<String> {
-    Some(format!("{} of {} peers answering", group.answering, group.size?))
+    Some(format!("{} of {} peers responding", group.answering, group.size?))
 }
 
 fn numbers(group: &GroupView, impact: Impact) -> (String, Option<String>) {
     let size = group.size.map_or_else(|| "?".to_owned(), |size| size.to_string());
-    let online_of = |online| format!("{online} of {size} meta peers online");
+    let online_of = |online| format!("{online} of {size} peers online");
     if let Some(online) = impact.last_online.filter(|_| group.answering == 0) {
-        return (online_of(online), Some("according to the last answers".to_owned()));
+        return (online_of(online), Some("at the last count".to_owned()));
     }
     if group.answering == 0 && !group.outsiders.is_empty() {
-        let rest = format!("but {} unlisted servers do", group.outsiders.len());
-        return (format!("0 of {size} meta peers answer"), Some(rest));
+        let rest = format!("but {} unlisted servers are", group.outsiders.len());
+        return (format!("0 of {size} peers responding"), Some(rest));
     }
     if group.answering == 0 {
-        let how = if group.heard { " as members" } else { "" };
-        return (format!("none of {size} meta peers answered{how}"), None);
+        let how = if group.heard { " as part of the group" } else { "" };
+        return (format!("none of {size} peers responded{how}"), None);
     }
     let (Some(online), Some(failures_left)) = (impact.online, impact.failures_left) else {
         let quorum = group.quorum.map_or_else(String::new, |quorum| format!(", quorum {quorum}"));
-        let rest = format!("{} of {size} meta peers answering{quorum}", group.answering);
+        let rest = format!("{} of {size} peers responding{quorum}", group.answering);
         return (without_a_list(group), Some(rest));
     };
     let (online, quorum) = (online_of(online), group.quorum.unwrap_or_default());
@@ -465,8 +477,8 @@ fn numbers(group: &GroupView, impact: Impact) -> (String, Option<String>) {
         return (online, Some(format!("quorum {quorum}")));
     }
     if failures_left < 0 && !group.quorum_gone() {
-        let rest = format!("{} answering, quorum {quorum}", group.answering);
-        return (format!("{online} by the leader's list"), Some(rest));
+        let rest = format!("{} responding, quorum {quorum}", group.answering);
+        return (format!("{online} according to the leader"), Some(rest));
     }
     if failures_left < 0
         && i64::try_from(impact.suspected).is_ok_and(|suspected| failures_left + suspected >= 0)
@@ -474,7 +486,7 @@ fn numbers(group: &GroupView, impact: Impact) -> (String, Option<String>) {
         return (format!("at least {online}"), Some(format!("quorum {quorum}")));
     }
     let left = match failures_left {
-        ..0 => format!("quorum of {quorum} is lost and the JetStream API does not work"),
+        ..0 => format!("below the quorum of {quorum}, so the JetStream API is down"),
         left => failures_survived(left),
     };
     (online, Some(left))
@@ -483,33 +495,54 @@ fn numbers(group: &GroupView, impact: Impact) -> (String, Option<String>) {
 /// Returns how many more peers may fail, as a sentence.
 pub(crate) fn failures_survived(failures_left: i64) -> String {
     match failures_left {
-        ..=0 => "the next failure stops the JetStream API".to_owned(),
-        1 => "the JetStream API survives 1 failure".to_owned(),
-        left => format!("the JetStream API survives {left} failures"),
+        ..=0 => "one more failure would take down the JetStream API".to_owned(),
+        1 => "can tolerate 1 failure".to_owned(),
+        left => format!("can tolerate {left} failures"),
     }
 }
 
 fn why_suspected(result: &CheckResult) -> &'static str {
     let says = |witness| result.problem.witnesses.contains(&witness);
     match () {
-        () if says(Witness::Disabled) => "it answers that its JetStream is off",
-        () if says(Witness::Announced) => "it announced its stop",
-        () if says(Witness::Silence) => "it does not answer",
+        () if says(Witness::Disabled) => "it reports that JetStream is disabled",
+        () if says(Witness::Announced) => "it announced a shutdown",
+        () if says(Witness::Silence) => "it is not responding",
         () if says(Witness::Contact) => "the leader has lost contact with it",
-        () if says(Witness::Hearsay) => "other members list it as offline",
-        () => "no details known",
+        () if says(Witness::Hearsay) => "other peers report it as offline",
+        () => "reason unknown",
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::decide::check::{Cause, Finding, Problem, Severity, Verdict};
+    use crate::decide::check::{Cause, Finding, Problem, Severity};
+
+    #[test]
+    fn suspected_site_outage_is_not_stated_as_fact() {
+        let mut group = GroupView::unshown(Name::new("lyon"), Name::new("lyon"));
+        group.size = Some(3);
+        for (verdict, verb) in [(Verdict::Suspect, "may be"), (Verdict::Fault, "are")] {
+            let finding = Finding {
+                check: code::META_101,
+                group: group.key.clone(),
+                peer: None,
+                verdict,
+                severity: Severity::Critical,
+                measure: None,
+                problem: Problem::default().into(),
+            };
+            assert_eq!(
+                group_headline(code::META_101, &group, Some(&finding.into()), &[]),
+                format!("all 3 servers in meta group lyon {verb} unreachable")
+            );
+        }
+    }
 
     #[test]
     fn a_new_group_has_not_lost_its_quorum() {
         let group = GroupView::unshown(Name::new("default"), Name::default());
-        let because = vec!["1 of 3 members answer".to_owned()];
+        let because = vec!["1 of 3 peers responding".to_owned()];
         let cause = Some(Cause { kind: CauseKind::TooFewMembers, because });
         let finding = Finding {
             check: "META_006",

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use crate::base::name::{printable, thousands};
+use crate::base::name::{ShortNames, elided, printable, thousands};
 use crate::decide::asset_words::assets_in_words;
 use crate::decide::impact::AssetImpact;
 
@@ -26,6 +26,8 @@ pub(crate) struct SummaryParts<'a> {
     pub(crate) headline: &'a str,
     /// The name of the server that the headline is about.
     pub(crate) server: Option<&'a str>,
+    /// The names of all peers in the meta group, which must stay distinct when they are shortened.
+    pub(crate) group_peers: &'a [String],
     /// The clusters and other servers that the headline may name in a supercluster.
     pub(crate) places: &'a [String],
     pub(crate) impact: Option<&'a AssetImpact>,
@@ -35,26 +37,39 @@ pub(crate) struct SummaryParts<'a> {
     pub(crate) peers: Option<&'a str>,
 }
 
+/// How much a summary includes.
+#[derive(Clone, Copy)]
+struct Form {
+    /// How many streams are named. `None` leaves out the impact.
+    streams: Option<usize>,
+    name_max: usize,
+    has_peer_count: bool,
+}
+
+impl Form {
+    const FULL: Self = Self { streams: Some(STREAMS_NAMED_MAX), name_max: usize::MAX, has_peer_count: true };
+}
+
 impl SummaryParts<'_> {
-    /// Returns the fullest summary that fits. It gives up further streams, then the middle of long names, then
-    /// the number of peers, then the name of the first stream, and at last the end of the headline. Before that
-    /// last step, a headline with [`Self::places`] shortens its names further.
+    /// Returns the fullest summary that fits. It first drops the suffix that the peers' names share, then tries
+    /// the shorter [`Self::forms`], and as a last resort cuts the end of the headline.
     pub(crate) fn line(&self) -> String {
-        let whole = (1..=STREAMS_NAMED_MAX).rev().map(|streams| (streams, usize::MAX, true));
-        let forms = whole.chain([(1, NAME_SHORT, true), (1, NAME_SHORT, false), (0, NAME_SHORT, false)]);
-        let shorter = NAME_SHORTER.into_iter().filter(|_| !self.places.is_empty());
-        let forms = forms.chain(shorter.map(|name_max| (0, name_max, false)));
-        let mut parts = (String::new(), String::new());
-        let label = if self.is_local { "Down from here" } else { "Down" };
-        for (streams, name_max, peers) in forms {
-            let down =
-                self.impact.and_then(|it| Some(format!("{label}: {}", unavailable(it, streams, name_max)?)));
-            let rest = down.as_deref().into_iter().chain(self.peers.filter(|_| peers));
-            parts = (
-                self.head(name_max, peers),
-                rest.fold(".".to_owned(), |text, part| format!("{text} {part}.")),
-            );
-            if length(&parts.0) + length(&parts.1) <= SUMMARY_MAX {
+        let fits = |(head, rest): &(String, String)| length(head) + length(rest) <= SUMMARY_MAX;
+        let mut parts = (self.head(self.headline.to_owned(), Form::FULL), self.rest(Form::FULL));
+        if fits(&parts) {
+            return parts.0 + &parts.1;
+        }
+        let names = ShortNames::of(self.group_peers);
+        let mentioned: Vec<&str> = self
+            .group_peers
+            .iter()
+            .map(String::as_str)
+            .filter(|name| self.headline.contains(*name))
+            .collect();
+        for form in self.forms(mentioned.len()) {
+            parts =
+                (self.head(self.short_headline(&names, &mentioned, form.name_max), form), self.rest(form));
+            if fits(&parts) {
                 return parts.0 + &parts.1;
             }
         }
@@ -63,18 +78,58 @@ impl SummaryParts<'_> {
         clipped(&(head + "."), SUMMARY_MAX.saturating_sub(length(rest))) + rest
     }
 
-    fn head(&self, name_max: usize, has_room: bool) -> String {
+    /// Returns the forms to try. They give up further streams, then the middle of long names, then the number of
+    /// peers, and then the name of the first stream.
+    fn forms(&self, peers_mentioned: usize) -> Vec<Form> {
+        let brief = |streams, name_max| Form { streams, name_max, has_peer_count: false };
+        let mut forms: Vec<Form> = (1..=STREAMS_NAMED_MAX)
+            .rev()
+            .map(|streams| Form { streams: Some(streams), ..Form::FULL })
+            .collect();
+        forms.push(Form { streams: Some(1), name_max: NAME_SHORT, has_peer_count: true });
+        forms.extend([brief(Some(1), NAME_SHORT), brief(Some(0), NAME_SHORT)]);
+        if !self.places.is_empty() || (self.server.is_some() && peers_mentioned > 1) {
+            forms.extend(NAME_SHORTER.map(|name_max| brief(Some(0), name_max)));
+        }
+        // After a lost quorum, the servers to bring back matter more than the number of streams.
+        if self.server.is_none() && peers_mentioned > 0 {
+            forms.push(brief(None, NAME_SHORT));
+            forms.extend(NAME_SHORTER.map(|name_max| brief(None, name_max)));
+        }
+        forms
+    }
+
+    /// Returns what follows the headline, beginning with its full stop.
+    fn rest(&self, form: Form) -> String {
+        let label = if self.is_local { "Down from here" } else { "Down" };
+        let down = self
+            .impact
+            .and_then(|it| Some(format!("{label}: {}", unavailable(it, form.streams?, form.name_max)?)));
+        let rest = down.as_deref().into_iter().chain(self.peers.filter(|_| form.has_peer_count));
+        rest.fold(".".to_owned(), |text, part| format!("{text} {part}."))
+    }
+
+    fn short_headline(&self, names: &ShortNames, peers: &[&str], name_max: usize) -> String {
+        let mut long: Vec<&str> = self.places.iter().map(String::as_str).collect();
+        long.extend(self.server);
+        long.extend_from_slice(peers);
+        long.retain(|name| length(names.get(name)) > name_max);
         // The name of a server often contains that of its cluster, so the longest goes first.
-        let mut names: Vec<&str> = self.places.iter().map(String::as_str).chain(self.server).collect();
-        names.sort_by_key(|name| Reverse(name.len()));
-        let shorten = |headline: String, name: &&str| headline.replace(name, &elided(name, name_max));
-        let headline = names.iter().fold(self.headline.to_owned(), shorten);
+        long.sort_by_key(|name| Reverse(names.get(name).len()));
+        long.into_iter().fold(names.apply(self.headline), |headline, name| {
+            let short =
+                if peers.contains(&name) { names.fit(name, name_max) } else { elided(name, name_max) };
+            headline.replace(names.get(name), &short)
+        })
+    }
+
+    fn head(&self, headline: String, form: Form) -> String {
         // A system without a name is called by its clusters, and the headline already names those that matter.
         let is_redundant = self.system.split('+').all(|part| self.places.iter().any(|place| place == part));
-        if self.system.is_empty() || (is_redundant && !has_room) {
+        if self.system.is_empty() || (is_redundant && !form.has_peer_count) {
             headline
         } else {
-            format!("{}: {headline}", elided(self.system, name_max))
+            format!("{}: {headline}", elided(self.system, form.name_max))
         }
     }
 }
@@ -95,7 +150,8 @@ fn unavailable(impact: &AssetImpact, named_max: usize, name_max: usize) -> Optio
             let consumers = if streams == 0 { impact.consumers.unavailable } else { 0 };
             format!("{at_least}{}", assets_in_words(streams, consumers)?)
         }
-        0 => format!("{at_least}{}", names.join(", ")),
+        0 if impact.complete => names.join(", "),
+        0 => format!("{}, possibly more", names.join(", ")),
         more => format!("{} and {at_least}{} more", names.join(", "), thousands(more)),
     };
     Some(what)
@@ -111,16 +167,6 @@ pub(crate) fn clipped(text: &str, max: usize) -> String {
         return text.to_owned();
     }
     text.chars().take(max.saturating_sub(1)).chain(['…']).collect()
-}
-
-/// Cuts the middle of a name that has more than `max` characters: servers often differ only in their ends.
-fn elided(name: &str, max: usize) -> String {
-    let length = length(name);
-    if length <= max {
-        return name.to_owned();
-    }
-    let (start, end) = (max / 2, (max - 1) / 2);
-    name.chars().take(start).chain(['…']).chain(name.chars().skip(length - end)).collect()
 }
 
 #[cfg(test)]
@@ -150,6 +196,7 @@ mod tests {
             system,
             headline,
             server: Some(server),
+            group_peers: &[server.to_owned()],
             impact: Some(impact),
             peers,
             ..SummaryParts::default()
@@ -165,12 +212,51 @@ mod tests {
             (impact([0, 2], true, &["OF_A_CONSUMER"]), " Down: 2 consumers."),
             (impact([1_204, 0], true, &["A", "B", "C", "D", "E"]), " Down: A, B, C and 1,201 more."),
             (impact([2, 0], true, &["A/LOGS", "B/LOGS"]), " Down: A/LOGS, B/LOGS."),
-            (impact([1, 0], false, &["LOGS"]), " Down: at least LOGS."),
+            (impact([1, 0], false, &["LOGS"]), " Down: LOGS, possibly more."),
             // With --no-asset-names.
             (impact([2, 9], true, &[]), " Down: 2 streams."),
         ] {
             let wanted = format!("prod: s3 crashed.{down} 2 of 3 peers online.");
             assert_eq!(line("prod", "s3", "crashed", &impact), wanted);
+        }
+    }
+
+    #[test]
+    fn full_name_is_kept_if_it_fits() {
+        let server = "nats-1.nats.prod.svc.cluster.local";
+        assert_eq!(
+            line("prod", server, "crashed", &impact([1, 0], true, &["LOGS"])),
+            format!("prod: {server} crashed. Down: LOGS. 2 of 3 peers online.")
+        );
+    }
+
+    #[test]
+    fn lost_quorum_names_servers_with_long_names() {
+        let impact = impact([5, 0], true, &["ORDERS"]);
+        for (pattern, expected) in [
+            (
+                "nats-#.nats.prod.svc.cluster.local",
+                "nats-1, nats-2 unreachable from nats-0. Down from here: 5 streams.",
+            ),
+            ("prod-nats-#.example.com", "prod-nats-1, prod-nats-2 unreachable from prod-nats-0."),
+            (
+                "production-messaging-east-nats-#",
+                "producti…-nats-1, producti…-nats-2 unreachable from producti…-nats-0.",
+            ),
+        ] {
+            let peers = ["0", "1", "2"].map(|number| pattern.replace('#', number));
+            let [own, first, second] = &peers;
+            let headline =
+                format!("quorum lost, JetStream API down. {first}, {second} unreachable from {own}");
+            let parts = SummaryParts {
+                system: "prod",
+                headline: &headline,
+                group_peers: &peers,
+                impact: Some(&impact),
+                is_local: true,
+                ..SummaryParts::default()
+            };
+            assert_eq!(parts.line(), format!("prod: quorum lost, JetStream API down. {expected}"));
         }
     }
 
@@ -182,8 +268,16 @@ mod tests {
             ([host.clone(), east.clone(), west.clone()], impact([3, 0], true, &["CLICKS"]));
         let line = |system: &str, headline: &str| {
             let (server, impact) = (Some(server.as_str()), Some(&impact));
-            SummaryParts { system, headline, server, places: &places, impact, is_local: true, peers: None }
-                .line()
+            SummaryParts {
+                system,
+                headline,
+                server,
+                places: &places,
+                impact,
+                is_local: true,
+                ..SummaryParts::default()
+            }
+            .line()
         };
         assert_eq!(
             line(&east, &format!("cluster {east} is unreachable ({server})")),
@@ -202,7 +296,7 @@ mod tests {
         let (server, stream) = ("nats-2.nats-headless.messaging.svc.cluster.local", "ORDERS_".repeat(30));
         assert_eq!(
             line("prod", server, "crashed", &impact([2, 0], true, &[&stream, "LOGS"])),
-            "prod: nats-2.nats-…uster.local crashed. Down: ORDERS_ORDER…ERS_ORDERS_ and 1 more. 2 of 3 peers online."
+            "prod: nats-2 crashed. Down: ORDERS_ORDER…ERS_ORDERS_ and 1 more. 2 of 3 peers online."
         );
         for size in 1..300 {
             let (name, what) = ("é".repeat(size), "is offline (frozen or partitioned)");

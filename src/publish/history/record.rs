@@ -246,7 +246,7 @@ impl IncidentRecord {
                 fired: alert.fired,
                 cause: cause.map(|cause| cause.to_string()),
                 rule: None,
-                summary: format!("{title}; the details were lost with the history"),
+                summary: format!("{title} (no details, because the history was lost)"),
                 answering: None,
             },
             causes: CauseHistory::default(),

@@ -69,7 +69,7 @@ pub(super) const CAUSES: &[CauseRule] = &[
     cause(ProbableCause::CrashLoop,          &[InCrashLoop],                        &[],
               &[restarts_too_often]),
 ];
-const OTHERWISE: CauseRule = cause(Plain(Kind::Unknown), &[], &[], &[|_| say("the cause is not known")]);
+const OTHERWISE: CauseRule = cause(Plain(Kind::Unknown), &[], &[], &[|_| say("the cause is unknown")]);
 /// A peer with a sign of life is never gone for good: the advice for that is to remove it.
 const SIGNS_OF_LIFE: &[Fact] = &[AnswersJsz, OtherSignOfLife, TrafficOnRoutes];
 
@@ -153,16 +153,16 @@ fn may_have_timed_out(examined: &ExaminedPeer<'_>) -> bool {
 #[expect(clippy::wildcard_enum_match_arm, reason = "the usual headline fits the others")]
 fn headline(probable_cause: ProbableCause, examined: &ExaminedPeer<'_>) -> Option<String> {
     match probable_cause {
-        ProbableCause::ListDisputed => Some(format!("answers, but {}", conflicting_answers(examined)?)),
+        ProbableCause::ListDisputed => Some(format!("is responding, but {}", conflicting_answers(examined)?)),
         ProbableCause::OutOfSight | Plain(Kind::HiddenFromUs) if examined.has(OwnServerIsolated) => {
-            Some(format!("is out of sight ({})", own_server_isolated(examined)?))
+            Some(format!("is unreachable ({})", own_server_isolated(examined)?))
         }
         Plain(Kind::HiddenFromUs) => {
             let own = deaf_end(examined.group, examined.peer, examined.context)?.label();
-            Some(format!("does not reach {own}, but the leader hears it (their route is probably cut)"))
+            Some(format!("is in contact with the leader, but its route to {own} is probably down"))
         }
         ProbableCause::Busy | ProbableCause::Overloaded => {
-            say("runs, but does not answer in time (probably overloaded)")
+            say("is running, but not responding in time (probably overloaded)")
         }
         ProbableCause::LameDuck if examined.has(StopAnnounced) => say("is stopping (lame duck mode)"),
         ProbableCause::LameDuck => say("is stopping (probably in lame duck mode)"),
@@ -172,14 +172,14 @@ fn headline(probable_cause: ProbableCause, examined: &ExaminedPeer<'_>) -> Optio
         {
             say("is offline (the leader has lost contact with it)")
         }
-        ProbableCause::CutOffFromLeader => say("runs, but the leader has lost contact with it"),
+        ProbableCause::CutOffFromLeader => say("is running, but the leader has lost contact with it"),
         ProbableCause::CannotWrite => say("cannot write to its disk"),
         Plain(Kind::JetstreamDisabled) if examined.has(OutOfStorage) => {
-            say("has a full disk, and has switched JetStream off")
+            say("has a full disk and has disabled JetStream")
         }
-        ProbableCause::WithoutRoutes => say("runs, but has no routes to the other servers"),
+        ProbableCause::WithoutRoutes => say("is running, but has no routes to the other servers"),
         ProbableCause::Renamed => say("is offline (probably renamed)"),
-        ProbableCause::CrashLoop => say("runs again, but is in a crash loop"),
+        ProbableCause::CrashLoop => say("is running again, but is in a crash loop"),
         _ => None,
     }
 }

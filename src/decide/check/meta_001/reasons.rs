@@ -8,6 +8,7 @@ use crate::base::name::{Name, join_some, printable};
 use crate::base::rules::STANDING_EPOCHS_MIN;
 use crate::base::stamp::{Stamp, human_duration};
 use crate::observe::view::{Answer, Contact, MESH_MAX, PeerView, Route};
+use crate::observe::wire::AnnouncementKind;
 
 pub(super) type Reason = fn(&ExaminedPeer<'_>) -> Option<String>;
 
@@ -41,11 +42,11 @@ pub(super) fn removal_not_agreed(examined: &ExaminedPeer<'_>) -> Option<String> 
 }
 
 pub(super) fn invalid_id(_: &ExaminedPeer<'_>) -> Option<String> {
-    say("no server can have this id: a peer ID consists of eight letters and digits")
+    say("its peer ID is invalid (a valid ID has eight letters and digits)")
 }
 
 pub(super) fn follows_leader(examined: &ExaminedPeer<'_>) -> Option<String> {
-    Some(format!("it answers and follows {}", examined.group.authority.as_ref()?.name))
+    Some(format!("it is responding and following {}", examined.group.authority.as_ref()?.name))
 }
 
 pub(super) fn not_in_list(examined: &ExaminedPeer<'_>) -> Option<String> {
@@ -58,13 +59,17 @@ pub(super) fn not_in_list(examined: &ExaminedPeer<'_>) -> Option<String> {
 
 pub(super) fn flagged_in_contact(examined: &ExaminedPeer<'_>) -> Option<String> {
     Some(format!(
-        "{} flags it as offline, but is in contact with it",
+        "{} marks it as offline, but is in contact with it",
         examined.group.authority.as_ref()?.name
     ))
 }
 
 pub(super) fn answers(examined: &ExaminedPeer<'_>) -> Option<String> {
-    say(if examined.has(AnswersAsMember) { "it answers as a member" } else { "it answers STATSZ" })
+    say(if examined.has(AnswersAsMember) {
+        "it is responding as a peer of the meta group"
+    } else {
+        "it responds to STATSZ"
+    })
 }
 
 pub(super) fn jetstream_off(_: &ExaminedPeer<'_>) -> Option<String> {
@@ -73,12 +78,12 @@ pub(super) fn jetstream_off(_: &ExaminedPeer<'_>) -> Option<String> {
 
 pub(super) fn storage_full(examined: &ExaminedPeer<'_>) -> Option<String> {
     let stream = printable(examined.peer.symptoms.out_of_storage.as_ref()?.as_str());
-    let which = if stream.is_empty() { "" } else { ": it could not store stream " };
+    let which = if stream.is_empty() { "" } else { " and it could not write to stream " };
     Some(format!("it reported that its storage is full{which}{stream}"))
 }
 
 pub(super) fn off_since_restart(examined: &ExaminedPeer<'_>) -> Option<String> {
-    say("it was restarted, and JetStream has been disabled since")
+    say("JetStream has been disabled since the server restarted")
         .filter(|_| examined.peer.symptoms.off_since_start)
 }
 
@@ -105,11 +110,12 @@ pub(super) fn successors(examined: &ExaminedPeer<'_>) -> Option<String> {
 }
 
 pub(super) fn stop_announced(examined: &ExaminedPeer<'_>) -> Option<String> {
-    let heard =
-        examined.peer.symptoms.announced.map(|(at, kind)| format!("it announced its stop ({kind}) at {at}"));
+    let heard = examined.peer.symptoms.announced.map(|(at, kind)| match kind {
+        AnnouncementKind::Shutdown => format!("it sent a shutdown event at {at}"),
+        AnnouncementKind::Lameduck => format!("it entered lame duck mode at {at}"),
+    });
     heard.or(say(
-        "it was flagged offline within 2 min of its last activity, which happens only after an announced \
-         stop",
+        "the leader marked it offline without waiting for a timeout, which indicates a clean shutdown",
     ))
 }
 
@@ -123,9 +129,9 @@ pub(super) fn lame_duck(examined: &ExaminedPeer<'_>) -> Option<String> {
 
 pub(super) fn before_term(examined: &ExaminedPeer<'_>) -> Option<String> {
     say(if examined.peer.known_to_leader {
-        "the leader knows it, but has not heard from it since its election: it was stopped or went down before"
+        "the leader has not heard from it since the last election, so it was stopped or went down before that"
     } else {
-        "the leader has not heard from it since its election, and knows no name for its id"
+        "the leader has not heard from it since the last election, and knows only its peer ID"
     })
 }
 
@@ -134,11 +140,11 @@ pub(super) fn silence(examined: &ExaminedPeer<'_>) -> Option<String> {
         return None;
     }
     let Some(heard) = examined.peer.last_heard else {
-        return say("it has not answered since metawatch started");
+        return say("it has not responded since this metawatch process started");
     };
     Some(match examined.peer.symptoms.silence {
-        Some(silence) => format!("it has not answered for {}", human_duration(silence.duration())),
-        None => format!("its last answer was {} ago", human_duration(examined.context.now.since(heard))),
+        Some(silence) => format!("it has not responded for {}", human_duration(silence.duration())),
+        None => format!("it last responded {} ago", human_duration(examined.context.now.since(heard))),
     })
 }
 
@@ -148,7 +154,7 @@ fn last_contact(examined: &ExaminedPeer<'_>) -> Option<String> {
 
 pub(super) fn contact_lost(examined: &ExaminedPeer<'_>) -> Option<String> {
     let is_away = matches!(examined.peer.contact, Contact::Away(_));
-    let never = say("the leader has not heard from it since its election").filter(|_| is_away);
+    let never = say("the leader has not heard from it since the last election").filter(|_| is_away);
     last_contact(examined).or(never).filter(|_| examined.has(LeaderLostContact))
 }
 
@@ -163,11 +169,11 @@ pub(super) fn leader_hears(examined: &ExaminedPeer<'_>) -> Option<String> {
 }
 
 pub(super) fn only_statsz(_: &ExaminedPeer<'_>) -> Option<String> {
-    say("it answers STATSZ, but not JSZ")
+    say("it responds to STATSZ, but not JSZ")
 }
 
 pub(super) fn has_routes(examined: &ExaminedPeer<'_>) -> Option<String> {
-    say("servers of its cluster have routes to it").filter(|_| examined.peer.symptoms.routes_held)
+    say("servers in its cluster have routes to it").filter(|_| examined.peer.symptoms.routes_held)
 }
 
 pub(super) fn traffic_on_routes(examined: &ExaminedPeer<'_>) -> Option<String> {
@@ -183,57 +189,54 @@ pub(super) fn routes_held(examined: &ExaminedPeer<'_>) -> Option<String> {
 }
 
 pub(super) fn routes_went_stale(_: &ExaminedPeer<'_>) -> Option<String> {
-    say("its routes stayed open at first, which rules out a crash; later they timed out")
+    say("its routes stayed open until they timed out, which rules out a process crash")
 }
 
 pub(super) fn no_heartbeats(examined: &ExaminedPeer<'_>) -> Option<String> {
     let nothing = &examined.peer.symptoms.receive_nothing;
     let least = human_duration(*nothing.values().min().filter(|_| examined.has(SendsNoHeartbeats))?);
-    Some(format!(
-        "{} have received nothing from it, not even a heartbeat, for {least}",
-        names(nothing.keys())?
-    ))
+    Some(format!("{} received nothing from it, not even a heartbeat, for {least}", names(nothing.keys())?))
 }
 
 pub(super) fn closed_unannounced(examined: &ExaminedPeer<'_>) -> Option<String> {
     say(if examined.peer.watched_since_heard {
-        "every route to it closed at once, without an announcement"
+        "all its routes closed at once, with no shutdown event"
     } else {
-        "no server of its cluster has a route to it, and the leader was not told of a stop"
+        "no server in its cluster has a route to it, and the leader saw no shutdown event"
     })
 }
 
 pub(super) fn routes_closed(examined: &ExaminedPeer<'_>) -> Option<String> {
     say(match (has_reopened(examined.peer), examined.peer.symptoms.gateways.is_empty()) {
-        (true, _) => "all connections to it had closed, and some are open again",
-        (false, true) => "no server of its cluster has a route to it",
+        (true, _) => "all its connections closed, but some have reopened",
+        (false, true) => "no server in its cluster has a route to it",
         (false, false) => "no other cluster has a gateway connection to its cluster",
     })
 }
 
 pub(super) fn no_stop_announced(examined: &ExaminedPeer<'_>) -> Option<String> {
-    say("it did not announce a stop")
+    say("no shutdown event was received from it")
         .filter(|_| examined.peer.watched_since_heard && !examined.has(FlaggedOffline))
 }
 
 pub(super) fn flagged_by_members(examined: &ExaminedPeer<'_>) -> Option<String> {
     let (offline, lists) = examined.peer.hearsay;
-    (offline > 0).then(|| format!("{offline} of {lists} other members list it as offline"))
+    (offline > 0).then(|| format!("{offline} of {lists} other peers report it as offline"))
 }
 
 pub(super) fn coming_back(_: &ExaminedPeer<'_>) -> Option<String> {
-    say("it answers again, but the leader has not heard from it yet")
+    say("it is responding again, but the leader has not heard from it yet")
 }
 
 pub(super) fn answers_only_us(_: &ExaminedPeer<'_>) -> Option<String> {
-    say("it answers metawatch, but the leader has no contact with it")
+    say("it responds to metawatch, but the leader has no contact with it")
 }
 
 pub(super) fn own_view_of_leader(examined: &ExaminedPeer<'_>) -> Option<String> {
     let says = if denies_following_leader(examined.group, examined.peer, examined.context) {
         "it reports that it is not following the leader"
     } else {
-        "it still names the leader, so its Raft node may have stopped, as after a failed write"
+        "it still reports the same leader, so its Raft node may have stopped, for example after a failed write"
     };
     say(says).filter(|_| examined.has(AnswersButCutOff))
 }
@@ -252,19 +255,19 @@ pub(super) fn still_leads(examined: &ExaminedPeer<'_>) -> Option<String> {
 pub(super) fn answers_directly(examined: &ExaminedPeer<'_>) -> Option<String> {
     let run = &examined.context.history.meta_health(examined.group, examined.peer.id)?.run;
     say(match &examined.peer.server_id {
-        known if known.is_empty() => "it answers at its own address",
-        known if known == run => "it answers at its own address, and has not been restarted",
-        _ => "it has been restarted, and answers at its own address",
+        known if known.is_empty() => "it responds on a direct connection",
+        known if known == run => "it responds on a direct connection, and has not been restarted",
+        _ => "it has been restarted, and responds on a direct connection",
     })
 }
 
 pub(super) fn no_route_to_it(_: &ExaminedPeer<'_>) -> Option<String> {
-    say("no server that answers has a route to it")
+    say("no responding server has a route to it")
 }
 
 pub(super) fn conflicting_answers(examined: &ExaminedPeer<'_>) -> Option<String> {
     Some(format!(
-        "contradictory replies arrived under the name of the leader {}",
+        "conflicting responses claim to come from the leader {}",
         examined.group.authority.as_ref()?.name
     ))
 }
@@ -278,12 +281,12 @@ pub(super) fn new_names(examined: &ExaminedPeer<'_>) -> Option<String> {
     let new = group.peers.iter().filter(|other| other.outsider).filter(is_new).count();
     let missing = group.peers.iter().filter(|other| other.member && other.answer == Answer::None).count();
     let names = names(group.outsiders.iter()).filter(|_| new >= missing)?;
-    Some(format!("{names} answer instead, but no member lists them"))
+    Some(format!("servers that are not in the peer list are responding instead ({names})"))
 }
 
 pub(super) fn own_server_isolated(examined: &ExaminedPeer<'_>) -> Option<String> {
     let own = examined.context.history.started_alone(examined.group)?.label();
-    Some(format!("metawatch's server {own} has no routes and may be the one that is cut off"))
+    Some(format!("metawatch's server {own} has no routes and may itself be partitioned"))
 }
 
 pub(super) fn message_flood(_: &ExaminedPeer<'_>) -> Option<String> {
@@ -291,5 +294,5 @@ pub(super) fn message_flood(_: &ExaminedPeer<'_>) -> Option<String> {
 }
 
 pub(super) fn restarts_too_often(_: &ExaminedPeer<'_>) -> Option<String> {
-    say("its uptime is still less than twice the time between its last restarts")
+    say("it has not yet stayed up for twice the interval between its last restarts")
 }
