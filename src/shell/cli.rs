@@ -35,7 +35,7 @@ pub const VERSION: &str = env!("METAWATCH_VERSION");
 /// How much is logged, and in which colours.
 #[derive(Clone, Debug, Args)]
 pub struct OutputFlags {
-    /// Log more to stderr
+    /// Log more detail to stderr
     #[arg(
         global = true,
         long,
@@ -50,7 +50,7 @@ pub struct OutputFlags {
     #[arg(global = true, long, short, env = "METAWATCH_QUIET", help_heading = "Output")]
     #[arg(hide_env_values = true, value_parser = clap::builder::FalseyValueParser::new())]
     pub quiet: bool,
-    /// When to use colours; auto means on a terminal, unless NO_COLOR is set
+    /// When to use colors; auto means on a terminal, unless NO_COLOR is set
     #[arg(global = true, long, env = "METAWATCH_COLOR", help_heading = "Output", value_name = "WHEN")]
     #[arg(value_enum, default_value_t = ColorWhen::Auto, hide_env_values = true)]
     pub color: ColorWhen,
@@ -96,8 +96,8 @@ pub struct RuleFlags {
     #[arg(long, env = "METAWATCH_LOST_CONTACT", hide_env_values = true, help_heading = "Verdict")]
     #[arg(value_name = "DURATION", default_value = "10s", value_parser = values::lost_contact)]
     pub lost_contact: Duration,
-    /// Report a peer as offline when the leader has not heard from it for this long, and it does not answer
-    /// metawatch either. If you set only --lost-contact, this takes the same value
+    /// Report a peer as offline when the leader has not heard from it for this long, and it is not responding
+    /// to metawatch either. If you set only --lost-contact, this takes the same value
     #[arg(long, env = "METAWATCH_LOST_CONTACT_SILENT", hide_env_values = true, help_heading = "Verdict")]
     #[arg(value_name = "DURATION", default_value = "4s", value_parser = values::lost_contact)]
     pub lost_contact_silent: Duration,
@@ -146,8 +146,8 @@ pub struct RunFlags {
     /// under $STATE_DIRECTORY, else $XDG_STATE_HOME, else ~/.local/state]
     #[arg(long, env = "METAWATCH_STATE", hide_env_values = true, value_name = "FILE|none")]
     pub state: Option<PathBuf>,
-    /// Name of the watched system, for subscribers that follow several; the same for all its watchers
-    /// [default: an id that the first watcher creates and the others adopt]
+    /// Name of the NATS system, shown in alerts. Use the same name for all its watchers
+    /// [default: a generated ID that the watchers share]
     #[arg(long, env = "METAWATCH_SYSTEM", hide_env_values = true, value_name = "NAME")]
     #[arg(value_parser = SystemId::parse)]
     pub system: Option<SystemId>,
@@ -159,8 +159,8 @@ pub struct RunFlags {
     #[arg(long, env = "METAWATCH_LISTEN", hide_env_values = true, value_name = "[ADDRESS:]PORT")]
     #[arg(help_heading = "Status page", value_parser = access::listen_address)]
     pub listen: Option<SocketAddr>,
-    /// Host name under which browsers may open the status page; not needed for IP addresses, localhost and
-    /// scrapers
+    /// Allow browsers to open the status page with this host name; not needed for IP addresses, localhost or
+    /// Prometheus
     #[arg(long, env = "METAWATCH_LISTEN_HOST", hide_env_values = true, value_name = "NAME")]
     #[arg(help_heading = "Status page", value_delimiter = ',', requires = "listen")]
     #[arg(value_parser = access::host_name)]
@@ -293,7 +293,7 @@ pub enum ViewFormat {
 /// The flags of `metawatch replay`.
 #[derive(Clone, Debug, Args)]
 pub struct ReplayFlags {
-    /// A recording, a capture, or bare replies; - is stdin
+    /// A recording, or saved JSZ replies; - is stdin
     #[arg(value_name = "FILE|-")]
     pub file: PathBuf,
     /// How to print events

@@ -52,7 +52,7 @@ pub async fn show(keep: bool, out: &mut Out) -> Result<(), Failure> {
         return demo.keep_running(style).await;
     }
     let this = this_program();
-    demo.say(0, &format!("\n{}", style.paint(Tone::Strong, "What next")))?;
+    demo.say(0, &format!("\n{}", style.paint(Tone::Strong, "Next steps")))?;
     for (words, does) in [
         ("demo --keep", "keep the cluster running to experiment"),
         ("check -h", "check your own NATS system"),
@@ -136,7 +136,7 @@ impl<'a> Demo<'a> {
         let Some(name) = self.cluster.others(&[&leader]).next() else { return Ok(()) };
         self.listen_without(name).await?;
         let title = format!(
-            "1. {name} is stopped with SIGTERM. It announces its shutdown, so the alert fires \
+            "1. Stopping {name} with SIGTERM. It sends a shutdown event, so the alert fires \
                 immediately."
         );
         self.say(
@@ -163,13 +163,13 @@ impl<'a> Demo<'a> {
         let name = self.leader.clone();
         self.listen_without(&name).await?;
         let title = format!(
-            "2. The leader {name} is killed (kill -9). The servers themselves report it 2 to 4 minutes later."
+            "2. Killing the leader, {name}, with SIGKILL. NATS itself takes 2 to 4 minutes to mark it offline."
         );
         self.say(0, &format!("\n{}", style.paint(Tone::Strong, &title)))?;
         let begun = self.clock.now();
         self.cluster.signal(&name, "KILL").map_err(failed)?;
         self.until(&name, State::Firing, begun, style).await?;
-        self.say(0, "\nWhat `metawatch check` says now (it watches for some seconds to be sure):\n")?;
+        self.say(0, "\nRunning `metawatch check`, which takes a few seconds to confirm the crash:\n")?;
         let through = self.cluster.others(&[&name]).next().unwrap_or_default();
         self.quote(&["check"], through)?;
         self.start_again(&name, begun, style).await
@@ -194,7 +194,7 @@ impl<'a> Demo<'a> {
                 Message::Alert(_) | Message::Heartbeat(_) => {}
             }
         }
-        self.say(0, &format!("\n   {name} is started again.\n"))?;
+        self.say(0, &format!("\n   Starting {name} again …\n"))?;
         let begun = self.clock.now();
         self.cluster.boot(name).map_err(failed)?;
         self.until(name, State::Resolved, begun, style).await?;
@@ -281,7 +281,7 @@ impl<'a> Demo<'a> {
         self.tell(&format!(
             "\n{}\nIn another terminal:\n\n  \
                . {folder}/env\n  \
-               metawatch view                      the peers, and their state\n  \
+               metawatch view                      the state of each peer\n  \
                metawatch check                     check once, and set the exit code\n  \
                metawatch impact                    the streams and consumers that are affected\n  \
                metawatch ok-to-stop s2             whether it is safe to stop s2\n  \
@@ -334,7 +334,7 @@ fn summary_of(heartbeat: &Heartbeat) -> String {
     let numbers =
         heartbeat.groups.first().and_then(|group| Some((group.online?, group.size?, group.failures_left?)));
     let Some((online, size, left)) = numbers else { return printable(&heartbeat.summary).into_owned() };
-    format!("{online} of {size} meta peers online, {}", crate::publish::event::failures_survived(left))
+    format!("{online} of {size} peers online, {}", crate::publish::event::failures_survived(left))
 }
 
 async fn subscribe(urls: &str, cluster: &mut Cluster) -> Result<(Client, Subscriber), Failure> {
@@ -365,7 +365,7 @@ fn ended(name: &str, last: &str) -> Failure {
 
 fn silent(cluster: &Cluster) -> Failure {
     let message = format!(
-        "no message came from the cluster in {} for {} s",
+        "no message received from the cluster in {} for {} s",
         cluster.folder().display(),
         WAIT_MAX.as_secs()
     );

@@ -28,7 +28,7 @@ Commands:
   forward       Send alerts to Alertmanager, PagerDuty, Slack or a webhook
   history       List past and open incidents
   listen        Print alerts as they are published
-  replay        Print the alerts of a recording
+  replay        Replay a recording, and print its alerts
   demo          Start a cluster, break it, and show the alerts
   example       Print a file for deploying metawatch
   schema        Print the JSON Schema of events
@@ -68,7 +68,7 @@ Options:
   -s, --server <URLS>             Server URLs, separated by commas
       --system <NAME>             Name of the NATS system, shown in alerts
       --listen <[ADDRESS:]PORT>   Serve a status page and /metrics
-      --planned-grace <DURATION>  Keep a graceful stop a warning for this long
+      --planned-grace <DURATION>  Wait this long to page for a clean shutdown
       --state <FILE|none>         Keep open incidents in this file
       --interval <DURATION>       Poll the servers this often [default: 2s]
       --alert-context <NAME>      Publish alerts with this nats CLI context
@@ -81,7 +81,7 @@ metawatch must connect as a user of the system account.
 For authentication, TLS, thresholds and other flags: metawatch run --help";
 
 const CHECK: &str = "\
-Check the meta group once, and report the result in the exit code.
+Check the servers and streams once, and report the result in the exit code.
 
 Usage: metawatch check [OPTIONS]
 
@@ -144,7 +144,7 @@ Usage: metawatch impact [OPTIONS]
 Options:
       --context <NAME>   Connect with this nats CLI context
   -s, --server <URLS>    Server URLs, separated by commas
-      --group <DOMAIN>   Look only at the meta group of this domain
+      --group <DOMAIN>   Check only the meta group of this domain
       --format <FORMAT>  Print text or json
 
 Example:
@@ -249,7 +249,7 @@ Options:
       --heartbeats       Print heartbeats as well
       --state <STATE>    Print only suspected, firing or resolved alerts
       --once             Exit after the first alert
-      --for <DURATION>   Exit after this time, with 1 if no alert arrived
+      --for <DURATION>   Exit after this time (code 1 if no alert arrived)
 
 Examples:
   metawatch listen --context system
@@ -263,11 +263,11 @@ Replay a recording, and print the events that `run` would have published.
 Usage: metawatch replay [OPTIONS] <FILE|->
 
 Arguments:
-  <FILE|->  A recording, a capture, or saved replies; - is stdin
+  <FILE|->  A recording, or saved JSZ replies; - is stdin
 
 Options:
       --format <FORMAT>           Print json or text [default: json]
-      --planned-grace <DURATION>  Keep a graceful stop a warning for this long
+      --planned-grace <DURATION>  Wait this long to page for a clean shutdown
 
 Example:
   metawatch replay polls.ndjson --format text

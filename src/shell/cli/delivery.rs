@@ -27,7 +27,7 @@ pub struct DeliveryFlags {
     /// Publish alerts with this nats CLI context (a name or a path), in its account
     #[arg(long, env = "METAWATCH_ALERT_CONTEXT", hide_env_values = true, help_heading = HEADING, value_name = "NAME")]
     pub alert_context: Option<String>,
-    /// Publish through these servers [default: the watched ones]
+    /// Publish through these servers [default: the monitored servers]
     #[arg(long, env = "METAWATCH_ALERT_SERVER", hide_env_values = true, help_heading = HEADING, value_name = "URLS")]
     #[arg(value_parser = some_server)]
     pub alert_server: Option<Secret>,
@@ -38,7 +38,7 @@ pub struct DeliveryFlags {
     #[arg(long, env = "METAWATCH_ALERT_PASSWORD", hide_env_values = true, help_heading = HEADING)]
     #[arg(value_name = "PASSWORD")]
     pub alert_password: Option<Secret>,
-    /// Publish with this token, or where to find it
+    /// Token for publishing, or where to find it, as with --password
     #[arg(long, env = "METAWATCH_ALERT_TOKEN", hide_env_values = true, help_heading = HEADING, value_name = "TOKEN")]
     pub alert_token: Option<Secret>,
     /// Publish with this credentials file
@@ -47,7 +47,7 @@ pub struct DeliveryFlags {
     /// Publish with the NKey seed in this file
     #[arg(long, env = "METAWATCH_ALERT_NKEY", hide_env_values = true, help_heading = HEADING, value_name = "FILE")]
     pub alert_nkey: Option<Secret>,
-    /// Publish with this user JWT, or where to find it
+    /// User JWT for publishing, or where to find it, as with --password
     #[arg(long, env = "METAWATCH_ALERT_JWT", hide_env_values = true, help_heading = HEADING, value_name = "JWT")]
     pub alert_jwt: Option<Secret>,
     /// Seed for --alert-jwt, or where to find it

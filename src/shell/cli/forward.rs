@@ -32,14 +32,14 @@ pub struct ForwardFlags {
     #[arg(long = "alertmanager-header", env = "METAWATCH_ALERTMANAGER_HEADER", hide_env_values = true)]
     #[arg(value_name = "HEADER")]
     pub alertmanager_headers: Vec<Secret>,
-    /// CA certificates to trust for receivers besides the system's, PEM
+    /// Additional CA certificates to trust for receivers, PEM
     #[arg(long, env = "METAWATCH_RECEIVER_TLSCA", hide_env_values = true, value_name = "FILE")]
     pub receiver_tlsca: Option<PathBuf>,
     /// Forward only firing alerts and their resolutions, not suspected ones
     #[arg(long, env = "METAWATCH_ONLY_FIRING", hide_env_values = true)]
     #[arg(value_parser = clap::builder::FalseyValueParser::new())]
     pub only_firing: bool,
-    /// How long alerts stay open at Alertmanager when heartbeats stop
+    /// How long alerts stay open at the receivers after heartbeats stop
     #[arg(long, env = "METAWATCH_KEEP", hide_env_values = true, value_name = "DURATION")]
     #[arg(default_value = "1h", value_parser = values::positive)]
     pub keep: Duration,

@@ -21,7 +21,7 @@ Examples:
   metawatch explain META_001          what to do about an alert
   metawatch ok-to-stop s2 --context system    is it safe to stop s2?
 
-metawatch must connect as a user of the system account, which is where the servers answer its requests.
+metawatch must connect as a user of the system account.
 The connection flags, their environment variables and contexts work as in the nats CLI.
 A poll is one round of requests to all servers. JSON fields and metric names call it an epoch.
 
@@ -38,8 +38,8 @@ For help on a command: metawatch COMMAND --help";
 #[cfg(unix)]
 pub(crate) const DEMO: &str = "\
 Examples:
-  metawatch demo           half a minute: a stop, a crash, and the alerts
-  metawatch demo --keep    the same, and the cluster stays up for your own tests
+  metawatch demo           show a shutdown, a crash and their alerts (30 s)
+  metawatch demo --keep    also keep the cluster running for your own tests
 
 It runs three nats-servers on loopback in a temporary directory, and removes everything at the end.
 It uses the nats-server in $NATS_SERVER, else the one on PATH, else a pinned version that it \
@@ -77,7 +77,7 @@ With --listen:
   /status.json  the same as JSON
   /events       the same as server-sent events, after each poll
   /metrics      for Prometheus; alert rules and a dashboard: metawatch example
-  /healthz      200 while the process works, even if no server answers
+  /healthz      200 unless the process hangs, even if no server responds
   /readyz       200 if it reaches the servers or is a standby, otherwise 503
   There is no authentication. It listens on localhost unless you set an address.
 
@@ -122,8 +122,8 @@ Exit codes:
                the storage is nearly full
   3  UNKNOWN   no access, no reply, no leader, or an invalid command line
 
-OK covers the meta group only. Use ok-to-stop before a restart, because streams
-may still be catching up, and stopping another server can lose their messages.
+OK does not mean that a restart is safe. Use ok-to-stop before a restart,
+because stopping a server while replicas are catching up can lose messages.
 
 Some checks (META_003, META_007, META_102, META_103, SERVER_008) look at changes
 over time and need a running watcher: metawatch run, or view --watch.";
@@ -138,7 +138,7 @@ Examples:
 
 Keys with --watch: q quit, p pause, s sort, o only problems, d details, arrows scroll, ? help.
 
-It exits with 0 when there is something to show, and with 1 when there is not.";
+It exits with 0 even if a server is offline, and with 1 if it has no data to show.";
 
 pub(crate) const REPLAY: &str = "\
 Examples:
@@ -159,7 +159,7 @@ Examples:
   metawatch listen --once --state firing --for 5m && page-somebody
 
 Alerts that were already open, or were missed while the connection was down, are printed as soon as \
-two heartbeats list them, and count like events. With --format json such a line has \"incident\" \
+two heartbeats list them, and count towards --count. With --format json, such a line has \"incident\" \
 instead of \"headers\" and \"event\".
 
 Exit codes:
@@ -171,7 +171,7 @@ Examples:
   metawatch forward --context system --alertmanager http://127.0.0.1:9093
   metawatch forward --context system --webhook https://pager.example/hook \\
     --webhook-header 'Authorization: Bearer env://PAGER_TOKEN'
-  metawatch forward --creds app.creds --webhook env://PAGER_URL --only-critical
+  metawatch forward --creds system.creds --webhook env://HOOK --only-critical
   metawatch forward --context system --slack env://HOOK --pagerduty env://KEY
   metawatch forward --test --alertmanager http://127.0.0.1:9093
 
@@ -179,9 +179,9 @@ Alertmanager: open alerts are posted once a minute, and resolutions immediately.
   The labels are alertname, severity, group, peer and system.
   If heartbeats stop, MetawatchQuiet fires; open alerts stay open for --keep.
 
-PagerDuty gets critical alerts and their resolutions. Slack gets a message for every event. With \
+PagerDuty gets critical alerts and their resolutions. Slack gets warnings too. With \
 --only-critical, Slack and webhooks get the same as PagerDuty. For Teams, Discord and \
-others, give a --webhook-template: `metawatch example` lists some.
+others, use --webhook-template. `metawatch example` lists the included templates.
 
 Webhook: every event is posted at least once, in the format of `metawatch schema`. The events of one \
 incident arrive in order. A repeated post has the same Idempotency-Key.

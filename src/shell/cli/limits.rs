@@ -33,7 +33,7 @@ pub struct LimitFlags {
     #[arg(long, env = "METAWATCH_SNAPSHOT_CRITICAL", hide_env_values = true, help_heading = "Checks")]
     #[arg(value_name = "DURATION", default_value = "30s", value_parser = values::positive)]
     pub snapshot_critical: Duration,
-    /// META_005: warn above this many replicas of streams and consumers in a group
+    /// META_005: warn above this many stream and consumer replicas in a meta group
     #[arg(long, env = "METAWATCH_MAX_ASSETS", hide_env_values = true, help_heading = "Checks")]
     #[arg(value_name = "N", default_value_t = Limits::default().assets)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
@@ -43,7 +43,7 @@ pub struct LimitFlags {
     #[arg(value_name = "N", default_value_t = Limits::default().pending)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
     pub max_pending: u64,
-    /// META_102: warn when a member that answers has been behind the leader for this long
+    /// META_102: warn when a responding peer has lagged behind the leader for this long
     #[arg(long, env = "METAWATCH_BEHIND", hide_env_values = true, help_heading = "Checks")]
     #[arg(value_name = "DURATION", default_value = "2m", value_parser = values::window)]
     pub behind: Duration,

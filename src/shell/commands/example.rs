@@ -53,13 +53,13 @@ const EXAMPLES: &[Example] = examples! {
         "kubernetes/nats-values.yaml": "sidecars for the NATS Helm chart",
         "kubernetes/deployment.yaml": "a Deployment of two watchers",
         "kubernetes/service-monitor.yaml": "a ServiceMonitor for the Prometheus operator",
-        "kubernetes/forward.yaml": "metawatch forward",
+        "kubernetes/forward.yaml": "a Deployment of two forwarders",
         "kubernetes/guard-policy.yaml": "pauses a rollout while a server is not ready",
         "kubernetes/guard-gate.yaml": "the gate pod, which is ready while ok-to-stop passes",
         "kubernetes/guard-values.yaml": "adds the gate pod to the PodDisruptionBudget",
         "compose/compose.yaml": "servers, metawatch and Prometheus, to try out",
-        "compose/nats.conf": "its servers",
-        "compose/prometheus.yml": "its Prometheus",
+        "compose/nats.conf": "the server configuration for compose.yaml",
+        "compose/prometheus.yml": "the Prometheus settings for compose.yaml",
     }
     "consumers" {
         "alerts.go": "a subscriber in Go",
@@ -88,8 +88,8 @@ fn find(name: &str) -> Result<&'static Example, Failure> {
         let is_similar =
             |known: &&str| known.contains(wanted) || strsim::levenshtein(file_name(known), wanted) <= 2;
         let hint = match EXAMPLES.iter().map(|example| example.name).find(is_similar) {
-            Some(similar) => format!("did you mean {similar}? metawatch example lists all of them"),
-            None => "metawatch example lists all of them".to_owned(),
+            Some(similar) => format!("did you mean {similar}? Run `metawatch example` to list them all"),
+            None => "run `metawatch example` to list them all".to_owned(),
         };
         Failure::new(FailureKind::Config, format!("there is no example {}", printable(name)), hint)
     })

@@ -39,8 +39,9 @@ impl HealthChecks {
             answers.into_iter().map(|answer| answer.check).collect()
         };
         let checks = tokio::time::timeout(left.unwrap_or(Duration::MAX), checks).await;
-        let checks =
-            checks.unwrap_or_else(|_| vec![Err("the deadline came first".to_owned()); targets.len()]);
+        let checks = checks.unwrap_or_else(|_| {
+            vec![Err("the health check did not finish before --deadline".to_owned()); targets.len()]
+        });
         Self(targets.into_iter().zip(checks).collect())
     }
 
@@ -71,8 +72,7 @@ impl HealthChecks {
                 continue;
             };
             let (name, asset) = (&target.name, key.label(&AccountNames::new()));
-            let text =
-                format!("{name} says that {asset} is not healthy, and its streams could not be listed");
+            let text = format!("{name} reports {asset} as unhealthy, but its streams could not be listed");
             result.remark(RemarkKind::Warning, text);
         }
     }

@@ -16,8 +16,8 @@ pub(super) fn exit_on_panic(code: u8) {
     let print_panic = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         print_panic(panic);
-        let hint = "start it again, and report this bug with the lines above";
-        report::failed(&Failure::new(FailureKind::Io, "metawatch stops after an internal error", hint));
+        let hint = "restart it, and report this bug with the lines above";
+        report::failed(&Failure::new(FailureKind::Io, "exiting because of an internal error", hint));
         std::process::exit(code.into());
     }));
 }

@@ -8,7 +8,7 @@ use crate::shell::cli::values;
 
 #[derive(Debug, Default, Args)]
 pub(crate) struct PlannedFlags {
-    /// Report an announced shutdown as only a warning for this long, unless a second peer fails or the quorum is
+    /// Wait this long before a clean shutdown becomes critical, unless a second peer fails or the quorum is
     /// lost; at most 1d [default: 0s]
     #[arg(long, env = "METAWATCH_PLANNED_GRACE", hide_env_values = true, value_name = "DURATION")]
     #[arg(help_heading = "Alerts")]

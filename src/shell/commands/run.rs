@@ -30,7 +30,7 @@ pub(crate) struct RunArgs {
 /// The flags of `run` that the released [`RunFlags`] cannot hold. `doctor` takes them, too.
 #[derive(Debug, Default, Args)]
 pub(crate) struct WatcherFlags {
-    /// Longest time between two inventories of streams and consumers, or off [default: 5m]
+    /// List all streams and consumers at least this often; `off` disables the list [default: 5m]
     #[arg(long, env = "METAWATCH_INVENTORY", hide_env_values = true, help_heading = "Alerts")]
     #[arg(value_name = "DURATION|off", value_parser = inventory_options)]
     inventory: Option<InventoryOptions>,
