@@ -120,7 +120,7 @@ pub(crate) async fn watch(
     let (saved, saves) = mpsc::channel(REPORTS_MAX);
     let writer = state.map(|state| writer_of(state, saved)).transpose()?;
     let Some(link) = first_link(config, shutdown.as_mut(), &mut service_manager, &page, clock).await? else {
-        tracing::info!("stopped before it was connected");
+        tracing::info!("stopped before connecting");
         return Ok(());
     };
     let options = CollectorOptions { events: true, raw: recorder.is_some(), again: true };
@@ -185,7 +185,7 @@ async fn run_and_stop(
     let Driver { daemon, plans, .. } = driver;
     drop(plans);
     close(task).await;
-    tracing::info!("stopped; incidents open: {}", daemon.pipeline().alert_table().active().count());
+    tracing::info!("stopped (open incidents: {})", daemon.pipeline().alert_table().active().count());
     outcome
 }
 
@@ -235,7 +235,7 @@ async fn close(task: tokio::task::JoinHandle<EpochTask>) {
         tokio::join!(recording, poller.collector.close());
     };
     if timeout(CLOSE_MAX, closing).await.is_err() {
-        tracing::warn!("the recording or the connection could not be closed in time");
+        tracing::warn!("timed out while closing the recording or the connection");
     }
 }
 
@@ -339,7 +339,7 @@ impl Driver {
                 Some(saved) = self.saves.recv() => LoopEvent::Wake(Wake::Saved(saved)),
                 wake = self.peers.next() => LoopEvent::Wake(wake),
                 answered = self.follow_ups.answered() => LoopEvent::Wake(Wake::Answered(Box::new(answered))),
-                input = self.inventory.next() => LoopEvent::Input(input.ok_or_else(|| ended("takes the inventory"))?),
+                input = self.inventory.next() => LoopEvent::Input(input.ok_or_else(|| ended("lists the streams"))?),
                 Some(saved) = self.aux_state_files.saved() => LoopEvent::Input(saved),
                 request = self.requests.next() => LoopEvent::Request(request),
                 Some(()) = self.rounds.epoch_wanted() => LoopEvent::Wake(Wake::CheckWanted),
@@ -414,7 +414,7 @@ impl Driver {
             }
             Effect::Save(state) => {
                 if self.writer.as_ref().is_some_and(|writer| !writer.save(state)) {
-                    self.wake_next(Wake::Saved(Err("the last state is not written yet".to_owned())));
+                    self.wake_next(Wake::Saved(Err("the previous write has not finished".to_owned())));
                 }
             }
             Effect::SendLatestToPeers(message) => self.peers.say(*message),
@@ -459,7 +459,7 @@ impl Driver {
     /// Handles events of the observing connection. Returns those that the daemon needs.
     fn take_news(&mut self, news: &[LinkEvent]) -> Vec<LinkNews> {
         for news in news {
-            self.requests.receive_link_news(news, "the observing connection", &self.prefix);
+            self.requests.receive_link_news(news, "the polling connection", &self.prefix);
         }
         news.iter().filter_map(link_news).collect()
     }
@@ -491,7 +491,7 @@ impl Driver {
                 self.clients.push(client);
             }
             PublisherReport::News(news) => {
-                self.requests.receive_link_news(&news, "the connection for alerts", &self.prefix);
+                self.requests.receive_link_news(&news, "the alert connection", &self.prefix);
                 let refused = link_news(&news);
                 if let Some(LinkNews::Refused { subject, publish: false }) = refused
                     && subject == format!("{}.heartbeat", self.prefix)
@@ -521,7 +521,7 @@ impl Driver {
 /// process ends and can be started again.
 fn ended(part: &str) -> Failure {
     let message = format!("the task that {part} has stopped unexpectedly");
-    let hint = "start metawatch again; this is a bug: please report it with the log lines above";
+    let hint = "restart metawatch. This is a bug, so please report it with the log lines above";
     Failure::new(FailureKind::Io, message, hint)
 }
 

@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use crate::base::log::Level;
 use crate::base::name::join_some;
 use crate::base::stamp::Stamp;
 pub use crate::compat::shell::forward::{forward, test_receivers};
@@ -161,9 +162,11 @@ async fn warn_outside_system_account(link: FailoverHandle) {
     let hint = forwarders::REMEDY;
     match link.is_in_system_account().await {
         Some(true) => {}
-        Some(false) => tracing::warn!(hint, "forward runs outside the system account: {}", forwarders::RISK),
+        Some(false) => {
+            tracing::warn!(hint, "the forwarder is not in the system account: {}", forwarders::RISK)
+        }
         None => tracing::info!(
-            "cannot tell whether forward runs in the system account. If it does not, {}",
+            "cannot tell whether the forwarder is in the system account. If it is not, {}",
             forwarders::RISK
         ),
     }
@@ -244,8 +247,8 @@ impl Driver {
         let names = self.receivers.iter().map(|receiver| receiver.name.clone());
         match link {
             LinkState::Up => format!("forwarding to {}", join_some(names)),
-            LinkState::Lost | LinkState::NotAdmitted => "the connection was lost; reconnecting".to_owned(),
-            LinkState::Rejected(rejection) => rejection.headline("forward"),
+            LinkState::Lost | LinkState::NotAdmitted => "connection lost, reconnecting".to_owned(),
+            LinkState::Rejected(rejection) => rejection.headline("the forwarder"),
         }
     }
 
@@ -275,10 +278,13 @@ impl Driver {
         tokio::select! {
             biased;
             Some(done) = self.posts.join_next() => {
-                if let Ok((receiver, PostResult { answer, clock_ns, .. })) = done {
+                if let Ok((receiver, result)) = done {
                     let now = self.clock.now();
-                    self.forward.handle_answer(receiver, &answer, now).iter().for_each(log);
-                    if let Some(clock_ns) = clock_ns {
+                    let mut lines = self.forward.handle_answer(receiver, &result.answer, now);
+                    // If a template renders nothing, the post counts as accepted, but nothing was delivered.
+                    lines.retain(|line| result.was_answered() || line.level > Level::Info);
+                    lines.iter().for_each(log);
+                    if let Some(clock_ns) = result.clock_ns {
                         self.forward.set_clock(receiver, clock_ns, now);
                     }
                 }

@@ -38,6 +38,8 @@ mod alerts;
 pub mod answer;
 mod audience;
 mod blind;
+mod chat;
+mod delivery_log;
 mod ends;
 mod give_up;
 mod held;
@@ -259,7 +261,7 @@ impl Forward {
             Novelty::News { before } => before,
             Novelty::Duplicate => return Vec::new(),
             Novelty::Invalid => {
-                let text = format!("an event with the impossible seq {} is ignored", event.seq);
+                let text = format!("ignoring an event with invalid seq {}", event.seq);
                 return vec![Line::warn(text).hint("check who else publishes on these subjects")];
             }
         };

@@ -209,15 +209,14 @@ impl Daemon {
         let (waiting, _) = self.pipeline.adopt(state, now);
         let (open, events) = (self.pipeline.alert_table().active().count(), waiting.len());
         if open > 0 || events > 0 {
-            let text = format!(
-                "continuing with the incidents of the last run: {open} open, {events} events waiting"
-            );
+            let text = format!("restored incidents from the last run: {open} open, {events} events queued");
             self.lines.push(Line::info(text));
         }
         self.loss_counters.raise(LossKind::SavedEntries, self.pipeline.rejected_entries());
         if let Some(other) = self.pipeline.take_other_system() {
             let own = self.pipeline.system().unwrap_or("none");
-            let text = format!("the state file is of the system {other}, but --system is {own}: using {own}");
+            let text =
+                format!("the state file belongs to system {other}, but --system is {own}. Using {own}");
             let hint = "if these are different systems, give each its own --state file";
             self.lines.push(Line::warn(text).hint(hint));
         }
@@ -578,7 +577,8 @@ impl Daemon {
         if done || now.has_reached(until) {
             let waiting = self.dispatcher.outbox.waiting();
             if waiting > 0 {
-                self.lines.push(Line::warn(format!("alert events that may not have arrived: {waiting}")));
+                self.lines
+                    .push(Line::warn(format!("alert events that may not have been delivered: {waiting}")));
             }
             effects.push(Effect::Stop);
         }

@@ -38,8 +38,8 @@ pub(crate) struct ReceiverFlags {
     #[arg(long, env = "METAWATCH_ONLY_CRITICAL", hide_env_values = true)]
     #[arg(value_parser = clap::builder::FalseyValueParser::new())]
     only_critical: bool,
-    /// Call this URL of a dead man's switch once a minute, unless a critical notification has waited that long for a
-    /// receiver; env://NAME and file://PATH keep it secret
+    /// Ping this dead man's switch every minute. Pings pause while critical alerts cannot be delivered.
+    /// env://NAME and file://PATH keep the URL secret
     #[arg(long, env = "METAWATCH_PING_URL", hide_env_values = true, value_name = "URL")]
     ping_url: Option<Secret>,
 }
@@ -73,21 +73,21 @@ fn test_receivers(config: &ForwardConfig, env: &Env, out: &mut Out) -> Result<u8
     let mut code = 0;
     for (name, answer, says) in block_on(forward::test(config, env))? {
         if answer.meaning() == Meaning::Taken {
-            out.write(&format!("{name} accepts alerts\n"))?;
+            out.write(&format!("{name} accepted the test alert\n"))?;
             continue;
         }
         let (why, _) = answer.in_words();
-        let says = if says.is_empty() { says } else { format!("; it says: {says}") };
-        let message = format!("{name} does not accept alerts: {why}{says}");
+        let says = if says.is_empty() { says } else { format!(". Response: {says}") };
+        let message = format!("{name} did not accept the test alert: {why}{says}");
         let hint = "check the receiver's URL, its authentication header and its log";
         report::failed(&Failure::new(FailureKind::Unreachable, message, hint));
         code = 1;
     }
     match block_on(forward::test_ping(config, env))? {
-        Some((name, None)) => out.write(&format!("{name} accepts pings\n"))?,
+        Some((name, None)) => out.write(&format!("{name} accepted the ping\n"))?,
         Some((name, Some(why))) => {
             let hint = "compare --ping-url with the URL that the service shows";
-            let message = format!("{name} does not accept pings: {why}");
+            let message = format!("{name} did not accept the ping: {why}");
             report::failed(&Failure::new(FailureKind::Unreachable, message, hint));
             code = 1;
         }

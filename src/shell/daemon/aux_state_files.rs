@@ -51,7 +51,7 @@ impl AuxStateFiles {
     /// Starts a write. If that is not possible, returns its result at once.
     pub(super) fn save(&self, aux_state: AuxState, content: Arc<RawValue>) -> Option<Input> {
         let started = self.writers.get(&aux_state).is_some_and(|writer| writer.save(Content(content)));
-        (!started).then(|| Input::AuxStateSaved(aux_state, Err("its thread has ended".to_owned())))
+        (!started).then(|| Input::AuxStateSaved(aux_state, Err("the writer thread has stopped".to_owned())))
     }
 
     /// Returns the result of the next write; `None` if there are no files.

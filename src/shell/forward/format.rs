@@ -54,7 +54,7 @@ impl BodyFormat {
             Self::Webhook(Some(template)) => template.render(&message()).unwrap_or_else(|why| {
                 tracing::error!(
                     hint = "correct the template",
-                    "the event is posted without its template: {why}"
+                    "sending the plain event because the template failed: {why}"
                 );
                 Some(document.to_owned())
             }),

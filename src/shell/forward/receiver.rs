@@ -83,8 +83,7 @@ impl Header {
         };
         let (name, value) =
             text.expose().split_once(':').ok_or_else(|| bad("has no colon after its name"))?;
-        let name: HeaderName =
-            name.trim().parse().map_err(|_| bad("has a name that is not valid for a header"))?;
+        let name: HeaderName = name.trim().parse().map_err(|_| bad("has an invalid header name"))?;
         let header = Self { name, value: Secret::from(value.trim()) };
         header.read(env)?;
         Ok(header)
@@ -123,17 +122,17 @@ impl Endpoint {
         let hint = "write http://HOST:PORT/PATH or https://HOST/PATH, or point to it with env://NAME";
         let text = pointed_to(flag, given.expose(), env)?;
         let text = text.expose().trim();
-        let url = Url::parse(text).map_err(|error| bad(&format!("is not a valid address: {error}"), hint))?;
+        let url = Url::parse(text).map_err(|error| bad(&format!("is not a valid URL: {error}"), hint))?;
         let authority = text.split_once("://").and_then(|(_, rest)| rest.split(['/', '?', '#', '\\']).next());
         let authority = authority.filter(|authority| !authority.is_empty());
         let (scheme @ ("http" | "https"), Some(authority)) = (url.scheme(), authority) else {
-            return Err(bad("is not an http or https address", hint));
+            return Err(bad("is not an http or https URL", hint));
         };
         if let Some(place) = text.chars().position(char::is_whitespace) {
-            return Err(bad(&format!("is not a valid address: character {} is whitespace", place + 1), hint));
+            return Err(bad(&format!("is not a valid URL: character {} is whitespace", place + 1), hint));
         }
         if authority.contains('@') {
-            return Err(bad("has credentials in its address", login_hint));
+            return Err(bad("has credentials in its URL", login_hint));
         }
         let origin = format!("{scheme}://{}", printable(authority));
         let client =
@@ -285,10 +284,10 @@ fn date_ns(text: &str) -> Option<i64> {
 pub(super) fn in_words(error: reqwest::Error) -> String {
     let error = error.without_url();
     let mut cause: &(dyn Error + 'static) = &error;
-    let mut way = "it";
+    let mut way = "";
     loop {
         if cause.to_string().starts_with("tunnel error") {
-            way = "through the proxy, it";
+            way = " through the proxy";
         }
         // The source of an I/O error skips the error that it wraps.
         let wrapped = cause.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
@@ -302,11 +301,11 @@ pub(super) fn in_words(error: reqwest::Error) -> String {
     if cause.is::<rustls::Error>() {
         format!("TLS: {why}")
     } else if error.is_connect() {
-        format!("{way} cannot be reached: {why}")
+        format!("cannot connect{way} ({why})")
     } else if error.is_timeout() {
-        format!("no answer within {} s", ANSWER_MAX.as_secs())
+        format!("no response within {} s", ANSWER_MAX.as_secs())
     } else {
-        format!("it closed the connection: {why}")
+        format!("connection closed ({why})")
     }
 }
 
@@ -393,7 +392,7 @@ mod tests {
         for rest in ["HTTP/1.1 100 Continue\r\n\r\n", "X-Header: 1\r\n", "\0"] {
             let answer = answer_to("HTTP/1.1 102 Processing\r\n", rest).await;
             let Answer::None(why) = answer else { panic!("{rest:?}: {answer:?}") };
-            assert!(why.starts_with("it closed the connection"), "{rest:?}: {why}");
+            assert!(why.starts_with("connection closed"), "{rest:?}: {why}");
         }
     }
 }

@@ -47,7 +47,7 @@ impl Saver {
     pub(super) fn open(location: &StateLocation) -> Result<(Self, Option<SavedForward>), Failure> {
         let Some((file, held)) = StateFile::open(location)? else { return Ok((Self::default(), None)) };
         let path = file.path().to_owned();
-        tracing::debug!(file = %path.display(), "undelivered alerts are saved");
+        tracing::debug!(file = %path.display(), "saving undelivered alerts to the state file");
         let save_result = Arc::new(SaveResult::default());
         let (shared, of_thread) = (save_result.clone(), path.display().to_string());
         let saved = move |result: Result<(), String>| {
@@ -55,7 +55,7 @@ impl Saver {
             shared.done.fetch_add(1, Ordering::SeqCst);
             match result {
                 Err(why) if !failing => tracing::error!(
-                    hint = "check the disk and the directory; until this is fixed, a restart loses undelivered \
+                    hint = "check the disk and the directory. Until this is fixed, a restart loses undelivered \
                          alerts",
                     "the state file {of_thread} cannot be written: {why}"
                 ),

@@ -24,11 +24,12 @@ pub(super) fn receivers(config: &ForwardConfig, env: &Env) -> Result<Vec<HttpRec
     };
     let (templates, webhooks) = (config.templates.len(), options.webhooks.len());
     if templates > webhooks || (2..webhooks).contains(&templates) {
-        let hint = "give one template for all webhooks, or one for each in the same order; `none` stands for no template";
-        return bad(&format!("{templates} --webhook-template for {webhooks} --webhook"), hint);
+        let hint = "pass one template for all webhooks, or one for each in the same order. Use `none` \
+         for no template";
+        return bad(&format!("got {templates} --webhook-template for {webhooks} --webhook"), hint);
     }
     if config.pagerduty_url.is_some() && config.pagerduty.is_empty() {
-        return bad("--pagerduty-url is given without a key", "add --pagerduty KEY");
+        return bad("--pagerduty-url requires a PagerDuty key", "add --pagerduty KEY");
     }
     let mut given = Vec::new();
     for address in &options.alertmanagers {
@@ -56,8 +57,8 @@ pub(super) fn receivers(config: &ForwardConfig, env: &Env) -> Result<Vec<HttpRec
     }
     if given.is_empty() {
         return bad(
-            "no receiver is given",
-            "give --alertmanager http://HOST:9093, --slack URL, --pagerduty KEY or --webhook URL",
+            "no receiver is configured",
+            "pass --alertmanager http://HOST:9093, --slack URL, --pagerduty KEY or --webhook URL",
         );
     }
     let tls = trust(options.tls_ca.as_deref())?;
@@ -67,7 +68,7 @@ pub(super) fn receivers(config: &ForwardConfig, env: &Env) -> Result<Vec<HttpRec
         receivers.push(HttpReceiver::parse(format, address, headers, &tls, env).map_err(
             |failure| match place {
                 1 => failure,
-                _ => Failure::new(failure.kind(), format!("{failure} (address {place})"), failure.hint()),
+                _ => Failure::new(failure.kind(), format!("{failure} (URL {place})"), failure.hint()),
             },
         )?);
     }
@@ -82,7 +83,7 @@ fn routing_key(given: &Secret, env: &Env) -> Result<Secret, Failure> {
         return Err(Failure::new(
             FailureKind::Config,
             message,
-            "give the key of an Events API v2 integration",
+            "use the key of an Events API v2 integration",
         ));
     }
     Ok(key.into())

@@ -192,7 +192,7 @@ impl Subscriptions {
         let is_ours = *subject == self.inbox || (*operation == Operation::Publish && *subject == requests);
         if is_ours && !std::mem::replace(&mut self.denied, true) {
             let hint =
-                format!("allow this user to publish to {requests}, and subscribe to its --inbox-prefix");
+                format!("allow this user to publish to {requests}, and to subscribe to its --inbox-prefix");
             tracing::warn!(
                 subject,
                 hint,

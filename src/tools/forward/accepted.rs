@@ -5,9 +5,11 @@
 //! outdated state file has used its id twice. Only then is an event posted once more, under a key of its own.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::delivery_log::Delivered;
 use super::webhook::{Delivery, LANES_MAX};
 use crate::base::stamp::Stamp;
 
@@ -30,6 +32,12 @@ pub(super) struct AcceptedPost {
     /// Whether this process has received every event since then.
     #[serde(skip)]
     is_complete: bool,
+    /// Whether this process has delivered a critical event since the last resolution.
+    #[serde(skip)]
+    was_critical: bool,
+    /// The document that was posted; `None` after a restart.
+    #[serde(skip)]
+    pub(super) body: Option<Arc<str>>,
 }
 
 /// The last posts, by incident. An end is forgotten at once, unless it had a key of its own.
@@ -48,6 +56,18 @@ impl AcceptedPosts {
 
     pub(super) fn incidents(&self) -> impl Iterator<Item = &String> {
         self.0.keys()
+    }
+
+    /// Returns what to log for an accepted post, if anything. Call this before [`Self::record`].
+    pub(super) fn delivered(&self, delivery: &Delivery) -> Option<Delivered> {
+        let open = self.0.get(&delivery.lane).filter(|last| !last.is_end);
+        let was_critical = open.is_some_and(|open| open.was_critical);
+        let is_change = if delivery.is_end {
+            was_critical || (open.is_some() && !delivery.is_warning)
+        } else {
+            !was_critical && !delivery.is_warning
+        };
+        is_change.then(|| Delivered { is_resolution: delivery.is_end, summary: delivery.summary.clone() })
     }
 
     /// Records a post that was accepted, and was not marked as already over.
@@ -71,6 +91,8 @@ impl AcceptedPosts {
             earlier_seq,
             is_complete: before.is_complete && !delivery.has_gap,
             writer: before.writer,
+            was_critical: before.was_critical || delivery.is_critical_alert(),
+            body: Some(delivery.body.clone()),
         };
         if post.is_end && !post.has_own_key {
             return;

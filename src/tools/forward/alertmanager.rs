@@ -12,6 +12,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::AlertmanagerAlert;
+use super::delivery_log::Delivered;
 use super::identity::AlertIdentity;
 use super::notice::Annotations;
 use super::systems::Systems;
@@ -53,6 +54,10 @@ pub(super) struct PostedStates {
     taken: BTreeMap<AlertIdentity, (u64, Stamp)>,
     /// The alerts in the current post.
     on_the_way: Vec<(AlertIdentity, u64)>,
+    /// What to log if the current post is accepted.
+    to_log: BTreeMap<AlertIdentity, Delivered>,
+    /// For each alert whose delivery was logged, whether the last line was about its resolution.
+    logged_as_resolved: BTreeMap<AlertIdentity, bool>,
     /// The alerts of a refused post. One of them may have caused the refusal, so they are posted one by one.
     alone: BTreeSet<AlertIdentity>,
     /// The alerts whose own refusal was logged.
@@ -170,6 +175,10 @@ impl PostedStates {
             return None;
         }
         self.on_the_way = posted.iter().map(|alert| (alert.identity.clone(), alert.state)).collect();
+        self.to_log = posted
+            .iter()
+            .filter_map(|alert| Some((alert.identity.clone(), self.delivered(alert)?)))
+            .collect();
         // An end must be past on both clocks, and that of an open alert ahead on both.
         let skew_ns = self.skew_ns.unwrap_or(0);
         let shifted = |by_ns: i64| Stamp::at_wall(now.wall_ns().saturating_add(by_ns), now);
@@ -195,6 +204,27 @@ impl PostedStates {
         });
         // A list of strings can always be serialized.
         serde_json::to_string(&alerts.collect::<Vec<_>>()).ok()
+    }
+
+    /// Returns what to log once this state of an alert is accepted, if anything.
+    fn delivered(&self, alert: &AlertmanagerAlert) -> Option<Delivered> {
+        let is_resolution = alert.ended.is_some();
+        let is_repetition = self.logged_as_resolved.get(&alert.identity) == Some(&is_resolution);
+        if is_repetition || alert.is_foreign || !alert.identity.is_page() {
+            return None;
+        }
+        // A resolved alert keeps the summary that it had while it was firing.
+        let summary = alert.annotations.get("summary").cloned().unwrap_or_default();
+        let summary = if is_resolution { format!("the alert was \"{summary}\"") } else { summary };
+        Some(Delivered { is_resolution, summary })
+    }
+
+    /// Returns what to log for the post that has just been accepted.
+    pub(super) fn take_delivered(&mut self) -> Vec<Delivered> {
+        let delivered = std::mem::take(&mut self.to_log);
+        let states = delivered.iter().map(|(identity, post)| (identity.clone(), post.is_resolution));
+        self.logged_as_resolved.extend(states);
+        delivered.into_values().collect()
     }
 
     /// Records whether the current post was accepted.
@@ -250,6 +280,8 @@ impl PostedStates {
     pub(super) fn forget(&mut self, identity: &AlertIdentity) {
         self.on_the_way.retain(|(on_the_way, _)| on_the_way != identity);
         self.taken.remove(identity);
+        self.to_log.remove(identity);
+        self.logged_as_resolved.remove(identity);
         self.alone.remove(identity);
         self.logged.remove(identity);
         self.critical_since.remove(identity);

@@ -42,7 +42,7 @@ impl Forward {
         let mut lines = Vec::new();
         if crowded && !self.logged_full {
             let text = format!(
-                "more than {ALERTS_MAX} alerts are open: the least severe are not sent to Alertmanagers"
+                "more than {ALERTS_MAX} alerts are open, so the least severe are not sent to Alertmanager"
             );
             lines.push(Line::warn(text).hint("use --prefix to listen to fewer systems"));
         }

@@ -68,25 +68,22 @@ impl Answer {
     /// Returns the answer in words, and what to do about it.
     pub fn in_words(&self) -> (String, &'static str) {
         match self {
-            Self::None(why) => (why.clone(), "metawatch tries again until it works"),
+            Self::None(why) => (why.clone(), "retrying"),
             Self::Status { code: code @ 300..=399, .. } => (
-                format!("it answers {code}: redirects are not followed"),
-                "use the address that it redirects to",
+                format!("HTTP {code} (redirects are not followed)"),
+                "use the URL that the receiver redirects to",
             ),
             Self::Status { code: code @ (401 | 403 | 407), .. } => (
-                format!("it answers {code}: authentication failed"),
+                format!("HTTP {code} (authentication failed)"),
                 "check the credentials in --webhook-header or --alertmanager-header",
             ),
-            Self::Status { code: code @ (404 | 405), .. } => (
-                format!("it answers {code}: nothing accepts alerts at this address"),
-                "check the path of the address",
-            ),
+            Self::Status { code: code @ (404 | 405), .. } => {
+                (format!("HTTP {code}"), "check the path in the receiver's URL")
+            }
             Self::Status { code: code @ 400..=499, .. } => {
-                (format!("it answers {code}"), "check the receiver's own log")
+                (format!("HTTP {code}"), "check the receiver's log")
             }
-            Self::Status { code, .. } => {
-                (format!("it answers {code}"), "metawatch tries again until it works")
-            }
+            Self::Status { code, .. } => (format!("HTTP {code}"), "retrying"),
         }
     }
 }

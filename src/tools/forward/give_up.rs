@@ -72,7 +72,8 @@ impl Forward {
                 .collect();
             if !over.is_empty() {
                 let text = format!(
-                    "{} open alerts are resolved because no watcher has reported on them for too long",
+                    "closing {} open alerts without a confirmed recovery, because no watcher is \
+                     reporting on them",
                     over.len()
                 );
                 lines.push(Line::warn(text).hint("--keep sets how long they stay open"));

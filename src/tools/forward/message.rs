@@ -17,8 +17,8 @@ use crate::publish::event::summary_parts::{HEADLINE_MAX, clipped};
 
 /// The name of the alert that nobody is watching.
 pub(super) const QUIET: &str = "MetawatchQuiet";
-pub(super) const QUIET_ADVICE: &str = "check whether the NATS servers and the watchers are running, whether \
-    forward can reach them, and whether the watchers' log reports rejected credentials";
+pub(super) const QUIET_ADVICE: &str = "check that the NATS servers and the watchers are running, and that the \
+    forwarder can reach NATS. Also look for rejected credentials in the watchers' logs";
 /// The types of the documents that a webhook gets besides alert events.
 pub(super) const INCIDENT_TYPE: &str = "io.metawatch.forward.v1.incident";
 pub(super) const QUIET_TYPE: &str = "io.metawatch.forward.v1.quiet";
@@ -97,8 +97,7 @@ impl Message {
         let description = event["description"].as_str().map(sentence).or(is_cut.then_some(whole));
         // Watchers of 0.4.0 send no `impact` beside `local_impact`.
         let is_local = !event["local_impact"].is_null();
-        let impact = &event[if is_local { "local_impact" } else { "impact" }];
-        let [down, degraded] = affected(impact).map(|assets| sentence(&assets));
+        let [down, degraded] = affected(&event, is_local).map(|assets| sentence(&assets));
         let advice: Vec<Advice> = list("/advice")
             .filter(|_| state != "resolved")
             .filter_map(|advice| Advice::deserialize(advice).ok())
@@ -151,6 +150,14 @@ impl Message {
         message
     }
 
+    /// Whether this message has the same headline, unavailable streams and advice as `earlier`, in the same outage.
+    pub(super) fn repeats(&self, earlier: &Self) -> bool {
+        self.headline == earlier.headline
+            && self.down == earlier.down
+            && self.advice == earlier.advice
+            && self.event["flaps"] == earlier.event["flaps"]
+    }
+
     /// Returns the name of its section in the runbook. Some sections have no public cause, so only the event's own
     /// command names them.
     fn topic(&self) -> &str {
@@ -162,7 +169,9 @@ impl Message {
     fn lines(&self, is_over: bool) -> Vec<String> {
         let place =
             [("", &self.check), ("group ", &self.group), ("system ", &self.system), ("since ", &self.since)];
-        let because = shortened(&self.because.join("; "), SENTENCE_MAX);
+        let is_described = self.because.iter().all(|reason| self.description.contains(reason.as_str()));
+        let because =
+            if is_described { String::new() } else { shortened(&self.because.join("; "), SENTENCE_MAX) };
         let [down, degraded, then] = if is_over {
             ["Was down: ", "Was degraded: ", "At that time: "]
         } else {
@@ -237,7 +246,12 @@ pub(super) fn advised(advice: &Advice) -> String {
 }
 
 /// Returns what is down and what is degraded, as in `3 streams (APP/LOGS, APP/JOBS, …)`; empty for nothing.
-fn affected(impact: &Value) -> [String; 2] {
+fn affected(event: &Value, is_local: bool) -> [String; 2] {
+    // Right after a recovery, healthy streams look down because they are still electing a leader.
+    if event["state"] == "resolved" {
+        return Default::default();
+    }
+    let impact = &event[if is_local { "local_impact" } else { "impact" }];
     let Ok(AssetImpact { streams, consumers, complete, worst, .. }) = AssetImpact::deserialize(impact) else {
         return Default::default();
     };

@@ -192,7 +192,13 @@ impl Notice {
         let peer = (incident.name != "_").then_some(incident.name.as_str());
         let about = peer.map_or_else(|| format!("group {}", incident.group), str::to_owned);
         let title = check::by_code(&incident.check).map_or(incident.check.as_str(), |check| check.title);
-        let headline = printable(&format!("{about}: {title}, {}", incident.state.as_str())).into_owned();
+        let headline = match (incident.check.as_str(), incident.state) {
+            (code::META_001, State::Suspected) => format!("{about} may be offline"),
+            (_, State::Suspected) => format!("possible {title} for {about}"),
+            (_, State::Firing) => format!("{title} is firing for {about}"),
+            (_, State::Resolved) => format!("{title} is resolved for {about}"),
+        };
+        let headline = printable(&headline).into_owned();
         let (name, server) = (system_name(heartbeat), peer.map(printable));
         let summary = SummaryParts {
             system: &name,
@@ -227,8 +233,7 @@ impl Notice {
     pub(super) fn of_given_up(known: &ActiveIncident, open: &OpenIncident, name: &str, now: Stamp) -> Self {
         let ActiveIncident { incident, seq, check, group, .. } = known;
         let about = open.identity.peer.clone().unwrap_or_else(|| format!("group {group}"));
-        let headline =
-            format!("{about}: {check} is closed without a known recovery, because nobody is watching");
+        let headline = format!("recovery not confirmed. Monitoring is down, so {check} expired for {about}");
         let id = format!("{incident}.{seq}.resolved");
         let document = IncidentDocument {
             kind: INCIDENT_TYPE,
@@ -290,7 +295,7 @@ impl Notice {
         let identity = AlertIdentity::new(code::META_006, Severity::Critical, group, None, system.as_deref());
         let incident = identity.quorum_key();
         let id = format!("{incident}.resolved.{}", now.wall_ns() / 1_000_000);
-        let summary = format!("the meta group {group} has a quorum");
+        let summary = format!("meta group {group} has a quorum");
         let body = json!({
             "id": id, "incident": incident, "check": code::META_006, "state": State::Resolved, "summary": summary,
         });
@@ -307,15 +312,14 @@ impl Notice {
     /// Creates the notice that a system has long been silent while another one is heard.
     pub(super) fn of_gone(gap: HeartbeatGap, last: Stamp, now: Stamp) -> Self {
         let lasted = human_duration(now.since(last));
-        let summary =
-            format!("not watched for {lasted}, probably renamed or removed: another system is watched");
+        let summary = format!("no heartbeats for {lasted}. This system was probably renamed or removed");
         Self::about_quiet(gap, State::Resolved, &summary, now, now)
     }
 
     /// Creates a test. It looks like a critical alert about a peer, so that an Alertmanager sends it to the
     /// same people.
     pub(super) fn of_test(now: Stamp) -> Self {
-        let summary = "this is a test of metawatch: nothing is wrong";
+        let summary = "this is a test alert from metawatch. No action is needed";
         let id = format!("test.{}", now.wall_ns() / 1_000_000);
         let document = QuietDocument {
             kind: TEST_TYPE,

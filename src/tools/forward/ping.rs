@@ -50,15 +50,17 @@ impl PingSchedule {
             return (false, None);
         }
         if forward.deaf {
-            let text = "pings stop: this user may not subscribe to heartbeats, so nobody would be paged if all servers \
-                        or watchers failed";
+            let text = "pausing pings: this user has no permission to subscribe to heartbeats, so \
+             nobody would be paged if all servers or watchers failed";
             let line = Line::error(text.to_owned()).hint("allow the subscription, and restart the forwarder");
             return self.withhold(Withheld::HeartbeatsDenied, line);
         }
         match forward.longest_wait(now) {
             Some((since, receiver)) if now.since(since) >= WAIT_MAX => {
-                let text = format!("pings stop: a critical notification has waited a minute for {receiver}");
-                let line = Line::error(text).hint("repair the receiver; the pings then resume by themselves");
+                let text =
+                    format!("pausing pings: {receiver} has not accepted a critical alert for 1 minute");
+                let line =
+                    Line::error(text).hint("fix the receiver, and the pings will resume automatically");
                 return self.withhold(Withheld::NotificationWaiting, line);
             }
             // Waiting times are not saved, so this notification may have been waiting since long before a restart.
@@ -66,7 +68,7 @@ impl PingSchedule {
             Some(_) | None => {}
         }
         (self.due_at, self.has_pinged) = (now.plus(INTERVAL), true);
-        (true, self.withheld.take().map(|_| Line::warn("pings resume")))
+        (true, self.withheld.take().map(|_| Line::warn("resuming pings")))
     }
 
     /// Skips the ping, and returns the line to log only if the reason is new.
@@ -79,10 +81,10 @@ impl PingSchedule {
         let service = &self.service;
         match (std::mem::replace(&mut self.is_failing, outcome.is_err()), outcome) {
             (false, Err(why)) => Some(
-                Line::error(format!("{service} does not accept pings: {why}"))
-                    .hint("check --ping-url and the service; notifications are not affected"),
+                Line::error(format!("{service} is not accepting pings: {why}"))
+                    .hint("check --ping-url and the service. Notifications are not affected"),
             ),
-            (true, Ok(())) => Some(Line::warn(format!("{service} accepts pings again"))),
+            (true, Ok(())) => Some(Line::warn(format!("{service} is accepting pings again"))),
             (false, Ok(())) | (true, Err(_)) => None,
         }
     }
@@ -97,10 +99,10 @@ impl PingSchedule {
 pub(crate) fn outcome(status: u16, body: &[u8]) -> Result<(), String> {
     match status {
         // healthchecks.io responds like this to a UUID that it does not know.
-        200 if body.trim_ascii() == b"OK (not found)" => Err("it has no check with this URL".to_owned()),
+        200 if body.trim_ascii() == b"OK (not found)" => Err("no check exists for this URL".to_owned()),
         200..=299 => Ok(()),
-        300..=399 => Err(format!("it answers {status}: redirects are not followed")),
-        _ => Err(format!("it answers {status}")),
+        300..=399 => Err(format!("HTTP {status} (redirects are not followed)")),
+        _ => Err(format!("HTTP {status}")),
     }
 }
 

@@ -9,7 +9,7 @@ use super::answer::{Answer, Meaning};
 use super::identity::AlertIdentity;
 use super::systems::Systems;
 use super::webhook::{Delivery, RefusalEffect, WebhookQueue};
-use super::{AlertmanagerAlert, ReceiverKind};
+use super::{AlertmanagerAlert, ReceiverKind, chat};
 use crate::base::name::printable;
 use crate::base::stamp::Stamp;
 use crate::watcher::daemon::Line;
@@ -118,7 +118,16 @@ impl Receiver {
                 posted.next(alerts, systems, now).map(|body| (None, body.into()))
             }
             ReceiverBacklog::Events(queue) => {
-                let post = queue.next(systems, now).map(|delivery| (Some(delivery.id), delivery.body));
+                let mut next = queue.next(systems, now);
+                while self.audience == ReceiverAudience::Chat
+                    && next
+                        .as_ref()
+                        .is_some_and(|next| chat::is_redundant(next, queue.is_over(), &self.accepted))
+                {
+                    queue.skip(now);
+                    next = queue.next(systems, now);
+                }
+                let post = next.map(|delivery| (Some(delivery.id), delivery.body));
                 // A chat shows the end like any other. Nothing there closes.
                 self.is_already_over = queue.is_over()
                     || (self.audience == ReceiverAudience::Program && queue.has_begun_again());
@@ -132,6 +141,7 @@ impl Receiver {
     /// Handles the answer to the current post.
     pub(super) fn handle_answer(&mut self, answer: &Answer, now: Stamp) -> Vec<Line> {
         let meaning = answer.meaning();
+        let mut delivered = None;
         let is_repeated = |delivery: &Delivery| {
             if self.is_already_over {
                 self.accepted.record_already_over(delivery);
@@ -140,12 +150,16 @@ impl Receiver {
             // Only a program looks at the keys.
             let is_repeated =
                 self.audience == ReceiverAudience::Program && self.accepted.needs_own_key(delivery);
+            delivered = self.accepted.delivered(delivery);
             self.accepted.record(delivery, now);
             is_repeated
         };
         let mut lines = Vec::new();
         match (&mut self.backlog, meaning) {
-            (ReceiverBacklog::States(posted), Meaning::Taken) => posted.done(true, now),
+            (ReceiverBacklog::States(posted), Meaning::Taken) => {
+                posted.done(true, now);
+                lines.extend(posted.take_delivered().iter().map(|post| post.log_line(&self.name)));
+            }
             (ReceiverBacklog::States(posted), Meaning::Later(_) | Meaning::Misdirected) => {
                 posted.done(false, now)
             }
@@ -159,6 +173,7 @@ impl Receiver {
                 lines.extend(refusal.and_then(|refusal| self.refused_event(&refusal, answer)));
             }
         }
+        lines.extend(delivered.map(|post| post.log_line(&self.name)));
         (self.failures, self.again_at) = match meaning {
             Meaning::Taken | Meaning::Refused => (0, None),
             Meaning::Later(_) | Meaning::Misdirected => {
@@ -174,8 +189,7 @@ impl Receiver {
         let [check, peer] = [identity.check.code(), identity.peer.as_deref()].map(Option::unwrap_or_default);
         let about = format!("{check} {peer}");
         let (why, hint) = answer.in_words();
-        let text =
-            format!("{} refuses the alert {} (posted again later): {why}", self.name, about.trim_end());
+        let text = format!("{} rejected alert {} (will retry): {why}", self.name, about.trim_end());
         Line::error(text).hint(hint)
     }
 
@@ -186,11 +200,11 @@ impl Receiver {
         let (name, id) = (&self.name, printable(id));
         let text = match (again, replaced) {
             (_, true) => format!(
-                "{name} refuses the event {id}; it is dropped, and the next one of its incident is posted: \
+                "{name} rejected event {id} (skipping to the incident's next event): \
                  {why}"
             ),
             (false, false) => {
-                format!("{name} refuses the event {id} (posted again later): {why}")
+                format!("{name} rejected event {id} (will retry): {why}")
             }
             (true, false) => return None,
         };
@@ -205,13 +219,13 @@ impl Receiver {
             Meaning::Refused => {}
             Meaning::Taken => {
                 if self.logged.take().is_some() {
-                    lines.push(Line::warn(format!("{name} accepts alerts again")));
+                    lines.push(Line::warn(format!("{name} is accepting alerts again")));
                 }
             }
             Meaning::Later(_) | Meaning::Misdirected => {
                 let (why, hint) = answer.in_words();
                 if self.logged.as_deref() != Some(why.as_str()) {
-                    let text = format!("{name} does not accept alerts, so they are queued: {why}");
+                    let text = format!("{name} is not accepting alerts, so they are queued: {why}");
                     lines.push(Line::error(text).hint(hint));
                     self.logged = Some(why);
                 }
@@ -221,8 +235,7 @@ impl Receiver {
             && queue.dropped > self.logged_dropped
         {
             self.logged_dropped = queue.dropped;
-            let text =
-                format!("{name}: {} events were dropped, because too many were waiting", queue.dropped);
+            let text = format!("{name}: {} events were dropped, because the queue was full", queue.dropped);
             lines
                 .push(Line::error(text).hint("fix the receiver, or use --prefix to listen to fewer systems"));
         }

@@ -277,15 +277,13 @@ impl Forward {
         }
         let mut lines = Vec::new();
         if taken_up > 0 {
-            let text = format!("{taken_up} events from before the restart are posted now");
+            let text = format!("sending {taken_up} events from before the restart");
             lines.push(Line::info(text));
         }
         for (name, left) in by_name {
             let left: usize = left.iter().map(Vec::len).sum();
             if left > 0 {
-                let text = format!(
-                    "{left} waiting events for {name} are dropped: it is no longer one of the receivers"
-                );
+                let text = format!("dropping {left} queued events for {name}, which is no longer a receiver");
                 lines.push(Line::warn(text));
             }
         }

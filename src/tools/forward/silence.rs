@@ -59,8 +59,8 @@ impl Forward {
         system.last_beat_ms = Some(sent_ns / 1_000_000);
         lines.extend(self.forget_systems(&heartbeat.system, now));
         if learned.too_many {
-            let text = "too many systems publish on these subjects: not all of them are followed".to_owned();
-            lines.push(Line::warn(text).hint("use --prefix to listen to fewer"));
+            let text = "too many systems publish on these subjects, so some are ignored".to_owned();
+            lines.push(Line::warn(text).hint("use --prefix to listen to fewer systems"));
         }
         if let Some(other_sender) = &learned.other_sender {
             lines.push(Line::warn(crate::present::report::lines::other_sender(other_sender)));
@@ -173,8 +173,10 @@ impl Forward {
                     since.map(|_| last),
                     now.since(last),
                 );
-                Line::error(text)
-                    .hint("check whether a watcher is running; open alerts stay open until one is back")
+                Line::error(text).hint(
+                    "check that a watcher is running. Open alerts stay open until one is back or \
+                     --keep expires",
+                )
             } else {
                 let usual = "check the servers, the network and the credentials with metawatch doctor";
                 Line::error(cause.headline(&self.host))

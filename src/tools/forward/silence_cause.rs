@@ -1,7 +1,11 @@
 //! Why the forwarder learns nothing about a system: it has no connection, no watcher runs, or the watcher is blind.
 
+use crate::base::name::elided;
 use crate::base::rejection::Rejection;
 use crate::publish::event::Heartbeat;
+
+/// The longest host name in a headline, which leaves room for the words after it.
+const HOST_MAX: usize = 32;
 
 /// The state of the connection to NATS.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -56,29 +60,34 @@ impl SilenceCause {
 
     /// Returns the words of the page. `host` is that of the forwarder, or empty.
     pub(crate) fn headline(self, host: &str) -> String {
-        let forward = if host.is_empty() { "forward".to_owned() } else { format!("forward on {host}") };
+        let forwarder = if host.is_empty() {
+            "the forwarder".to_owned()
+        } else {
+            format!("the forwarder on {}", elided(host, HOST_MAX))
+        };
+        let rejected = |rejection: Rejection, client: &str| match rejection {
+            Rejection::ByAll => format!("monitoring is down. {}", rejection.headline(client)),
+            Rejection::BySome => rejection.headline(client),
+        };
         match self {
             Self::NoHeartbeats(LinkState::Up) => {
-                "nobody is watching: no heartbeats arrive from metawatch".to_owned()
+                "monitoring is down. No heartbeats from any watcher".to_owned()
             }
             Self::NoHeartbeats(LinkState::Lost) => {
-                format!("no server can be reached: all are down, or {forward} is cut off")
+                format!("{forwarder} cannot reach any NATS server. All may be down")
             }
             Self::NoHeartbeats(LinkState::NotAdmitted) => {
-                format!("no server can be reached: all are down, or {forward} cannot connect")
+                format!("{forwarder} cannot connect to any NATS server. All may be down")
             }
-            Self::NoHeartbeats(LinkState::Rejected(rejection)) => rejection.headline(&forward),
-            // In the past tense, because no further heartbeat may tell whether the servers still answer.
-            Self::WatcherRejected(Rejection::ByAll) => {
-                "nobody is watching: the servers rejected the credentials of the watcher".to_owned()
-            }
-            Self::WatcherRejected(rejection @ Rejection::BySome) => rejection.headline("the watcher"),
+            Self::NoHeartbeats(LinkState::Rejected(rejection)) => rejected(rejection, &forwarder),
+            Self::WatcherRejected(rejection) => rejected(rejection, "the watcher"),
             Self::WatcherDenied => {
-                "the watcher sees nothing: its user has no permission to query the servers".to_owned()
+                "monitoring is down. The watcher has no permission to query the servers".to_owned()
             }
-            Self::NoAnswers => "the watcher sees nothing: no server answers its requests".to_owned(),
+            Self::NoAnswers => "no server is responding to the watcher".to_owned(),
             Self::NoMembers => {
-                "the watcher sees no meta group: JetStream is off, or its servers do not answer".to_owned()
+                "the watcher sees no meta group. JetStream is disabled, or its servers are not responding"
+                    .to_owned()
             }
         }
     }

@@ -40,7 +40,7 @@ impl BodyTemplate {
         let mut is_empty = true;
         for (kind, document) in samples() {
             let body = template.render(&Message::of(&document));
-            is_empty &= body.map_err(|why| format!("{why} (tried with {kind})"))?.is_none();
+            is_empty &= body.map_err(|why| format!("{why} (when rendering {kind})"))?.is_none();
         }
         if is_empty {
             return Err("it renders nothing, even for a critical alert".to_owned());
@@ -135,7 +135,7 @@ fn samples() -> [(&'static str, String); 6] {
     [
         ("a critical alert", event("firing", "critical")),
         ("a warning", event("firing", "warning")),
-        ("a suspicion", event("suspected", "warning")),
+        ("a suspected alert", event("suspected", "warning")),
         ("a resolved alert", event("resolved", "critical")),
         ("missing heartbeats", quiet.body.to_string()),
         ("a test", Notice::of_test(now).body.to_string()),

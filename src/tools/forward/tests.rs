@@ -16,7 +16,9 @@ use crate::publish::event::heartbeat::ActiveIncident;
 use crate::publish::event::{AlertEvent, Heartbeat};
 use crate::watcher::daemon::Line;
 
+mod chat;
 mod cuts;
+mod delivery_log;
 mod gaps;
 mod healing;
 mod only_critical;
@@ -77,7 +79,9 @@ struct Stage {
     posts: Vec<(u64, Post)>,
     /// The keys of the posts whose incident was over.
     over: Vec<String>,
+    /// The log, except for `deliveries`.
     lines: Vec<String>,
+    deliveries: Vec<String>,
 }
 
 impl Stage {
@@ -88,11 +92,24 @@ impl Stage {
     fn with(kinds: &[ReceiverKind], rules: ForwardRules) -> Self {
         let receivers = kinds.iter().enumerate().map(|(number, kind)| (*kind, format!("receiver {number}")));
         let forward = Forward::new(receivers.collect(), rules, at(0));
-        Self { forward, now: 0, posts: Vec::new(), over: Vec::new(), lines: Vec::new() }
+        Self {
+            forward,
+            now: 0,
+            posts: Vec::new(),
+            over: Vec::new(),
+            lines: Vec::new(),
+            deliveries: Vec::new(),
+        }
     }
 
     fn tell(&mut self, lines: Vec<Line>) {
-        self.lines.extend(lines.into_iter().map(|line| format!("{} ({})", line.text, line.hint)));
+        for line in lines {
+            if line.text.starts_with("delivered ") {
+                self.deliveries.push(line.text);
+            } else {
+                self.lines.push(format!("{} ({})", line.text, line.hint));
+            }
+        }
     }
 
     fn event(&mut self, incident: &str, seq: u64, state: State) {

@@ -68,7 +68,7 @@ pub(super) struct Delivery {
 }
 
 impl Delivery {
-    fn is_critical_alert(&self) -> bool {
+    pub(super) fn is_critical_alert(&self) -> bool {
         !self.is_warning && !self.is_end
     }
 }
@@ -283,6 +283,17 @@ impl WebhookQueue {
         (first.id, first.body) = with_own_id(&first.id, &first.body, now);
         first.has_own_key = true;
         self.bytes += first.body.len();
+    }
+
+    /// Removes the current event without posting it.
+    pub(super) fn skip(&mut self, now: Stamp) {
+        let Some(name) = self.on_the_way.take() else { return };
+        if let Some(lane) = self.lanes.get_mut(&name)
+            && lane.waiting.front().is_some_and(Delivery::is_critical_alert)
+        {
+            lane.update_wait_after_delivery(now);
+        }
+        self.pop(&name);
     }
 
     /// Removes the first event of a lane.

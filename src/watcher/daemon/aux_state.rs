@@ -54,7 +54,9 @@ impl Daemon {
             Ok(content) if content.get().len() <= AUX_STATE_BYTES_MAX => {
                 return self.coordinator.keep_aux_state(aux_state, content.into());
             }
-            Ok(content) => format!("{} bytes are more than {AUX_STATE_BYTES_MAX}", content.get().len()),
+            Ok(content) => {
+                format!("{} bytes exceeds the limit of {AUX_STATE_BYTES_MAX}", content.get().len())
+            }
             Err(error) => error.to_string(),
         };
         self.lines.push(Line::warn(format!("cannot save or share the {}: {why}", aux_state.name())));

@@ -153,7 +153,7 @@ impl Coordinator {
                 self.election.set_denied(true);
                 let right = if *publish { "publish" } else { "subscribe" };
                 self.warn_isolated(
-                    &format!("add \"{}*\" to the user's permissions to {right}", self.subjects),
+                    &format!("add \"{}*\" to the user's {right} permissions", self.subjects),
                     lines,
                 );
             }
@@ -181,7 +181,7 @@ impl Coordinator {
         self.other_versions += 1;
         if !std::mem::replace(&mut self.warned_other_version, true) {
             let text = format!(
-                "the watcher {name} has a version that is not compatible with this one: alerts may be \
+                "watcher {name} is running an incompatible version, so alerts may be \
                  duplicated"
             );
             lines.push(Line::warn(text).hint("upgrade all watchers of the system"));
@@ -190,8 +190,8 @@ impl Coordinator {
 
     fn warn_isolated(&mut self, hint: &str, lines: &mut Vec<Line>) {
         if !std::mem::replace(&mut self.warned_isolated, true) {
-            let text = "cannot hear other watchers: this one sends alerts as if it were alone. If others \
-                are running, alerts are duplicated";
+            let text = "cannot communicate with other watchers, so this one is sending alerts on its \
+             own. If others are running, alerts will be duplicated";
             lines.push(Line::warn(text).hint(hint));
         }
     }
@@ -215,8 +215,10 @@ impl Coordinator {
                 refused
             }
             StateUpdate::Merge(state) => {
-                let text =
-                    format!("the watcher {sender} was active at the same time: its incidents are taken over");
+                let text = format!(
+                    "taking over the incidents of watcher {sender}, which was active at the \
+                     same time"
+                );
                 lines.push(Line::info(text));
                 Self::merge(state, pipeline, outbox, now)
             }
@@ -224,14 +226,14 @@ impl Coordinator {
         if let Some(other) = pipeline.take_other_system() {
             let own = pipeline.system().unwrap_or("none");
             let text = format!(
-                "the watcher {sender} calls this system {other}, not {own}: subscribers see two systems"
+                "watcher {sender} calls this system {other}, not {own}, so subscribers see two systems"
             );
             let hint = "give all watchers of a system the same --system, or none";
             lines.push(Line::warn(text).hint(hint));
         }
         if refused > 0 {
             lines.push(Line::warn(format!(
-                "{refused} invalid entries in the state of the watcher {sender} are ignored"
+                "ignoring {refused} invalid entries in the state from watcher {sender}"
             )));
         }
         true
@@ -281,7 +283,7 @@ impl Coordinator {
         let sees_servers = self.blind_epochs < BLIND_EPOCHS && !self.stuck && !mute;
         let role = self.election.tick(sees_servers, now);
         if self.election.is_isolated(now) {
-            let hint = "a server or a gateway in between does not pass their messages on, or the connection \
+            let hint = "a server or gateway is not forwarding their messages, or the connection \
                         has echo disabled";
             self.warn_isolated(hint, lines);
         }
@@ -321,20 +323,18 @@ impl Coordinator {
         let watchers = self.election.watchers();
         let was_silent = matches!(before, Role::Standby | Role::Reserve);
         match self.role {
-            Role::Active if watchers > 1 => {
-                Some(Line::info(format!("this watcher is the active one of {watchers}")))
-            }
+            Role::Active if watchers > 1 => Some(Line::info(format!("became active ({watchers} watchers)"))),
             Role::Standby | Role::Reserve if !was_silent && before != Role::Candidate => {
-                let at = self.election.active_server(now).map(|server| format!(" at {}", printable(server)));
+                let at = self.election.active_server(now).map(|server| format!(" on {}", printable(server)));
                 let at = at.unwrap_or_default();
-                Some(Line::info(format!("the watcher {active}{at} is active; this one stands by")))
+                Some(Line::info(format!("standing by (the active watcher is {active}{at})")))
             }
             Role::Reserve => {
                 Some(Line::debug("this watcher is in reserve, and takes over only if the standbys fail too"))
             }
             // A frozen server or a lost connection has log lines of its own.
             Role::Joining if before == Role::Active && watchers > 1 => Some(Line::warn(
-                "this watcher lost contact with the others, and listens before it sends alerts again",
+                "lost contact with the other watchers, pausing alerts until the next election",
             )),
             Role::Joining | Role::Standby | Role::Candidate | Role::Active => None,
         }
@@ -455,12 +455,12 @@ impl Daemon {
 fn line_of_notice(notice: Notice) -> Line {
     match notice {
         Notice::WithoutHeartbeats(name) => Line::warn(format!(
-            "the active watcher {name} sends no heartbeats: another one takes over"
+            "the active watcher {name} is not sending heartbeats, so another will take over"
         ))
-        .hint("check whether that watcher hangs, or whether something else is publishing under its name"),
+        .hint("check whether that watcher is hung, or whether something else is publishing under its name"),
         Notice::Resigned => Line::warn(
-            "this watcher sees no servers, cannot send alerts or cannot save its state: another one takes \
-             over",
+            "handing over to another watcher, because this one cannot reach the servers, send alerts or \
+             save its state",
         ),
     }
 }

@@ -156,12 +156,12 @@ impl Dispatcher {
         }
         if link.up && link.max_payload < MESSAGE_NEEDED && !std::mem::replace(&mut self.warned_small, true) {
             let text = format!(
-                "the server accepts messages of at most {} bytes: alert events and heartbeats are shortened, \
+                "the server's max_payload is only {} bytes, so alert events and heartbeats are shortened, \
                  and dropped if they still do not fit",
                 link.max_payload
             );
             let hint =
-                format!("raise max_payload of the servers that receive alerts to at least {MESSAGE_NEEDED}");
+                format!("raise max_payload on the servers that receive alerts to at least {MESSAGE_NEEDED}");
             lines.push(Line::error(text).hint(hint));
         }
         self.link = link;
@@ -229,7 +229,7 @@ impl Dispatcher {
         match outcome {
             Stored::Done => {
                 if self.outbox.failures(place) > 0 && self.logged.take().is_some() {
-                    lines.push(Line::warn("alert events are stored again"));
+                    lines.push(Line::warn("alert events are being stored again"));
                 }
                 self.outbox.arrived(place, generation);
                 self.alerts.succeeded();
@@ -243,8 +243,7 @@ impl Dispatcher {
                 let pause = (PAUSE_MIN * 2_u32.pow(doublings)).min(PAUSE_MAX);
                 self.outbox.park(place, now.plus(pause), refused);
                 if self.logged.as_deref() != Some(reason.as_str()) {
-                    let text =
-                        format!("alert events are not stored: {reason}; they stay queued and are sent again");
+                    let text = format!("cannot store alert events (will retry): {reason}");
                     lines.push(Line::error(text).hint(hint));
                     self.logged = Some(reason);
                 }
@@ -261,17 +260,20 @@ impl Dispatcher {
         let (gate, what) = if rest.starts_with("alert.") {
             self.outbox.requeue_in_flight();
             self.busy = false;
-            (&mut self.alerts, "if no other watcher can send alerts, they are sent again every minute")
+            (&mut self.alerts, "Retrying every minute, unless another watcher can send the alerts")
         } else if rest.starts_with("critical.") {
             // Only the copy is lost: the event itself is published on its own subject.
             if !std::mem::replace(&mut self.warned_critical, true) {
-                let text = format!("this user may not publish on {subject}: its subscribers receive nothing");
-                let hint = format!("add \"{}.>\" to the user's permissions to publish", self.prefix);
+                let text = format!(
+                    "this user has no permission to publish to {subject}, so its \
+                 subscribers receive nothing"
+                );
+                let hint = format!("add \"{}.>\" to the user's publish permissions", self.prefix);
                 lines.push(Line::warn(text).hint(hint));
             }
             return;
         } else if rest == "heartbeat" {
-            (&mut self.heartbeats, "subscribers cannot see whether this watcher is alive")
+            (&mut self.heartbeats, "Subscribers cannot tell whether this watcher is running")
         } else {
             return;
         };
@@ -283,7 +285,10 @@ impl Dispatcher {
                  --prefix",
                 self.prefix
             );
-            lines.push(Line::error(format!("this user may not publish on {subject}: {what}")).hint(hint));
+            lines.push(
+                Line::error(format!("this user has no permission to publish to {subject}. {what}"))
+                    .hint(hint),
+            );
         }
     }
 
@@ -402,7 +407,7 @@ impl Dispatcher {
     pub fn log_losses(&mut self, lines: &mut Vec<Line>) {
         let dropped = self.outbox.dropped();
         for (id, loss) in self.outbox.take_losses() {
-            lines.push(Line::warn(format!("alert event {id} is dropped: {loss}; {dropped} so far")));
+            lines.push(Line::warn(format!("dropped alert event {id} ({dropped} so far): {loss}")));
         }
     }
 

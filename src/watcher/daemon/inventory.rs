@@ -41,8 +41,9 @@ impl Daemon {
     pub(super) fn take_health(&mut self, answers: HealthAnswers, now: Stamp) {
         for (run, answer) in answers.iter().flatten() {
             let failure = answer.check.as_ref().err();
-            self.lines
-                .extend(failure.map(|why| Line::debug(format!("no health check of server {run}: {why}"))));
+            self.lines.extend(
+                failure.map(|why| Line::debug(format!("cannot check the health of server {run}: {why}"))),
+            );
         }
         self.pipeline.keeper().health_checked(answers, now);
     }

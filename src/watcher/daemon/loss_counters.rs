@@ -91,48 +91,47 @@ impl LossKind {
     fn words(self) -> (&'static str, &'static str) {
         match self {
             Self::PeerMessages => (
-                "messages on the subjects of the watchers are invalid, or too many",
+                "dropped invalid or excess messages on the watchers' subjects",
                 "allow only metawatch to publish on <prefix>.watcher.*",
             ),
             Self::Disbelieved => (
-                "messages of other watchers are rejected",
+                "rejected messages from other watchers",
                 "allow only metawatch to publish on <prefix>.watcher.*, and use one version everywhere",
             ),
             Self::Requests => (
-                "requests to the micro service are refused, or cannot be answered",
-                "check who sends them: there are too many, or their answers are too large",
+                "requests to the micro service were rejected or failed",
+                "look for a client that sends too many requests, or whose responses are too large",
             ),
             Self::Replies => (
-                "too many messages from servers, some were lost: missing replies are ignored in those polls",
-                "give this process more CPU, or look for servers that send too many answers",
+                "dropped excess messages from servers, so missing replies are ignored in those polls",
+                "give this process more CPU, or look for servers that send too many replies",
             ),
             Self::Unreadable => (
-                "replies or events of servers cannot be read",
-                "metawatch view lists them; any user of the system account can answer",
+                "cannot parse some server replies or events",
+                "`metawatch view` lists them. Any user in the system account could have sent them",
             ),
             Self::Questions => ("requests to the servers could not be sent", ""),
             Self::FollowUps => ("replies to follow-up requests are too large or cannot be read", ""),
             Self::ConnectionEvents => (
-                "too many errors on the connection, some were lost: missing permissions, slow consumers, \
-                 others",
-                "check the log of the server",
+                "too many connection errors to log, such as permissions violations or slow consumers",
+                "check the server's log",
             ),
-            Self::Heartbeats => ("heartbeats could not be sent", "check the connection for alerts"),
+            Self::Heartbeats => ("heartbeats could not be sent", "check the alert connection"),
             Self::Shortened => (
-                "alert events are shortened to fit the server's max_payload",
-                "raise max_payload of the servers that receive alerts",
+                "alert events were shortened to fit the server's max_payload",
+                "raise max_payload on the servers that receive alerts",
             ),
             Self::Alerts => (
-                "too many open alerts: some alerts of the groups that have the most are not followed",
-                "check with metawatch view whether all groups are real: any user of the system account can \
+                "too many open alerts, so some are not tracked in the meta groups that have the most",
+                "check that every group in `metawatch view` is real, because any user in the system account can \
                  fake one",
             ),
             Self::SavedEntries => {
-                ("invalid entries in a saved state, or in that of another watcher, are ignored", "")
+                ("ignored invalid entries in the state file or in another watcher's state", "")
             }
             Self::Unsynced => (
-                "the saved state may not survive a power failure: the disk does not confirm writes",
-                "check the disk of the state file",
+                "the saved state may not survive a power failure, because syncing it to disk failed",
+                "check the disk that holds the state file",
             ),
             Self::Recorded => (
                 "polls or payloads are missing from the recording",
@@ -190,7 +189,7 @@ impl LossCounters {
             }
             let (what, hint) = kind.words();
             let (more, total) = (count.total - count.logged, count.total);
-            lines.push(Line::warn(format!("{what} ({more} more, {total} in all)")).hint(hint));
+            lines.push(Line::warn(format!("{what} ({more} more, {total} in total)")).hint(hint));
             (count.logged, count.logged_at) = (total, Some(now));
         }
     }

@@ -104,12 +104,12 @@ impl Persistence {
     fn fail(&mut self, why: &str, lines: &mut Vec<Line>) {
         if !std::mem::replace(&mut self.failing, true) {
             let text = format!(
-                "cannot save the state: {why}; monitoring continues, but a restart would lose the open \
+                "cannot save the state: {why}. Monitoring continues, but a restart would lose the open \
                  incidents"
             );
             lines.push(
                 Line::error(text)
-                    .hint("free disk space or fix the file; metawatch tries again after every poll"),
+                    .hint("free disk space or fix the file. The write is retried after every poll"),
             );
         }
     }

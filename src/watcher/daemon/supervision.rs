@@ -39,7 +39,7 @@ pub struct Progress {
 impl Progress {
     /// The progress of a watcher that is looking for its first server.
     pub fn connecting() -> Self {
-        let status = "looking for a server; if none is found, the log says why".to_owned();
+        let status = "connecting to NATS (see the log for errors)".to_owned();
         Self { ready: false, works: true, stopping: false, status }
     }
 }
@@ -55,7 +55,7 @@ impl Daemon {
             (Role::Standby, Some(seen)) => format!("standby; {seen}"),
             (Role::Joining | Role::Candidate | Role::Active, Some(seen)) => seen.to_owned(),
             (Role::Standby | Role::Joining | Role::Candidate | Role::Active, None) => {
-                "connected; nothing seen yet".to_owned()
+                "connected, waiting for the first poll".to_owned()
             }
         };
         Progress {

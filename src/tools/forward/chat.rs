@@ -1,0 +1,24 @@
+//! Which queued events a chat can do without, because its readers would learn nothing from them.
+//!
+//! This is decided when an event's turn comes, not when it is queued. A duplicate is therefore omitted only after the
+//! chat has accepted the original.
+
+use super::accepted::AcceptedPosts;
+use super::message::Message;
+use super::webhook::Delivery;
+use crate::decide::alert::{Reason, State};
+use crate::decide::check::CauseKind;
+use crate::publish::event::AlertEvent;
+
+/// `is_over` means that the incident's resolution is queued behind `delivery`.
+pub(super) fn is_redundant(delivery: &Delivery, is_over: bool, accepted: &AcceptedPosts) -> bool {
+    let Ok(event) = serde_json::from_str::<AlertEvent>(&delivery.body) else { return false };
+    // Any other alert may be the only record of an outage or of lost messages.
+    let is_stop = event.cause.as_ref().is_some_and(|cause| cause.kind == CauseKind::Stopping);
+    if is_over && delivery.is_warning && (is_stop || event.state == State::Suspected) {
+        return true;
+    }
+    let last = accepted.get(&delivery.lane).and_then(|last| last.body.as_deref());
+    event.reason == Reason::Diagnosed
+        && last.is_some_and(|last| Message::of(&delivery.body).repeats(&Message::of(last)))
+}

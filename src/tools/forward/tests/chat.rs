@@ -1,0 +1,107 @@
+//! What a chat shows, and what it omits.
+
+use super::*;
+
+const WEBHOOK: usize = 0;
+const CHAT: usize = 1;
+
+fn webhook_and_chat() -> Stage {
+    let mut stage = Stage::new(&[ReceiverKind::Webhook; 2]);
+    stage.forward.set_audience(CHAT, ReceiverAudience::Chat);
+    stage
+}
+
+/// Returns a critical event of incident `a`, with these fields replaced.
+fn event_with(seq: u64, fields: &Value) -> Value {
+    let mut event = json!(event("a", seq, State::Firing));
+    event.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
+    event
+}
+
+fn two_streams_down() -> Value {
+    let counts = json!({"unavailable": 2, "no_margin": 1});
+    json!({"streams": counts, "consumers": counts, "complete": true, "age_ms": 0})
+}
+
+#[test]
+fn diagnosis_with_same_headline_is_posted_once() {
+    for (check, is_queued) in [("META_001", true), ("META_001", false), ("META_006", false)] {
+        let mut stage = webhook_and_chat();
+        for (seq, reason) in [(1, "observed"), (2, "diagnosed"), (3, "reminder"), (4, "diagnosed")] {
+            stage.raw(&event_with(seq, &json!({"check": check, "reason": reason, "description": reason})));
+            if !is_queued {
+                stage.post(|_| OK);
+            }
+        }
+        stage.post(|_| OK);
+        assert_eq!(stage.keys_at(CHAT), ["a.1", "a.3"], "{check}");
+        assert_eq!(stage.keys_at(WEBHOOK), ["a.1", "a.2", "a.3", "a.4"], "{check}");
+        assert!(stage.forward.is_idle(at(0)));
+    }
+}
+
+#[test]
+fn diagnosis_with_news_is_posted() {
+    for earlier in [
+        json!({"severity": "warning"}),
+        json!({"state": "suspected"}),
+        json!({"summary": "s1 is frozen."}),
+        json!({"advice": []}),
+        json!({"impact": two_streams_down()}),
+        json!({"flaps": 7}),
+    ] {
+        let mut stage = webhook_and_chat();
+        stage.raw(&event_with(1, &earlier));
+        stage.raw(&event_with(2, &json!({"reason": "diagnosed"})));
+        stage.post(|_| OK);
+        assert_eq!(stage.keys_at(CHAT), ["a.1", "a.2"], "{earlier}");
+    }
+}
+
+#[test]
+fn diagnosis_replaces_rejected_alert() {
+    let mut stage = webhook_and_chat();
+    stage.event("a", 1, State::Firing);
+    stage.raw(&event_with(2, &json!({"reason": "diagnosed"})));
+    for now in 0..3 {
+        stage.now = now;
+        stage.post(|post| if post.key.as_deref() == Some("a.1") { status(400) } else { OK });
+    }
+    assert_eq!(stage.keys_at(CHAT), ["a.1", "a.1", "a.2"]);
+}
+
+#[test]
+fn finished_planned_stop_posts_only_its_resolution() {
+    let stopping = json!({"kind": "stopping", "because": []});
+    for (fields, posted) in [
+        (json!({"severity": "warning", "cause": stopping}), &["a.2"][..]),
+        (json!({"severity": "warning", "state": "suspected"}), &["a.2"][..]),
+        (json!({"severity": "critical", "cause": stopping}), &["a.1", "a.2"][..]),
+        (json!({"severity": "warning", "check": "META_109", "cause": null}), &["a.1", "a.2"][..]),
+    ] {
+        let mut stage = webhook_and_chat();
+        stage.raw(&event_with(1, &fields));
+        stage.event("a", 2, State::Resolved);
+        stage.post(|_| OK);
+        assert_eq!(stage.keys_at(CHAT), posted, "{fields}");
+        assert_eq!(stage.keys_at(WEBHOOK), ["a.1", "a.2"], "{fields}");
+    }
+}
+
+#[test]
+fn resolution_omits_impact() {
+    for (state, is_shown) in [("firing", true), ("resolved", false)] {
+        let event = event_with(1, &json!({"state": state, "impact": two_streams_down()}));
+        let text = Message::of(&event.to_string()).for_slack();
+        assert_eq!([text.contains("Down: 2"), text.contains("Degraded: 1")], [is_shown; 2], "{text}");
+    }
+}
+
+#[test]
+fn reason_is_shown_once() {
+    for description in ["s1 is offline", "s1 is offline (its routes closed)"] {
+        let event = json!({"description": description, "cause": {"because": ["its routes closed"]}});
+        let text = Message::of(&event.to_string()).for_slack();
+        assert_eq!(text.matches("its routes closed").count(), 1, "{text}");
+    }
+}
