@@ -368,3 +368,41 @@ pub(crate) fn opinion(opinion: Opinion) -> &'static str {
         Opinion::NotCurrent => "not_current",
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::decide::alert::SavedAlert;
+
+    /// Returns the summary and the description of a META_006 event, while two streams are unavailable.
+    fn quorum_texts(state: &str, reason: Reason) -> [String; 2] {
+        let saved = json!({
+            "check": "META_006", "group": "default", "name": "default", "incident": "A", "seq": 2,
+            "state": state, "since_ns": 1, "told_ns": 2, "fired": true,
+        });
+        let now = Stamp::new(10, 20);
+        let alert = serde_json::from_value::<SavedAlert>(saved).unwrap().restore(now).unwrap();
+        let transition = Transition { alert, reason, finding: None };
+        let counts = |unavailable: u64| json!({"unavailable": unavailable, "no_margin": 0});
+        let impact = json!({"streams": counts(2), "consumers": counts(0), "complete": true, "age_ms": 0});
+        let mut details = Details { impact: serde_json::from_value(impact).unwrap(), ..Details::default() };
+        let group = GroupView::unshown(Name::new("default"), Name::default());
+        let check = check::by_code("META_006").unwrap();
+        let words = words_of(&transition, None, check, &group, check::impact(&group, &[]), now);
+        let summary = summarize(&transition, words, &Labels::new(None, &group, None, None), &mut details);
+        assert!(details.impact.is_some());
+        [summary, details.description.unwrap()]
+    }
+
+    #[test]
+    fn restored_quorum_text_omits_impact() {
+        for text in quorum_texts("firing", Reason::Observed) {
+            assert!(text.contains("2 streams"), "{text}");
+        }
+        for text in quorum_texts("resolved", Reason::Recovered) {
+            assert!(text.starts_with("quorum restored") && !text.contains("2 streams"), "{text}");
+        }
+    }
+}
