@@ -62,24 +62,24 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: metawatch, group: default, peer: p3, name: s3 }
             exp_annotations:
-              summary: s3 is offline in the meta group default
-              description: The alert event, the status page and `metawatch check` say what happened, why metawatch thinks so, and what to do.
+              summary: s3 is offline in meta group default
+              description: Run `metawatch check` or open the status page for the likely cause and what to do.
       - { eval_time: 30s, alertname: MetawatchNoFailureLeft }
       - eval_time: 2m
         alertname: MetawatchNoFailureLeft
         exp_alerts:
           - exp_labels: { severity: warning, job: metawatch, group: default }
             exp_annotations:
-              summary: "If the meta group default loses one more peer, the JetStream API stops"
-              description: Bring back the peers that are offline before you restart or upgrade any other server.
+              summary: "Meta group default cannot tolerate another failure"
+              description: The JetStream API needs a quorum. Bring back the offline peers before you restart or upgrade any other server.
       - { eval_time: 2m, alertname: MetawatchQuorumLost }
       - eval_time: 3m
         alertname: MetawatchPeerOffline
         exp_alerts:
           - exp_labels: { severity: critical, job: metawatch, group: other, peer: p9 }
             exp_annotations:
-              summary: p9 is offline in the meta group other
-              description: The alert event, the status page and `metawatch check` say what happened, why metawatch thinks so, and what to do.
+              summary: p9 is offline in meta group other
+              description: Run `metawatch check` or open the status page for the likely cause and what to do.
       - { eval_time: 3m, alertname: MetawatchNoFailureLeft }
 
   - name: the quorum is lost, and the numbers are not known while nobody leads
@@ -95,7 +95,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: metawatch, domain: edge, group: edge }
             exp_annotations:
-              summary: "The meta group edge has lost its quorum: the JetStream API does not answer"
+              summary: "Meta group edge has lost quorum, and its JetStream API is down"
               description: Until enough peers are back, streams and consumers cannot be created, changed, deleted or moved.
 
   - name: any other check, with its own severity
@@ -111,7 +111,7 @@ tests:
           - exp_labels: { severity: critical, job: metawatch, check: META_002 }
             exp_annotations:
               summary: META_002 is firing (2 open)
-              description: The status page and `metawatch check` say what it is about and what to do.
+              description: Run `metawatch check` or open the status page for the details and what to do.
 
   - name: an unreachable meta group pages until it is back
     interval: 15s
@@ -124,7 +124,7 @@ tests:
           - exp_labels: { severity: critical, job: metawatch, check: META_101 }
             exp_annotations:
               summary: META_101 is firing (1 open)
-              description: The status page and `metawatch check` say what it is about and what to do.
+              description: Run `metawatch check` or open the status page for the details and what to do.
       - { eval_time: 3m, alertname: MetawatchIncident }
 
   - name: a leader that changes all the time
@@ -137,7 +137,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: metawatch, group: default }
             exp_annotations:
-              summary: The meta group default had more than 3 leaders in 10 minutes
+              summary: Meta group default had more than 3 leaders in 10 minutes
               description: Look for a slow disk, a slow network or an overloaded server among its peers.
       - { eval_time: 18m, alertname: MetawatchLeaderFlapping }
 
@@ -157,21 +157,21 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: metawatch }
             exp_annotations:
-              summary: "No watcher of metawatch can be scraped: nobody may be watching the meta group"
+              summary: "Prometheus cannot scrape any watcher in job metawatch, so JetStream may be unmonitored"
               description: "Check that metawatch is running (`systemctl status metawatch`) and that Prometheus can reach its --listen address."
       - eval_time: 3m
         alertname: MetawatchPeerOffline
         exp_alerts:
           - exp_labels: { severity: critical, job: metawatch, group: default, peer: p3, name: s3 }
             exp_annotations:
-              summary: s3 is offline in the meta group default
-              description: The alert event, the status page and `metawatch check` say what happened, why metawatch thinks so, and what to do.
+              summary: s3 is offline in meta group default
+              description: Run `metawatch check` or open the status page for the likely cause and what to do.
       - eval_time: 3m
         alertname: MetawatchQuorumLost
         exp_alerts:
           - exp_labels: { severity: critical, job: metawatch, group: default }
             exp_annotations:
-              summary: "The meta group default has lost its quorum: the JetStream API does not answer"
+              summary: "Meta group default has lost quorum, and its JetStream API is down"
               description: Until enough peers are back, streams and consumers cannot be created, changed, deleted or moved.
       - { eval_time: 7m, alertname: MetawatchSilent }
       - { eval_time: 7m, alertname: MetawatchPeerOffline }
@@ -189,8 +189,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: metawatch, group: default, peer: p3 }
             exp_annotations:
-              summary: p3 is offline in the meta group default
-              description: The alert event, the status page and `metawatch check` say what happened, why metawatch thinks so, and what to do.
+              summary: p3 is offline in meta group default
+              description: Run `metawatch check` or open the status page for the likely cause and what to do.
       - { eval_time: 10m45s, alertname: MetawatchPeerOffline }
 
   - name: there never was a watcher
@@ -203,7 +203,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical }
             exp_annotations:
-              summary: "No watcher can be scraped: nobody may be watching the meta group"
+              summary: "Prometheus cannot scrape any watcher, so JetStream may be unmonitored"
               description: "Check that metawatch is running (`systemctl status metawatch`) and that Prometheus can reach its --listen address."
 
   - name: there are watchers, and none of them watches
@@ -220,19 +220,19 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: metawatch }
             exp_annotations:
-              summary: "No watcher of metawatch sees the servers: a lost peer would go unnoticed"
-              description: Ask /readyz of each watcher for the reason.
+              summary: "No watcher in job metawatch is monitoring the NATS servers, so an outage would go unnoticed"
+              description: Check /readyz on each watcher for the reason.
           - exp_labels: { severity: critical, job: other }
             exp_annotations:
-              summary: "No watcher of other sees the servers: a lost peer would go unnoticed"
-              description: Ask /readyz of each watcher for the reason.
+              summary: "No watcher in job other is monitoring the NATS servers, so an outage would go unnoticed"
+              description: Check /readyz on each watcher for the reason.
       - eval_time: 3m
         alertname: MetawatchNotReady
         exp_alerts:
           - exp_labels: { severity: warning, job: metawatch, instance: a }
             exp_annotations:
-              summary: The watcher at a cannot see its servers
-              description: Ask its /readyz for the reason, and read its log.
+              summary: The watcher at a cannot poll the NATS servers
+              description: Check its /readyz endpoint and its log for the reason.
 
   - name: the active watcher cannot be scraped, and its standby hears it
     interval: 15s
@@ -256,8 +256,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: metawatch }
             exp_annotations:
-              summary: "2 watchers of metawatch are active: alerts arrive more than once"
-              description: "They do not hear each other. Look for a network partition, a missing right on metawatch.watcher.*, or two NATS systems in one scrape job."
+              summary: "2 watchers in job metawatch are active at once, so you may get duplicate alerts"
+              description: "They cannot reach each other. Look for a network partition, a missing permission for metawatch.watcher.*, or two NATS systems in one scrape job."
 
   - name: events wait at the active watcher, and are lost
     interval: 15s
@@ -276,8 +276,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: metawatch, instance: a }
             exp_annotations:
-              summary: 3 alert events of the watcher at a cannot be delivered
-              description: Its connection for alerts is down, or the stream does not acknowledge them. Its log says which.
+              summary: The watcher at a cannot deliver alert events (3 queued)
+              description: Either its alert connection is down, or the stream is not acknowledging the events. Check its log.
       - { eval_time: 2m, alertname: MetawatchEventsLost }
       - eval_time: 3m
         alertname: MetawatchEventsLost
@@ -291,15 +291,15 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: metawatch, instance: a, kind: replies }
             exp_annotations:
-              summary: The watcher at a is losing replies
-              description: Its log says what that means and what to do about it.
+              summary: The watcher at a keeps dropping monitoring data (replies)
+              description: Check its log for the cause and what to do.
       - eval_time: 6m
         alertname: MetawatchUnsaved
         exp_alerts:
           - exp_labels: { severity: warning, job: metawatch, instance: a }
             exp_annotations:
               summary: The watcher at a cannot write its state file
-              description: If it restarts now, it forgets the open incidents. Check its disk.
+              description: It would forget its open incidents if it restarted now. Check its disk.
 
   - name: a rolling restart costs a watcher a few messages, twice
     interval: 15s

@@ -41,8 +41,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ or $labels.name $labels.peer }} is offline in the meta group {{ $labels.group }}"
-          description: "The alert event, the status page and `metawatch check` say what happened, why metawatch thinks so, and what to do."
+          summary: "{{ or $labels.name $labels.peer }} is offline in meta group {{ $labels.group }}"
+          description: "Run `metawatch check` or open the status page for the likely cause and what to do."
 
       - alert: MetawatchQuorumLost
         # Never drop this alert by relabeling. If all forwarders are down, nothing else reports a lost quorum.
@@ -50,7 +50,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The meta group {{ $labels.group }} has lost its quorum: the JetStream API does not answer"
+          summary: "Meta group {{ $labels.group }} has lost quorum, and its JetStream API is down"
           description: "Until enough peers are back, streams and consumers cannot be created, changed, deleted or moved."
 
       - alert: MetawatchNoFailureLeft
@@ -62,8 +62,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "If the meta group {{ $labels.group }} loses one more peer, the JetStream API stops"
-          description: "Bring back the peers that are offline before you restart or upgrade any other server."
+          summary: "Meta group {{ $labels.group }} cannot tolerate another failure"
+          description: "The JetStream API needs a quorum. Bring back the offline peers before you restart or upgrade any other server."
 
       - alert: MetawatchIncident
         # Covers every check that has no rule of its own, including future ones.
@@ -72,14 +72,14 @@ groups:
         for: 1m
         annotations:
           summary: "{{ $labels.check }} is firing ({{ $value }} open)"
-          description: "The status page and `metawatch check` say what it is about and what to do."
+          description: "Run `metawatch check` or open the status page for the details and what to do."
 
       - alert: MetawatchLeaderFlapping
         expr: max by (job, domain, group) (increase(metawatch_meta_leader_changes_total[10m])) > 3
         labels:
           severity: warning
         annotations:
-          summary: "The meta group {{ $labels.group }} had more than 3 leaders in 10 minutes"
+          summary: "Meta group {{ $labels.group }} had more than 3 leaders in 10 minutes"
           description: "Look for a slow disk, a slow network or an overloaded server among its peers."
 
   - name: metawatch-watchers
@@ -94,7 +94,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "No watcher{{ with $labels.job }} of {{ . }}{{ end }} can be scraped: nobody may be watching the meta group"
+          summary: "Prometheus cannot scrape any watcher{{ with $labels.job }} in job {{ . }}{{ end }}, so JetStream may be unmonitored"
           description: "Check that metawatch is running (`systemctl status metawatch`) and that Prometheus can reach its --listen address."
 
       - alert: MetawatchNobodyWatches
@@ -105,8 +105,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "No watcher of {{ $labels.job }} sees the servers: a lost peer would go unnoticed"
-          description: "Ask /readyz of each watcher for the reason."
+          summary: "No watcher in job {{ $labels.job }} is monitoring the NATS servers, so an outage would go unnoticed"
+          description: "Check /readyz on each watcher for the reason."
 
       - alert: MetawatchNotReady
         expr: metawatch_ready == 0
@@ -114,8 +114,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The watcher at {{ $labels.instance }} cannot see its servers"
-          description: "Ask its /readyz for the reason, and read its log."
+          summary: "The watcher at {{ $labels.instance }} cannot poll the NATS servers"
+          description: "Check its /readyz endpoint and its log for the reason."
 
       - alert: MetawatchTwoSpeakers
         # During a network partition, each side has its own active watcher by design. One steps down afterwards.
@@ -124,8 +124,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value }} watchers of {{ $labels.job }} are active: alerts arrive more than once"
-          description: "They do not hear each other. Look for a network partition, a missing right on metawatch.watcher.*, or two NATS systems in one scrape job."
+          summary: "{{ $value }} watchers in job {{ $labels.job }} are active at once, so you may get duplicate alerts"
+          description: "They cannot reach each other. Look for a network partition, a missing permission for metawatch.watcher.*, or two NATS systems in one scrape job."
 
       - alert: MetawatchEventsWaiting
         expr: |
@@ -134,8 +134,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value }} alert events of the watcher at {{ $labels.instance }} cannot be delivered"
-          description: "Its connection for alerts is down, or the stream does not acknowledge them. Its log says which."
+          summary: "The watcher at {{ $labels.instance }} cannot deliver alert events ({{ $value }} queued)"
+          description: "Either its alert connection is down, or the stream is not acknowledging the events. Check its log."
 
       - alert: MetawatchEventsLost
         expr: increase(metawatch_events_lost_total[15m]) > 0
@@ -152,8 +152,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The watcher at {{ $labels.instance }} is losing {{ $labels.kind }}"
-          description: "Its log says what that means and what to do about it."
+          summary: "The watcher at {{ $labels.instance }} keeps dropping monitoring data ({{ $labels.kind }})"
+          description: "Check its log for the cause and what to do."
 
       - alert: MetawatchUnsaved
         expr: metawatch_unsaved == 1
@@ -162,4 +162,4 @@ groups:
           severity: warning
         annotations:
           summary: "The watcher at {{ $labels.instance }} cannot write its state file"
-          description: "If it restarts now, it forgets the open incidents. Check its disk."
+          description: "It would forget its open incidents if it restarted now. Check its disk."

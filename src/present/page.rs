@@ -4,7 +4,7 @@
 //! terminal and reloads itself.
 
 use crate::base::rejection::Rejection;
-use crate::present::report::words::{VERDICTS, WITHOUT_LEADER, WITNESSES};
+use crate::present::report::words::{CAUSES, VERDICTS, WITHOUT_LEADER, WITNESSES};
 use crate::present::screen::{Size, Viewer};
 use crate::present::status::SystemStatus;
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ pub const STYLE: &str = include_str!("page/page.css");
 const PAGE: &str = include_str!("page/page.html");
 
 /// The advice for a browser without scripts.
-const ALL_DOWN: &str = "<p>If no server answers, read <code>metawatch explain all-down</code>.</p>";
+const ALL_DOWN: &str = "<p>If no server is responding, read <code>metawatch explain all-down</code>.</p>";
 
 /// The size of the text that the page shows without scripts.
 const SIZE: Size = Size { columns: 100, rows: 120 };
@@ -66,10 +66,11 @@ pub(super) fn around(document: &str, text: &str, rejection: Option<Rejection>, v
 fn words() -> String {
     let verdicts = BTreeMap::from(VERDICTS.map(|(verdict, text)| (verdict.to_string(), text)));
     let witnesses = BTreeMap::from(WITNESSES.map(|(witness, text)| (witness.to_string(), text)));
+    let causes = BTreeMap::from(CAUSES.map(|(cause, text)| (cause.to_string(), text)));
     let rejections = Rejection::ALL.map(|it| (it.as_str(), (it.headline("metawatch"), it.advice())));
     serde_json::json!({
         "verdicts": verdicts, "witnesses": witnesses, "withoutLeader": WITHOUT_LEADER,
-        "rejections": BTreeMap::from(rejections),
+        "causes": causes, "rejections": BTreeMap::from(rejections),
     })
     .to_string()
 }

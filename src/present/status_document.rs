@@ -125,7 +125,7 @@ impl StatusDocument {
         let mut page = Exposition::new(format);
         metrics::write(&mut page, numbers, env!("CARGO_PKG_VERSION"));
         if let Some(seen) = numbers.and_then(|numbers| numbers.seen.as_ref()) {
-            let help = "Whether the peer's META_001 is open and critical; 0 during a planned stop.";
+            let help = "Whether the peer has a critical META_001 alert. It is 0 during a planned stop.";
             let mut family = page.gauge("metawatch_meta_peer_critical", help);
             for peer in &seen.peers {
                 let labels = [("domain", peer.domain.as_str()), ("group", &peer.group), ("peer", &peer.id)];

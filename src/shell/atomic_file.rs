@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 /// pipe. So anything that is not a regular file is refused, with the reason.
 pub fn file_at(path: &Path) -> Result<PathBuf, &'static str> {
     if path.file_name().is_none() {
-        return Err("it is not the name of a file");
+        return Err("the path has no file name");
     }
     match path.metadata() {
         Ok(found) if found.is_dir() => Err("it is a directory"),
@@ -86,7 +86,7 @@ pub fn open_itself(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
     }
     let is_link = || path.symlink_metadata().is_ok_and(|found| found.is_symlink());
     match options.open(path) {
-        Err(_) if is_link() => Err(io::Error::other("it is a link")),
+        Err(_) if is_link() => Err(io::Error::other("it is a symbolic link")),
         opened => opened,
     }
 }
@@ -106,8 +106,8 @@ mod tests {
         let refused = [
             (folder.path().to_owned(), "it is a directory"),
             (at(""), "it is a directory"),
-            ("".into(), "it is not the name of a file"),
-            (at(".."), "it is not the name of a file"),
+            ("".into(), "the path has no file name"),
+            (at(".."), "the path has no file name"),
         ];
         for (path, why) in refused {
             assert_eq!(file_at(&path), Err(why), "{}", path.display());
@@ -160,7 +160,7 @@ mod tests {
         };
         for write in [false, true] {
             assert_eq!(open(&file, write), Ok(()));
-            assert_eq!(open(&link, write), Err("it is a link".to_owned()));
+            assert_eq!(open(&link, write), Err("it is a symbolic link".to_owned()));
             assert_eq!(open(&pipe, write), Err("it is not a regular file".to_owned()));
             assert_eq!(open(folder.path(), write), Err("it is not a regular file".to_owned()));
         }

@@ -127,7 +127,7 @@ impl Drop for HttpServer {
         if let Some(thread) = self.thread.take()
             && thread.join().is_err()
         {
-            tracing::error!("the thread of the status page has panicked");
+            tracing::error!("the status page thread panicked");
         }
     }
 }
@@ -137,7 +137,7 @@ fn cannot_listen(address: SocketAddr, error: &std::io::Error) -> Failure {
     #[expect(clippy::wildcard_enum_match_arm, reason = "the other kinds have no hint of their own")]
     let hint = match error.kind() {
         std::io::ErrorKind::AddrInUse => format!(
-            "choose another port for --listen, or find the program that uses it: ss -ltnp 'sport = :{port}'"
+            "choose another port for --listen, or find the program that is using it: `ss -ltnp 'sport = :{port}'`"
         ),
         std::io::ErrorKind::PermissionDenied => "choose a port above 1023 for --listen".to_owned(),
         std::io::ErrorKind::AddrNotAvailable => {
@@ -186,6 +186,6 @@ async fn connection(stream: TcpStream, site: Arc<Site>, live: IsLive) {
         .serve_connection(io, service)
         .await;
     if let Err(error) = served {
-        tracing::debug!(%error, "a client of the status page");
+        tracing::debug!(%error, "a status page connection failed");
     }
 }

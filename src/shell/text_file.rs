@@ -15,7 +15,10 @@ const PART: u64 = 1 << 16;
 pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     if File::open(path)?.take((MIB_MAX << 20) + 1).read_to_end(&mut bytes)? as u64 > MIB_MAX << 20 {
-        return Err(io::Error::new(ErrorKind::FileTooLarge, format!("it has more than {MIB_MAX} MiB")));
+        return Err(io::Error::new(
+            ErrorKind::FileTooLarge,
+            format!("it is larger than the limit of {MIB_MAX} MiB"),
+        ));
     }
     if bytes.starts_with(b"\xff\xfe\0\0") || bytes.starts_with(b"\0\0\xfe\xff") {
         return Err(io::Error::new(ErrorKind::InvalidData, "it is saved as UTF-32, not as UTF-8 or UTF-16"));

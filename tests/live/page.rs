@@ -82,6 +82,12 @@ async fn receive(stream: &mut TcpStream, heard: &mut String, wanted: impl Fn(&Va
     tokio::time::timeout(LONG, hearing).await.expect("the event in time");
 }
 
+/// Finds text that is squeezed into a column of a few letters.
+const SQUEEZED: &str = "[...document.querySelectorAll('td, dd, .timeline b')].filter(cell => { \
+    const range = document.createRange(); range.selectNodeContents(cell); \
+    const { width, height } = range.getBoundingClientRect(); return width < 100 && height > 100; \
+    }).map(cell => cell.innerText)";
+
 /// A browser, and the folder for its screenshots.
 struct Browser {
     helper: Helper,
@@ -115,6 +121,7 @@ impl Browser {
             }
             let wide = self.helper.tell(json!(["tell", "document.documentElement.scrollWidth"])).await;
             assert!(wide.as_i64().unwrap() <= width, "nothing is wider than the screen: {wide}");
+            assert_eq!(self.helper.tell(json!(["tell", SQUEEZED])).await, json!([]), "at {width} pixels");
         }
     }
 
@@ -181,6 +188,42 @@ async fn a_page_that_stays_open_stays_small_and_shows_hostile_names_as_they_are(
 }
 
 #[tokio::test]
+async fn long_names_fit_a_phone() {
+    let Some(mut browser) = Browser::start() else { return };
+    let pods = |site: &str| [0, 1, 2].map(|number| format!("nats-{number}.{site}.prod.svc.cluster.local"));
+    let addresses = [0, 1, 2].map(|number| format!("10.0.{number}.5"));
+    let directory = tempfile::tempdir().unwrap();
+    for (groups, short) in [
+        (vec![addresses], "10.0.0.5"),
+        (vec![pods("hub"), pods("lyon")], "nats-0.hub"),
+        (vec![pods("hub")], "nats-0"),
+    ] {
+        let mut world = World::default();
+        for (names, site) in groups.iter().zip(["hub", "lyon"]) {
+            world.groups.push(group(&names.each_ref().map(String::as_str), site, site));
+        }
+        let mut looking = Looking::new(Limits::PAGE);
+        looking.watch(&world, 3);
+        let mut status = json!(looking.status());
+        let full = &groups[0][0];
+        // The second server is not a peer, so its name cannot be shortened.
+        let watchers = [full.as_str(), "gateway-0.nats.production.eu-west-1.example.com"].map(|server| {
+            json!({"host": full, "server": server, "name": "metawatch", "role": "standby", "heard": status["timestamp"]})
+        });
+        status["watchers"] = json!(watchers);
+        let page = metawatch::status::page::page(None, "test", 0);
+        let file = directory.path().join(format!("{short}.html"));
+        std::fs::write(&file, page.replace(">null</script>", &format!(">{status}</script>"))).unwrap();
+        browser.helper.tell(json!(["open", format!("file://{}", file.display())])).await;
+        let connected_to = "document.querySelector('[data-label=\"Connected to\"]')?.textContent";
+        browser.wait(&format!("{connected_to} === '{short}'")).await;
+        browser.wait(&format!("document.getElementById('groups').textContent.includes('{full}')")).await;
+        browser.picture("long-names").await;
+    }
+    browser.helper.end().await;
+}
+
+#[tokio::test]
 async fn a_browser_shows_a_server_that_is_lost_and_comes_back() {
     let Some(mut browser) = Browser::start() else { return };
     let mut cluster = three().await;
@@ -215,7 +258,7 @@ async fn a_browser_shows_a_server_that_is_lost_and_comes_back() {
     let text = browser.text().await;
     for words in [
         "every route to it closed at once",
-        "Failures left",
+        "Can tolerate",
         "Copy",
         "nats --server",
         "metawatch explain META_001 crashed",
@@ -241,7 +284,7 @@ async fn a_browser_shows_a_server_that_is_lost_and_comes_back() {
     browser.wait("!document.querySelector('header').textContent.includes('explain all-down')").await;
     browser.wait("document.title.startsWith('STALE')").await;
     assert!(
-        browser.text().await.contains("metawatch cannot be reached"),
+        browser.text().await.contains("metawatch is unreachable"),
         "the past is not shown as the present"
     );
     browser.picture("stale").await;

@@ -217,7 +217,7 @@ async fn prometheus_pages_for_a_server_that_was_killed_until_it_is_back() {
     let leaderless = "metawatch_meta_online and metawatch_meta_answering == 1";
     let leaderless = format!("/api/v1/query?query={}", filled(leaderless));
     until(prometheus.address, &leaderless, "no leader", |_, body| body.contains("NaN")).await;
-    assert_eq!(prometheus.dashboard().await["Failures left"], ["-1"]);
+    assert_eq!(prometheus.dashboard().await["Failure tolerance"], ["-1"]);
     cluster.boot(&second).unwrap();
     cluster.boot(&follower).unwrap();
     prometheus.fires(&[]).await;

@@ -29,8 +29,27 @@
   const verdict = word => forPeople.verdicts[word] || words(word);
   const [leaderless, noLeader] = forPeople.withoutLeader;
   const witness = word => forPeople.witnesses[word] || words(word);
+  const causeText = word => forPeople.causes[word] || words(word);
   const known = value => (value === null || value === undefined ? '?' : String(value));
   const plural = (count, one) => `${count} ${one}${count === 1 ? '' : 's'}`;
+
+  // The rule of `ShortNames::of_groups`, repeated here because the document carries only full names.
+  const withoutSharedSuffix = names => {
+    const suffixes = [...(names[0] || '').matchAll(/\.(?=\D)/g)].map(dot => names[0].slice(dot.index));
+    const shared = suffixes.find(suffix => names.every(name => name.length > suffix.length && name.endsWith(suffix))) || '';
+    return names.map(name => [name, name.slice(0, name.length - shared.length)]);
+  };
+  const shortNamesOf = groups => {
+    const names = groups.map(one => one.peers.map(peer => peer.name).filter(Boolean));
+    const isDistinct = map => new Set(map.values()).size === map.size && [...map].every(([full, short]) => full === short || !map.has(short));
+    return [new Map(names.flatMap(withoutSharedSuffix)), new Map(withoutSharedSuffix(names.flat()))].find(isDistinct) || new Map();
+  };
+  let shortNames = new Map();
+  const shortName = name => shortNames.get(name) ?? name;
+  const serverName = (tag, name) => el(tag, { class: 'name', title: name }, shortName(name));
+  const fullName = name => [serverName('span', name), el('span', { class: 'suffix' }, name.slice(shortName(name).length))];
+  const withNames = (text, show = name => serverName('span', name)) =>
+    text.split(/([\s,;()'"]|[.:](?=\s|$))/).map(word => (shortName(word) === word ? word : show(word)));
 
   const ago = ms => {
     const s = Math.max(0, Math.floor(ms / 1000));
@@ -81,23 +100,16 @@
   };
 
   const said = (opinions, more, routes) => {
-    const lines = [];
-    const list = (entries, says) => Object.entries(entries).map(([name, word], at) =>
-      [at ? '; ' : '', el('b', { class: 'name' }, name), says(word)]);
-    if (Object.keys(opinions).length) {
-      lines.push(el('div', {}, list(opinions, word => ` lists it as ${words(word)}`), more ? `; and ${more} more` : ''));
-    }
-    if (Object.keys(routes).length) {
-      lines.push(el('div', {}, list(routes, word => ` has ${word === 'held' ? 'a' : 'no'} route to it`)));
-    }
-    return lines;
+    const list = (entries, says) => Object.entries(entries).map(([name, word]) => el('div', {}, serverName('b', name), says(word)));
+    return [...list(opinions, word => ` lists it as ${words(word)}`), more > 0 && el('div', {}, `and ${more} more`),
+      ...list(routes, word => ` has ${word === 'held' ? 'a' : 'no'} route to it`)].filter(Boolean);
   };
 
   const number = (term, value, of, kind) => el('div', {}, el('dt', {}, term),
     el('dd', { class: kind }, value, of && el('span', { class: 'of' }, of)));
   const onHost = ({ instance }) => {
     const host = status.watchers?.find(one => one.instance === instance)?.host;
-    return host ? ` on ${host}` : '';
+    return host ? ` on ${shortName(host)}` : '';
   };
 
   const head = () => {
@@ -107,30 +119,30 @@
     document.body.classList.toggle('stale', lost && Boolean(status));
     byId('head').className = `is-${lost ? 'unknown' : tone(word)}`;
     const facts = status ? [
-      age(status.timestamp, 'polled ', ' ago'),
+      age(status.timestamp, 'updated ', ' ago'),
       status.system ? ` · system ${status.system}` : '', 
       status.source ? ` · from the active watcher${onHost(status.source)}` : '',
-    ] : rejected ? '' : 'metawatch is still connecting, or the active watcher does not send its state.';
-    const banner = link === 'lost' ? 'metawatch cannot be reached: this is the last known state.'
+    ] : rejected ? '' : 'metawatch is still connecting, or the active watcher is not sending its status.';
+    const banner = link === 'lost' ? 'metawatch is unreachable. This is the last known status.'
       : lost && status ? 'metawatch has stopped sending updates, so this status is out of date.' : '';
     // No incident carries this advice, because nothing can be judged while no server answers.
     const hearsNobody = link !== 'lost' && (!status || lost || status.epoch.heard === 0);
-    const advice = hearsNobody && el('p', {}, prose(rejected ? `What to do: ${rejected[1]}.` : 'If this lasts, all servers may be down or out of reach. '
-      + 'Start them with their old names and store directories, as `metawatch explain all-down` says.'));
+    const advice = hearsNobody && el('p', {}, prose(rejected ? `What to do: ${rejected[1]}.` : 'If this continues, all servers may be down or unreachable. '
+      + 'If they are down, start them with their original names and store directories. See `metawatch explain all-down`.'));
     const [headline, ...rest] = status ? status.summary.split('; ') : [rejected ? rejected[0] : 'Waiting for the first poll'];
     return [
       el('span', { class: `word ${lost ? 'unknown' : tone(word)}` }, word),
-      el('div', {}, el('h1', {}, headline), rest.length > 0 && el('p', {}, rest.join('; ')),
+      el('div', {}, el('h1', {}, withNames(headline)), rest.length > 0 && el('p', {}, rest.join('; ')),
         el('div', { class: 'soft small' }, facts), banner && el('div', { class: 'banner' }, banner), advice),
     ];
   };
 
-  // Commands that a sentence mentions stand between backticks.
-  const prose = text => text.split('`').map((part, at) => (at % 2 ? el('code', {}, part) : part));
+  // Commands that a sentence mentions stand between backticks. Advice keeps full names, since it may ask for them to be typed.
+  const prose = text => text.split('`').map((part, at) => (at % 2 ? el('code', {}, part) : withNames(part, fullName)));
   const reasons = one => {
     const because = (one.cause && one.cause.because) || [];
-    const says = one.diagnosis.map(d => el('li', {}, el('b', { class: 'name' }, d.server), `: ${d.says} (${d.asked})`));
-    return because.length + says.length > 0 && el('ul', {}, because.map(text => el('li', {}, text)), says);
+    const says = one.diagnosis.map(d => el('li', {}, serverName('b', d.server), withNames(`: ${d.says} (${d.asked})`)));
+    return because.length + says.length > 0 && el('ul', {}, because.map(text => el('li', {}, withNames(text))), says);
   };
   const steps = one => {
     const step = (advice, at) => el('li', {}, prose(advice.do), advice.command && command(advice.command, `${one.incident} ${at}`));
@@ -146,7 +158,7 @@
   // The title of the page names the worst incident, so its card begins with what to do.
   const worstIncident = (one, parts) => {
     const [first, ...further] = steps(one);
-    const why = [reasons(one), parts.map(part => [el('h4', { class: 'name' }, part.name), reasons(part)])];
+    const why = [reasons(one), parts.map(part => [serverName('h4', part.name), reasons(part)])];
     return el('article', { class: `card incident ${isCritical(one) ? 'bad' : ''}` },
       el('h4', {}, 'What to do'), el('ol', { class: 'first' }, first),
       further.length > 0 && details(`steps ${one.incident}`, plural(further.length, 'more step'), el('ol', { start: 2 }, further)),
@@ -154,7 +166,7 @@
   };
   const otherIncident = one => el('article', { class: `card incident ${isCritical(one) ? 'bad' : ''}` },
     el('div', { class: 'top' }, isCritical(one) ? pill('CRITICAL', 'critical') : pill(one.state === 'firing' ? 'WARNING' : 'SUSPECTED', 'warning'),
-      el('h3', {}, one.summary)),
+      el('h3', {}, withNames(one.summary))),
     details(`steps ${one.incident}`, 'What to do', el('ol', {}, steps(one))),
     reasons(one) && details(`reasons ${one.incident}`, 'Evidence', reasons(one)), about(one));
   const incidents = () => {
@@ -166,7 +178,7 @@
     const others = rest.filter(one => !isPart(one));
     const more = status.counts.incidents - status.incidents.length;
     return [worstIncident(worst, rest.filter(isPart)),
-      others.length > 0 && [el('h2', {}, 'Also open'), others.map(otherIncident)],
+      others.length > 0 && [el('h2', {}, 'Other open incidents'), others.map(otherIncident)],
       more > 0 && el('p', { class: 'soft' }, `and ${plural(more, 'more incident')}`)];
   };
 
@@ -177,12 +189,12 @@
   const assets = () => {
     const asset = one => el('li', {},
       el('b', { class: 'name' }, [one.account_name || one.account, one.stream, one.consumer].filter(Boolean).join('/')),
-      one.state && ` is ${one.state}`, `: ${one.online} of ${plural(one.replicas, 'replica')} online`, one.reason && `; ${one.reason}`);
+      one.state && ` is ${one.state}`, ` (${one.online} of ${plural(one.replicas, 'replica')} online)`, one.reason && `: ${one.reason}`);
     const hurt = ({ group, impact, local }) => [
       el('dl', { class: 'numbers' }, harms(impact, local ? ' from here' : '').filter(([, count]) => count > 0).map(([term, count, kind]) =>
         number(term, count, !impact.complete && ' or more', kind))),
-      details(`assets ${group}`, 'The most affected', el('ul', { class: 'notes said' }, (impact.worst || []).map(asset)),
-        el('p', { class: 'soft small' }, prose(`The list of streams is ${ago(impact.age_ms)} old. \`metawatch impact\` names all that are affected.`)))];
+      details(`assets ${group}`, 'Affected streams and consumers', el('ul', { class: 'notes said' }, (impact.worst || []).map(asset)),
+        el('p', { class: 'soft small' }, prose(`Based on the stream list from ${ago(impact.age_ms)} ago. Run \`metawatch impact\` to list everything that is affected.`)))];
     const progress = one => el('label', {}, one.summary,
       el('progress', { max: 100, value: one.state !== 'unknown' && String(one.percent) }));
     // META_109 tells a loss.
@@ -196,17 +208,17 @@
   const peer = (group, one) => {
     const kind = verdicts[one.verdict] || 'unknown';
     const lines = said(one.opinions, one.more_opinions, one.routes);
-    const against = one.witnesses.map(witness).join('; ') || one.says;
+    const against = one.witnesses.length ? one.witnesses.map(word => el('div', {}, witness(word))) : one.says;
     const name = one.name === null ? `peer ${one.id}` : one.name;
     return el('tr', {},
-      el('td', {}, el('b', { class: `name ${kind === 'ok' ? '' : `fg-${kind}`}` }, name)),
+      el('td', {}, el('b', { class: `name ${kind === 'ok' ? '' : `fg-${kind}`}` }, fullName(name))),
       el('td', { 'data-label': 'Cluster' }, el('span', { class: 'name' }, one.cluster || '–')),
       el('td', {}, one.state),
-      el('td', { class: 'num', 'data-label': 'Contact' }, one.contact),
+      el('td', { class: 'num', 'data-label': 'Last seen' }, one.contact),
       el('td', { class: 'num', 'data-label': 'Lag' }, one.lag === null ? '–' : one.lag),
-      el('td', { class: 'verdict' }, pill(one.verdict === 'unknown' && one.state === leaderless ? noLeader : verdict(one.verdict), kind), one.cause && el('span', { class: 'cause' }, words(one.cause))),
+      el('td', { class: 'verdict' }, pill(one.verdict === 'unknown' && one.state === leaderless ? noLeader : verdict(one.verdict), kind), one.cause && el('span', { class: 'cause' }, causeText(one.cause))),
       el('td', { class: 'wide' }, against && el('div', { class: 'said' }, against),
-        lines.length > 0 && details(`peer ${group.group} ${one.id}`, 'what each server says', el('div', { class: 'said' }, lines))));
+        lines.length > 0 && details(`peer ${group.group} ${one.id}`, 'What other servers report', el('div', { class: 'said' }, lines))));
   };
   const group = one => {
     const left = one.failures_left;
@@ -216,21 +228,21 @@
     }));
     const where = [one.clusters.length ? `${one.clusters.length === 1 ? 'cluster' : 'clusters'} ${one.clusters.join(', ')}` : '',
       one.domain ? `domain ${one.domain}` : '', one.rescue ? 'quorum lowered by an operator (rescue)' : '',
-      one.leader && !one.complete ? "the leader's list is not complete" : ''].filter(Boolean).join(' · ');
-    const heads = ['Peer', 'Cluster', 'State', 'Contact', 'Lag', 'Verdict', 'Evidence'];
+      one.leader && !one.complete ? "the leader's peer list is incomplete" : ''].filter(Boolean).join(' · ');
+    const heads = ['Peer', 'Cluster', 'State', 'Last seen', 'Lag', 'Status', 'Evidence'];
     return el('article', { class: 'card' },
       el('div', { class: 'top' }, pill(one.status, tone(one.status)),
         el('h3', {}, 'Meta group ', el('span', { class: 'name' }, one.group)), el('div', { class: 'dots', 'aria-hidden': 'true' }, dots)),
       el('div', { class: 'soft small' }, where),
       el('dl', { class: 'numbers' },
-        el('div', {}, el('dt', {}, 'Leader'), el('dd', { class: one.leader ? 'name' : 'bad' }, one.leader || 'none')),
-        one.online === null ? number('Answering', one.answering, ` of ${known(one.size)}`) : number('Online', one.online, ` of ${known(one.size)}`),
+        one.leader ? number('Leader', serverName('span', one.leader)) : number('Leader', one.answering > 0 ? 'none' : 'unknown', '', 'bad'),
+        one.online === null ? number('Responding', one.answering, ` of ${known(one.size)}`) : number('Online', one.online, ` of ${known(one.size)}`),
         number('Quorum', known(one.quorum)),
-        left !== null && left >= 0 && number('Failures left', left, '', left === 0 && one.size > 2 && 'bad'),
-        one.online !== null && one.answering !== one.online && number('Answering', one.answering)),
+        left !== null && left >= 0 && number('Can tolerate', left, left === 1 ? ' failure' : ' failures', left === 0 && one.size > 2 && 'bad'),
+        one.online !== null && one.answering !== one.online && number('Responding', one.answering)),
       one.leaderless !== 'no leader' && one.leaderless && el('p', { class: 'soft small' }, one.leaderless),
       el('table', {}, el('thead', {}, el('tr', {}, heads.map(text =>
-        el('th', { scope: 'col', class: text === 'Contact' || text === 'Lag' ? 'num' : '' }, text)))),
+        el('th', { scope: 'col', class: text === 'Last seen' || text === 'Lag' ? 'num' : '' }, text)))),
       el('tbody', {}, one.peers.map(row => peer(one, row)))),
       one.more_peers > 0 && el('p', { class: 'soft small' }, `and ${one.more_peers} more peers`));
   };
@@ -240,8 +252,8 @@
     const more = counts.groups - status.groups.length;
     const title = counts.groups === 1 ? 'Meta group' : `${counts.groups} meta groups, ${counts.groups_not_ok} not OK`;
     return [el('h2', {}, title), status.groups.map(group),
-      counts.groups === 0 && el('p', { class: 'card' }, 'No meta group found: no server reports one.'),
-      more > 0 && el('p', { class: 'soft' }, `and ${more} more; the worst are shown`)];
+      counts.groups === 0 && el('p', { class: 'card' }, 'No server has reported a meta group.'),
+      more > 0 && el('p', { class: 'soft' }, `and ${more} more (the worst are shown first)`)];
   };
 
   const spans = [['10 min', 6e5], ['1 h', 36e5], ['24 h', 864e5], ['7 d', 6048e5]];
@@ -260,7 +272,7 @@
     const tracks = new Map();
     const track = (group, id, name) => {
       const key = JSON.stringify([group, id]);
-      if (!tracks.has(key)) tracks.set(key, [status.counts.groups > 1 ? `${group}: ${name}` : name, el('div', { class: 'track' })]);
+      if (!tracks.has(key)) tracks.set(key, [status.counts.groups > 1 ? `${group}: ${shortName(name)}` : shortName(name), el('div', { class: 'track' })]);
       return tracks.get(key)[1];
     };
     const hurt = status.groups.filter(one => records.some(record => record.group === one.group));
@@ -281,11 +293,11 @@
     const verb = record.check === 'META_109' ? 'reported for' : 'lasted';
     const lasted = record.ended ? `${verb} ${ago(end(record) - Date.parse(record.since))}` : 'resolution not seen';
     const harm = record.impact ? harms(record.impact).filter(([, count]) => count > 0) : [];
-    const facts = [record.check, status.counts.groups > 1 && `group ${record.group}`, record.cause && words(record.cause),
+    const facts = [record.check, status.counts.groups > 1 && `group ${record.group}`, record.cause && causeText(record.cause),
       ...(record.lost || []), ...harm.map(([term, count]) => `${term.toLowerCase()}: ${record.impact.complete ? '' : 'at least '}${count}`)];
     return el('li', {}, el('time', { class: 'soft small', title: record.since, datetime: record.since }, date(record.since)),
       el('span', {}, pill(gravity(record).toUpperCase(), gravity(record))),
-      el('span', { class: 'what', title: record.summary }, record.summary.split('; ')[0], el('div', { class: 'soft small' }, lasted, facts.map(fact => fact && ` · ${fact}`))));
+      el('span', { class: 'what', title: record.summary }, withNames(record.summary.split('; ')[0]), el('div', { class: 'soft small' }, lasted, facts.map(fact => fact && ` · ${fact}`))));
   };
   const history = () => {
     const all = (status.history?.incidents || []).flatMap(periods).sort((one, other) => Date.parse(one.since) - Date.parse(other.since));
@@ -302,9 +314,9 @@
     const over = records.filter(record => record.ended || record.end_unknown);
     const list = some => el('ol', { class: 'events past' }, some.map(past));
     return [el('h2', {}, 'History'), el('div', { class: 'card' }, el('div', { class: 'spans' }, spans.map(choice)),
-      records.length ? timeline(records, span) : el('p', { class: 'soft' }, 'No incident is on record for this time.'),
+      records.length ? timeline(records, span) : el('p', { class: 'soft' }, 'No incidents were recorded in this period.'),
       list(over.slice(0, 8)), over.length > 8 && details('history', `${over.length - 8} earlier`, list(over.slice(8))),
-      status.history.left_out > 0 && el('p', { class: 'soft small' }, `${status.history.left_out} more are left out: see `, el('code', {}, 'metawatch history')))];
+      status.history.left_out > 0 && el('p', { class: 'soft small' }, `${status.history.left_out} more not shown. See `, el('code', {}, 'metawatch history')))];
   };
 
   const recent = () => {
@@ -316,11 +328,11 @@
       const at = new Date(Date.parse(one.at));
       const time = Number.isNaN(at.getTime()) ? one.at : at.toLocaleTimeString([], { hourCycle: 'h23' });
       return el('li', {}, el('time', { class: 'soft small', title: one.at, datetime: one.at }, time),
-        el('span', {}, pill(word, tone(word))), el('span', { class: 'what' }, one.summary));
+        el('span', {}, pill(word, tone(word))), el('span', { class: 'what' }, withNames(one.summary)));
     };
     const events = el('ol', { class: 'events' }, status.recent.map(line));
     // Those of open incidents repeat what stands above them.
-    return [el('h2', {}, 'Last events'), el('div', { class: 'card' },
+    return [el('h2', {}, 'Recent events'), el('div', { class: 'card' },
       status.incidents.length ? details('events', plural(status.recent.length, 'event'), events) : events)];
   };
   const notes = () => {
@@ -328,17 +340,18 @@
     const more = expected - heard - missing.length;
     const silent = missing.join(', ') + (more > 0 ? ` and ${more} more` : '');
     const isListed = name => status.groups.some(one => one.peers.some(peer => peer.name === name && peer.verdict !== 'clear'));
-    const all = [!missing.every(isListed) ? `no answer: ${silent}` : '', ...status.notes].filter(Boolean);
+    const all = [!missing.every(isListed) ? `not responding: ${silent}` : '', ...status.notes].filter(Boolean);
     return all.length ? [el('h2', {}, 'Notes'), el('div', { class: 'card' }, el('ul', { class: 'notes' }, all.map(text => el('li', {}, text))))] : [];
   };
   const watchers = () => {
     if (!(status.watchers?.length > 1)) return [];
     const row = one => el('tr', {},
-      el('td', {}, el('b', { class: 'name' }, one.host || '?'), one.instance === status.watcher.instance && ' (this page)'),
+      el('td', {}, serverName('b', one.host || '?'), one.instance === status.watcher.instance && ' (this page)'),
       el('td', { class: 'verdict' }, one.role === 'active' ? pill('active', 'ok') : words(one.role)),
-      el('td', { 'data-label': 'Name' }, one.name), el('td', { 'data-label': 'Connected to' }, one.server || '–'),
-      el('td', { 'data-label': 'Last heard' }, age(one.heard, '', ' ago')));
-    const heads = ['Host', 'Role', 'Name', 'Connected to', 'Last heard'].map(text => el('th', { scope: 'col' }, text));
+      el('td', { class: 'wide', 'data-label': 'Name' }, one.name),
+      el('td', { class: 'wide', 'data-label': 'Connected to' }, one.server ? serverName('span', one.server) : '–'),
+      el('td', { class: 'wide', 'data-label': 'Last seen' }, age(one.heard, '', ' ago')));
+    const heads = ['Host', 'Role', 'Name', 'Connected to', 'Last seen'].map(text => el('th', { scope: 'col' }, text));
     const more = status.watcher.publishing.watchers - status.watchers.length;
     return [el('h2', {}, 'All watchers'), el('div', { class: 'card' },
       el('table', {}, el('thead', {}, el('tr', {}, heads)), el('tbody', {}, status.watchers.map(row))),
@@ -348,22 +361,22 @@
     const one = status.watcher;
     const fact = (term, value, bad) => el('div', {}, el('dt', {}, term), el('dd', { class: bad ? 'bad' : '' }, value));
     const p = one.publishing;
-    const roles = { active: 'active: publishes alerts', standby: 'standby: another watcher publishes', reserve: 'reserve: others watch and publish', joining: 'joining', taking_over: 'taking over' };
+    const results = { all_heard: 'complete', quiet: 'no more replies', deadline: 'timed out', full: 'too many replies', denied: 'permission denied' };
     const troubles = p ? [p.lost > 0 && fact('Events lost', p.lost, true), p.unsaved && fact('State file', 'cannot be written', true),
-      !p.connected && fact('Connection for alerts', 'lost', true)].filter(Boolean) : [];
+      !p.connected && fact('Alert connection', 'lost', true)].filter(Boolean) : [];
     const counters = el('dl', { class: 'facts' },
-      p && fact('Watchers', p.watchers), fact('Running for', age(one.since)), fact('Polls', one.epochs),
-      one.blind_epochs > 0 && fact('Polls without an answer', one.blind_epochs, true),
-      fact('Last poll', `${status.epoch.heard} of ${status.epoch.expected} in ${status.epoch.elapsed_ms} ms`),
-      fact('Ended', words(status.epoch.ended)),
-      fact('Replies', one.replies), fact('Late', one.late), fact('Rejected', one.rejected, one.rejected > 0),
-      fact('Duplicate', one.duplicate), one.conflicting > 0 && fact('Conflicting', one.conflicting, true),
-      one.dropped > 0 && fact('Dropped', one.dropped, true),
-      p && [fact('Events sent', p.sent), fact('Waiting', p.waiting),
+      p && fact('Watchers', p.watchers), fact('Uptime', age(one.since)), fact('Polls', one.epochs),
+      one.blind_epochs > 0 && fact('Failed polls', one.blind_epochs, true),
+      fact('Last poll', `${status.epoch.heard} of ${status.epoch.expected} servers in ${status.epoch.elapsed_ms} ms`),
+      fact('Poll result', results[status.epoch.ended] || words(status.epoch.ended)),
+      fact('Replies', one.replies), fact('Late replies', one.late), fact('Rejected replies', one.rejected, one.rejected > 0),
+      fact('Duplicate replies', one.duplicate), one.conflicting > 0 && fact('Conflicting replies', one.conflicting, true),
+      one.dropped > 0 && fact('Dropped replies', one.dropped, true),
+      p && [fact('Events sent', p.sent), fact('Events queued', p.waiting),
         Object.entries(p.losses).map(([kind, count]) => fact(`Lost: ${words(kind)}`, count, true)),
         fact('Subjects', `${p.prefix}.>`)]);
     return [el('h2', {}, 'This watcher'), el('div', { class: 'card' },
-      el('dl', { class: 'facts' }, fact('Name', one.name + onHost(one)), p && fact('Role', roles[p.role] || p.role), troubles),
+      el('dl', { class: 'facts' }, fact('Name', one.name + onHost(one)), p && fact('Role', words(p.role)), troubles),
       details('counters', 'Counters', counters))];
   };
 
@@ -380,7 +393,7 @@
         recent: [recent, [status.recent, status.incidents.length]], notes: [notes, [status.notes, status.groups, status.epoch.missing, status.epoch.expected - status.epoch.heard]], watcher: [watcher, [status.watcher, status.epoch]],
       };
       for (const [id, [make, of]] of Object.entries(parts)) {
-        const text = JSON.stringify(of);
+        const text = JSON.stringify([of, [...shortNames].sort()]);
         if (drawn[id] === text) continue;
         drawn[id] = text;
         const node = document.createDocumentFragment();
@@ -418,6 +431,7 @@
     rejected = forPeople.rejections[next ? next.credentials_rejected : announced];
     announced = '';
     if (next === null) return soon();
+    shortNames = shortNamesOf(status.groups);
     const keys = new Set(status.groups.flatMap(one => one.peers.map(peer => `peer ${one.group} ${peer.id}`)).concat(status.incidents.flatMap(one => [`steps ${one.incident}`, `reasons ${one.incident}`])));
     opened = new Set([...opened].filter(key => keys.has(key) || !/^(peer|steps|reasons) /.test(key)));
     const at = Date.parse(status.timestamp);

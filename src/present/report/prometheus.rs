@@ -64,14 +64,15 @@ pub(crate) struct EpochNumbers {
 
 /// Writes the overall verdict.
 pub(crate) fn status(page: &mut Exposition, code: u8) {
-    page.gauge("metawatch_status", "The verdict: 0 OK, 1 WARNING, 2 CRITICAL, 3 UNKNOWN.").single(code);
+    page.gauge("metawatch_status", "The overall status: 0 OK, 1 WARNING, 2 CRITICAL, 3 UNKNOWN.")
+        .single(code);
 }
 
 /// Writes the numbers of the last epoch.
 pub(crate) fn of_epoch(page: &mut Exposition, epoch: EpochNumbers) {
     let EpochNumbers { heard, expected, seconds, closed_ns } = epoch;
-    page.gauge("metawatch_servers_heard", "Servers that answered the last poll.").single(heard);
-    page.gauge("metawatch_servers_expected", "Servers that should have answered the last poll.")
+    page.gauge("metawatch_servers_heard", "Servers that responded to the last poll.").single(heard);
+    page.gauge("metawatch_servers_expected", "Servers that should have responded to the last poll.")
         .single(number(expected));
     let seconds = number(seconds.map(|seconds| format!("{seconds:.6}")));
     page.gauge("metawatch_epoch_seconds", "Duration of the last poll.").single(seconds);
@@ -91,7 +92,7 @@ pub(crate) fn unix_seconds(ns: i64) -> String {
 pub(crate) fn of_groups(page: &mut Exposition, groups: &[&GroupNumbers]) {
     type Value = fn(&GroupNumbers) -> String;
     let metrics: [(&'static str, &str, Value); 10] = [
-        ("metawatch_meta_peers", "Peers of the meta group, including dead ones.", |group| {
+        ("metawatch_meta_peers", "Peers of the meta group, including offline ones.", |group| {
             number(group.numbers.size)
         }),
         ("metawatch_meta_online", "Peers that are online.", |group| number(group.numbers.online)),
@@ -100,14 +101,14 @@ pub(crate) fn of_groups(page: &mut Exposition, groups: &[&GroupNumbers]) {
         }),
         (
             "metawatch_meta_failures_left",
-            "How many more peers can fail before the JetStream API stops; negative if it has stopped.",
+            "How many more peers can fail before the JetStream API goes down. Negative if quorum is lost.",
             |group| number(group.numbers.failures_left),
         ),
-        ("metawatch_meta_answering", "Members that answered.", |group| number(group.numbers.answering)),
+        ("metawatch_meta_answering", "Peers that responded.", |group| number(group.numbers.answering)),
         ("metawatch_meta_offline", "Peers that are offline (META_001).", |group| group.offline.to_string()),
         ("metawatch_meta_suspected", "Peers that may be offline.", |group| group.suspected.to_string()),
-        ("metawatch_meta_silent", "Peers that did not answer.", |group| group.silent.to_string()),
-        ("metawatch_meta_not_current", "Peers that answer, but are behind the leader.", |group| {
+        ("metawatch_meta_silent", "Peers that did not respond.", |group| group.silent.to_string()),
+        ("metawatch_meta_not_current", "Peers that are responding, but are behind the leader.", |group| {
             group.not_current.to_string()
         }),
         ("metawatch_meta_lag", "How many operations the slowest peer is behind.", |group| number(group.lag)),
@@ -161,26 +162,26 @@ pub(crate) fn of_peers(page: &mut Exposition, peers: &[PeerNumbers]) {
             family.sample(&labels, value(peer));
         }
     };
-    let offline = "Whether the peer is offline (META_001); NaN: not known.";
+    let offline = "Whether the peer is offline (META_001). NaN if unknown.";
     each(page.gauge("metawatch_meta_peer_offline", offline), &|peer| {
         of_verdict(peer.verdict, Verdict::Fault).to_owned()
     });
-    let suspected = "Whether the peer may be offline; NaN: not known.";
+    let suspected = "Whether the peer may be offline. NaN if unknown.";
     each(page.gauge("metawatch_meta_peer_suspected", suspected), &|peer| {
         of_verdict(peer.verdict, Verdict::Suspect).to_owned()
     });
-    let current = "Whether the leader lists the peer as current; NaN: not known.";
+    let current = "Whether the leader lists the peer as current. NaN if unknown.";
     each(page.gauge("metawatch_meta_peer_current", current), &|peer| {
         number(of_row(peer, 1, |row| Some(u64::from(row.current))))
     });
-    let active = "How long ago the leader heard from the peer; NaN: not known, or not since its election.";
+    let active = "How long ago the leader heard from the peer. NaN if unknown, or if there was no contact since the election.";
     each(page.gauge("metawatch_meta_peer_active_seconds", active), &|peer| {
         let ago = of_row(peer, Duration::ZERO, Row::last_contact);
         number(ago.map(|ago| format!("{}.{:09}", ago.as_secs(), ago.subsec_nanos())))
     });
-    let lag = "How many operations the peer is behind, according to the leader; NaN: not known.";
+    let lag = "How many operations the peer is behind, according to the leader. NaN if unknown.";
     each(page.gauge("metawatch_meta_peer_lag", lag), &|peer| number(of_row(peer, 0, |row| Some(row.lag))));
-    let help = "The name of the peer, and the cluster it last answered from.";
+    let help = "The name of the peer, and the cluster it was last seen in.";
     let mut family = page.info("metawatch_meta_peer_info", help);
     for peer in peers {
         let labels = [
@@ -237,13 +238,13 @@ const ASSET_METRICS: [(&str, &str, AssetValue); 9] = [
     ("metawatch_inventory_age_seconds", "The age of the oldest part of the inventory.", |of| {
         of.impact.age_ms / 1_000
     }),
-    ("metawatch_catch_up_peers", "Peers that answer, but are not known to have caught up.", |of| {
+    ("metawatch_catch_up_peers", "Peers that are responding, but are not known to have caught up.", |of| {
         of.catch_up.len() as u64
     }),
     ("metawatch_catch_up_streams", "Stream replicas that are behind.", |of| {
         of.catch_up.values().map(|peer| peer.streams).fold(0, u64::saturating_add)
     }),
-    ("metawatch_catch_up_messages", "Messages that these replicas lack.", |of| {
+    ("metawatch_catch_up_messages", "Messages that lagging stream replicas still have to copy.", |of| {
         of.catch_up.values().map(|peer| peer.messages).fold(0, u64::saturating_add)
     }),
 ];

@@ -17,7 +17,7 @@ pub fn listen_address(text: &str) -> Result<SocketAddr, String> {
         return Ok(SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
     }
     text.parse().map_err(|_| {
-        "write a port like 7778, or an IP address with a port like 0.0.0.0:7778 or [::1]:7778".to_owned()
+        "expected a port like 7778, or an IP address with a port like 0.0.0.0:7778 or [::1]:7778".to_owned()
     })
 }
 
@@ -29,7 +29,7 @@ pub fn listen_address(text: &str) -> Result<SocketAddr, String> {
 pub fn host_name(text: &str) -> Result<String, String> {
     let fits = |character: char| character.is_ascii_alphanumeric() || "-_.".contains(character);
     if text.is_empty() || text.len() > 253 || !text.chars().all(fits) {
-        return Err("write a host name without a port, like metawatch.example.org".to_owned());
+        return Err("expected a host name without a port, like metawatch.example.org".to_owned());
     }
     Ok(text.to_ascii_lowercase())
 }

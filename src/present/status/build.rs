@@ -181,7 +181,7 @@ fn summary(assessment: &Assessment<'_>, status: &SystemStatus) -> String {
         _ if counts.groups_not_ok == 0 => format!("all {several} meta groups are healthy"),
         _ => format!("{} of {several} meta groups are healthy", several as u64 - counts.groups_not_ok),
     });
-    parts.push(format!("{} of {} servers answered", view.epoch.heard, view.epoch.expected));
+    parts.push(format!("{} of {} servers responded", view.epoch.heard, view.epoch.expected));
     parts.join("; ")
 }
 

@@ -27,8 +27,8 @@ pub(crate) fn write(page: &mut Exposition, numbers: Option<&Numbers>, version: &
 /// Completes the page with whether the watcher is ready now.
 pub fn whole(page: &str, ready: bool, format: Format) -> String {
     let mut page = Exposition::resume(format, page.to_owned());
-    let help = "Whether this watcher is ready: it reaches the servers, or is a standby for a watcher that \
-        does. Same as /readyz.";
+    let help = "Whether this watcher is ready: it can reach the servers, or is a standby for a watcher that \
+        can. Same as /readyz.";
     page.gauge("metawatch_ready", help).single(u8::from(ready));
     page.into_text()
 }
@@ -38,10 +38,10 @@ fn watcher(page: &mut Exposition, numbers: &Numbers) {
     let labels = [("name", monitor.name.as_str()), ("system", system.as_deref().unwrap_or_default())];
     page.info(
         "metawatch_watcher_info",
-        "The name of this watcher, and the system it watches; empty if not known.",
+        "The name of this watcher and of its system. The system is empty if unknown.",
     )
     .sample(&labels, 1);
-    let mut role = page.gauge("metawatch_role", "The role of this watcher: 1 for the current one.");
+    let mut role = page.gauge("metawatch_role", "1 for this watcher's current role, and 0 for the others.");
     for known in ROLES {
         role.sample(&[("role", known)], u8::from(known == numbers.role));
     }
@@ -56,7 +56,7 @@ fn watcher(page: &mut Exposition, numbers: &Numbers) {
 fn epochs(page: &mut Exposition, numbers: &Numbers) {
     let Numbers { totals, epochs_took, complete, reconnects, .. } = numbers;
     let help =
-        "Polls, by result. A complete poll finished with usable data, even if some servers did not answer.";
+        "Polls, by result. A complete poll finished with usable data, even if some servers did not respond.";
     let mut family = page.counter("metawatch_epochs_total", help);
     family.sample(&[("result", "complete")], totals.complete_epochs);
     family.sample(&[("result", "incomplete")], totals.epochs.saturating_sub(totals.complete_epochs));
@@ -101,9 +101,9 @@ fn published(page: &mut Exposition, numbers: &Numbers) {
         "How often the state was too large to share with other watchers.",
     )
     .single(publishing.unreplicated);
-    page.gauge("metawatch_alerts_connected", "Whether the connection for alerts is up.")
+    page.gauge("metawatch_alerts_connected", "Whether the alert connection is up.")
         .single(u8::from(publishing.connected));
-    let help = "Whether the state file cannot be written: open incidents would not survive a restart.";
+    let help = "1 if the state file cannot be written, so open incidents would not survive a restart.";
     page.gauge("metawatch_unsaved", help).single(u8::from(publishing.unsaved));
 }
 
@@ -125,7 +125,7 @@ fn system(page: &mut Exposition, seen: &Seen) {
         ("metawatch_peers_suspected", "Peers of all meta groups that may be offline.", counts.suspected),
         (
             "metawatch_servers_without_group",
-            "Servers that are in no meta group.",
+            "Servers that are not in a meta group.",
             counts.servers_without_group,
         ),
     ] {

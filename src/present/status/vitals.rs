@@ -34,7 +34,7 @@ pub struct Vitals {
 pub fn health(vitals: Option<&Vitals>, age: Duration) -> Result<(), String> {
     match vitals {
         Some(_) if age > STALLED => {
-            Err(format!("the watcher is stuck: it has made no progress for {}", human_duration(age)))
+            Err(format!("the watcher is stuck and has made no progress for {}", human_duration(age)))
         }
         Some(Vitals { stuck: true, .. }) => {
             Err("a poll is stuck, so the watcher is no longer monitoring the servers".to_owned())
@@ -56,7 +56,7 @@ pub fn readiness(vitals: Option<&Vitals>, age: Duration) -> Result<(), String> {
     let limit = *interval * INTERVALS;
     match complete.map(|complete| complete + age) {
         _ if *follows => Ok(()),
-        None => Err("no poll has completed yet: no server has answered".to_owned()),
+        None => Err("no poll has completed yet, because no server has responded".to_owned()),
         Some(since) if since > limit => Err(format!(
             "the last complete poll ended {} ago, longer than {INTERVALS} intervals ({})",
             human_duration(since),
@@ -78,7 +78,7 @@ mod tests {
     fn a_watcher_without_servers_is_healthy_and_not_ready() {
         let vitals = |complete, follows| Vitals { interval: seconds(2), complete, follows, stuck: false };
         let none = "no server has been reached yet";
-        let never = "no poll has completed yet: no server has answered";
+        let never = "no poll has completed yet, because no server has responded";
         let old = "the last complete poll ended 7.0 s ago, longer than 3 intervals (6.0 s)";
         for (vitals, age, ready) in [
             (None, 0, Err(none)),
@@ -108,7 +108,7 @@ mod tests {
         let stuck = Vitals { stuck: true, ..vitals };
         assert!(health(Some(&stuck), seconds(0)).is_err_and(|why| why.contains("a poll is stuck")));
         for reported in [health(Some(&vitals), seconds(31)), readiness(Some(&vitals), seconds(31))] {
-            assert_eq!(reported, Err("the watcher is stuck: it has made no progress for 31 s".to_owned()));
+            assert_eq!(reported, Err("the watcher is stuck and has made no progress for 31 s".to_owned()));
         }
     }
 }

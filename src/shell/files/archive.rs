@@ -53,7 +53,7 @@ pub(super) fn replies(source: impl Read, name: &str) -> Result<Vec<Box<RawValue>
         let mut text = Vec::new();
         // The checksum is verified when the end is read.
         if file.take(size + 1).read_to_end(&mut text).map_err(|error| broken(&error))? as u64 != size {
-            return Err(broken(&"it does not have its stated size"));
+            return Err(broken(&"its size does not match the zip header"));
         }
         let reply =
             without_accounts(serde_json::from_slice::<&RawValue>(&text).map_err(|error| broken(&error))?);
@@ -63,9 +63,9 @@ pub(super) fn replies(source: impl Read, name: &str) -> Result<Vec<Box<RawValue>
     if replies.is_empty() {
         return Err(Failure::new(
             FailureKind::Input,
-            format!("{name} is a zip archive without the JetStream report of a server"),
-            "run `nats audit gather` in the system account, with its server endpoints; unpack any other archive \
-             first: unzip -p FILE | metawatch … -",
+            format!("{name} is a zip archive that contains no JetStream report"),
+            "run `nats audit gather` in the system account, including the server endpoints. Unpack any other archive \
+             first: `unzip -p FILE | metawatch … -`",
         ));
     }
     Ok(replies)

@@ -81,16 +81,16 @@ impl<'a> Report<'a> {
     fn in_words(&self) -> String {
         let meta = match &self.reply.jetstream {
             JetStream::Member(meta) => meta,
-            JetStream::Standalone => return "a server in no meta group".to_owned(),
+            JetStream::Standalone => return "a server that is not in a meta group".to_owned(),
             JetStream::Disabled => return "a server with JetStream disabled".to_owned(),
         };
         let follows = self
             .leader()
-            .map_or_else(|| "knows no leader".to_owned(), |leader| format!("names {leader} as its leader"));
+            .map_or_else(|| "has no leader".to_owned(), |leader| format!("reports {leader} as its leader"));
         let offline = meta.rows.iter().filter(|row| row.offline);
         match join_some(offline.map(|row| label(row.name.as_ref(), row.peer))) {
             nobody if nobody.is_empty() => format!("a server that {follows}"),
-            offline => format!("a server that {follows} and flags {offline} as offline"),
+            offline => format!("a server that {follows} and marks {offline} as offline"),
         }
     }
 }
@@ -120,7 +120,7 @@ impl LatestAnswers {
         if leaders.is_empty() {
             let message = match reports.last().map(Report::in_words) {
                 Some(server) => format!(
-                    "{name} cannot show which peers are online: it is the /jsz of {server}, and only the leader's peer list is reliable"
+                    "{name} cannot show which peers are online. It is the /jsz of {server}, and only the leader's peer list is reliable"
                 ),
                 None => format!("{name} is from the monitoring port, but not from /jsz"),
             };

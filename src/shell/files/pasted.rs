@@ -20,8 +20,8 @@ use responses::Responses;
 
 /// Longer input is read only as JSON. The report of 100 servers has about 35 KiB.
 pub(super) const BYTES_MAX: usize = 250 << 10;
-pub(super) const SKIPPED: &str = "part of the input may show an outage but was not evaluated, because it is \
-    incomplete or the input is too long for a paste; pass that part by itself";
+const SKIPPED: &str =
+    "part of the input may show an outage, but was not evaluated. Pass that part by itself, in full";
 
 /// The content of a paste.
 pub(super) enum Paste {
@@ -52,6 +52,29 @@ pub(super) fn read(bytes: &[u8], name: &str) -> Result<Option<Paste>, Failure> {
     parse(bytes).map_err(|Unusable { reason, hint }| {
         Failure::new(FailureKind::Input, format!("{name} {reason}"), hint)
     })
+}
+
+/// The error for input over [`BYTES_MAX`] that contains no usable JSON either.
+pub(super) fn too_large(name: &str) -> Failure {
+    let message = format!(
+        "{name} is over the {} KiB limit for pasted text, and contains no readable poll or server reply",
+        BYTES_MAX >> 10
+    );
+    let hint = "pass only the report or the /jsz excerpt, or use the output of `nats server request jetstream`, \
+        which can be larger";
+    Failure::new(FailureKind::Input, message, hint)
+}
+
+/// The warning about skipped text that may show an outage.
+pub(super) fn skipped_warning(is_over_limit: bool) -> String {
+    if !is_over_limit {
+        return SKIPPED.to_owned();
+    }
+    format!(
+        "part of the input may show an outage, but was not evaluated. The input is over the {} KiB limit for \
+         pasted text, so pass that part by itself",
+        BYTES_MAX >> 10
+    )
 }
 
 fn parse(bytes: &[u8]) -> Result<Option<Paste>, Unusable> {

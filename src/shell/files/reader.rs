@@ -34,10 +34,10 @@ const AHEAD_BYTES_MAX: usize = 32 << 20;
 /// Reading ends after this many lines or values in a row that are of no use.
 const USELESS_MAX: u64 = 100_000;
 const WHAT_IS_READ: &str = "pass a recording from `metawatch run --record`, the output of `nats server request \
-    jetstream` or `curl HOST:8222/jsz`, or an archive from `nats audit gather`; `--from` also reads the output of \
+    jetstream` or `curl HOST:8222/jsz`, or an archive from `nats audit gather`. `--from` also reads the output of \
     `nats server report jetstream`";
 const ONE_MOMENT: &str = "the file is a single snapshot, so it doesn't show how long a state has lasted, or \
-    whether a server that didn't reply was down, slow or not asked";
+    whether a server that didn't reply was down, slow or never queried";
 
 /// The result of a replay.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -99,6 +99,8 @@ pub(super) struct InputReader<'a> {
     broken_end: Option<u64>,
     /// Whether text that could not be read may show an outage.
     has_skipped_outage: bool,
+    /// Whether the input was read only as JSON because of its size.
+    is_over_paste_limit: bool,
 }
 
 impl<'a> InputReader<'a> {
@@ -130,6 +132,7 @@ impl<'a> InputReader<'a> {
             bad_lines: BadLines::default(),
             broken_end: None,
             has_skipped_outage: false,
+            is_over_paste_limit: false,
         }
     }
 
@@ -145,6 +148,9 @@ impl<'a> InputReader<'a> {
         let answers = self.play_port_answers()?;
         self.bad_lines.end(&self.name, &mut |message| self.sink.bad_line(message));
         let Some((mut result, player)) = self.last.take().zip(self.player.take()) else {
+            if self.is_over_paste_limit {
+                return Err(pasted::too_large(&self.name));
+            }
             return Err(self.refused("contains no readable poll or server reply"));
         };
         let is_open = result
@@ -161,7 +167,7 @@ impl<'a> InputReader<'a> {
         }
         // A recording is in chronological order, so its later polls supersede a damaged one.
         if self.has_skipped_outage && self.is_recording != Some(true) {
-            remarks.push((RemarkKind::Warning, pasted::SKIPPED.to_owned()));
+            remarks.push((RemarkKind::Warning, pasted::skipped_warning(self.is_over_paste_limit)));
         }
         for (kind, text) in remarks {
             result.remark(kind, text);
@@ -184,6 +190,7 @@ impl<'a> InputReader<'a> {
         let mut limited = text.by_ref().take(pasted::BYTES_MAX as u64 + 1);
         limited.read_to_end(&mut head).map_err(|error| unreadable(&self.name, &error))?;
         if head.len() > pasted::BYTES_MAX {
+            self.is_over_paste_limit = true;
             self.read_text(Box::new(Cursor::new(head).chain(text)))?;
             return Ok(Vec::new());
         }

@@ -80,7 +80,7 @@ impl Recorder {
             Failure::new(
                 FailureKind::Io,
                 format!("cannot write the recording {}: {}", path.display(), why(error)),
-                "choose a --record file in an existing directory that this user may write to",
+                "choose a --record file in an existing directory that this user can write to",
             )
         };
         let first = Destination::open(&path, max_bytes).map_err(|error| failed(&error))?;
@@ -167,10 +167,10 @@ fn write_all<O: FnMut() -> io::Result<OpenFile<Destination>>>(
             WriteResult::Failed(error) => tracing::error!(
                 file = %path.display(),
                 reason = why(&error),
-                hint = "free disk space or fix the file; metawatch tries again every minute",
-                "the recording is paused; monitoring continues",
+                hint = "free disk space or fix the file. metawatch retries every minute",
+                "the recording is paused, but monitoring continues",
             ),
-            WriteResult::Again => tracing::warn!(file = %path.display(), "the recording continues"),
+            WriteResult::Again => tracing::warn!(file = %path.display(), "the recording has resumed"),
             WriteResult::Line | WriteResult::Nothing => {}
         }
     }

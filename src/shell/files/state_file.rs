@@ -79,8 +79,8 @@ impl StateLocation {
             Some(home.join("metawatch"))
         };
         let Some(folder) = given.map(PathBuf::from).or_else(own) else {
-            let hint = "give --state FILE, or --state none";
-            tracing::warn!(hint, "no directory for a state file, because HOME is not set: {}", T::WITHOUT);
+            let hint = "pass --state FILE, or --state none";
+            tracing::warn!(hint, "there is no state file because HOME is not set, so {}", T::WITHOUT);
             return Self::Nowhere;
         };
         let which = file_stem(&urls(config), config, prefix, receivers);
@@ -107,7 +107,7 @@ fn file_stem(servers: &[String], config: &ConnectConfig, prefix: &str, receivers
 pub trait Persistent: Serialize + DeserializeOwned + Send + 'static {
     /// The command that the file belongs to; `None` for a watcher.
     const OF: Option<&'static str>;
-    /// The consequence of having no state file. Completes "the state file …: ".
+    /// The consequence of having no state file. Completes "…, so ".
     const WITHOUT: &'static str;
     /// The consequence of setting a file aside.
     const SET_ASIDE: &'static str;
@@ -115,16 +115,16 @@ pub trait Persistent: Serialize + DeserializeOwned + Send + 'static {
 
 impl Persistent for ReplicatedState {
     const OF: Option<&'static str> = None;
-    const WITHOUT: &'static str = "open incidents are kept in memory and do not survive a restart";
+    const WITHOUT: &'static str = "open incidents are kept only in memory and will not survive a restart";
     const SET_ASIDE: &'static str = "the watcher starts without it. Open incidents fire again if the fault \
-        persists, but no resolution is sent for those that are over";
+        persists, but no resolution is sent for those that have already ended";
 }
 
 impl Persistent for SavedForward {
     const OF: Option<&'static str> = Some("forward");
-    const WITHOUT: &'static str = "undelivered alerts are kept in memory and do not survive a restart";
+    const WITHOUT: &'static str = "undelivered alerts are kept only in memory and will not survive a restart";
     const SET_ASIDE: &'static str =
-        "undelivered events are not posted to webhooks, and open alerts are posted again";
+        "its undelivered events will not be posted to webhooks. Open alerts will be posted again";
 }
 
 /// The first line of the file.
@@ -179,7 +179,7 @@ impl StateFile {
             Ok(opened) => Ok(Some(opened)),
             Err(failure) if demanded => Err(failure),
             Err(failure) => {
-                tracing::warn!(hint = failure.hint(), "{failure}: {}", T::WITHOUT);
+                tracing::warn!(hint = failure.hint(), "{failure}, so {}", T::WITHOUT);
                 Ok(None)
             }
         }
@@ -197,7 +197,7 @@ impl StateFile {
         match try_lock(&lock) {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
-                let message = format!("another metawatch uses the state file {}", path.display());
+                let message = format!("another metawatch process is using the state file {}", path.display());
                 let hint = "give each watcher its own --state FILE, or --state none";
                 return Err(Failure::new(FailureKind::Io, message, hint));
             }
@@ -213,7 +213,7 @@ impl StateFile {
                 tracing::error!(
                     file = %path.display(),
                     kept_as = %aside.display(),
-                    "the state file {why}: it is set aside, and {}", T::SET_ASIDE
+                    "the state file {why}. It has been moved aside, and {}", T::SET_ASIDE
                 );
                 None
             }
@@ -311,7 +311,7 @@ pub fn usable(path: &Path) -> Result<Usable, Failure> {
             Err(Failure::new(
                 FailureKind::Io,
                 message,
-                "`run` would set it aside and start without it: check what wrote it",
+                "check what wrote the file. `metawatch run` would move it aside and start without it",
             ))
         }
     }
@@ -331,7 +331,7 @@ fn try_lock(lock: &File) -> Result<(), TryLockError> {
 
 fn cannot_use(path: &Path, why: &str) -> Failure {
     let message = format!("cannot use the state file {}: {why}", path.display());
-    let hint = "choose a --state FILE in a directory that this user may write to, or --state none";
+    let hint = "choose a --state FILE in a directory that this user can write to, or --state none";
     Failure::new(FailureKind::Io, message, hint)
 }
 
@@ -350,10 +350,10 @@ fn unusable(path: &Path, error: &io::Error) -> Failure {
 /// Checks that there is a regular file, or nothing.
 fn check_kind(path: &Path) -> Result<(), Failure> {
     if path.file_name().is_none() {
-        return Err(cannot_use(path, "it is not the name of a file"));
+        return Err(cannot_use(path, "the path has no file name"));
     }
     match path.symlink_metadata() {
-        Ok(found) if found.is_symlink() => Err(cannot_use(path, "it is a link")),
+        Ok(found) if found.is_symlink() => Err(cannot_use(path, "it is a symbolic link")),
         Ok(found) if found.is_dir() => Err(cannot_use(path, "it is a directory")),
         Ok(found) if !found.is_file() => Err(cannot_use(path, "it is not a regular file")),
         Ok(_) | Err(_) => Ok(()),
@@ -415,7 +415,9 @@ fn decode<T: Persistent>(bytes: &[u8]) -> Result<T, Unreadable> {
     let header: Header = serde_json::from_slice(line).map_err(|_| foreign())?;
     if header.metawatch_state != VERSION {
         let version = header.metawatch_state;
-        return Err(format!("has version {version}, and this metawatch knows only {VERSION}").into());
+        return Err(
+            format!("has version {version}, but this metawatch supports only version {VERSION}").into()
+        );
     }
     if header.of.as_deref() != T::OF {
         let whose = header.of.unwrap_or_else(|| "run".to_owned());
@@ -442,7 +444,7 @@ fn set_aside(path: &Path) -> io::Result<PathBuf> {
             break;
         }
     }
-    Err(io::Error::other("100 files are set aside already: remove them"))
+    Err(io::Error::other("there are already 100 *.set-aside-* files next to it, which must be removed first"))
 }
 
 #[cfg(test)]

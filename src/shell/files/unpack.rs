@@ -51,8 +51,8 @@ pub(super) fn open(path: &Path, name: &str) -> Result<FileContent, Failure> {
     if let Some((_, what, command)) = other {
         return Err(Failure::new(
             FailureKind::Input,
-            format!("{name} is compressed with {what}; only gzip can be read directly"),
-            format!("unpack it first: {command} FILE | metawatch … -"),
+            format!("{name} is compressed with {what}, but only gzip can be read directly"),
+            format!("unpack it first: `{command} FILE | metawatch … -`"),
         ));
     }
     let is_gzip = head.starts_with(GZIP);
@@ -82,11 +82,11 @@ pub(super) fn check_ratio(packed: u64, unpacked: u64) -> io::Result<()> {
 /// Returns the failure for something that cannot be read.
 pub(super) fn unreadable(name: &str, error: &io::Error) -> Failure {
     let hint = if error.kind() == ErrorKind::InvalidData {
-        "unpack what is readable, and use that: gzip -dc FILE > RECORDING"
+        "recover the readable part and use that: `gzip -dc FILE > RECORDING`"
     } else if error.kind() == ErrorKind::FileTooLarge {
-        "server replies do not compress this well; if it is the right file, unpack it first"
+        "if this is the right file, unpack it first"
     } else {
-        "give the path of a file that this user can read, or - for stdin"
+        "pass the path of a file that this user can read, or - for stdin"
     };
     let why = if error.raw_os_error().is_some() { reason(error) } else { error.to_string() };
     Failure::new(FailureKind::Io, format!("cannot read {name}: {why}"), hint)

@@ -104,13 +104,13 @@ impl Site {
             None if request.version() == Version::HTTP_10 => {}
             Some(host) if access::is_our_host(host, &self.hosts) => {}
             _ => {
-                let text = "use the IP address or localhost; allow other host names with --listen-host\n";
+                let text = "this host name is not allowed. Use the IP address or localhost, or allow the name with --listen-host\n";
                 return plain(StatusCode::MISDIRECTED_REQUEST, text);
             }
         }
         let Some(route) = route else {
             let paths = ROUTES.map(|route| route.path).join(" ");
-            return plain(StatusCode::NOT_FOUND, format!("not found; there is: {paths}\n"));
+            return plain(StatusCode::NOT_FOUND, format!("not found. Available paths: {paths}\n"));
         };
         match *request.method() {
             Method::GET => (route.answer)(self, request.headers()),

@@ -33,9 +33,11 @@ pub(crate) type JsonObject<'a> = Result<(u64, &'a RawValue), BadLine>;
 /// Why a JSON object is no [`Item`].
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum InvalidItem {
-    #[error("the recording has format version {0}, and this metawatch reads version {VERSION}")]
+    #[error("the recording has format version {0}, but this metawatch supports only version {VERSION}")]
     Newer(String),
-    #[error("an answer of the monitoring port names no server, and cannot be combined with replies")]
+    #[error(
+        "output from the monitoring port has no server name, so it cannot be combined with server replies"
+    )]
     OfMonitoringPort,
     #[error("{0}")]
     Other(String),
@@ -62,7 +64,7 @@ struct Kind<'a> {
 
 /// The beginning of every line that the `nats` command logs: the time of day. A 0 stands for any digit.
 const LOG_TIME: &[u8] = b"00:00:00 ";
-pub(crate) const NO_VALUE: &str = "no JSON object begins here";
+pub(crate) const NO_VALUE: &str = "expected a JSON object";
 /// A value that was cut off swallows the next one, so its lines are read again. After this many further failures
 /// in them, a value has to end on its own line.
 const RETRIES_MAX: u32 = 2;
@@ -163,7 +165,7 @@ impl<'a> Items<'a> {
         Some(Err(if is_utf8 {
             explained(&error, line)
         } else {
-            "it is not UTF-8: save the file as UTF-8".to_owned()
+            "invalid UTF-8 (save the file as UTF-8)".to_owned()
         }))
     }
 }
@@ -199,11 +201,8 @@ fn explained(error: &serde_json::Error, line: u64) -> String {
 }
 
 pub(crate) fn item_of(value: &RawValue, line: u64) -> Result<Item<'_>, InvalidItem> {
-    let neither = || {
-        InvalidItem::Other(
-            "neither a recorded poll (`replies`) nor a reply of a server (`server`)".to_owned(),
-        )
-    };
+    let neither =
+        || InvalidItem::Other("neither a recorded poll (`replies`) nor a server reply (`server`)".to_owned());
     let kind: Kind<'_> = serde_json::from_str(value.get()).map_err(|_| neither())?;
     let version = kind.v.filter(|_| kind.replies.or(kind.epoch).is_some()).map(RawValue::get);
     if let Some(newer) =

@@ -45,7 +45,7 @@ fn what_is_wrong_is_told_with_its_place_in_the_file() {
              `no_responders`, `denied`, `disconnected`, at column 27",
         ),
         (b"{server:{}}", "line 1: key must be a string, at column 2"),
-        (b"{\"server\":{\"name\":\"\xe4\"}}", "line 1: it is not UTF-8: save the file as UTF-8"),
+        (b"{\"server\":{\"name\":\"\xe4\"}}", "line 1: invalid UTF-8 (save the file as UTF-8)"),
     ] {
         let bad = items(text, 1).next().expect("a value").expect_err(wanted);
         assert_eq!(bad.to_string(), wanted);

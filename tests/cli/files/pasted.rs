@@ -247,5 +247,14 @@ fn partial_evidence_of_an_outage_is_not_ok() {
 fn report_in_oversized_input_is_not_ok() {
     let mut large = replies(false, 10)[0]["data"].take();
     large["account_details"] = json!([{"name": "x".repeat(300 << 10)}]);
-    check(CHECK, &format!("{large}\n{}", sample("down.txt")), 1, &["may show an outage"], &[]);
+    check(CHECK, &format!("{large}\n{}", sample("down.txt")), 1, &["may show an outage", "250 KiB"], &[]);
+}
+
+#[test]
+fn oversized_paste_error_names_the_limit() {
+    for paste in ["down.txt", "offline.json"].map(sample) {
+        let padded_to = |bytes: usize| format!("{paste}{}", " ".repeat(bytes - paste.len()));
+        check(CHECK, &padded_to(250 << 10), 2, &["is offline"], &[]);
+        check(CHECK, &padded_to((250 << 10) + 1), 3, &["UNKNOWN"], &["over the 250 KiB limit"]);
+    }
 }

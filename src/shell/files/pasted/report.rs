@@ -15,7 +15,7 @@ pub(super) const RUN_REPORT: &str = "run `nats server report jetstream` in the s
     and pass its complete output";
 pub(super) const NO_LEADER: &str = "No cluster meta leader found";
 const COMPACTED: &str = "the server names in the table are shortened or edited, so the leader's ID and the names \
-    in suggested commands may be wrong; `nats server report jetstream --no-compact` prints the full names";
+    in suggested commands may be wrong. `nats server report jetstream --no-compact` prints the full names";
 
 /// What the reports in a text show.
 #[derive(Default)]

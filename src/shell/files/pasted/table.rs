@@ -8,7 +8,7 @@ use super::cells::{cell, cells, is_border, is_bottom_border};
 use crate::base::name::{Name, PeerId};
 
 pub(super) const TITLE: &str = "RAFT Meta Group Information";
-const COPY_AGAIN: &str = "copy the whole table, from its title to its bottom border; if the terminal is too \
+const COPY_AGAIN: &str = "copy the whole table, from its title to its bottom border. If the terminal is too \
     narrow, use `nats server report jetstream > FILE`";
 
 /// A complete table.

@@ -37,7 +37,7 @@ impl Destination {
         let Some(half) = self.max_bytes.map(|max| max / 2) else { return Ok(()) };
         if bytes > half {
             return Err(io::Error::other(format!(
-                "a poll takes {bytes} bytes, more than half of --record-max-size"
+                "one poll needs {bytes} bytes, which is more than half of --record-max-size"
             )));
         }
         if self.file.metadata()?.len() + bytes > half {

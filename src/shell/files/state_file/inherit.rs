@@ -52,10 +52,10 @@ impl StateLocation {
             let shares_a_receiver = before.iter().any(|name| receivers.contains(name));
             if !shares_a_receiver {
                 let hint =
-                    "run forward with those receivers to deliver the events queued in it, or remove it";
+                    "run `metawatch forward` with those receivers to deliver its queued events, or delete the file";
                 tracing::warn!(
                     hint,
-                    "the state file {} of {} is not used",
+                    "ignoring the state file {}, which was written for other receivers ({})",
                     path.display(),
                     before.join(", ")
                 );

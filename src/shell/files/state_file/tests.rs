@@ -47,7 +47,7 @@ fn two_watchers_never_share_a_file() {
     let folder = tempfile::tempdir().unwrap();
     let (_state, _) = open(&location(&folder));
     let failure = StateFile::open::<ReplicatedState>(&location(&folder)).unwrap_err();
-    assert!(failure.to_string().contains("another metawatch uses"), "{failure}");
+    assert!(failure.to_string().contains("another metawatch process is using"), "{failure}");
     // If the user did not choose the file, the second watcher runs without it.
     let StateLocation::In(path) = location(&folder) else { unreachable!() };
     assert!(StateFile::open::<ReplicatedState>(&StateLocation::IfPossible(path)).unwrap().is_none());
@@ -130,11 +130,11 @@ fn no_link_and_no_pipe_is_ever_opened_or_written_through() {
         assert!(failure.contains(why), "{name}: {failure}");
     };
     link("linked.state");
-    fails("linked.state", "it is a link");
+    fails("linked.state", "it is a symbolic link");
     pipe("pipe.state");
     fails("pipe.state", "it is not a regular file");
     link("a.state.lock");
-    fails("a.state", "it is a link");
+    fails("a.state", "it is a symbolic link");
     pipe("b.state.lock");
     fails("b.state", "cannot use the state file");
     fs::create_dir(at("d.state")).unwrap();
