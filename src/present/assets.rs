@@ -77,16 +77,15 @@ impl AssetOverview {
         self.assets.iter().find(|one| one.group.as_str() == group).map(|one| &one.report)
     }
 
-    /// Returns sentences for people, each with its label. What is down in the group `except` is not named.
-    fn sentences(&self, except: Option<&str>) -> impl Iterator<Item = (&'static str, String)> {
+    /// Returns sentences for people, each with its label and group. What is down in the group `except` is not named.
+    fn sentences(&self, except: Option<&str>) -> impl Iterator<Item = (&'static str, &Name, String)> {
         let sentences = self.assets.iter().flat_map(move |one| {
-            let group = if self.of_several_groups { format!("{}: ", one.group) } else { String::new() };
             let named = |availability| {
                 let assets = one.impact.worst.iter().filter(|asset| asset.state == Some(availability));
                 assets.map(ToString::to_string).reduce(|all, name| all + ", " + &name)
             };
             // What is only degraded is named if nothing is down.
-            let degraded = || named(Availability::Degraded).map(|names| ("at risk", Some(names)));
+            let degraded = || named(Availability::Degraded).map(|names| ("degraded", Some(names)));
             let side = if one.local { "from here: " } else { "" };
             let down = named(Availability::Unavailable).map(|names| ("down", Some(format!("{side}{names}"))));
             let worst = down.or_else(degraded);
@@ -96,26 +95,36 @@ impl AssetOverview {
             // META_109 tells a loss.
             let behind = one.catch_up.iter().filter(|it| !it.numbers.is_only_a_loss());
             let behind = behind.map(|it| ("behind", Some(it.summary.clone())));
-            affected.chain(behind).filter_map(move |(label, text)| Some((label, format!("{group}{}", text?))))
+            affected.chain(behind).filter_map(move |(label, text)| Some((label, &one.group, text?)))
         });
         sentences.take(LINES_MAX)
     }
 
+    fn with_group(&self, group: &Name, text: String) -> String {
+        if self.of_several_groups { format!("{group}: {text}") } else { text }
+    }
+
     /// Returns the most important sentence.
     pub(super) fn headline(&self) -> Option<String> {
-        self.sentences(None).next().map(|(_, text)| text)
+        self.sentences(None).next().map(|(_, group, text)| self.with_group(group, text))
     }
 
     /// Returns the sentences as the lines that follow the verdict of a report.
     pub(super) fn lines(&self) -> String {
-        // For Nagios, a `|` begins performance data.
-        self.sentences(None)
-            .map(|(label, text)| format!("  {label:<8}{}\n", text.replace('|', "/")))
-            .collect()
+        let width = self.sentences(None).map(|(label, ..)| label.len()).max().unwrap_or(0);
+        let (mut lines, mut last_group) = (String::new(), None);
+        for (label, group, text) in self.sentences(None) {
+            let text =
+                if last_group.replace(group) == Some(group) { text } else { self.with_group(group, text) };
+            // For Nagios, a `|` begins performance data.
+            lines += &format!("  {label:<width$}  {}\n", text.replace('|', "/"));
+        }
+        lines
     }
 
     /// Returns the sentences as notes, for the screen. What is down in the group `except` is not named.
     pub(crate) fn notes(&self, except: Option<&str>) -> impl Iterator<Item = String> {
-        self.sentences(except).map(|(label, text)| format!("{label}: {text}"))
+        self.sentences(except)
+            .map(move |(label, group, text)| format!("{label}: {}", self.with_group(group, text)))
     }
 }

@@ -15,4 +15,4 @@ pub(crate) mod status_document;
 pub mod table;
 #[cfg(test)]
 mod tests;
-mod text;
+pub(crate) mod text;

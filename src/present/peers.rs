@@ -1,16 +1,18 @@
 //! The peers of a group as a table, for `view` with and without `--watch`.
 
-use crate::base::name::printable;
+use crate::base::name::{ShortNames, printable};
 use crate::decide::check::Verdict;
 use crate::present::report::style::{Tone, width};
-use crate::present::report::words::{VERDICTS, WITHOUT_LEADER, WITNESSES, for_people};
+use crate::present::report::words::{VERDICTS, WITHOUT_LEADER, WITNESSES, cause_label, for_people};
 use crate::present::status::PeerStatus;
 use crate::present::text::line::{Line, Span, filled};
 
 /// The space between two columns.
 const GAP: usize = 2;
-/// The largest width of a cell. Longer text is cut.
+/// The largest width of a plain cell. Longer text is cut.
 const CELL_MAX: usize = 34;
+/// The width below which a name is not elided, even if the status then has to be cut.
+const NAME_MIN: usize = 12;
 /// What stands before the evidence, in the lines below a peer.
 const BELOW: &str = "    ";
 
@@ -37,9 +39,9 @@ const COLUMNS: [Column; 7] = [
     Column { head: "ID", goes: 0, kind: ColumnKind::Printed, cell: |peer| peer.id.clone() },
     Column { head: "CLUSTER", goes: 3, kind: ColumnKind::Plain, cell: |peer| or_dash(peer.cluster.as_ref()) },
     Column { head: "STATE", goes: 1, kind: ColumnKind::Plain, cell: |peer| peer.state.clone() },
-    Column { head: "CONTACT", goes: 2, kind: ColumnKind::Plain, cell: |peer| peer.contact.clone() },
+    Column { head: "LAST SEEN", goes: 2, kind: ColumnKind::Plain, cell: |peer| peer.contact.clone() },
     Column { head: "LAG", goes: 4, kind: ColumnKind::Plain, cell: |peer| or_dash(peer.lag) },
-    Column { head: "VERDICT", goes: 0, kind: ColumnKind::Coloured, cell: verdict },
+    Column { head: "STATUS", goes: 0, kind: ColumnKind::Coloured, cell: verdict },
 ];
 
 fn or_dash(value: Option<impl ToString>) -> String {
@@ -50,17 +52,39 @@ fn verdict(peer: &PeerStatus) -> String {
     if peer.verdict == Verdict::Unknown && peer.state == WITHOUT_LEADER.0 {
         return WITHOUT_LEADER.1.to_owned();
     }
-    let cause = peer.cause.map_or_else(String::new, |cause| format!(" ({cause})").replace('_', " "));
+    let cause =
+        peer.cause.map_or_else(String::new, |cause| format!(" ({})", cause_label(&cause.to_string())));
     format!("{}{cause}", for_people(&VERDICTS, &peer.verdict.to_string()))
 }
 
+/// Returns the `listed` peers of a group, with names that leave room for their status on a screen of this width.
+pub(super) fn with_fitted_names(
+    listed: &[&PeerStatus],
+    group: &[PeerStatus],
+    names: &ShortNames,
+    screen: Option<usize>,
+) -> Vec<PeerStatus> {
+    let status_width = listed.iter().map(|peer| width(&verdict(peer))).max().unwrap_or(0);
+    let room =
+        screen.map_or(usize::MAX, |columns| columns.saturating_sub(status_width + 2 * GAP).max(NAME_MIN));
+    let in_group = ShortNames::of(group.iter().filter_map(|peer| Some(names.get(peer.name.as_deref()?))));
+    let fitted = listed.iter().map(|&peer| PeerStatus {
+        name: peer.name.as_deref().map(|name| in_group.fit(names.get(name), room)),
+        says: names.apply(&peer.says),
+        ..peer.clone()
+    });
+    fitted.collect()
+}
+
 /// Returns the table for a screen of this width. Without one, nothing is cut, and the ids are shown.
-pub(super) fn table(peers: &[&PeerStatus], screen: Option<usize>, with_evidence: bool) -> Vec<Line> {
+pub(super) fn table(peers: &[PeerStatus], screen: Option<usize>, with_evidence: bool) -> Vec<Line> {
     let (columns, cell_max) = screen.map_or((usize::MAX, usize::MAX), |columns| (columns, CELL_MAX));
     if peers.is_empty() {
         return Vec::new();
     }
     let cell = |column: &Column, peer: &PeerStatus| {
+        // Cutting the end off a name could make two peers look alike.
+        let cell_max = if column.kind == ColumnKind::Plain { cell_max } else { usize::MAX };
         let mut text = Line::plain(&printable(&(column.cell)(peer))).cut(cell_max).text();
         if text.is_empty() {
             text.push('–');

@@ -170,6 +170,22 @@ impl CheckReport {
         self.findings.iter().filter(|finding| finding.is_bad())
     }
 
+    /// Whether a watcher reports a problem in a group of which no server responded to this command.
+    pub(super) fn has_unreachable_group(&self) -> bool {
+        let groups: BTreeSet<&str> = self.groups.iter().map(|group| group.numbers.name.as_str()).collect();
+        self.bad().any(|finding| !groups.contains(finding.group.as_str()))
+    }
+
+    /// Whether the count of responding servers is worth printing. "1 of 1" would contradict a pasted report that
+    /// lists three peers, and "3 of 3" would contradict a lost site.
+    pub(super) fn counts_all_servers(&self) -> bool {
+        let peers = self.groups.iter().filter_map(|group| group.numbers.size).fold(0, u64::saturating_add);
+        self.epoch.as_ref().is_some_and(|epoch| {
+            epoch.heard < epoch.expected
+                || (epoch.heard > 1 && epoch.heard >= peers && !self.has_unreachable_group())
+        })
+    }
+
     /// Keeps only the findings and groups that have a problem or are unknown.
     #[must_use]
     pub fn only_problems(mut self) -> Self {

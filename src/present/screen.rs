@@ -11,7 +11,7 @@ mod layout;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::base::name::printable;
+use crate::base::name::{ShortNames, printable};
 use crate::base::rejection::Rejection;
 use crate::base::stamp::parse_wall_ns;
 use crate::present::report::Status;
@@ -138,7 +138,8 @@ impl Viewer {
         } else {
             (status.status.as_str(), Tone::from(status.status))
         };
-        let mut lines = title(Line::toned(tone, word), &status.summary, size);
+        let mut lines =
+            title(Line::toned(tone, word), &short_names(status, size).apply(&status.summary), size);
         let mut second = Line::default();
         if self.controls.paused {
             second.push(Some(Tone::Warning), "PAUSED  ");
@@ -164,6 +165,14 @@ impl Viewer {
         let Some(status) = self.shown() else { return Vec::new() };
         layout::body(status, &self.controls, size, now_ns)
     }
+}
+
+fn short_names(status: &SystemStatus, size: Size) -> ShortNames {
+    let groups = status
+        .groups
+        .iter()
+        .map(|group| group.peers.iter().filter_map(|peer| peer.name.as_deref()).collect::<Vec<_>>());
+    super::text::names::for_width(groups.collect(), size.columns)
 }
 
 /// Returns the status and the summary, on as many lines as the terminal can spare.

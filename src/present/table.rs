@@ -4,12 +4,14 @@ use serde::Serialize;
 
 use super::assessment::{Assessment, GroupAssessment, Status, reasons};
 use super::peers;
-use super::report::words::no_answer;
+use super::report::words::{no_answer, tolerance};
 use super::report::{CheckReport, FindingReport, lines};
 use super::status::{PeerStatus, group_status};
+use super::text::names;
 use super::text::style::{Cell, Style, Tone, ago, columns, folded};
-use crate::base::name::{join_some, printable, thousands};
+use crate::base::name::{ShortNames, join_some, printable, thousands};
 pub use crate::compat::present::table_report as report;
+use crate::decide::asset_words::counted;
 use crate::decide::check::Finding;
 use crate::observe::view::{ClusterView, GroupView, Part};
 use crate::publish::event::snapshot::part;
@@ -75,20 +77,24 @@ pub(crate) fn render(
     style: Style,
     screen: Option<usize>,
 ) -> String {
+    let view = &assessment.step.view;
+    let names = names::of_view(view, screen);
     let mut groups = assessment.ranked();
     groups.retain(|group| shown.includes(group, report));
     let body = match groups.len() {
-        0 if assessment.groups.is_empty() => "no meta group\n\n".to_owned(),
+        0 if report.has_unreachable_group() => String::new(),
+        0 if assessment.groups.is_empty() => "no meta group found\n\n".to_owned(),
         0 => "no meta group has a problem\n\n".to_owned(),
-        count if count <= event::GROUPS_NAMED_MAX => {
-            groups.iter().map(|group| group_table(group, report, shown, style, screen) + "\n").collect()
-        }
-        _ => overview(&groups, assessment, style),
+        count if count <= event::GROUPS_NAMED_MAX => groups
+            .iter()
+            .map(|group| group_table(group, report, shown, style, screen, &names) + "\n")
+            .collect(),
+        _ => overview(&groups, assessment, style, &names),
     };
     let (status, summary) = (style.paint(report.status, report.status.as_str()), printable(&report.summary));
-    let (view, assets) = (&assessment.step.view, assessment.assets.lines());
+    let head = names.apply(&format!("{summary}\n{}", assessment.assets.lines()));
     let text =
-        format!("{status}  {summary}\n{assets}\n{body}{}{}", outsiders(view, style), trouble(view, style));
+        format!("{status}  {head}\n{body}{}{}", outsiders(view, style), trouble(view, report, style, &names));
     screen.map_or_else(|| text.clone(), |columns| folded(&text, columns))
 }
 
@@ -98,19 +104,25 @@ fn group_table(
     shown: Shown,
     style: Style,
     screen: Option<usize>,
+    names: &ShortNames,
 ) -> String {
-    let mut text = format!("{}\n  {}\n", style.paint(Tone::Strong, &heading(group.view)), numbers(group));
+    let mut text =
+        format!("{}\n  {}\n", style.paint(Tone::Strong, &names.apply(&heading(group.view))), numbers(group));
     let all = group_status(group, usize::MAX, 0).peers;
     let listed: Vec<&PeerStatus> =
         all.iter().filter(|peer| shown == Shown::All || !peer.verdict.is_well()).collect();
+    let listed = peers::with_fitted_names(&listed, &all, names, screen);
     text.extend(peers::table(&listed, screen, true).iter().map(|line| lines::of_screen(line, style)));
     if listed.len() < all.len() {
-        text.push_str(&format!("  {} peers are healthy\n", all.len() - listed.len()));
+        text.push_str(&format!(
+            "  {} not shown\n",
+            counted((all.len() - listed.len()) as u64, "healthy peer")
+        ));
     }
     let mut bad = report.bad().filter(|finding| finding.group == group.view.key.as_str());
     for finding in bad.by_ref().take(LISTED_MAX) {
         let check = style.paint(finding.status(), finding.check);
-        text.push_str(&format!("  {check}  {}\n", printable(&finding.summary)));
+        text.push_str(&format!("  {check}  {}\n", printable(&names.apply(&finding.summary))));
     }
     if let more @ 1.. = bad.count() {
         text.push_str(&format!("  and {more} more findings\n"));
@@ -119,10 +131,22 @@ fn group_table(
 }
 
 /// Returns one line for each group, with a hint how to see one of them.
-fn overview(groups: &[&GroupAssessment<'_>], assessment: &Assessment<'_>, style: Style) -> String {
+fn overview(
+    groups: &[&GroupAssessment<'_>],
+    assessment: &Assessment<'_>,
+    style: Style,
+    short: &ShortNames,
+) -> String {
     let well = assessment.groups.iter().filter(|group| group.status == Status::Ok).count();
-    let head = style.paint(Tone::Strong, &format!("{} of the groups are healthy", thousands(well as u64)));
-    let heads = ["GROUP", "LEADER", "PEERS", "ONLINE", "LEFT", "ANSWER", "VERDICT"];
+    let head = style.paint(
+        Tone::Strong,
+        &format!(
+            "{} of {} meta groups are healthy",
+            thousands(well as u64),
+            thousands(assessment.groups.len() as u64)
+        ),
+    );
+    let heads = ["GROUP", "LEADER", "PEERS", "ONLINE", "CAN LOSE", "REPLIES", "STATUS"];
     let mut rows = vec![heads.map(|head| Cell::toned(Tone::Faint, head)).to_vec()];
     for group in groups {
         let (view, impact) = (group.view, group.impact());
@@ -133,8 +157,11 @@ fn overview(groups: &[&GroupAssessment<'_>], assessment: &Assessment<'_>, style:
         let names = join_some(
             worst.map(|finding| finding.peer.map_or(finding.check.to_owned(), |id| view.label_of(id))),
         );
-        let names = if names.is_empty() { names } else { format!(": {names}") };
-        let leader = view.authority.as_ref().map_or_else(|| "–".to_owned(), |leader| leader.name.to_string());
+        let names = if names.is_empty() { names } else { format!(": {}", short.apply(&names)) };
+        let leader = view
+            .authority
+            .as_ref()
+            .map_or_else(|| "–".to_owned(), |leader| short.apply(&leader.name.to_string()));
         let numbers =
             [known(view.size), known(impact.online), known(impact.failures_left), view.answering.to_string()];
         let cells = [view.key.to_string(), leader].into_iter().chain(numbers).map(Cell::plain);
@@ -151,7 +178,13 @@ fn known(number: Option<impl ToString>) -> String {
 }
 
 fn heading(group: &GroupView) -> String {
-    let domain = if group.domain.is_empty() { String::new() } else { format!(", domain {}", group.domain) };
+    let name = if group.domain == group.key {
+        format!("domain {}", group.domain)
+    } else if group.domain.is_empty() {
+        format!("meta group {}", group.key)
+    } else {
+        format!("meta group {}, domain {}", group.key, group.domain)
+    };
     let clusters: Vec<String> = group.clusters.iter().map(ToString::to_string).collect();
     let clusters = match clusters.as_slice() {
         [] => String::new(),
@@ -159,38 +192,33 @@ fn heading(group: &GroupView) -> String {
         several => format!(", clusters {}", several.join(" ")),
     };
     let leader = match (&group.authority, group.claimants.as_slice()) {
-        (Some(authority), _) => format!(", led by {}", authority.name),
+        (Some(authority), _) => format!(", leader {}", authority.name),
         (None, []) => format!(", {}", event::without_a_list(group)),
         (None, claimants) => {
             let names: Vec<String> = claimants.iter().map(ToString::to_string).collect();
-            format!(", claimed by {}", names.join(" and "))
+            format!(", leadership claimed by {}", names.join(" and "))
         }
     };
-    format!("meta group {}{domain}{clusters}{leader}", group.key)
+    format!("{name}{clusters}{leader}")
 }
 
 fn numbers(group: &GroupAssessment<'_>) -> String {
-    let asked = if group.view.peers.iter().any(|peer| reasons::was_not_asked(group.epoch, peer)) {
-        "asked"
-    } else {
-        "answering"
-    };
+    let all_polled = !group.view.peers.iter().any(|peer| reasons::was_not_asked(group.epoch, peer));
     let (impact, group) = (group.impact(), group.view);
     let complete = match &group.authority {
-        Some(authority) if !authority.complete => ", the leader's list is not complete",
+        Some(authority) if !authority.complete => ", the leader's peer list is incomplete",
         _ => "",
     };
     let rescue = if group.rescue { ", quorum lowered by an operator (rescue)" } else { "" };
     let [size, quorum] = [group.size, group.quorum].map(known);
-    let answering = format!("{} of {size} {asked}", group.answering);
-    let counts = match (impact.online, impact.failures_left) {
-        (Some(online), Some(left @ 0..)) => {
-            format!("{online} of {size} online, quorum {quorum}, failures left: {left}, {answering}")
-        }
-        (Some(online), _) => format!("{online} of {size} online, quorum {quorum}, {answering}"),
-        (None, _) => format!("{answering}, quorum {quorum}"),
-    };
-    format!("{counts}{complete}{rescue}")
+    let mut counts = Vec::new();
+    counts.extend(impact.online.map(|online| format!("{online} of {size} online")));
+    if all_polled && impact.online != Some(group.answering) {
+        counts.push(format!("{} of {size} responding", group.answering));
+    }
+    counts.push(format!("quorum {quorum}"));
+    counts.extend(impact.online.and(impact.failures_left).and_then(tolerance));
+    format!("{}{complete}{rescue}", counts.join(", "))
 }
 
 fn outsiders(view: &ClusterView, style: Style) -> String {
@@ -210,26 +238,27 @@ fn outsiders(view: &ClusterView, style: Style) -> String {
             Cell::plain(part(server.part)),
         ]
     }));
-    let head = style.paint(Tone::Strong, "servers outside of the meta groups");
+    let head = style.paint(Tone::Strong, "servers that are not in a meta group");
     let more = others.len().saturating_sub(LISTED_MAX);
     let more = if more > 0 { format!("  and {more} more\n") } else { String::new() };
     format!("{head}\n{}{more}\n", columns(&rows, "  ", style))
 }
 
 /// Returns the numbers of the epoch, and everything that went wrong in it.
-fn trouble(view: &ClusterView, style: Style) -> String {
+fn trouble(view: &ClusterView, report: &CheckReport, style: Style, short: &ShortNames) -> String {
     let epoch = &view.epoch;
     let took = epoch.closed.since(epoch.opened);
     let line = format!(
-        "{} of {} servers answered in {}, at {}",
+        "{} of {} servers responded in {}, at {}",
         epoch.heard,
         epoch.expected,
         ago(took),
         epoch.closed
     );
-    let mut text = format!("{}\n", style.paint(Tone::Faint, &line));
+    let mut text =
+        if report.counts_all_servers() { style.paint(Tone::Faint, &line) + "\n" } else { String::new() };
     if !epoch.missing.is_empty() {
-        let names: Vec<String> = epoch.missing.iter().map(ToString::to_string).collect();
+        let names: Vec<String> = epoch.missing.iter().map(|name| short.apply(&name.to_string())).collect();
         text.push_str(&no_answer(&names, epoch.expected as u64, epoch.heard as u64));
         text.push('\n');
     }

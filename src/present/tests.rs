@@ -1,5 +1,6 @@
 //! What only the program's own outputs have: the assets, and remarks that know their group.
 
+mod long_names;
 mod supercluster;
 mod watcher_explanations;
 

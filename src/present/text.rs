@@ -2,4 +2,5 @@
 
 pub(super) mod command;
 pub(super) mod line;
+pub(crate) mod names;
 pub mod style;

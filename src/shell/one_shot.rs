@@ -188,11 +188,12 @@ impl<'a> OneShotObserver<'a> {
         let is_cut_short = done.transpose()?.is_none();
         let deadline = humantime::format_duration(self.deadline);
         let mut result = self.last.take().ok_or_else(|| {
-            let message = format!("the servers did not answer within the deadline of {deadline}");
+            let message = format!("the servers did not respond within the deadline of {deadline}");
             Failure::new(FailureKind::NoReply, message, "check the connection, or raise --deadline")
         })?;
         if is_cut_short {
-            let text = format!("the deadline of {deadline} ended the check: the verdict may not be final");
+            let text =
+                format!("the check stopped at its deadline of {deadline}, so the result may not be final");
             result.remark(RemarkKind::Caveat, text);
         }
         Ok(FullObservation { result, alerts: self.pipeline.alert_table().clone(), epochs: self.epochs })
@@ -273,7 +274,7 @@ impl<'a> OneShotObserver<'a> {
                     let why =
                         if more == More::ForALeader { "no leader yet" } else { "a peer may be offline" };
                     let limit = certain_within(step).min(self.deadline).as_secs_f32();
-                    progress(&format!("{why}: watching for up to {limit} s to be sure"));
+                    progress(&format!("{why}, confirming (up to {limit} s)…"));
                 }
                 More::Yes | More::ForALeader | More::ForCertainty => {}
             }

@@ -16,15 +16,15 @@ use crate::observe::inventory::Inventories;
 use crate::observe::view::{ClusterView, PeerView};
 
 const VOTERS_UNCHECKED: &str = "\
-Stream voters could not be checked, which requires nats-server 2.10.26 or later
-and permission for RAFTZ. A stream that was scaled down or had a peer removed
+Stream voters could not be checked, which requires nats-server 2.10.26 or later \
+and permission for RAFTZ. A stream that was scaled down or had a peer removed \
 may need more votes than its replica count suggests.";
 
 /// A stream can refuse messages for reasons that no replica shows, so an empty list must not read as "all is well".
 const WHAT_IS_CHECKED: &str = "\
-Checked: leaders, replicas in sync, and the write errors that servers report.
-Not checked: storage limits of accounts and streams, consumers' lag, and write
-errors that a server hides (`metawatch explain META_107`).";
+Checked: leaders, whether replicas are current, and reported write errors.
+Not checked: account and stream storage limits, consumer lag, and write \
+errors that a server does not report (`metawatch explain META_107`).";
 
 /// Everything that is affected, in all meta groups.
 #[derive(Debug, Default, Serialize)]
@@ -130,15 +130,16 @@ impl ImpactList {
 
     pub(crate) fn text(&self) -> String {
         let nothing =
-            || format!("no stream or durable consumer was found unavailable or degraded\n{WHAT_IS_CHECKED}");
+            || format!("no unavailable or degraded streams or durable consumers found\n{WHAT_IS_CHECKED}");
         let mut lines = vec![self.sums.words().unwrap_or_else(nothing)];
         if !self.offline.is_empty() {
             let age = human_duration(Duration::from_millis(self.sums.age_ms));
-            lines.push(format!("offline: {}; the inventory is up to {age} old", self.offline.join(", ")));
+            lines.push(format!("offline: {}", self.offline.join(", ")));
+            lines.push(format!("stream list from up to {age} ago"));
         }
         if !self.sums.complete {
             lines.push(
-                "More may be affected: a stream or consumer whose servers are all offline is\n\
+                "More may be affected. A stream or consumer whose servers are all offline is \
                  listed only if a watcher (`metawatch run`) saw it before they went offline."
                     .to_owned(),
             );
@@ -153,7 +154,7 @@ impl ImpactList {
             lines.extend(assets.iter().map(|ImpactRow { asset, group }| {
                 let name = labelled(asset, self.several_groups.then_some(group));
                 let reason = asset.reason.as_ref().map(|reason| format!("; {reason}")).unwrap_or_default();
-                format!("  {name}: {} of {} online{reason}", asset.online, asset.replicas)
+                format!("  {name}: {} of {} replicas online{reason}", asset.online, asset.replicas)
             }));
         }
         if !self.lost.is_empty() {

@@ -175,3 +175,16 @@ fn colours_come_when_they_are_asked_for_and_never_into_a_pipe() {
     let said = super::run(&["check", "--from", "-", "--format", "text", "--color", "always"], &input);
     assert!(said.out.starts_with("\u{1b}[1;31mCRITICAL\u{1b}[0m"), "{said:?}");
 }
+
+#[test]
+fn pasted_report_has_no_response_counts() {
+    let paste = std::fs::read_to_string(crate::support::path("files/pasted/healthy.txt")).unwrap();
+    for (command, format) in [("check", "text"), ("view", "table")] {
+        let args = [command, "--format", format, "--from", "-"];
+        check(&args, &lines(&healthy()), 0, &["3 of 3 servers responded"], &[]);
+        let said = check(&args, &paste, 0, &["3 of 3 peers online"], &[]);
+        for count in ["servers responded", "1 of 3", "no reply"] {
+            assert!(!said.out.contains(count), "{said:?}");
+        }
+    }
+}

@@ -13,7 +13,7 @@ use crate::shell::commands::run::RunArgs;
 use crate::shell::commands::{self, Action, CommandLine, check, doctor, forward, replay, view};
 use crate::shell::nats::config::{ConnectFlags, Env};
 
-/// Watches the JetStream meta group of a NATS system and reports, over NATS, which peer is offline.
+/// Monitors NATS JetStream clusters, and alerts you within seconds when a server goes offline.
 #[derive(Debug, Parser)]
 #[command(name = "metawatch", version = VERSION, about, after_help = help::TOP, after_long_help = help::TOP_LONG)]
 #[command(disable_help_subcommand = true, max_term_width = 110)]

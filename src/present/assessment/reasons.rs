@@ -12,6 +12,8 @@ use crate::publish::event;
 const TOLD_MAX: usize = 16;
 /// How many unreadable replies, and how many contradictions, are quoted.
 const UNREADABLE_TOLD_MAX: usize = 3;
+/// The reason when `--group` selects only groups that are known to a watcher, but did not respond.
+pub(crate) const SELECTION_UNREACHABLE: &str = "no server in the selected meta group responded";
 
 /// Returns why some verdicts are unknown; empty if everything is known.
 pub(super) fn reasons(view: &ClusterView, findings: &[Finding]) -> Vec<String> {
@@ -41,7 +43,7 @@ pub(super) fn reasons(view: &ClusterView, findings: &[Finding]) -> Vec<String> {
     }
     for group in view.groups.iter().filter(|group| !group.outsiders.is_empty()) {
         let names = join_some(group.outsiders.iter().map(ToString::to_string));
-        reasons.push(format!("{names} answer, but no member of meta group {} lists them", group.key));
+        reasons.push(format!("no peer in meta group {} lists {names}, which responded", group.key));
     }
     if view.epoch.informative {
         let rejects = view.epoch.rejects.iter().take(UNREADABLE_TOLD_MAX);
@@ -58,20 +60,23 @@ pub(super) fn reasons(view: &ClusterView, findings: &[Finding]) -> Vec<String> {
 fn why_epoch(view: &ClusterView) -> Option<String> {
     let epoch = &view.epoch;
     let why = match epoch.ended {
-        Ended::NoResponders => "no server receives the request: this is not the system account".to_owned(),
-        Ended::Denied => "the user may not send the request, or may not receive the answers".to_owned(),
-        Ended::Disconnected => "the connection was lost before all servers had answered".to_owned(),
+        Ended::NoResponders => "no responders for the request, so this is not the system account".to_owned(),
+        Ended::Denied => "the user is not permitted to send the request or receive the replies".to_owned(),
+        Ended::Disconnected => "the connection was lost before all servers had responded".to_owned(),
         Ended::Full => "too many replies arrived, so some were not read".to_owned(),
         Ended::AllHeard | Ended::Quiet | Ended::Deadline if !epoch.informative => {
             match epoch.rejects.first() {
                 Some((_, detail)) => format!("no reply could be read ({detail})"),
-                None => "no server answered".to_owned(),
+                None => "no server responded".to_owned(),
             }
         }
         Ended::AllHeard | Ended::Quiet | Ended::Deadline if epoch.counts.dropped > 0 => {
             "some replies were lost in transit".to_owned()
         }
-        Ended::AllHeard | Ended::Quiet | Ended::Deadline if view.groups.is_empty() => no_group(view),
+        Ended::AllHeard | Ended::Quiet | Ended::Deadline if view.groups.is_empty() => {
+            let has_other_groups = view.servers.iter().any(|server| server.part == Part::Member);
+            if has_other_groups { SELECTION_UNREACHABLE.to_owned() } else { no_group(view) }
+        }
         Ended::AllHeard | Ended::Quiet | Ended::Deadline => return None,
     };
     Some(why)
@@ -84,28 +89,32 @@ pub(crate) fn no_group(view: &ClusterView) -> String {
     };
     let parts = [
         names(Part::Standalone).map(|names| format!("JetStream is standalone on {names}")),
-        names(Part::Disabled).map(|names| format!("JetStream is off on {names}")),
+        names(Part::Disabled).map(|names| format!("JetStream is disabled on {names}")),
     ];
     let parts: Vec<String> = parts.into_iter().flatten().collect();
-    format!("there is no meta group: {}", parts.join(", "))
+    if parts.is_empty() {
+        "no meta group found".to_owned()
+    } else {
+        format!("no meta group found: {}", parts.join(", "))
+    }
 }
 
 fn not_complete(group: &GroupView) -> Option<String> {
     let authority = group.authority.as_ref().filter(|authority| !authority.complete)?;
-    Some(format!("the list of the leader {} is not complete", authority.name))
+    Some(format!("the peer list from leader {} is incomplete", authority.name))
 }
 
 pub(crate) fn why_group(group: &GroupView, check: &str) -> Option<String> {
     let key = &group.key;
     if group.authority.is_none() {
         return Some(if group.answering == 0 {
-            format!("no member of meta group {key} answered")
+            format!("no peer in meta group {key} responded")
         } else {
             no_list(group)
         });
     }
     if check == code::META_002 {
-        return Some(format!("the members of meta group {key} do not agree on their leader yet"));
+        return Some(format!("the peers in meta group {key} do not agree on their leader yet"));
     }
     if let Some(why) = not_complete(group) {
         return Some(why);
@@ -127,19 +136,25 @@ pub(crate) fn why_peer(epoch: &EpochFacts, group: &GroupView, peer: &PeerView) -
     let name = peer.label();
     let flagged = peer.row.as_ref().is_some_and(|row| row.offline);
     match peer.answer {
-        Answer::None if peer.last_heard.is_some() => format!("{name} did not answer in this poll"),
-        Answer::None if was_not_asked(epoch, peer) => format!("{name} was not asked"),
-        Answer::None => format!("{name} did not answer"),
-        Answer::Unreadable => format!("the answer of {name} cannot be read"),
-        Answer::Disabled => format!("{name} reports that JetStream is disabled"),
-        Answer::Standalone => format!("{name} answers, but is not in any group"),
-        Answer::Member if flagged => format!("{name} is listed as offline, but answers"),
-        Answer::Member if group.authority.is_none() => format!("{name} answers, but its group has no leader"),
-        Answer::Member if peer.row.is_none() => format!("{name} answers, but is not in the leader's list"),
-        Answer::Member if matches!(peer.contact, Contact::Away(_)) => {
-            format!("{name} answers, but the leader has not heard from it for a moment")
+        Answer::None if peer.last_heard.is_some() => format!("{name} did not respond to this poll"),
+        Answer::None if was_not_asked(epoch, peer) => {
+            format!("there is not enough data to tell whether {name} is online")
         }
-        Answer::Member => format!("nothing reliable is known about {name}"),
+        Answer::None => format!("{name} did not respond"),
+        Answer::Unreadable => format!("the reply from {name} cannot be read"),
+        Answer::Disabled => format!("{name} reports that JetStream is disabled"),
+        Answer::Standalone => format!("{name} is responding, but is not in a meta group"),
+        Answer::Member if flagged => format!("{name} is listed as offline, but is responding"),
+        Answer::Member if group.authority.is_none() => {
+            format!("{name} is responding, but its meta group has no leader")
+        }
+        Answer::Member if peer.row.is_none() => {
+            format!("{name} is responding, but is not in the leader's peer list")
+        }
+        Answer::Member if matches!(peer.contact, Contact::Away(_)) => {
+            format!("{name} is responding, but the leader has not heard from it recently")
+        }
+        Answer::Member => format!("the state of {name} is unknown"),
     }
 }
 
@@ -160,5 +175,5 @@ pub(crate) fn unshown(alert: &Alert) -> String {
         State::Firing => format!("{} is firing", alert.identity.check),
         State::Suspected | State::Resolved => "suspected".to_owned(),
     };
-    format!("last known state of {subject}: {state}; no server reports it now")
+    format!("last known state of {subject}: {state} (no server is reporting it now)")
 }

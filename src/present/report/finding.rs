@@ -91,7 +91,9 @@ impl FindingReport {
             None => (settled(finding, group, peer, &subject, assessment), Vec::new()),
         };
         let summary = match held {
-            Some(_) if finding.verdict.is_well() => format!("{summary}, but its alert is not resolved yet"),
+            Some(_) if finding.verdict.is_well() => {
+                format!("{summary}, but its alert stays open until it is stable")
+            }
             Some(_) if finding.cause() == Some(CauseKind::Restarted) => summary,
             Some(State::Firing) if finding.check == code::META_001 => {
                 format!("last known state of {subject}: offline ({summary})")
@@ -102,7 +104,7 @@ impl FindingReport {
             Some(State::Firing) => {
                 let fault =
                     check::by_code(finding.check).map_or("fault", |check| check.event).replace('_', " ");
-                format!("last known state of {subject}: {fault}; now: {summary}")
+                format!("last known state of {subject}: {fault} ({summary})")
             }
             Some(State::Suspected) => format!("last known state of {subject}: suspected ({summary})"),
             Some(State::Resolved) | None => summary,
@@ -176,7 +178,7 @@ fn settled(
     match (finding.verdict, peer) {
         (Verdict::Gone, _) => format!("{subject} was removed from the meta group"),
         (Verdict::Unknown, _) if finding.about() == Subject::Condition => {
-            format!("{subject} shows nothing definite at the moment: {}", title(finding))
+            format!("not enough data to check {subject} for {}", title(finding))
         }
         (Verdict::Unknown, Some(peer)) => reasons::why_peer(&assessment.step.view.epoch, group, peer),
         (Verdict::Unknown, None) => reasons::why_group(group, finding.check)

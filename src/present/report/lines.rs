@@ -50,7 +50,7 @@ pub fn heard_as_json(subject: &str, raw: &[u8], event: &AlertEvent) -> Result<St
 }
 
 /// Returns a heartbeat as a line:
-/// `2026-11-22T20:43:42.300Z OK       heartbeat ok: 3 of 3 servers answered; …`
+/// `2026-11-22T20:43:42.300Z OK       heartbeat ok: 3 of 3 servers responded; …`
 pub fn heartbeat_as_text(heartbeat: &Heartbeat, style: Style) -> String {
     let (word, tone) = match heartbeat.status {
         Status::Ok => ("OK", Tone::Good),
@@ -70,7 +70,7 @@ pub fn heartbeat_as_text(heartbeat: &Heartbeat, style: Style) -> String {
 pub fn watched_by(heartbeat: &Heartbeat) -> String {
     let others = match heartbeat.watchers {
         0 | 1 => String::new(),
-        more => format!(" (of {more} watchers)"),
+        more => format!(" (1 of {more} watchers)"),
     };
     let Heartbeat { timestamp, monitor, summary, .. } = heartbeat;
     format!("last heartbeat at {timestamp} from {}{others}: {summary}", monitor.name)
@@ -84,12 +84,12 @@ pub fn as_text(event: &AlertEvent, style: Style) -> String {
 }
 
 /// Returns an incident that only a heartbeat reported as a line:
-/// `2026-11-22T20:43:42.300Z CRITICAL firing    META_001 default s3  since …, according to the heartbeat; …`
+/// `2026-11-22T20:43:42.300Z CRITICAL firing    META_001 default s3  since …, according to the heartbeat …`
 pub fn missed_as_text(at: &str, incident: &ActiveIncident, style: Style) -> String {
     let words = match incident.state {
-        State::Resolved => "resolved, according to the heartbeat; the event itself was missed".to_owned(),
+        State::Resolved => "resolved, according to the heartbeat (the event was missed)".to_owned(),
         State::Suspected | State::Firing => {
-            format!("since {}, according to the heartbeat; the event itself was missed", incident.since)
+            format!("since {}, according to the heartbeat (the event was missed)", incident.since)
         }
     };
     let status = super::Status::of_incident(incident.state, incident.severity);
@@ -124,12 +124,12 @@ pub fn quiet(system: Option<&str>, since: Option<Stamp>, lasted: Duration) -> St
     let (of, lasted) = (of_system(system), lasted.as_secs());
     match since {
         Some(since) => format!(
-            "no heartbeat for {lasted} s, the last one came at {since}: no watcher is running, or its \
-             heartbeats do not reach this subscriber{of}"
+            "no heartbeat for {lasted} s (the last was at {since}). Either no watcher is running, or its \
+             heartbeats are not reaching this subscriber{of}"
         ),
         None => format!(
-            "no heartbeat for {lasted} s, and none before: no watcher is running, its heartbeats do not \
-             reach this subscriber, or its --interval is longer"
+            "no heartbeat for {lasted} s since subscribing. Either no watcher is running, its heartbeats \
+             are not reaching this subscriber, or its --interval is longer"
         ),
     }
 }
@@ -145,20 +145,20 @@ pub fn other_sender(other_sender: &OtherSender) -> String {
     match other_sender {
         OtherSender::System { system, other } => {
             let name = |system: &Option<String>| {
-                let named = system.as_ref().map(|system| format!("the system {}", printable(system)));
-                named.unwrap_or_else(|| "a system without a name".to_owned())
+                let named = system.as_ref().map(|system| format!("system {}", printable(system)));
+                named.unwrap_or_else(|| "an unnamed system".to_owned())
             };
             format!(
-                "heartbeats of {} arrive together with those of {}: each can resolve only its own alerts; \
-                 give each system its own --prefix to tell their alerts apart",
+                "receiving heartbeats from both {} and {}. Each can resolve only its own alerts. \
+                 Give each system its own --prefix to tell their alerts apart",
                 name(system),
                 name(other)
             )
         }
         OtherSender::Watcher { names: [one, other] } => format!(
-            "the watchers {} and {} are both active for the same system and do not hear each other: each \
-             can resolve only its own alerts; let them communicate, or give each system its own --system \
-             name",
+            "the watchers {} and {} are both active for the same system and cannot reach each other. Each \
+             can resolve only its own alerts. Let them communicate or, if they monitor different systems, \
+             give each its own --system name",
             printable(one),
             printable(other)
         ),
@@ -172,14 +172,15 @@ fn incident_as_text(
     status: super::Status,
     style: Style,
 ) -> String {
+    let peer =
+        if incident.peer.is_some() { format!(" {}", printable(&incident.name)) } else { String::new() };
     format!(
-        "{} {} {:<9} {} {} {}  {}\n",
+        "{} {} {:<9} {} {}{peer}  {}\n",
         style.paint(Tone::Faint, &printable(at)),
         style.paint(status, &format!("{:<8}", status.as_str())),
         incident.state.as_str(),
         printable(&incident.check),
         printable(&incident.group),
-        printable(&incident.name),
         printable(words),
     )
 }

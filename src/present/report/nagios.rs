@@ -41,7 +41,7 @@ pub(crate) fn render(Report { check: report, assets }: Report<'_>) -> String {
     }
     report.warnings.iter().for_each(|warning| line(format!("warning: {warning}")));
     report.notes.iter().for_each(|note| line(format!("note: {note}")));
-    report.other_reasons().for_each(|reason| line(format!("not known: {reason}")));
+    report.other_reasons().for_each(|reason| line(format!("unknown: {reason}")));
     text
 }
 

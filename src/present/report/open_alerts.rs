@@ -6,7 +6,7 @@ use crate::base::rules::{Basis, Limits, Rules};
 use crate::decide::alert::{Alert, State};
 use crate::decide::check::{self, Subject, Verdict};
 use crate::decide::open_alert::{AlertExplanation, OpenAlert};
-use crate::present::assessment::{AssessedFinding, Assessment};
+use crate::present::assessment::{AssessedFinding, Assessment, reasons};
 use crate::publish::event::heartbeat::ActiveIncident;
 
 /// Returns what the assessed epoch shows of an alert.
@@ -56,6 +56,8 @@ impl CheckReport {
         if added.is_empty() {
             return self;
         }
+        // The alert of the unreachable group says the same in more detail.
+        self.unknown.retain(|reason| reason != reasons::SELECTION_UNREACHABLE);
         let key = |finding: &FindingReport| {
             (finding.check, finding.group.clone(), finding.peer.as_ref().map(|peer| peer.id.clone()))
         };
@@ -148,6 +150,7 @@ mod tests {
     use crate::base::name::PeerId;
     use crate::observe::asset_snapshot::fixture::FakeCluster;
     use crate::pipeline::{Pipeline, Settings};
+    use crate::present::report::selection::ChosenGroups;
     use crate::publish::event::Monitor;
 
     /// Returns the report on a healthy system, of which a watcher has this alert.
@@ -156,12 +159,24 @@ mod tests {
     }
 
     fn report_of(group: &str, rules: Rules, check: &str, peer: Option<&str>, severity: &str) -> CheckReport {
+        report_of_selection(&ChosenGroups::default(), group, rules, check, peer, severity)
+    }
+
+    fn report_of_selection(
+        chosen: &ChosenGroups,
+        group: &str,
+        rules: Rules,
+        check: &str,
+        peer: Option<&str>,
+        severity: &str,
+    ) -> CheckReport {
         let monitor = Monitor { name: "m".into(), version: "0".into(), instance: "i".into() };
         let settings =
             Settings { rules: rules.clone(), life: Default::default(), monitor, prefix: "m".into() };
         let (mut cluster, mut pipeline) = (FakeCluster::new(3, &[]), Pipeline::new(settings));
         let gathered = cluster.epoch(|number, now, timeout| pipeline.plan(number, now, timeout));
         let result = pipeline.run_epoch(&gathered);
+        let result = chosen.selected(&result);
         let assessment = Assessment::new(&result, pipeline.alert_table());
         // As a watcher of 0.2.0 lists it.
         let alerts = serde_json::from_value::<Vec<OpenAlert>>(json!([{
@@ -197,6 +212,17 @@ mod tests {
                 (status, status != Status::Ok),
                 "{check}"
             );
+        }
+    }
+
+    #[test]
+    fn lost_site_is_not_contradicted() {
+        for selected in [vec![], vec!["lyon".to_owned()]] {
+            let chosen = ChosenGroups::new(&selected);
+            let report = report_of_selection(&chosen, "lyon", Rules::default(), "META_101", None, "critical");
+            assert_eq!(report.status, Status::Critical);
+            assert!(report.unknown.is_empty() && !report.counts_all_servers(), "{report:?}");
+            assert!(!report.summary.contains("3 of 3"), "{}", report.summary);
         }
     }
 

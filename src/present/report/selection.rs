@@ -19,7 +19,7 @@ const KEYS_MAX: usize = 1_000;
 
 /// The error for a requested group that no server has reported.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("there is no meta group {name}")]
+#[error("meta group {name} was not found")]
 pub struct UnknownGroup {
     /// The requested name.
     pub name: String,
@@ -90,12 +90,7 @@ impl ChosenGroups {
 }
 
 /// Keeps only what is about the groups with these names or domains; without any name, everything. Fails if a
-/// name matches nothing.
-pub(crate) fn select_groups(result: &mut EpochResult, names: &[String]) -> Result<(), UnknownGroup> {
-    select_known_groups(result, names, None)
-}
-
-/// Like [`select_groups`], but also accepts the name of a group that a watcher reports as unreachable.
+/// name matches neither a group in the view nor one that the watcher reports as unreachable.
 pub(crate) fn select_known_groups(
     result: &mut EpochResult,
     names: &[String],
@@ -127,7 +122,7 @@ fn near(step: &Step, name: &str) -> String {
         .collect();
     names.sort_by(|(a, first), (b, second)| b.total_cmp(a).then_with(|| first.cmp(second)));
     if names.is_empty() {
-        return "no group is known".to_owned();
+        return "no server reported a meta group".to_owned();
     }
     let many = names.len() > NEAR_MAX;
     if many && names.iter().any(|(alike, _)| *alike >= ALIKE_MIN) {

@@ -10,19 +10,30 @@ use crate::publish::event;
 /// The longest summary, in bytes.
 const SUMMARY_MAX: usize = 140;
 
+/// How the peer counts of a group are worded.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Form {
+    Full,
+    Brief,
+    /// In full and on a line of their own, where the summary doesn't imply the group.
+    Note,
+}
+
 /// Returns the worst problem with as much of the numbers as fits, and the numbers that have no room beside it.
 /// `findings` has the worst first.
 pub(super) fn of_system(assessment: &Assessment<'_>, findings: &[FindingReport]) -> (String, Vec<String>) {
-    let (problem, whole) = (problem(assessment, findings), numbers(assessment, false));
+    let problem = problem(assessment, findings);
+    let worst = findings.iter().find(|finding| finding.is_bad() && finding.status() == assessment.status);
+    let numbers_in = |form| numbers(assessment, worst.map(|finding| finding.group.as_str()), form);
     let fitting = |numbers: &[String]| {
         Some([problem.as_slice(), numbers].concat().join("; ")).filter(|line| line.len() <= SUMMARY_MAX)
     };
-    if let Some(line) = fitting(&whole) {
+    if let Some(line) = fitting(&numbers_in(Form::Full)) {
         return (line, Vec::new());
     }
     let sums = || event::sums(assessment.groups.len(), &assessment.step.view.epoch);
-    let line = fitting(&numbers(assessment, true)).or(problem).unwrap_or_else(sums);
-    (line, if assessment.status == Status::Ok { Vec::new() } else { whole })
+    let line = fitting(&numbers_in(Form::Brief)).or(problem).unwrap_or_else(sums);
+    (line, if assessment.status == Status::Ok { Vec::new() } else { numbers_in(Form::Note) })
 }
 
 /// Returns what gives the system its status, and how many more findings are as bad.
@@ -52,7 +63,9 @@ fn problem(assessment: &Assessment<'_>, findings: &[FindingReport]) -> Option<St
         (0, parts) => format!(" ({} missing)", counted(parts, "peer")),
         (others, _) => format!(" (and {})", counted(others, "more problem")),
     };
-    Some(shortened(&text, SUMMARY_MAX - more.len()) + &more)
+    let room = SUMMARY_MAX - more.len();
+    let text = if text.len() > room { step.view.short_names().apply(&text) } else { text };
+    Some(shortened(&text, room) + &more)
 }
 
 /// Returns the headline of a problem of a whole group, whose own summary goes on with its reasons.
@@ -69,7 +82,10 @@ fn headline(assessment: &Assessment<'_>, report: &FindingReport) -> Option<Strin
 }
 
 /// Returns the numbers of each group, or their sums. Those of a group that fails are among its reasons.
-fn numbers(assessment: &Assessment<'_>, is_brief: bool) -> Vec<String> {
+/// If the summary is about the group `subject`, that group comes first and other healthy groups are left out.
+fn numbers(assessment: &Assessment<'_>, subject: Option<&str>, form: Form) -> Vec<String> {
+    let is_brief = form == Form::Brief;
+    let is_subject = |group: &GroupAssessment<'_>| subject == Some(group.view.key.as_str());
     let Assessment { step, groups, .. } = assessment;
     if groups.len() > event::GROUPS_NAMED_MAX {
         return vec![event::sums(groups.len(), &step.view.epoch)];
@@ -83,13 +99,26 @@ fn numbers(assessment: &Assessment<'_>, is_brief: bool) -> Vec<String> {
         let online = if is_brief { event::peers_online_briefly } else { event::peers_online };
         let online = online(group.view, group.impact());
         let numbers = match (assessment.status, &group.view.authority) {
-            (Status::Ok, Some(leader)) if !is_brief => format!("{online}, led by {}", leader.name),
+            (Status::Ok, Some(leader)) if !is_brief => format!("{online}, leader {}", leader.name),
             (Status::Unknown, Some(leader)) if leader.complete => {
-                format!("according to the leader {}: {online}", leader.name)
+                format!("according to leader {}, {online}", leader.name)
             }
             _ => online,
         };
-        if groups.len() > 1 { format!("{}: {numbers}", group.view.key) } else { numbers }
+        let needs_name = if is_subject(group) {
+            groups.len() > 1 && form == Form::Note
+        } else {
+            groups.len() > 1 || subject.is_some()
+        };
+        if needs_name { format!("{}: {numbers}", group.view.key) } else { numbers }
     };
-    groups.iter().filter(|group| !fails(group)).map(numbers).collect()
+    let others =
+        groups.iter().filter(|group| !is_subject(group) && (subject.is_none() || group.status != Status::Ok));
+    groups
+        .iter()
+        .filter(|group| is_subject(group))
+        .chain(others)
+        .filter(|group| !fails(group))
+        .map(numbers)
+        .collect()
 }

@@ -1,25 +1,36 @@
 //! The output of `metawatch check` for people: the verdict, the reasons and what to do next.
 
 use super::style::{Style, Tone};
-use super::{FINDINGS_MAX, FindingReport, Report};
-use crate::base::name::{FEW, join_some, printable};
+use super::{FINDINGS_MAX, FindingReport, Report, Status};
+use crate::base::name::{FEW, ShortNames, join_some, printable};
 pub use crate::compat::present::text_page as page;
 use crate::decide::advice::Advice;
+use crate::present::text::names::in_explanation;
 use crate::publish::event::runbook_command;
 
 /// Returns the report.
-pub(crate) fn render(Report { check: report, assets }: Report<'_>, style: Style) -> String {
+pub(crate) fn render(report: Report<'_>, style: Style) -> String {
+    render_with_names(report, style, &ShortNames::default())
+}
+
+/// Returns the report with shortened peer names. Commands keep the full names.
+pub(crate) fn render_with_names(
+    Report { check: report, assets }: Report<'_>,
+    style: Style,
+    names: &ShortNames,
+) -> String {
     let status = style.paint(report.status, report.status.as_str());
-    let mut text = format!("{status}  {}\n{}", printable(&report.summary), assets.lines());
+    let mut text = names.apply(&format!("{status}  {}\n{}", printable(&report.summary), assets.lines()));
     let (parts, blocks): (Vec<_>, Vec<_>) =
         report.bad().partition(|finding| finding.is_part_of_lost_quorum(&report.findings));
     for finding in blocks.iter().take(FINDINGS_MAX) {
-        let group =
-            if report.groups.len() > 1 { format!(" {}", printable(&finding.group)) } else { String::new() };
-        let head = format!("\n{}{group}  {}", finding.check, printable(&finding.summary));
+        let head = format!("\n{}  {}", finding.check, printable(&names.apply(&finding.summary)));
         text += &(style.paint(Tone::Strong, &head) + "\n");
-        text += &reasons(finding, &parts);
-        text += &steps(finding, style);
+        if report.groups.len() > 1 {
+            text += &format!("  group    {}\n", printable(&finding.group));
+        }
+        text += &reasons(finding, &parts, names);
+        text += &steps(finding, style, names);
     }
     if let more @ 1.. = blocks.len().saturating_sub(FINDINGS_MAX) {
         text.push_str(&format!(
@@ -27,10 +38,16 @@ pub(crate) fn render(Report { check: report, assets }: Report<'_>, style: Style)
         ));
     }
     // Its block says that there is no leader, and how many servers answer.
-    let is_one_lost_quorum =
-        report.groups.len() == 1 && blocks.iter().any(|finding| finding.is_lost_quorum());
-    let is_only_that = is_one_lost_quorum && report.unknown.len() == 1;
-    let unknown: Vec<_> = report.other_reasons().filter(|_| !is_only_that).collect();
+    let lost_quorum = blocks.iter().find(|finding| finding.is_lost_quorum());
+    let is_one_lost_quorum = report.groups.len() == 1 && lost_quorum.is_some();
+    let is_only_that = report.unknown.len() == 1
+        && lost_quorum.is_some_and(|lost| {
+            report.findings.iter().all(|it| it.group == lost.group || it.status() == Status::Ok)
+        });
+    let unknown: Vec<_> = report
+        .other_reasons()
+        .filter(|reason| !is_only_that && !report.summary.starts_with(reason.as_str()))
+        .collect();
     let remarks = report.warnings.len() + report.notes.len();
     if remarks > 0 || !unknown.is_empty() {
         text.push('\n');
@@ -42,17 +59,22 @@ pub(crate) fn render(Report { check: report, assets }: Report<'_>, style: Style)
         text.push_str(&format!("{}  {}\n", style.paint(Tone::Strong, "note"), printable(note)));
     }
     for reason in unknown {
-        text.push_str(&format!("{}  {}\n", style.paint(Tone::Unknown, "not known"), printable(reason)));
+        text.push_str(&format!(
+            "{}  {}\n",
+            style.paint(Tone::Unknown, "unknown"),
+            printable(&names.apply(reason))
+        ));
     }
-    if let Some(epoch) = report.epoch.as_ref().filter(|_| !is_one_lost_quorum) {
-        let line = format!("{} of {} servers answered", epoch.heard, epoch.expected);
+    if let Some(epoch) = report.epoch.as_ref().filter(|_| !is_one_lost_quorum && report.counts_all_servers())
+    {
+        let line = format!("{} of {} servers responded", epoch.heard, epoch.expected);
         text.push_str(&format!("\n{}\n", style.paint(Tone::Faint, &line)));
     }
     text
 }
 
 /// Returns why a finding holds. The summary of a lost quorum has its reasons, so that names its `parts` instead.
-fn reasons(finding: &FindingReport, parts: &[&FindingReport]) -> String {
+fn reasons(finding: &FindingReport, parts: &[&FindingReport], names: &ShortNames) -> String {
     let mut lines = Vec::new();
     if finding.is_lost_quorum() {
         let mut own =
@@ -65,14 +87,21 @@ fn reasons(finding: &FindingReport, parts: &[&FindingReport]) -> String {
     }
     let says =
         finding.diagnosis.iter().map(|it| ("says", format!("{}: {} ({})", it.server, it.says, it.asked)));
-    lines.into_iter().chain(says).map(|(label, line)| format!("  {label:<9}{}\n", printable(&line))).collect()
+    lines
+        .into_iter()
+        .chain(says)
+        .map(|(label, line)| {
+            format!("  {label:<9}{}\n", printable(&in_explanation(&line, finding.cause.as_ref(), names)))
+        })
+        .collect()
 }
 
 /// Returns what to do. The last resort in a lost quorum is left to the runbook, which has its warnings.
-fn steps(finding: &FindingReport, style: Style) -> String {
+fn steps(finding: &FindingReport, style: Style, names: &ShortNames) -> String {
     let mut text = String::new();
     for Advice { action, command } in finding.advice.iter().filter(|advice| !advice.is_rescue()) {
-        text += &format!("  next     {}\n", printable(action));
+        text +=
+            &format!("  next     {}\n", printable(&in_explanation(action, finding.cause.as_ref(), names)));
         if let Some(command) = command {
             text += &format!("             {}\n", style.paint(Tone::Strong, &printable(command)));
         }

@@ -5,7 +5,8 @@ use std::time::Duration;
 use super::style::ago;
 use crate::base::name::{join_some, thousands};
 pub use crate::compat::present::peer_state as state;
-use crate::decide::check::{Verdict, Witness};
+use crate::decide::asset_words::counted;
+use crate::decide::check::{CauseKind, Verdict, Witness};
 use crate::observe::view::{Answer, Contact, Opinion, PeerView, Route};
 
 /// How many reporters one line names.
@@ -22,36 +23,67 @@ pub(crate) const VERDICTS: [(Verdict, &str); 5] = [
 
 /// What people read for each witness against a peer.
 pub(crate) const WITNESSES: [(Witness, &str); 14] = [
-    (Witness::Flag, "the leader flags it as offline"),
+    (Witness::Flag, "the leader marked it offline"),
     (Witness::Contact, "the leader has lost contact with it"),
-    (Witness::Silence, "it does not answer"),
+    (Witness::Silence, "it is not responding"),
     (Witness::Disconnected, "no server is connected to it"),
-    (Witness::Disabled, "its JetStream is off"),
-    (Witness::Announced, "it announced its stop"),
+    (Witness::Disabled, "JetStream is disabled on it"),
+    (Witness::Announced, "it announced a shutdown"),
     (Witness::Hearsay, "other peers list it as offline"),
     (Witness::Unlisted, "the leader does not list it"),
-    (Witness::Standstill, "its followers receive nothing from it"),
+    (Witness::Standstill, "its followers are receiving nothing from it"),
     (Witness::OutOfStorage, "its storage is full"),
     (Witness::Leaderless, "the group has no leader"),
     (Witness::Short, "too few peers are online for a quorum"),
-    (Witness::Disagreement, "the peers name different leaders"),
-    (Witness::Unheard, "no peer of the group answers"),
+    (Witness::Disagreement, "the peers report different leaders"),
+    (Witness::Unheard, "no peer in the group is responding"),
 ];
+
+/// Display text for the causes whose JSON value is not self-explanatory.
+pub(crate) const CAUSES: [(CauseKind, &str); 14] = [
+    (CauseKind::Stopping, "shutdown"),
+    (CauseKind::JetstreamDisabled, "JetStream disabled"),
+    (CauseKind::Ghost, "gone for a long time"),
+    (CauseKind::Replaced, "possibly replaced"),
+    (CauseKind::Unlisted, "not in the peer list"),
+    (CauseKind::DownBeforeTerm, "down before the last election"),
+    (CauseKind::DamagedId, "corrupt peer ID"),
+    (CauseKind::FlagContradicted, "marked offline but responding"),
+    (CauseKind::HiddenFromUs, "unreachable from metawatch"),
+    (CauseKind::PartlyCutOff, "partial network partition"),
+    (CauseKind::MonitoringStuck, "not responding to JSZ"),
+    (CauseKind::TooFewMembers, "no quorum"),
+    (CauseKind::GroupUnheard, "all peers unreachable"),
+    (CauseKind::PendingHigh, "API request backlog"),
+];
+
+/// Returns the display text for the JSON value of a cause.
+pub(crate) fn cause_label(cause: &str) -> String {
+    for_people(&CAUSES, cause).replace('_', " ")
+}
+
+/// Returns how many more peers a group can lose, or `None` if it has already lost too many.
+pub(crate) fn tolerance(failures_left: i64) -> Option<String> {
+    Some(match u64::try_from(failures_left).ok()? {
+        0 => "cannot tolerate a failure".to_owned(),
+        left => format!("can tolerate {}", counted(left, "failure")),
+    })
+}
 
 /// Returns what people read for a word of the documents.
 pub(crate) fn for_people<'a>(table: &[(impl ToString, &'a str)], word: &'a str) -> &'a str {
     table.iter().find(|(known, _)| known.to_string() == word).map_or(word, |(_, text)| text)
 }
 
-/// Returns which servers did not answer: `no answer: s1, s2 and 8 more`. Only the first ones are named.
+/// Returns which servers did not answer: `no response from s1, s2 and 8 more`. Only the first ones are named.
 pub fn no_answer(named: &[String], expected: u64, heard: u64) -> String {
     let more = expected.saturating_sub(heard).saturating_sub(named.len() as u64);
     let more = if more > 0 { format!(" and {} more", thousands(more)) } else { String::new() };
-    format!("no answer: {}{more}", named.join(", "))
+    format!("no response from {}{more}", named.join(", "))
 }
 
 /// The state of a member that answers while its group has no leader, and what people read in place of its verdict.
-pub(crate) const WITHOUT_LEADER: (&str, &str) = ("runs without a leader", "no leader");
+pub(crate) const WITHOUT_LEADER: (&str, &str) = ("no leader", "running");
 
 /// Returns what the leader's list says about a peer, and how the peer answered.
 pub(crate) fn state_of(peer: &PeerView, was_asked: bool, is_leaderless: bool) -> String {
@@ -65,12 +97,11 @@ pub(crate) fn state_of(peer: &PeerView, was_asked: bool, is_leaderless: bool) ->
         None => "not listed",
     };
     let answer = match peer.answer {
-        Answer::None if was_asked => ", silent",
-        Answer::None => ", not asked",
+        Answer::None if was_asked => ", no reply",
         Answer::Unreadable => ", unreadable",
         Answer::Disabled => ", JetStream off",
         Answer::Standalone => ", standalone",
-        Answer::Member => "",
+        Answer::None | Answer::Member => "",
     };
     let announced = peer.symptoms.announced.map_or_else(String::new, |(_, kind)| format!(", {kind}"));
     format!("{listed}{answer}{announced}").trim_start_matches(", ").to_owned()
@@ -80,7 +111,7 @@ pub(crate) fn state_of(peer: &PeerView, was_asked: bool, is_leaderless: bool) ->
 pub fn contact(peer: &PeerView) -> String {
     match (&peer.row, peer.contact) {
         (None, _) => "–".to_owned(),
-        (Some(row), Contact::Away(_)) if row.active_ns == 0 => "not heard".to_owned(),
+        (Some(row), Contact::Away(_)) if row.active_ns == 0 => "never".to_owned(),
         (Some(row), _) => match u64::try_from(row.active_ns) {
             Ok(0) => "–".to_owned(),
             Ok(active) => ago(Duration::from_nanos(active)),
@@ -125,7 +156,7 @@ mod tests {
     #[test]
     fn servers_that_did_not_answer_are_counted_if_they_are_not_named() {
         let named = ["s1".to_owned(), "s2".to_owned()];
-        assert_eq!(no_answer(&named, 5, 3), "no answer: s1, s2");
-        assert_eq!(no_answer(&named, 10_008, 8_968), "no answer: s1, s2 and 1,038 more");
+        assert_eq!(no_answer(&named, 5, 3), "no response from s1, s2");
+        assert_eq!(no_answer(&named, 10_008, 8_968), "no response from s1, s2 and 1,038 more");
     }
 }

@@ -1,13 +1,14 @@
 //! The open incidents on the screen. The title already names the worst one, so the screen begins with what to do.
 
 use super::{Size, since};
-use crate::base::name::printable;
+use crate::base::name::{ShortNames, printable};
 use crate::decide::advice::Advice;
 use crate::decide::asset_words::counted;
 use crate::present::assessment::Status;
 use crate::present::status::{IncidentStatus, SystemStatus};
 use crate::present::text::command::command_lines;
 use crate::present::text::line::{Line, filled};
+use crate::present::text::names::in_explanation;
 use crate::present::text::style::Tone;
 use crate::publish::event::runbook_command;
 
@@ -20,15 +21,21 @@ const SHARE_PERCENT: usize = 35;
 const WIDE: usize = 60;
 
 /// Returns the lines of all open incidents. With `details`, nothing is left out to save room.
-pub(super) fn lines(status: &SystemStatus, details: bool, size: Size, now_ns: i64) -> Vec<Line> {
+pub(super) fn lines(
+    status: &SystemStatus,
+    details: bool,
+    size: Size,
+    now_ns: i64,
+    names: &ShortNames,
+) -> Vec<Line> {
     let room = if details { usize::MAX } else { size.rows * SHARE_PERCENT / 100 };
     let mut lines = Vec::new();
     // The table of the peers shows those that a lost quorum lacks.
     let shown = status.incidents.iter().filter(|it| details || !status.is_part_of_lost_quorum(it));
     for (index, incident) in shown.enumerate() {
-        lines.push(head(incident, index == 0, now_ns));
+        lines.push(head(incident, index == 0, now_ns, names));
         if details || index <= size.rows / ROWS_OF_DETAILS {
-            lines.extend(body(incident, room, size.columns));
+            lines.extend(body(incident, room, size.columns, names));
         }
     }
     let more = status.counts.incidents.saturating_sub(status.incidents.len() as u64);
@@ -41,13 +48,13 @@ pub(super) fn lines(status: &SystemStatus, details: bool, size: Size, now_ns: i6
     lines
 }
 
-fn head(incident: &IncidentStatus, is_in_title: bool, now_ns: i64) -> Line {
+fn head(incident: &IncidentStatus, is_in_title: bool, now_ns: i64, names: &ShortNames) -> Line {
     let about = &incident.incident;
     let mut head = Line::default();
     if !is_in_title {
         let status = Status::of_incident(about.state, about.severity);
         head.push(Some(Tone::from(status)), status.as_str());
-        head.push(Some(Tone::Strong), &format!("  {}  ", incident.summary));
+        head.push(Some(Tone::Strong), &format!("  {}  ", names.apply(&incident.summary)));
     }
     let age = since(&about.since, now_ns);
     head.push(Some(Tone::Faint), &format!("{} in group {}, {age}", about.check, about.group));
@@ -55,14 +62,20 @@ fn head(incident: &IncidentStatus, is_in_title: bool, now_ns: i64) -> Line {
 }
 
 /// Returns the steps that fit into `room` lines, and always the first one. The reasons are shown if everything fits.
-fn body(incident: &IncidentStatus, room: usize, columns: usize) -> Vec<Line> {
+fn body(incident: &IncidentStatus, room: usize, columns: usize, names: &ShortNames) -> Vec<Line> {
+    let short = |text: &str| in_explanation(text, incident.cause.as_ref(), names);
     let because = incident.cause.iter().flat_map(|cause| &cause.because);
     let says = incident.diagnosis.iter().map(|it| format!("{}: {} ({})", it.server, it.says, it.asked));
-    let because = because.flat_map(|text| labelled("because", text, columns));
-    let reasons: Vec<Line> = because.chain(says.flat_map(|text| labelled("says", &text, columns))).collect();
+    let because = because.flat_map(|text| labelled("because", &short(text), columns));
+    let reasons: Vec<Line> =
+        because.chain(says.flat_map(|text| labelled("says", &short(&text), columns))).collect();
     let runbook = runbook_command(&incident.incident.check, incident.cause.as_ref(), &incident.advice);
     let runbook = runbook.map(|text| command("runbook", &text, columns)).unwrap_or_default();
-    let mut steps = incident.advice.iter().map(|advice| step(advice, columns)).peekable();
+    let mut steps = incident
+        .advice
+        .iter()
+        .map(|advice| step(&Advice { action: short(&advice.action), ..advice.clone() }, columns))
+        .peekable();
     let mut lines = steps.next().unwrap_or_default();
     while let Some(step) = steps.next_if(|step| lines.len() + step.len() + runbook.len() <= room) {
         lines.extend(step);

@@ -4,21 +4,21 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use super::keys::{Controls, Sort};
-use super::{Size, incidents};
-use crate::base::name::printable;
+use super::{Size, incidents, short_names};
+use crate::base::name::{ShortNames, printable};
 use crate::base::rejection::Rejection;
 use crate::present::report::Status;
 use crate::present::report::style::{Tone, ago};
-use crate::present::report::words::no_answer;
+use crate::present::report::words::{no_answer, tolerance};
 use crate::present::status::{GroupStatus, PeerStatus, RecentEvent, SystemStatus};
 use crate::present::text::line::{Line, filled};
 
 /// The largest number of events.
 const EVENTS_MAX: usize = 12;
 
-/// Returns the second line: the number and age of the epoch, the interval, and what is shown.
+/// Returns the second line: the age of the epoch, the interval, and what is shown.
 pub(super) fn subtitle(status: &SystemStatus, age: Duration) -> String {
-    let age = if age < Duration::from_secs(1) { "now".to_owned() } else { format!("{} ago", ago(age)) };
+    let age = if age < Duration::from_secs(1) { "just now".to_owned() } else { format!("{} ago", ago(age)) };
     let system = status.system.as_ref().map_or_else(String::new, |system| format!(" · system {system}"));
     let only = match status.only.as_slice() {
         [] => String::new(),
@@ -30,16 +30,16 @@ pub(super) fn subtitle(status: &SystemStatus, age: Duration) -> String {
         }
         interval => ago(interval),
     };
-    format!("poll {}, {age} · every {every}{system}{only}", status.epoch.number)
+    format!("updated {age} · polling every {every}{system}{only}")
 }
 
 /// Returns everything between the head and the foot.
 pub(super) fn body(status: &SystemStatus, controls: &Controls, size: Size, now_ns: i64) -> Vec<Line> {
-    let columns = size.columns;
-    let mut lines = incidents::lines(status, controls.details, size, now_ns);
+    let (columns, names) = (size.columns, &short_names(status, size));
+    let mut lines = incidents::lines(status, controls.details, size, now_ns, names);
     let (groups, hidden) = chosen(status, controls);
     for group in groups {
-        group_lines(group, controls, columns, &mut lines);
+        group_lines(group, controls, columns, names, &mut lines);
         lines.push(Line::default());
     }
     if status.groups.is_empty() {
@@ -54,8 +54,8 @@ pub(super) fn body(status: &SystemStatus, controls: &Controls, size: Size, now_n
         lines.push(Line::toned(Tone::Faint, &format!("and {left_out} more meta groups")));
         lines.push(Line::default());
     }
-    events(status, controls.details, columns, &mut lines);
-    notes(status, columns, &mut lines);
+    events(status, controls.details, columns, names, &mut lines);
+    notes(status, columns, names, &mut lines);
     while lines.last().is_some_and(|line| line.spans.is_empty()) {
         lines.pop();
     }
@@ -73,8 +73,9 @@ pub(super) fn rejected(
     let mut lines = incidents::labelled("next", rejection.advice(), size.columns);
     if let Some(status) = status {
         lines.push(Line::default());
-        lines.extend(incidents::lines(status, controls.details, size, now_ns));
-        events(status, controls.details, size.columns, &mut lines);
+        let names = &short_names(status, size);
+        lines.extend(incidents::lines(status, controls.details, size, now_ns, names));
+        events(status, controls.details, size.columns, names, &mut lines);
     }
     lines.into_iter().map(|line| line.cut(size.columns)).collect()
 }
@@ -93,16 +94,22 @@ fn chosen<'a>(status: &'a SystemStatus, controls: &Controls) -> (Vec<&'a GroupSt
     (groups, hidden)
 }
 
-fn group_lines(group: &GroupStatus, controls: &Controls, columns: usize, lines: &mut Vec<Line>) {
+fn group_lines(
+    group: &GroupStatus,
+    controls: &Controls,
+    columns: usize,
+    names: &ShortNames,
+    lines: &mut Vec<Line>,
+) {
     let mut head = Line::default();
     head.push(Some(Tone::from(group.status)), group.status.as_str());
     head.push(Some(Tone::Strong), &format!("  meta group {}", group.group));
     let leader = match (&group.leader, &group.leaderless) {
-        (Some(leader), _) => format!(", led by {leader}"),
+        (Some(leader), _) => format!(", leader {leader}"),
         (None, Some(why)) => format!(", {why}"),
         (None, None) => String::new(),
     };
-    head.push(None, &leader);
+    head.push(None, &names.apply(&leader));
     let clusters = match group.clusters.as_slice() {
         [] => String::new(),
         [one] => format!(", cluster {one}"),
@@ -111,7 +118,8 @@ fn group_lines(group: &GroupStatus, controls: &Controls, columns: usize, lines: 
     head.push(Some(Tone::Faint), &clusters);
     lines.push(head);
     lines.push(numbers(group));
-    let peers = peers(group, controls);
+    let peers =
+        crate::present::peers::with_fitted_names(&peers(group, controls), &group.peers, names, Some(columns));
     // Without a quorum, the evidence against each silent peer only repeats that.
     let with_evidence = controls.details || group.quorum.is_none_or(|quorum| group.answering >= quorum);
     lines.extend(crate::present::peers::table(&peers, Some(columns), with_evidence));
@@ -123,16 +131,16 @@ fn group_lines(group: &GroupStatus, controls: &Controls, columns: usize, lines: 
     }
 }
 
-/// Returns a line such as `2 of 3 online, quorum 2, failures left: 0`. Without a leader nobody counts who is online.
+/// Returns a line such as `2 of 3 online, quorum 2, cannot tolerate a failure`. Without a leader nobody counts who is online.
 fn numbers(group: &GroupStatus) -> Line {
     let or_unknown = |number: Option<u64>| number.map_or_else(|| "?".to_owned(), |number| number.to_string());
-    let (count, what) = group.online.map_or((group.answering, "answering"), |online| (online, "online"));
+    let (count, what) = group.online.map_or((group.answering, "responding"), |online| (online, "online"));
     let (size, quorum) = (or_unknown(group.size), or_unknown(group.quorum));
     let mut line = Line::plain(&format!("  {count} of {size} {what}, quorum {quorum}"));
-    if let Some(left @ 0..) = group.failures_left {
-        let is_last = left == 0 && group.size.is_some_and(|size| size > 2);
-        line.push(None, ", failures left: ");
-        line.push(is_last.then_some(Tone::Bad), &left.to_string());
+    if let Some(text) = group.failures_left.and_then(tolerance) {
+        let is_last = group.failures_left == Some(0) && group.size.is_some_and(|size| size > 2);
+        line.push(None, ", ");
+        line.push(is_last.then_some(Tone::Bad), &text);
     }
     if group.rescue {
         line.push(Some(Tone::Warning), ", quorum lowered by an operator");
@@ -152,35 +160,35 @@ fn peers<'a>(group: &'a GroupStatus, controls: &Controls) -> Vec<&'a PeerStatus>
 }
 
 /// Adds the last events. Those of open incidents repeat what stands above them, so they are among the `details`.
-fn events(status: &SystemStatus, details: bool, columns: usize, lines: &mut Vec<Line>) {
+fn events(status: &SystemStatus, details: bool, columns: usize, names: &ShortNames, lines: &mut Vec<Line>) {
     let is_open =
         |event: &RecentEvent| status.incidents.iter().any(|it| it.incident.incident == event.incident);
     let mut events = status.recent.iter().filter(|event| details || !is_open(event)).peekable();
     if events.peek().is_none() {
         return;
     }
-    lines.push(Line::toned(Tone::Strong, "LAST EVENTS"));
-    lines.extend(events.take(EVENTS_MAX).map(|event| event_line(event).cut(columns)));
+    lines.push(Line::toned(Tone::Strong, "RECENT EVENTS"));
+    lines.extend(events.take(EVENTS_MAX).map(|event| event_line(event, names).cut(columns)));
     lines.push(Line::default());
 }
 
 /// Returns a line such as `  20:43:42 CRITICAL s3 is offline …`. The time is in UTC.
-fn event_line(event: &RecentEvent) -> Line {
+fn event_line(event: &RecentEvent, names: &ShortNames) -> Line {
     let mut line = Line::default();
     let time = event.at.get(11..19).unwrap_or(&event.at);
     line.push(Some(Tone::Faint), &format!("  {time} "));
     let status = Status::of_event(event.reason, event.state, event.severity);
     line.push(Some(Tone::from(status)), &format!("{:<8} ", status.as_str()));
-    line.push(None, &event.summary);
+    line.push(None, &names.apply(&event.summary));
     line
 }
 
-fn notes(status: &SystemStatus, columns: usize, lines: &mut Vec<Line>) {
+fn notes(status: &SystemStatus, columns: usize, names: &ShortNames, lines: &mut Vec<Line>) {
     let epoch = &status.epoch;
     let peers = status.groups.iter().flat_map(|group| &group.peers).filter(|peer| !peer.verdict.is_well());
     let is_listed = |name: &String| peers.clone().any(|peer| peer.name.as_ref() == Some(name));
     if !epoch.missing.iter().all(is_listed) {
-        let text = no_answer(&epoch.missing, epoch.expected, epoch.heard);
+        let text = names.apply(&no_answer(&epoch.missing, epoch.expected, epoch.heard));
         lines.extend(filled(&printable(&text), columns).iter().map(|line| Line::toned(Tone::Unknown, line)));
     }
     for note in &status.notes {

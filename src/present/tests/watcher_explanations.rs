@@ -22,8 +22,8 @@ use crate::simulation::player::{BEGIN_NS, Script};
 use crate::support::pipeline;
 
 /// A watcher, or a command.
-struct Observer {
-    pipeline: Pipeline,
+pub(super) struct Observer {
+    pub(super) pipeline: Pipeline,
     epochs: u64,
     last: Option<EpochResult>,
 }
@@ -51,7 +51,7 @@ impl Observer {
         self.last = Some(self.pipeline.run_epoch(&epoch.close(now, ended)));
     }
 
-    fn assessment(&self) -> Assessment<'_> {
+    pub(super) fn assessment(&self) -> Assessment<'_> {
         Assessment::new(self.last.as_ref().unwrap(), self.pipeline.alert_table())
     }
 
@@ -77,9 +77,9 @@ impl Observer {
 }
 
 /// Three servers with a watcher that sees everything.
-struct System {
+pub(super) struct System {
     script: Script,
-    watcher: Observer,
+    pub(super) watcher: Observer,
     now: Stamp,
 }
 
@@ -90,8 +90,12 @@ impl System {
     }
 
     fn on(version: &str, lines: &[(u32, &str)]) -> Self {
+        Self::with_header(&format!("group s1 s2 s3 leader s1 version {version}"), lines)
+    }
+
+    pub(super) fn with_header(header: &str, lines: &[(u32, &str)]) -> Self {
         let mut script = Script::default();
-        assert!(script.header(&format!("group s1 s2 s3 leader s1 version {version}")));
+        assert!(script.header(header));
         let mut system = Self { script, watcher: Observer::new(), now: Stamp::new(0, BEGIN_NS) };
         for (seconds, clauses) in [(3, "all well")].iter().chain(lines) {
             clauses.split("; ").for_each(|clause| system.script.apply(clause).unwrap());

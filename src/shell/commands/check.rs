@@ -9,6 +9,7 @@ use super::health::HealthChecks;
 use super::invocation::Invocation;
 use super::observe::{AssetFlags, PollDepth, adopt_causes, assets, observe_and_then, with_connection};
 use super::settings::rules;
+use crate::base::name::ShortNames;
 use crate::decide::check::ASSETS_BROKEN;
 use crate::decide::open_alert::OpenAlert;
 use crate::pipeline::Step;
@@ -16,6 +17,7 @@ use crate::present::assessment::Assessment;
 use crate::present::assets::AssetOverview;
 use crate::present::report::style::folded;
 use crate::present::report::{CheckReport, Report, Status, json, nagios, prometheus, selection, text};
+use crate::present::text::names;
 use crate::shell::cli::{CheckFlags, CheckFormat, UNKNOWN, values};
 use crate::shell::clock::Clock;
 use crate::shell::failure::Failure;
@@ -40,9 +42,15 @@ pub(super) fn run(args: &CheckArgs, invocation: &Invocation<'_>, out: &mut Out) 
     let usual =
         if out.is_terminal() && flags.outfile.is_none() { CheckFormat::Text } else { CheckFormat::Nagios };
     let format = flags.format.unwrap_or(usual);
-    let (report, assets, failure) = match check_report(args, format, invocation) {
-        Ok((report, assets)) => (report, assets, None),
-        Err(failure) => (CheckReport::failed(&failure.to_string()), AssetOverview::default(), Some(failure)),
+    let screen = out.is_terminal().then(|| out.columns());
+    let (report, assets, names, failure) = match check_report(args, format, invocation, screen) {
+        Ok((report, assets, names)) => (report, assets, names, None),
+        Err(failure) => (
+            CheckReport::failed(&failure.to_string()),
+            AssetOverview::default(),
+            ShortNames::default(),
+            Some(failure),
+        ),
     };
     // Scraped metrics must have the same series every time.
     let whole = !flags.selection.problems || format == CheckFormat::Prometheus;
@@ -53,7 +61,7 @@ pub(super) fn run(args: &CheckArgs, invocation: &Invocation<'_>, out: &mut Out) 
         CheckFormat::Json => json::document(&result, out.is_terminal())?,
         CheckFormat::Prometheus => prometheus::render(result),
         CheckFormat::Text if out.is_terminal() && flags.outfile.is_none() => {
-            folded(&text::render(result, style), out.columns())
+            folded(&text::render_with_names(result, style, &names), out.columns())
         }
         CheckFormat::Text => text::render(result, style),
     };
@@ -82,7 +90,8 @@ fn check_report(
     args: &CheckArgs,
     format: CheckFormat,
     invocation: &Invocation<'_>,
-) -> Result<(CheckReport, AssetOverview), Failure> {
+    screen: Option<usize>,
+) -> Result<(CheckReport, AssetOverview, ShortNames), Failure> {
     let only_problems = matches!(format, CheckFormat::Nagios | CheckFormat::Text);
     let (clock, flags, deadline) = (Clock::new(), &args.flags, args.deadline);
     let (began, depth) = (clock.now(), PollDepth::Verdict(deadline));
@@ -123,7 +132,8 @@ fn check_report(
     let report =
         build(&assessment, observation.epochs.into()).with_alerts(&alerts, &assessment, &rules(&flags.rules));
     let report = with_connection(report, connection.as_ref(), &args.assets);
+    let names = names::of_view(&observation.result.step.view, screen);
     // The process ends soon, and then the system frees this memory at once.
     std::mem::forget(observation);
-    Ok((report, assets))
+    Ok((report, assets, names))
 }

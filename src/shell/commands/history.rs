@@ -13,6 +13,7 @@ use crate::base::stamp::{Stamp, human_duration};
 use crate::decide::asset_words::counted;
 use crate::present::report::json;
 use crate::present::report::style::folded;
+use crate::present::report::words::cause_label;
 use crate::publish::history::{
     Description, HistoryQuery, HistoryReply, IncidentRecord, InvalidTime, since_ns,
 };
@@ -62,7 +63,7 @@ pub(super) fn run(args: HistoryArgs, invocation: &Invocation<'_>, out: &mut Out)
     let text = match format {
         LineFormat::Json => json::document(&reply, out.is_terminal())?,
         LineFormat::Text if reply.incidents.is_empty() && reply.left_out == 0 => {
-            "no incident is recorded\n".to_owned()
+            "no incidents recorded\n".to_owned()
         }
         LineFormat::Text if out.is_terminal() => folded(&outages(&reply.incidents), out.columns()),
         LineFormat::Text => outages(&reply.incidents),
@@ -94,20 +95,19 @@ async fn ask(config: &ConnectConfig, prefix: &str, query: &HistoryQuery) -> Resu
         while let Ok(event) = link.events.try_recv() {
             let LinkEvent::PermissionDenied { operation, subject } = event else { continue };
             let (right, hint) = match operation {
-                Operation::Publish => ("publish on", "add that subject to its permissions"),
+                Operation::Publish => ("publish to", "add that subject to its permissions"),
                 Operation::Subscribe => {
                     ("subscribe to", "set --inbox-prefix to a prefix that this user may subscribe to")
                 }
             };
             return Err(Failure::new(
                 FailureKind::Permission,
-                format!("this user may not {right} {subject}"),
+                format!("this user is not permitted to {right} {subject}"),
                 hint,
             ));
         }
     }
-    let hint =
-        "`metawatch run` keeps the history: check that it runs, with this --prefix and in this account";
+    let hint = "check that a watcher (`metawatch run`) is running in this account, with the same --prefix";
     Err(Failure::new(FailureKind::NoReply, format!("cannot get the history on {subject}: {why}"), hint))
 }
 
@@ -124,31 +124,44 @@ fn paragraphs(record: &IncidentRecord) -> impl Iterator<Item = (&str, Vec<String
     record.described_periods().enumerate().map(move |(place, (period, worst))| {
         let is_last = place + 1 == record.periods.len();
         let lasted = match period.duration_ms().map(|millis| human_duration(Duration::from_millis(millis))) {
-            Some(lasted) if is_last && record.is_open() => format!("{lasted}, its alert is still open"),
-            Some(lasted) if record.check == code::META_109 => {
-                format!("the alert was resolved after {lasted}, but the data is still lost")
+            Some(lasted) if is_last && record.is_open() => {
+                format!("Lasted {lasted}, and the alert is still open")
             }
-            Some(lasted) if is_last && record.ended.is_some() => format!("{lasted}, {}", record.reason),
-            Some(lasted) => lasted,
-            None if is_last && record.is_open() => "still open".to_owned(),
-            None => "resolution not seen".to_owned(),
+            Some(lasted) if record.check == code::META_109 => {
+                format!("The alert was resolved after {lasted}, but the data is still lost")
+            }
+            Some(lasted) if is_last && record.ended.is_some() => outcome(&record.reason, &lasted),
+            Some(lasted) => format!("Lasted {lasted}"),
+            None if is_last && record.is_open() => "Still open".to_owned(),
+            None => "No watcher saw how it ended".to_owned(),
         };
         let since = period.since.get(..19).unwrap_or(&period.since).replace('T', " ");
-        let cause = worst.cause.as_ref().map(|cause| format!("; {}", cause.replace('_', " ")));
+        let cause = worst.cause.as_ref().map(|cause| format!(" Likely cause: {}.", cause_label(cause)));
         let impact =
-            record.impact_of(period).and_then(|impact| Some(format!("; at worst, {}", impact.words()?)));
+            record.impact_of(period).and_then(|impact| Some(format!(" Worst impact: {}.", impact.words()?)));
         let mut lines = vec![
             format!("{since} UTC  {:9}  {}  {subject}", severity(worst), record.check),
             format!("    {}", worst.summary),
-            format!("    {lasted}{}{}", cause.unwrap_or_default(), impact.unwrap_or_default()),
+            format!("    {lasted}.{}{}", cause.unwrap_or_default(), impact.unwrap_or_default()),
         ];
         lines.extend(period.lost.iter().map(|loss| format!("    {loss}")));
         let forgotten = record.outages().saturating_sub(record.periods.len() as u64);
         if place == 0 && forgotten > 0 {
-            lines.push(format!("    not kept: at least {} before it", counted(forgotten, "outage")));
+            lines.push(format!("    The history omits at least {}.", counted(forgotten, "earlier outage")));
         }
         (period.since.as_str(), lines)
     })
+}
+
+/// Describes how an incident ended, given the `reason` of its last event.
+fn outcome(reason: &str, lasted: &str) -> String {
+    match reason {
+        "recovered" => format!("Recovered after {lasted}"),
+        "withdrawn" => format!("Cleared after {lasted}"),
+        "removed" => format!("Removed from the meta group after {lasted}"),
+        "forgotten" | "displaced" => format!("Closed after {lasted} without a confirmed recovery"),
+        other => format!("Lasted {lasted} ({other})"),
+    }
 }
 
 fn severity(worst: &Description) -> &'static str {
@@ -186,7 +199,7 @@ mod tests {
         loss.check = code::META_109.to_owned();
         loss.periods[0].lost = vec!["APP/LOGS: its last sequence fell from at least 468 to 0".to_owned()];
         let text = outages(&[loss]);
-        assert!(text.contains("at least 468 to 0") && !text.contains("recovered"), "{text}");
+        assert!(text.contains("at least 468 to 0") && !text.contains("Recovered"), "{text}");
     }
 
     #[test]
@@ -198,13 +211,13 @@ mod tests {
         let lines = [
             "2026-01-31 22:00:00 UTC  critical   META_001  s1",
             "    it is offline",
-            "    12 s; crashed; at worst, 5 streams unavailable",
+            "    Lasted 12 s. Likely cause: crashed. Worst impact: 5 streams unavailable.",
             "2026-01-31 22:01:00 UTC  critical   META_001  s2",
             "    it is offline",
-            "    12 s, recovered",
+            "    Recovered after 12 s.",
             "2026-01-31 22:02:00 UTC  warning    META_001  s1",
             "    it is offline",
-            "    12 s, recovered; stopping; at worst, 1 stream unavailable",
+            "    Recovered after 12 s. Likely cause: shutdown. Worst impact: 1 stream unavailable.",
         ];
         assert_eq!(
             outages(&[twice, record("s2", &[period(1, "critical", None, 0)])]),

@@ -11,7 +11,9 @@ use crate::decide::impact;
 use crate::decide::watcher_report::WatcherReport;
 use crate::observe::inventory::{PEERS_MAX, is_too_large};
 use crate::pipeline::Settings;
+use crate::present::report::style::folded;
 use crate::present::report::{json, selection};
+use crate::present::text::names;
 use crate::shell::cli::values;
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::nats::ask_watcher::watcher_report;
@@ -60,7 +62,8 @@ pub(super) fn run(flags: &ImpactArgs, invocation: &Invocation<'_>, out: &mut Out
             report::note(message);
         }
     };
-    let list = block_on(async {
+    let screen = out.is_terminal().then(|| out.columns());
+    let (list, names) = block_on(async {
         let how = ObserveUntil::UntilSettled { progress: &mut progress };
         let ObservationResult {
             observation: FullObservation { mut result, alerts, .. },
@@ -78,23 +81,27 @@ pub(super) fn run(flags: &ImpactArgs, invocation: &Invocation<'_>, out: &mut Out
         watcher.alerts.retain(|alert| chosen.contains(&alert.group));
         let step = result.step;
         if is_too_large(&step.view) {
-            let message = format!("an inventory covers at most {PEERS_MAX} peers");
+            let message = format!("cannot list the streams of more than {PEERS_MAX} peers at once");
             return Err(Failure::new(FailureKind::Input, message, "choose meta groups with --group"));
         }
         let inventories = inventory::take(&connection, &flags.prefix, &step.view).await;
         let reports = impact::reports(&inventories, &step.view, &step.findings, &alerts, true);
         if reports.is_empty() && watcher.unreachable().next().is_none() {
-            let message = "no member of a meta group has listed its streams";
+            let message = "no meta group peer returned its stream list";
             return Err(Failure::new(
                 FailureKind::NoReply,
                 message,
-                "run `metawatch view` to see which servers answer",
+                "run `metawatch view` to see which servers are responding",
             ));
         }
-        Ok(ImpactList::new(&step.view, &reports).with_missing_groups(&watcher, &step.view, &inventories))
+        let list =
+            ImpactList::new(&step.view, &reports).with_missing_groups(&watcher, &step.view, &inventories);
+        Ok((list, names::of_view(&step.view, screen)))
     })?;
     out.write(&match flags.format {
-        ImpactFormat::Text => list.text(),
+        ImpactFormat::Text => {
+            screen.map_or_else(|| list.text(), |columns| folded(&names.apply(&list.text()), columns))
+        }
         ImpactFormat::Json => json::document(&list, out.is_terminal())?,
     })?;
     Ok(0)

@@ -101,8 +101,8 @@ fn print(
         }
         (ListenEvent::TooManySystems, _) => {
             report::warn(
-                "more than 64 systems publish on these subjects: for the others, only alerts are shown, not \
-                 missing heartbeats; use --prefix to listen to fewer",
+                "more than 64 systems are publishing on these subjects. All alerts are shown, but missing \
+                 heartbeats are reported for only 64 systems. Use --prefix to listen to fewer",
             );
             return Ok(());
         }

@@ -111,7 +111,7 @@ pub(super) fn adopt_causes(
     rules: &Rules,
 ) -> Vec<OpenAlert> {
     if matches!(asked, Err(NoAnswer::TimedOut)) {
-        let text = "no watcher answered in time, so this result does not include a watcher's alerts";
+        let text = "no watcher responded in time, so open alerts may be missing";
         result.remark(RemarkKind::Note, text.to_owned());
     }
     let report = asked.unwrap_or_default();

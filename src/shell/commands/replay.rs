@@ -39,7 +39,7 @@ pub(super) fn run(
             |count: u64, one: &str| if count == 1 { format!("1 {one}") } else { format!("{count} {one}s") };
         report::note(&format!(
             "{}, {}, {}",
-            count(done.epochs, "epoch"),
+            count(done.epochs, "poll"),
             count(done.bad_lines, "unreadable line"),
             count(done.events, "event")
         ));

@@ -44,7 +44,7 @@ pub(super) fn run(args: &ViewArgs, invocation: &Invocation<'_>, out: &mut Out) -
     let (mut seen, connection) =
         observe_and_then(flags.from.as_deref(), &flags.rules, invocation, depth, args.assets.prefix(), ask)?;
     let (groups, rules) = (&flags.selection.groups, rules(&flags.rules));
-    selection::select_groups(&mut seen.result, groups)?;
+    selection::select_known_groups(&mut seen.result, groups, asked.as_ref().ok())?;
     let alerts = adopt_causes(&mut seen.result, asked, groups, &rules);
     let (assets, _) = assets(&mut seen, &args.assets, connection.as_ref().filter(|_| !flags.once), || None)?;
     let assessment = Assessment::new(&seen.result, &seen.alerts).with_assets(&assets);

@@ -141,7 +141,7 @@ impl Observer {
         self.pipeline.confirmed_inventories = Some(self.assets.inventories(gathered.closed));
         let mut result = self.pipeline.run_epoch(&gathered);
         if self.watcher.has_timed_out {
-            let text = "no watcher answered in time, so its alerts may be missing here";
+            let text = "no watcher responded in time, so open alerts may be missing";
             result.remark(RemarkKind::Note, text.to_owned());
         }
         self.watcher.ask_if_due(gathered.closed);

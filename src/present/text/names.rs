@@ -1,0 +1,34 @@
+//! Decides whether a terminal has room for the full names of peers.
+
+use super::style::width;
+use crate::base::name::ShortNames;
+use crate::decide::check::{Cause, CauseKind};
+use crate::observe::view::ClusterView;
+
+/// A name fits if it takes up no more than this share of a line.
+const NAME_PERCENT: usize = 25;
+
+/// Shortens all names if any of them is too long for `columns`, so that a peer has one name on the whole screen.
+pub(crate) fn for_width(groups: Vec<Vec<&str>>, columns: usize) -> ShortNames {
+    let all_fit = groups.iter().flatten().all(|name| width(name) * 100 / NAME_PERCENT <= columns);
+    if all_fit { ShortNames::default() } else { ShortNames::of_groups(groups) }
+}
+
+/// Like [`for_width`], for the peers of a view. Output that doesn't go to a terminal keeps the full names.
+pub(crate) fn of_view(view: &ClusterView, columns: Option<usize>) -> ShortNames {
+    let Some(columns) = columns else { return ShortNames::default() };
+    let groups = view.groups.iter().map(|group| {
+        group.peers.iter().filter_map(|peer| Some(peer.name.as_ref()?.as_str())).collect::<Vec<_>>()
+    });
+    for_width(groups.collect(), columns)
+}
+
+/// Shortens the names in a reason or a step, unless the reader may have to restore an exact `server_name`.
+pub(crate) fn in_explanation(text: &str, cause: Option<&Cause>, names: &ShortNames) -> String {
+    let about_names = [CauseKind::Renamed, CauseKind::Replaced, CauseKind::Ghost, CauseKind::Unlisted];
+    if cause.is_some_and(|cause| about_names.contains(&cause.kind)) {
+        text.to_owned()
+    } else {
+        names.apply(text)
+    }
+}
