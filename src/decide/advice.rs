@@ -74,14 +74,20 @@ fn say(action: impl Into<String>) -> Advice {
 
 /// Names the login, because a watcher's own may run hardly any of these commands.
 fn run(action: impl Into<String>, command: impl Into<String>) -> Advice {
-    let action = format!("{} (needs a system account admin's credentials)", action.into());
+    let action = action.into();
+    // After several sentences, a parenthesis would seem to belong to the last one.
+    let action = if action.contains(". ") {
+        format!("{action}. Run this as a system account admin")
+    } else {
+        format!("{action} (as a system account admin)")
+    };
     Advice { action, command: Some(command.into()) }
 }
 
 /// Advises to restart a server that still works.
 fn restart(condition: &str) -> Advice {
     say(format!(
-        "{condition}, restart it at a quiet time, once all others have caught up; that empties its \
+        "{condition}, restart it at a quiet time, once all other servers have caught up. That empties its \
          R1 memory streams, so first read `metawatch explain restart`"
     ))
 }
@@ -89,13 +95,13 @@ fn restart(condition: &str) -> Advice {
 /// Advises how a server that may have been removed from the group can come back.
 fn rejoin(who: &str) -> String {
     format!(
-        "do not restart {who} yet: after a removal, that deletes the last copy of its R1 streams. Follow \
-         `metawatch explain rejoin`"
+        "do not restart {who} yet, because a restart after a removal deletes the last copy of its R1 \
+         streams. Follow `metawatch explain rejoin`"
     )
 }
 
 fn list() -> Advice {
-    run("see which servers answer", "nats server list")
+    run("list the servers", "nats server list")
 }
 
 fn raft() -> Advice {

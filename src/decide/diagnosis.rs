@@ -285,8 +285,10 @@ pub fn conclude(
         let says = match error {
             Some(error) => error.clone(),
             // A server without JetStream in its configuration reports no error (measured, 2.12 and 2.15).
-            None if disabled => "its health check passes, so its configuration has no JetStream".to_owned(),
-            None => "its health check passes, but was not asked about streams".to_owned(),
+            None if disabled => {
+                "its health check passes, so JetStream is not enabled in its configuration".to_owned()
+            }
+            None => "its health check passes (streams were not checked)".to_owned(),
         };
         let kind = match error {
             Some(error) => DiagnosisKind::of_health(error),
@@ -434,10 +436,10 @@ fn sentence(raft: &Raft, about: Option<PeerId>, group: &GroupView) -> Option<Str
     }
     match (raft.role, raft.leader) {
         (_, None) if !raft.ever_had_leader => {
-            parts.push("has never had a leader since it started".to_owned());
+            parts.push("no leader since it started".to_owned());
         }
-        (Role::Candidate, _) => parts.push("knows no leader and is a candidate".to_owned()),
-        (Role::Follower | Role::Other, None) => parts.push("knows no leader".to_owned()),
+        (Role::Candidate, _) => parts.push("no leader (Raft candidate)".to_owned()),
+        (Role::Follower | Role::Other, None) => parts.push("no leader".to_owned()),
         (Role::Follower | Role::Other, Some(leader)) if about == Some(raft.server.peer) => {
             parts.push(format!("follows {}{}", called(leader, raft, group), seen_ago(raft, leader)));
         }
@@ -448,7 +450,7 @@ fn sentence(raft: &Raft, about: Option<PeerId>, group: &GroupView) -> Option<Str
         parts.extend(
             Some(join_some(missing(raft, group)))
                 .filter(|names| !names.is_empty())
-                .map(|names| format!("misses {names}")),
+                .map(|names| format!("missing {names}")),
         );
     }
     (!parts.is_empty()).then(|| parts.join(", "))
@@ -466,7 +468,7 @@ fn contacts(raft: &Raft, about: Option<PeerId>, group: &GroupView) -> Option<Str
         return match raft.peers.get(&id) {
             None if leads => Some(format!("does not list {name}")),
             Some(peer) if leads && peer.last_seen.is_none() => {
-                Some(format!("has not heard from {name} since it was elected"))
+                Some(format!("has not heard from {name} since becoming leader"))
             }
             Some(peer) => peer.last_seen.map(|seen| format!("last saw {name} {} ago", human_duration(seen))),
             None => None,

@@ -316,9 +316,9 @@ impl AssetReport {
         let (streams, consumers) = lost().map(Placement::totals).fold((0, 0), |a, b| (a.0 + b.0, a.1 + b.1));
         let Some(assets) = assets_in_words(streams, consumers) else {
             let words = if known {
-                "everything that it holds has another replica online"
+                "All its streams and consumers have another replica online"
             } else {
-                "what it holds is not known"
+                "It is unknown which streams it holds"
             };
             return words.to_owned();
         };
@@ -329,7 +329,8 @@ impl AssetReport {
         let names = if self.names { format!(" ({}{more})", names.join(", ")) } else { String::new() };
         let at_least = if known { "" } else { "at least " };
         format!(
-            "{at_least}{assets} with no other complete replica online would be lost{names}: see `metawatch impact`"
+            "You would lose {at_least}{assets}{names} with no other complete replica online. See `metawatch \
+             impact`"
         )
     }
 }

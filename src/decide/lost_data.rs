@@ -40,14 +40,14 @@ pub(crate) fn stream_in_words(stream: &LostStream) -> String {
         None if stream.in_full_restart => {
             "it was missing after all servers restarted, and no deletion was seen".to_owned()
         }
-        None => "its server has not listed it since it returned, and gave no reason".to_owned(),
+        None => "it has been missing since its server came back, for an unknown reason".to_owned(),
     }
 }
 
 /// Returns what is wrong with a consumer that is ahead of its stream.
 pub(crate) fn consumer_in_words(delivered: u64, last_sequence: u64) -> String {
     format!(
-        "it skips new messages, because it has delivered sequence {} and its stream ends at {}",
+        "it is skipping new messages, because it has delivered sequence {} and its stream ends at {}",
         thousands(delivered),
         thousands(last_sequence)
     )

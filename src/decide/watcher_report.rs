@@ -95,9 +95,10 @@ impl WatcherReport {
 
 impl UnheardGroups {
     pub(crate) fn words(&self) -> String {
-        let groups = if self.names.len() == 1 { "group" } else { "groups" };
+        let (groups, is, was) =
+            if self.names.len() == 1 { ("group", "is", "was") } else { ("groups", "are", "were") };
         let names: Vec<String> = self.names.iter().map(ToString::to_string).collect();
-        format!("no answer came from the meta {groups} {}, which a watcher has seen", join_some(names))
+        format!("meta {groups} {} {is} unreachable and {was} not checked", join_some(names))
     }
 }
 

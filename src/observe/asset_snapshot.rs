@@ -45,6 +45,8 @@ pub(crate) struct AssetSnapshot {
     pub(crate) failures: Vec<String>,
     pub(crate) assets: BTreeMap<AssetKey, Asset>,
     pub(crate) accounts: AccountNames,
+    /// The server names in the replica lists. Without a meta leader, a poll may not name the peers that are down.
+    pub(crate) peer_names: BTreeMap<PeerId, Name>,
     /// The size of each Raft group by `RAFTZ`, for the accounts about which a server has answered.
     pub(crate) voters: BTreeMap<Arc<str>, BTreeMap<Box<str>, usize>>,
     /// The Raft groups in which each server is an observer, which votes but cannot become leader.
@@ -168,13 +170,11 @@ pub(super) struct Replica {
 }
 
 /// A member, as another one lists it.
-#[derive(Clone, Copy, Debug, serde::Deserialize)]
+#[derive(Clone, Copy, Debug)]
 pub(super) struct ListedReplica {
     pub(super) peer: PeerId,
     pub(super) active: i64,
-    #[serde(default)]
     pub(super) lag: u64,
-    #[serde(default)]
     pub(super) offline: bool,
 }
 
@@ -203,6 +203,7 @@ impl AssetSnapshot {
             assets,
             accounts,
             voters,
+            peer_names: BTreeMap::new(),
             observers: BTreeMap::new(),
             raftz_failure: None,
             health,

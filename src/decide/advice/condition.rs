@@ -23,7 +23,7 @@ pub(super) fn for_condition(cause: CauseKind, name: Option<&str>) -> Option<Vec<
                 "check the CPU and the memory of {shown}, and their limits, because the time was spent \
                  encoding the snapshot"
             )),
-            say("delete streams and consumers that are not needed: a snapshot contains all of them"),
+            say("delete streams and consumers that you do not need, because a snapshot contains all of them"),
         ],
         CauseKind::StateGrowth => vec![
             run("see how many streams and consumers each server has", "nats server report jetstream"),
@@ -32,14 +32,14 @@ pub(super) fn for_condition(cause: CauseKind, name: Option<&str>) -> Option<Vec<
             say("if you really need that many, raise --max-assets"),
         ],
         CauseKind::SizeDecreased => vec![
-            say("if the removal was planned, do nothing: this alert resolves by itself"),
+            say("if the removal was planned, no action is needed. This alert resolves by itself"),
             say(format!("if not, {}", rejoin("the server"))),
         ],
         CauseKind::PendingHigh => vec![
             say("look for clients that request stream or consumer info constantly, or create and delete \
                  many of them"),
-            say("check the load and the disk of the leader; another peer may be faster"),
-            run("make the leader step down", "nats server cluster step-down"),
+            say("check the leader's load and disk"),
+            run("if another peer may be faster, make the leader step down", "nats server cluster step-down"),
         ],
         CauseKind::Behind => vec![
             say(format!("do not stop another server until {shown} has caught up")),
@@ -48,30 +48,30 @@ pub(super) fn for_condition(cause: CauseKind, name: Option<&str>) -> Option<Vec<
         ],
         CauseKind::VersionMismatch => vec![
             say(format!(
-                "if an upgrade is in progress, finish it; if not, install the same version as the other \
-                 servers on {shown}"
+                "if an upgrade is in progress, finish it. Otherwise, put {shown} on the same version as the \
+                 other servers"
             )),
-            run("see which server runs which version", "nats server list"),
+            run("list the servers and their versions", "nats server list"),
         ],
         CauseKind::Restarted => vec![
-            say("if the restart was planned, do nothing: this alert resolves by itself"),
+            say("if the restart was planned, no action is needed. This alert resolves by itself"),
             say(format!(
-                "if not, look for the reason in the log of {shown} and of its host: a panic, out of memory, \
+                "if not, check the server and system logs on {shown} for a panic, an out-of-memory kill or \
                  a failed liveness probe"
             )),
         ],
         CauseKind::ReservationFilling => vec![
             storage(),
-            say("raise the limits of the streams that are nearly full, or reduce their retention; see \
+            say("raise the limits of the streams that are nearly full, or reduce their retention. See \
                  `metawatch explain edit`"),
         ],
         CauseKind::StorageFilling => vec![
             storage(),
-            say("delete data that is not needed, or lower the streams' limits (max_bytes, max_age); see \
+            say("delete data that is not needed, or lower the streams' limits (max_bytes, max_age). See \
                  `metawatch explain edit`"),
             say(format!(
-                "or give {shown} more space: install a larger disk and set a higher max_file_store; the restart \
-                 empties its R1 memory streams, so first read `metawatch explain restart`"
+                "or give {shown} a larger disk and a higher max_file_store. The restart empties its R1 \
+                 memory streams, so first read `metawatch explain restart`"
             )),
         ],
         _ => return None,

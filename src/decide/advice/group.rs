@@ -42,8 +42,8 @@ impl GroupCase<'_> {
         let off = join_some(self.off.iter().cloned());
         let restart = (!off.is_empty()).then(|| {
             say(format!(
-                "restart {off} with JetStream enabled; if it was removed, copy its store first, because the restart \
-                 can delete its streams"
+                "restart {off} with JetStream enabled. If a server was removed, copy its store directory \
+                 first, because the restart can delete its streams"
             ))
         });
         let missing = join_some(self.missing.iter().cloned());
@@ -58,10 +58,10 @@ fn for_missing_members(case: &GroupCase<'_>) -> Vec<Advice> {
     let how = if case.together.is_empty() {
         "JetStream recovers by itself once a quorum is running"
     } else {
-        "start them if they are down, or repair the network. They went silent at the same time, so this \
-         side may be the one that is cut off"
+        "Start them if they are down, or repair the network. They stopped responding at the same time, so \
+         this may be a network partition"
     };
-    let back = case.bring_back("the missing servers", |who| format!("bring back {who}: {how}"));
+    let back = case.bring_back("the missing servers", |who| format!("bring back {who}. {how}"));
     back.into_iter().chain([list(), remove_nobody(), rescue()]).collect()
 }
 
@@ -83,21 +83,21 @@ pub(super) fn beside_a_cut(group: &GroupView, mut steps: Vec<Advice>) -> Vec<Adv
             (
                 0,
                 format!(
-                    "this side may be cut off from {clusters}: check the {gateways}, and run `metawatch check` there"
+                    "metawatch may be partitioned from {clusters}. Check the {gateways}, and run `metawatch \
+                     check` there"
                 ),
             )
         }
         (true, true) if group.answering > 1 => (
             0,
             format!(
-                "this side may be cut off: run `metawatch check` at {missing}. If they answer there, repair the gateway or the routes to them"
+                "this may be a network partition, so run `metawatch check` on {missing}. If they are up, \
+                 repair the gateway or the routes to them"
             ),
         ),
         (true, true) | (false, _) => (
             steps.len().min(1),
-            format!(
-                "run `metawatch check` at {missing}: if they answer there, the network between them and this side is at fault"
-            ),
+            format!("run `metawatch check` on {missing}. If they are up, this is a network partition"),
         ),
     };
     steps.insert(place, say(step));
@@ -106,15 +106,15 @@ pub(super) fn beside_a_cut(group: &GroupView, mut steps: Vec<Advice>) -> Vec<Adv
 
 /// Without a majority, removing peers does not help.
 fn remove_nobody() -> Advice {
-    say("do not remove peers now: without a majority a removal has no effect, and makes recovery harder")
+    say("do not remove peers now. Without a quorum, a removal has no effect and makes recovery harder")
 }
 
 /// The last resort (nats-server, `server/raft.go`, `RescueQuorum`).
 fn rescue() -> Advice {
     run(
-        "only if those servers are lost for good, on nats-server 2.15 or later: lower the quorum for 5 \
-         minutes. Changes that only they stored are lost, and if they are still running, the group can \
-         split in two",
+        "only if those servers are lost for good, lower the quorum for 5 minutes (nats-server 2.15 or \
+         later). Changes that only they stored are lost, and if they are still running, the group can split \
+         in two",
         "nats server cluster rescue",
     )
 }
@@ -134,21 +134,22 @@ pub fn for_group(cause: CauseKind, case: &GroupCase<'_>) -> Vec<Advice> {
     }
     match cause {
         CauseKind::Renamed => vec![
-            say("if the servers were renamed, give all of them their old names back: the meta group then \
-                 recovers, but a server deletes its streams when it starts under a new name, so restore those"),
-            say("then keep those names: to change one, add a new server, and retire the old one; see \
-                 \"Retiring a server\" in the manual"),
-            remove_nobody(),
+            say("if the servers were renamed, give all of them their old names back, and the meta group \
+                 will recover. Then restore the streams, because a server deletes its streams when it \
+                 starts under a new name"),
             say(
-                "once the group has a leader, remove any new name that is left as an offline peer, and don't start \
-                 it again: see `metawatch explain META_001 renamed`",
+                "to change a name later, add a new server and retire the old one. See \"Retiring a server\" \
+                 in the manual",
             ),
+            remove_nobody(),
+            say("once the group has a leader, remove any new name that is left as an offline peer, and do \
+                 not start it again. See `metawatch explain META_001 renamed`"),
         ],
         CauseKind::RemovalNotAgreed => {
             let start = |who: &str| {
                 format!(
-                    "copy the store directories of {who}, in case a removal still takes effect; then start \
-                     them again"
+                    "copy the store directories of {who}, in case a removal still takes effect. Then start \
+                     the servers again"
                 )
             };
             let back = case.bring_back("the servers that were removed", start);
@@ -164,12 +165,12 @@ pub fn for_group(cause: CauseKind, case: &GroupCase<'_>) -> Vec<Advice> {
         CauseKind::NoLeaderElected => without_a_leader(case),
         CauseKind::TooFewMembers if case.may_never_have_been_whole() => without_a_leader(case),
         CauseKind::ElectionUnderWay => {
-            vec![say("wait: an election takes up to 10 s, or longer on a busy system"), raft()]
+            vec![say("wait for the election, which takes up to 10 s, or longer on a busy system"), raft()]
         }
         CauseKind::GroupUnheard => vec![
             say("check whether that site has power and its servers are running"),
-            say("if they are, check the network to them, such as a gateway or leaf node connection, and \
-                 whether metawatch's account reaches them"),
+            say("if they are, check the network to them (gateways or leaf node connections), and that \
+                 metawatch's account has access to them"),
             list(),
         ],
         CauseKind::HiddenFromUs => for_a_hidden_leader(),
@@ -180,10 +181,8 @@ pub fn for_group(cause: CauseKind, case: &GroupCase<'_>) -> Vec<Advice> {
 /// Returns the advice for a group that probably works: only metawatch cannot hear its leader.
 fn for_a_hidden_leader() -> Vec<Advice> {
     vec![
-        say(
-            "check the network between metawatch and that leader, such as a gateway or leaf node connection, \
-             and whether metawatch's account reaches its cluster",
-        ),
+        say("check the network between metawatch and the leader (gateways or leaf node connections), and \
+             that metawatch's account has access to the leader's cluster"),
         say("connect metawatch to another server, preferably one in the leader's cluster, and check again"),
         raft(),
     ]
@@ -192,40 +191,39 @@ fn for_a_hidden_leader() -> Vec<Advice> {
 /// Returns the advice for a group in which only the leader is left and cannot make decisions.
 fn for_a_lone_leader() -> Vec<Advice> {
     vec![
-        say(
-            "bring back the servers that were removed, and JetStream works again; follow `metawatch explain rejoin`, \
-             because a plain restart deletes their streams",
-        ),
+        say("bring back the removed servers to restore JetStream. Follow `metawatch explain rejoin`, \
+             because a plain restart deletes their streams"),
         // Measured on 2.12.8: it makes decisions alone, but its Raft starts only when it has a route
         // (`server/raft.go`, `run`).
         say("if you want only one server in the group, restart it with nats-server 2.12.4 or later (or \
-             2.11.12), while another server of its cluster runs, with or without JetStream"),
+             2.11.12), while another server in its cluster is running, with or without JetStream"),
     ]
 }
 
 /// Returns the advice for a group without a leader although enough members answer, based on what they say.
 fn without_a_leader(case: &GroupCase<'_>) -> Vec<Advice> {
-    let first_start =
-        say("if the group is new, start all its servers, because each must have started once; a standalone \
-             server needs no `cluster` block; if a server has streams from running standalone, back them up \
-             first, because a new group deletes them");
+    let first_start = say(
+        "if the group is new, start all its servers, because each must have started once. First back up \
+         any streams from running standalone, because a new group deletes them. A standalone server \
+         needs no `cluster` block",
+    );
     if case.is_diagnosed(DiagnosisKind::Observer) {
         return vec![say(
-            "reconnect them to their hub: they are observers of its meta group, and are waiting for it",
+            "reconnect these servers to their hub, because they are only observers of its meta group",
         )];
     }
     if case.is_diagnosed(DiagnosisKind::NeverHadLeader) {
-        let start = case.bring_back("", |who| format!("start {who}: the group is waiting for it"));
+        let start = case.bring_back("", |who| format!("start {who}, which the group is waiting for"));
         let alone = say(
-            "if only one server is running, start another in its cluster: a single server cannot elect a \
-             leader",
+            "if only one server is running, start another in its cluster, because a single server cannot \
+             elect a leader",
         );
         return start.into_iter().chain([first_start, alone]).collect();
     }
     vec![
         run(
-            "check the peers' Raft state: `observer` means that they are waiting for their hub, and \
-             `ever_had_leader: false` that the group has never been complete",
+            "check the peers' Raft state. `observer` means that they are waiting for their hub, and \
+             `ever_had_leader: false` means that the group has never been complete",
             "nats server request raft --group _meta_",
         ),
         say("if they are leaf nodes that extend a hub, check their connection to the hub"),

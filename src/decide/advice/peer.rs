@@ -52,27 +52,28 @@ impl PeerAdviceInput<'_> {
 
     fn ask_health(&self) -> Option<Advice> {
         let name = shell_quoted(self.name?);
-        let action = format!("ask {} what is wrong with its JetStream", self.shown());
+        let action = format!("check the JetStream health of {}", self.shown());
         // Before 2.11.5 the full check can reset the Raft node of a stream.
         Some(run(action, format!("nats server request jetstream-health --js-enabled --name={name}")))
     }
 
     fn remove_if_on_purpose(&self) -> Advice {
-        self.remove("if JetStream is disabled there on purpose")
+        self.remove("if JetStream was disabled on purpose")
     }
 
     fn start_otherwise(&self) -> Advice {
         match self.name {
-            Some(name) => {
-                say(format!("if not, start {} again; its log says why it went down", printable(name)))
-            }
+            Some(name) => say(format!(
+                "if not, start {} again, and check its log to see why it went down",
+                printable(name)
+            )),
             None => self.start(),
         }
     }
 
     fn restart_after_removal(&self) -> Advice {
         let shown = self.shown();
-        say(format!("the removal of {shown} has disabled its JetStream; {}", rejoin("it")))
+        say(format!("{shown} was removed from the meta group, so {}", rejoin("it")))
     }
 
     fn configure(&self) -> Advice {
@@ -83,11 +84,9 @@ impl PeerAdviceInput<'_> {
     fn mend(&self) -> [Advice; 2] {
         let shown = self.shown();
         [
+            say(format!("check the log of {shown} for the reason, such as a full or failing disk")),
             say(format!(
-                "look for the reason in the log of {shown}: a full or failing disk disables JetStream"
-            )),
-            say(format!(
-                "free disk space or fix the configuration, then restart {shown}: JetStream does not come \
+                "free disk space or fix the configuration, then restart {shown}. JetStream does not come \
                  back by itself"
             )),
         ]
@@ -97,11 +96,11 @@ impl PeerAdviceInput<'_> {
     fn start(&self) -> Advice {
         match self.name {
             Some(name) => say(format!(
-                "start {} again; if its store directory is gone, first read `metawatch explain lost-store`",
+                "start {} again. If its store directory is gone, first read `metawatch explain lost-store`",
                 printable(name)
             )),
             None => say(format!(
-                "start the server that is missing, under its old name: the peer id {} is derived from it",
+                "start the missing server under its old name, from which the peer ID {} is derived",
                 printable(self.id)
             )),
         }
@@ -109,40 +108,32 @@ impl PeerAdviceInput<'_> {
 
     /// Advises to remove the peer under a condition.
     fn remove(&self, condition: &str) -> Advice {
-        let cost = "its R1 streams lose their messages and come back empty, and a removed server that \
-                    is started again cannot rejoin for 5 minutes; first read `metawatch explain remove`";
+        let cost = "Its R1 streams lose their messages permanently, and it cannot rejoin for 5 minutes";
+        let care = "Read `metawatch explain remove` first, and remove one peer at a time";
         if !self.can_agree {
             return say(format!(
-                "{condition}, its peer can be removed later: a removal needs a majority of the peers, so \
-                 bring the others back first; {cost}"
+                "{condition}, you can remove this peer later. That needs a quorum, so bring the others back \
+                 first. {cost}. {care}"
             ));
         }
-        let id = shell_quoted(self.id);
-        let mut advice = match self.through {
-            None => run(
-                format!("{condition}, remove its peer (one at a time); {cost}"),
-                format!("nats server cluster peer-remove {id}"),
-            ),
-            // The CLI refuses to remove a peer while the leaders of two groups answer.
-            Some(member) => {
-                let body = serde_json::json!({"peer": "", "peer_id": self.id}).to_string();
-                run(
-                    format!(
-                        "{condition}, remove its peer (one at a time); give the address of a server in the \
-                         same meta group, such as {}: any other server could remove a healthy peer of \
-                         another group; {cost}",
-                        printable(member)
-                    ),
-                    format!(
-                        "nats --server {} request '$JS.API.SERVER.REMOVE' {}",
-                        shell_quoted(&format!("ADDRESS-OF-{}", printable(member))),
-                        single_quoted(&body)
-                    ),
-                )
-            }
+        let losses = self.losses.map(|losses| format!(" {losses}.")).unwrap_or_default();
+        let action = format!("{condition}, remove this peer. {cost}.{losses} {care}");
+        let Some(member) = self.through.map(printable) else {
+            return run(action, format!("nats server cluster peer-remove {}", shell_quoted(self.id)));
         };
-        advice.action.extend(self.losses.map(|losses| format!("; {losses}")));
-        advice
+        // The CLI refuses to remove a peer while the leaders of two groups answer.
+        let body = serde_json::json!({"peer": "", "peer_id": self.id}).to_string();
+        run(
+            format!(
+                "{action}. Connect to a server in the same meta group, such as {member}, because any other \
+                 server could remove a healthy peer from another group"
+            ),
+            format!(
+                "nats --server {} request '$JS.API.SERVER.REMOVE' {}",
+                shell_quoted(&format!("ADDRESS-OF-{member}")),
+                single_quoted(&body)
+            ),
+        )
     }
 }
 
@@ -165,13 +156,13 @@ pub(super) fn advise(cause: CauseKind, input: &PeerAdviceInput<'_>) -> Vec<Advic
             say(format!(
                 "if {shown} was stopped on purpose, wait for its restart before you stop another server"
             )),
-            say(format!("if not, start {shown} again; its log says who stopped it")),
+            say(format!("if not, start {shown} again, and check the system journal to see who stopped it")),
             list(),
         ],
         CauseKind::Crashed => vec![
             input.start(),
             say(format!(
-                "look for the reason in the log of {shown} and of its host: a panic, out of memory, a full \
+                "check the server and system logs on {shown} for a panic, an out-of-memory kill or a full \
                  disk"
             )),
             list(),
@@ -180,21 +171,22 @@ pub(super) fn advise(cause: CauseKind, input: &PeerAdviceInput<'_>) -> Vec<Advic
         CauseKind::CrashedOrUnreachable => vec![
             list(),
             say(format!(
-                "check on its host whether {shown} is running; if not, read its log and start it again"
+                "check on its host whether {shown} is running. If not, read its log and start it again"
             )),
-            say(format!("if it is running, check the network between {shown} and the other servers")),
+            say(format!(
+                "if it is running, wait while its log shows `Starting restore`. Otherwise, check the \
+                 network between {shown} and the other servers"
+            )),
         ],
-        CauseKind::DownBeforeTerm => vec![
-            input.start(),
-            say("read its log to see when and why it went down, because the other servers no longer know"),
-            list(),
-        ],
+        CauseKind::DownBeforeTerm => {
+            vec![input.start(), say("read its log to see when and why it went down"), list()]
+        }
         CauseKind::Ghost => for_ghost(input),
         CauseKind::Replaced => {
-            vec![input.remove("if a new server has taken its place"), input.start_otherwise(), list()]
+            vec![input.remove("if it has been replaced for good"), input.start_otherwise(), list()]
         }
         CauseKind::DamagedId => vec![
-            input.remove("if none of your servers is missing (no server can have this id)"),
+            input.remove("if none of your servers is missing (no server can have this peer ID)"),
             say("find the server whose disk corrupted its peer list, before it restarts"),
         ],
         _ => while_it_may_run(cause, input),
@@ -217,7 +209,8 @@ fn while_it_may_run(cause: CauseKind, input: &PeerAdviceInput<'_>) -> Vec<Advice
         CauseKind::JetstreamDisabled => for_disabled(input),
         CauseKind::FrozenOrPartitioned if input.answers => vec![
             say(format!(
-                "{shown} is running and answers metawatch, so check the network between it and the leader"
+                "{shown} is running and responding to metawatch, so check the network between it and the \
+                 leader"
             )),
             raft(),
         ],
@@ -238,8 +231,8 @@ fn while_it_may_run(cause: CauseKind, input: &PeerAdviceInput<'_>) -> Vec<Advice
         ],
         CauseKind::FlagContradicted => vec![
             say(format!(
-                "{shown} is running, so find out who else is publishing under its name, and who announced \
-                 its shutdown"
+                "{shown} is running, so find out who else is publishing under its name, and who sent its \
+                 shutdown event"
             )),
             run("check whether two servers have this name", "nats server list"),
         ],
@@ -248,20 +241,21 @@ fn while_it_may_run(cause: CauseKind, input: &PeerAdviceInput<'_>) -> Vec<Advice
                 "check the gateway or leaf node connection between {shown} and the server that metawatch is \
                  connected to"
             )),
-            say("check metawatch's own access: whether its account and its permissions reach that cluster"),
+            say("check that metawatch's account and permissions give it access to that cluster"),
             list(),
         ],
         CauseKind::MonitoringStuck => vec![
             say(format!(
-                "{shown} takes part in the group, but does not answer monitoring requests: check its load \
-                 and its log"
+                "check the load and the log of {shown}, which is active in the meta group but is not \
+                 responding to monitoring requests"
             )),
             restart("if this does not change"),
         ],
         CauseKind::Unlisted => vec![
             say(format!(
-                "if {shown} was removed from the group within the last 5 minutes, wait: it rejoins by itself \
-                 after that (before nats-server 2.10.28 and 2.11.2, once all others have been restarted)"
+                "if {shown} was removed from the group within the last 5 minutes, wait for it to rejoin. \
+                 Before nats-server 2.10.28 and 2.11.2, it rejoins only after all other servers have \
+                 restarted"
             )),
             run(
                 "otherwise make the leader step down, because a new leader lists every peer that votes",
@@ -281,19 +275,20 @@ fn by_diagnosis(input: &PeerAdviceInput<'_>) -> Option<Vec<Advice>> {
         DiagnosisKind::NotConfigured => vec![input.remove_if_on_purpose(), input.configure()],
         DiagnosisKind::NotEnabled if input.removed => vec![input.restart_after_removal()],
         DiagnosisKind::NotEnabled => input.mend().into(),
-        DiagnosisKind::Recovering => vec![say(format!("wait: {shown} is still loading its data"))],
+        DiagnosisKind::Recovering => vec![say(format!("wait for {shown} to finish loading its data"))],
         DiagnosisKind::NotCurrent => vec![say(format!(
-            "wait until {shown} has caught up with the leader; if it stays behind, check its disk and its \
+            "wait until {shown} has caught up with the leader. If it stays behind, check its disk and its \
              network"
         ))],
         DiagnosisKind::NoContact => {
             vec![say(format!(
-                "{shown} has no contact with a leader: check the network between it and the other servers"
+                "{shown} has no contact with a leader, so check the network between it and the other \
+                 servers"
             ))]
         }
         DiagnosisKind::MetaStopped | DiagnosisKind::LogFailed => vec![say(format!(
-            "the meta layer of {shown} has stopped: look for a failed write in its log, repair its disk, and \
-             restart it"
+            "the meta layer of {shown} has stopped. Look for a failed write in its log, repair its disk, \
+             and restart it"
         ))],
         // Statements about the group do not decide anything for one peer.
         DiagnosisKind::Observer | DiagnosisKind::NeverHadLeader => return None,

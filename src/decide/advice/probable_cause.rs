@@ -115,9 +115,9 @@ fn on_any_version(check_result: &CheckResult, context: AdviceContext<'_>) -> Vec
 
 fn for_write_error(name: &str) -> Vec<Advice> {
     vec![
-        say(format!("repair the disk of {name}: it may be full, read-only or failing")),
+        say(format!("repair the disk of {name}, which may be full, read-only or failing")),
         say(format!(
-            "then restart {name}, because it never retries the write; that empties its R1 memory streams"
+            "then restart {name}, because it never retries the write. That empties its R1 memory streams"
         )),
         // No public cause leads a reader to this part of the runbook.
         ask("read the runbook", &format!("explain {} {}", code::META_001, ProbableCause::CANNOT_WRITE)),
@@ -127,11 +127,11 @@ fn for_write_error(name: &str) -> Vec<Advice> {
 fn for_stopped_replicas() -> Vec<Advice> {
     vec![
         ask("list the streams, with the error of each server", "impact"),
-        say("free space on the disks of those servers, or repair them; do not delete files inside a store \
+        say("free space on the disks of those servers, or repair them. Do not delete files inside a store \
              directory"),
         say(
             "then restart those servers, one at a time, because a replica stays stopped even after you free \
-             space; that empties their R1 memory streams",
+             space. That empties their R1 memory streams",
         ),
     ]
 }
@@ -139,18 +139,18 @@ fn for_stopped_replicas() -> Vec<Advice> {
 fn for_lost_routes(name: &str) -> Vec<Advice> {
     vec![
         say(format!(
-            "check the log of {name} for the reason that its routes fail, such as a wrong route password, \
+            "check the log of {name} for route errors caused by a wrong route password, \
              certificate or cluster name, or a firewall"
         )),
-        say(format!("correct that and reload {name}; until then, its clients have no JetStream")),
+        say(format!("correct that and reload {name}. Until then, its clients have no JetStream")),
     ]
 }
 
 fn for_lost_contact(name: &str) -> Vec<Advice> {
     vec![
         say(format!(
-            "look for \"Critical write error\" in the log of {name}: if it is there, repair its disk and \
-                 restart it"
+            "look for \"Critical write error\" in the log of {name}. If you find it, repair the disk and \
+             restart the server"
         )),
         say(format!("if not, check the network between {name} and the leader")),
         raft(),
@@ -160,7 +160,7 @@ fn for_lost_contact(name: &str) -> Vec<Advice> {
 fn for_lame_duck(name: &str) -> Vec<Advice> {
     vec![
         say(format!(
-            "{name} exits once its clients have disconnected: wait for its restart before you stop another \
+            "{name} exits once its clients have disconnected. Wait for its restart before you stop another \
              server"
         )),
         say(format!(
@@ -171,9 +171,10 @@ fn for_lame_duck(name: &str) -> Vec<Advice> {
 
 fn for_missing_route() -> Vec<Advice> {
     vec![
-        say("check the network between the two ends in both directions: a firewall, name resolution, the \
-                 advertised address, the certificates of the cluster port; their logs say why the route fails"),
-        run("see the routes of each server", "nats server request routes"),
+        say("check the network between the two servers in both directions (firewall, DNS, and the \
+             advertised address and certificates of the cluster port). Their logs show why the route is \
+             failing"),
+        run("list the routes of each server", "nats server request routes"),
     ]
 }
 
@@ -181,8 +182,8 @@ fn for_missing_gateway(pairs: &[[Name; 2]]) -> Vec<Advice> {
     let links = join_some(pairs.iter().map(|[one, other]| format!("between {one} and {other}")));
     vec![
         say(format!(
-            "check the link {links} in both directions: the firewall, name resolution, and the advertised \
-             addresses and certificates of the gateway port; the servers log why they cannot connect"
+            "check the link {links} in both directions (firewall, DNS, and the advertised addresses and \
+             certificates of the gateway port). The server logs show why the connection is failing"
         )),
         run("list the gateway connections of each server", "nats server request gateways"),
     ]
@@ -190,19 +191,16 @@ fn for_missing_gateway(pairs: &[[Name; 2]]) -> Vec<Advice> {
 
 fn for_total_outage() -> Vec<Advice> {
     vec![
-        say("find out what stopped them all: read the end of their previous logs, and those of their hosts"),
-        say(
-            "check the streams: those with memory storage are empty, and after a power failure the last writes may be lost",
-        ),
+        say("check the server and system logs from just before the outage to see what stopped the servers"),
+        say("check your streams. Memory streams are now empty, and after a power failure the last writes \
+             may be lost"),
     ]
 }
 
 fn for_crash_loop() -> Vec<Advice> {
     vec![
-        say(
-            "read the end of the log of the previous run, and the log of its host: look for a panic, out of \
-                 memory, or a supervisor that kills the server",
-        ),
+        say("check the server and system logs from just before the last restart for a panic, an \
+             out-of-memory kill or a supervisor that is killing the server"),
         say("if the crash always hits the current leader, look for a client request that triggers it"),
         say("do not stop another server until this alert resolves, 5 minutes after the last restart"),
     ]

@@ -10,12 +10,10 @@ use crate::observe::view::{GroupView, StoreUsage};
 pub(super) fn for_lost_streams() -> Vec<Advice> {
     vec![
         say("check that `store_dir` of each server is on the persistent volume that it had before"),
-        say(
-            "if any old store directory still exists, copy it and follow `metawatch explain META_105` before \
-             you start its server, because a server that joins the empty group deletes its streams; on \
-             nats-server 2.12 or later, one store of three is enough to recover the R3 file streams",
-        ),
-        say("if all are gone, restore the streams from a backup or create them again; this alert resolves \
+        say("if any old store directory still exists, copy it and follow `metawatch explain META_105` \
+             before you start its server, because a server that joins the empty group deletes its streams. \
+             On nats-server 2.12 or later, one store of three is enough to recover the R3 file streams"),
+        say("if all are gone, restore the streams from a backup or create them again. This alert resolves \
              when the group has streams"),
     ]
 }
@@ -24,9 +22,8 @@ pub(super) fn for_lost_streams() -> Vec<Advice> {
 pub(super) fn for_broken_assets() -> Vec<Advice> {
     vec![
         ask("list the affected streams and their problems", "impact"),
-        say(
-            "read the log of the server that lacks the replica: look for storage limits, a full disk, or an account without JetStream",
-        ),
+        say("on the server that is missing the replica, check the log for storage limits, a full disk, or \
+             an account without JetStream"),
         say("do not stop a server that holds a complete replica of these streams, and read \
              `metawatch explain META_107` before you rebuild a replica"),
     ]
@@ -40,10 +37,8 @@ pub(super) fn for_incomplete_replicas() -> Vec<Advice> {
             "rebuild each of them from a complete replica, because the servers never repair this",
             "explain rebuild",
         ),
-        say(
-            "until then, do not stop a server that holds a complete replica: if an incomplete one becomes leader, \
-             consumers skip the missing messages",
-        ),
+        say("until then, do not stop a server that holds a complete replica. If an incomplete one becomes \
+             leader, consumers skip the missing messages"),
     ]
 }
 
@@ -51,7 +46,7 @@ pub(super) fn for_incomplete_replicas() -> Vec<Advice> {
 pub(super) fn for_unassigned_replicas() -> Vec<Advice> {
     vec![
         ask("list the streams that have fewer servers than replicas", "impact"),
-        say("if the cluster was shrunk on purpose, lower their replica count; their consumers can lose \
+        say("if the cluster was shrunk on purpose, lower their replica count. Their consumers can lose \
              messages that way, so follow `metawatch explain scale-down`"),
         say("otherwise add a server that has enough space and the tags that their placement requires"),
     ]
@@ -60,15 +55,14 @@ pub(super) fn for_unassigned_replicas() -> Vec<Advice> {
 /// Returns the advice for streams whose messages are gone.
 pub(super) fn for_lost_messages() -> Vec<Advice> {
     vec![
+        say("tell the owners of these streams that new messages reuse the lost sequence numbers, so \
+             consumers may skip them"),
+        say("recreate any consumer that is ahead of its stream. See `metawatch explain META_109`"),
         say(
-            "tell the owners of these streams: new messages reuse the lost sequences, and consumers may skip them",
-        ),
-        say("recreate any consumer that is ahead of its stream; see `metawatch explain META_109`"),
-        say(
-            "if a stream uses file storage, check `store_dir` and the log of its server; restoring a backup \
+            "if a stream uses file storage, check `store_dir` and the log of its server. Restoring a backup \
              means deleting the stream first, so back up its new messages before that",
         ),
-        say("use R3 for streams that must survive the loss of a server; that triples their size in the \
+        say("use R3 for streams that must survive the loss of a server. That triples their size in the \
              account, so first read `metawatch explain scale`"),
     ]
 }
@@ -77,10 +71,10 @@ pub(super) fn for_lost_messages() -> Vec<Advice> {
 pub(super) fn for_full_memory(name: &str) -> Vec<Advice> {
     vec![
         run("see how much memory each server uses", "nats server report jetstream --sort mem"),
-        say("delete data that is not needed, or lower the limits of memory streams (max_bytes, max_age); \
-             see `metawatch explain edit`"),
+        say("delete data that is not needed, or lower the limits of memory streams (max_bytes, max_age). \
+             See `metawatch explain edit`"),
         say(format!(
-            "or set a higher max_memory_store on {name}; a restart empties its R1 memory streams, so first \
+            "or set a higher max_memory_store on {name}. A restart empties its R1 memory streams, so first \
              read `metawatch explain restart`"
         )),
     ]
@@ -105,15 +99,16 @@ pub(super) fn for_stuck_election(
         // From 2.12 on, the vote of a server with an empty log counts only if all vote (`server/raft.go`).
         advice = case.bring_back("the missing servers", |who| {
             format!(
-                "start {who} with the old store directory: if a peer has lost its store, the election waits \
-                 for all peers; before you start one without its store, read `metawatch explain lost-store`"
+                "start {who} with the old store directory. If any peer has lost its store, the election \
+                 waits for all peers. Before you start a server without its store, read `metawatch explain \
+                 lost-store`"
             )
         });
     }
     let names = join_some(group.named_leaders.keys().map(ToString::to_string));
     advice.extend([
         say(format!(
-            "look at the logs and disks of {names}: a peer cannot vote if its store directory was deleted, \
+            "look at the logs and disks of {names}. A peer cannot vote if its store directory was deleted, \
              or is full or read-only"
         )),
         say("do not empty a store directory or remove a peer now, because it may hold the last copy of the \

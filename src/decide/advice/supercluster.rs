@@ -11,23 +11,25 @@ pub(super) fn for_peer(attribution: &Attribution, name: &str) -> Vec<Advice> {
     let mut steps = match attribution {
         Attribution::OwnCluster(_) | Attribution::Clusters(_) => {
             let mut steps = for_clusters(attribution.names());
-            steps.push(say("do not remove these peers: they rejoin by themselves when the cluster is back"));
+            steps.push(say(
+                "do not remove these peers, because they rejoin by themselves when the cluster is back",
+            ));
             steps
         }
         Attribution::Link { cluster, from } => vec![
             say(format!(
-                "check the gateways (or leaf node connections) between clusters {from} and {cluster}, in both \
-                 directions; {name} itself is running"
+                "check the gateways (or leaf node connections) between clusters {from} and {cluster}, in \
+                 both directions ({name} itself is running)"
             )),
-            run("see the gateway connections of each server", "nats server request gateways"),
+            run("list the gateway connections of each server", "nats server request gateways"),
         ],
         Attribution::SilentHosts(hosts) => {
             let hosts = hosts.iter().map(Name::to_string).collect::<Vec<_>>().join(" and ");
             vec![
-                say(format!("check {hosts} first: the host is probably down, frozen or off the network")),
+                say(format!("check {hosts} first. The host is probably down, frozen or off the network")),
                 say(format!(
-                    "do not restart {name}: it is running, and should recover within a minute, when the gateway \
-                     connection times out"
+                    "do not restart {name}. It is running, and should recover within a minute, when the \
+                     gateway connection times out"
                 )),
             ]
         }
@@ -40,13 +42,10 @@ pub(super) fn for_peer(attribution: &Attribution, name: &str) -> Vec<Advice> {
 pub(super) fn for_clusters(lost: &[Name]) -> Vec<Advice> {
     let Some(lost) = clusters::in_words(lost) else { return Vec::new() };
     vec![
+        say(format!("check the site of {lost} (power, network) and its gateways or leaf node connections")),
         say(format!(
-            "check the site of {lost} (power, network) and its gateways or leaf node connections: none of its \
-             servers answers"
-        )),
-        say(format!(
-            "run `metawatch check` in {lost}: if the servers answer there, this is a network partition, and they may \
-             still serve their own clients"
+            "run `metawatch check` in {lost}. If the servers are up, this is a network partition, and they \
+             may still serve their own clients"
         )),
     ]
 }

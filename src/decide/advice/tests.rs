@@ -90,7 +90,7 @@ fn a_removal_says_its_condition_and_its_cost() {
         let removal = advice.iter().find(|advice| advice.command.is_some()).expect("a removal");
         assert!(removal.action.contains(condition) && removal.action.contains("cannot rejoin for 5 minutes"));
         assert!(removal.action.contains("R1 streams lose their messages"));
-        assert!(removal.action.ends_with("(needs a system account admin's credentials)"));
+        assert!(removal.action.ends_with("Run this as a system account admin"));
     }
 }
 
@@ -119,10 +119,17 @@ fn who_answers_is_not_looked_for_on_its_host() {
 }
 
 #[test]
+fn restoring_server_is_not_blamed_on_network() {
+    let advice = for_peer(CauseKind::CrashedOrUnreachable, &case());
+    let (before, _) = advice.iter().find_map(|step| step.action.split_once("check the network")).unwrap();
+    assert!(before.contains("wait while its log shows `Starting restore`"), "{advice:?}");
+}
+
+#[test]
 fn a_nameless_peer_is_never_started_by_its_id() {
     for cause in [CauseKind::DownBeforeTerm, CauseKind::Crashed] {
         let advice = for_peer(cause, &PeerCase { name: None, ..case() });
-        assert!(advice[0].action.starts_with("start the server that is missing"), "{cause:?}");
+        assert!(advice[0].action.starts_with("start the missing server under"), "{cause:?}");
     }
 }
 

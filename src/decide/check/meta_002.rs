@@ -21,7 +21,7 @@ pub(super) const CHECK: Check = Check {
     event: "leader_disagreement",
     usual: true,
     about: Subject::Membership,
-    well: "the members of {} agree on the leader",
+    well: "the peers of {} agree on the leader",
     run: super::findings_only,
 };
 
@@ -41,8 +41,8 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     };
     if let Some(streak) = lasting {
         let named = group.named_leaders.iter().take(16).map(|(member, leader)| match leader {
-            Some(leader) => format!("{member} names {leader}"),
-            None => format!("{member} names nobody"),
+            Some(leader) => format!("{member} reports {leader} as leader"),
+            None => format!("{member} reports no leader"),
         });
         let problem = Problem {
             grounds: Some(Grounds::Observed),

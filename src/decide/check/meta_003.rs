@@ -42,7 +42,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
         let words = format!("meta group {} changed its leader {value} times within {window}", group.key);
         let reported = changes.iter().rev().map(|change| {
             let ago = human_duration(context.now.since(change.at));
-            let how = if change.reported { " (as it reported)" } else { "" };
+            let how = if change.reported { " (according to its advisory)" } else { "" };
             format!("{} took over from {}{how} {ago} ago", change.to, change.from.1)
         });
         (words, vec![join_some(reported)])

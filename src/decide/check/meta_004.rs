@@ -23,7 +23,7 @@ pub(super) const CHECK: Check = Check {
     event: "snapshot_slow",
     usual: true,
     about: Subject::Condition,
-    well: "{} writes its meta snapshots fast enough",
+    well: "{} is writing meta snapshots at normal speed",
     run: super::findings_only,
 };
 
@@ -33,7 +33,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
         let usage = peer.load.as_ref()?.usage;
         let Some(took) = usage.snapshot_ns.get().map(Duration::from_nanos) else {
             let has_none = usage.snapshot_time.get() == Some(0) && context.is_open(&result);
-            let words = || format!("{} has written no meta snapshot since its start", peer.label());
+            let words = || format!("{} has not written a meta snapshot since it started", peer.label());
             return has_none.then(|| over(result, words()));
         };
         let measure = Measure {

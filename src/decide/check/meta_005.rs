@@ -41,12 +41,13 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     let measure = Measure { value, limit, critical: None, unit: Unit::Assets };
     results.push(compare(result, measure, context, CauseKind::StateGrowth, || {
         let words = format!(
-            "meta group {} holds {} replicas of streams and consumers, the limit is {}",
+            "meta group {} holds {} stream and consumer replicas (limit {})",
             group.key,
             thousands(value),
             thousands(context.rules.limits.assets)
         );
-        let sums = format!("{} of streams, {} of consumers", thousands(streams), thousands(consumers));
+        let sums =
+            format!("{} stream replicas and {} consumer replicas", thousands(streams), thousands(consumers));
         (words, vec![sums])
     }));
 }

@@ -39,7 +39,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
         return;
     };
     let size = group.size.map_or_else(|| "?".to_owned(), |size| size.to_string());
-    let words = format!("meta group {} has {size} peers, it had {} before", group.key, shrunk.from);
+    let words = format!("meta group {} has {size} peers, down from {}", group.key, shrunk.from);
     let removed = shrunk.removed.iter().map(|(name, how)| match how {
         Removed::Running => format!("{name} was removed while it was running"),
         Removed::Reported => format!("{name} reports that it was removed while it was running"),

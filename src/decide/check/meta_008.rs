@@ -19,7 +19,7 @@ pub(super) const CHECK: Check = Check {
     event: "pending_high",
     usual: false,
     about: Subject::Condition,
-    well: "{} keeps up with its API requests",
+    well: "{} is keeping up with its API requests",
     run: super::findings_only,
 };
 
@@ -42,7 +42,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
         (
             words,
             vec![format!(
-                "{pending} requests are waiting, the limit is {}",
+                "{pending} requests are waiting (limit {})",
                 thousands(context.rules.limits.pending)
             )],
         )
@@ -66,19 +66,19 @@ fn too_busy_to_answer(check: &Check, group: &GroupView, context: &Context<'_>) -
     let silence = leader.symptoms.silence.filter(|it| it.duration() > context.rules.lost_contact_silent)?;
     let runs = leader.symptoms.answers_statsz || !leader.symptoms.still_receive.is_empty();
     let load = match group.pending_over {
-        Some(_) if runs => "its last answer had more waiting requests than the limit",
+        Some(_) if runs => "its last response showed more waiting requests than the limit",
         _ if context.history.is_flooding(group, leader) => {
             "it is still sending hundreds of messages a second"
         }
         _ => return None,
     };
     let words = format!(
-        "{}, the leader of meta group {}, is probably overloaded: it does not report its waiting requests",
+        "{}, the leader of meta group {}, is probably overloaded and is not reporting its API queue",
         leader.label(),
         group.key
     );
     let because =
-        vec![format!("it has not answered for {}", human_duration(silence.duration())), load.to_owned()];
+        vec![format!("it has not responded for {}", human_duration(silence.duration())), load.to_owned()];
     let result = CheckResult::new(check, group, None, Verdict::Fault);
     Some(fault(result, CauseKind::PendingHigh, words, because).since(Some(silence.since)))
 }

@@ -33,9 +33,13 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
         let (name, duration) = (peer.label(), human_duration(streak.duration()));
         let words =
             format!("{name} has not been current for {duration}, {} operations behind", thousands(last));
-        let grows = if last > first { "it falls further behind" } else { "it does not fall further behind" };
+        let grows = if last > first {
+            "so it is falling further behind"
+        } else {
+            "so it is not falling further behind"
+        };
         let because = vec![format!(
-            "{} operations behind at first, {} now: {grows}",
+            "it was {} operations behind and is now {} behind, {grows}",
             thousands(first),
             thousands(last)
         )];

@@ -19,7 +19,7 @@ pub(super) const CHECK: Check = Check {
     event: "crash_loop",
     usual: true,
     about: Subject::Condition,
-    well: "{} runs without restarts",
+    well: "{} is running without restarts",
     run: super::findings_only,
 };
 
@@ -53,8 +53,8 @@ fn explain(mut result: CheckResult, group: &GroupView, restarts: &Restarts, foun
     let (within, count) = (human_duration(last.since(found.since)), found.restarts);
     let names = join_some(looping.iter().map(|peer| group.label_of(*peer)).collect::<BTreeSet<_>>());
     let words = match looping.len() {
-        0 => format!("a server is in a crash loop: {count} unannounced restarts"),
-        1 => format!("{names} is in a crash loop: {count} unannounced restarts in {within}"),
+        0 => format!("a server is in a crash loop: {count} unexpected restarts"),
+        1 => format!("{names} is in a crash loop: {count} unexpected restarts in {within}"),
         _ => format!("{names} are in a crash loop: {} in {within}", counts(&looping)),
     };
     // What a crash cost long ago is no reason to page for a loop that now costs nothing.
@@ -64,7 +64,8 @@ fn explain(mut result: CheckResult, group: &GroupView, restarts: &Restarts, foun
     if leaders > 0 {
         let of = latest().count();
         costs.push(format!(
-            "{leaders} of the last {of} hit the leader, which stops the JetStream API for seconds"
+            "{leaders} of the last {of} hit the leader, which takes down the JetStream API for a few \
+             seconds"
         ));
     }
     if latest().any(|crash| crash.cost_margin) {
@@ -73,7 +74,7 @@ fn explain(mut result: CheckResult, group: &GroupView, restarts: &Restarts, foun
     result.severity = if costs.is_empty() { Severity::Warning } else { Severity::Critical };
     result.rules_out_critical = costs.is_empty() && last.since(found.since) > LOOP_WINDOW;
     let changes = if all.len() > 1 { counts(&all) } else { format!("{count} times") };
-    costs.insert(0, format!("a server id changed without a SHUTDOWN or lame duck event: {changes}"));
+    costs.insert(0, format!("restarted with no shutdown or lame duck event: {changes}"));
     result.rule = Some(CHECK.event);
     result.occurrence = Some(count);
     result.due_to = looping.into_iter().collect();

@@ -18,7 +18,7 @@ pub(super) const CHECK: Check = Check {
     event: "route_missing",
     usual: true,
     about: Subject::Condition,
-    well: "{} has its routes",
+    well: "{} has all its routes",
     run: super::findings_only,
 };
 
@@ -38,7 +38,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
         };
         let (words, because): (Vec<_>, Vec<_>) =
             describe_gateways(mesh).into_iter().chain(describe_routes(mesh, group)).unzip();
-        let words = format!("{}: requests from one to the other are lost", words.join(", and "));
+        let words = format!("{}, so requests between them are lost", words.join(", and "));
         let found = fault(result(), probable_cause, words, because).since(Some(since));
         results.push(CheckResult { rule: Some(CHECK.event), missing_gateways, ..found });
     } else if mesh.doubtful(context.now).any(both_live) || mesh.gateways.is_in_doubt(context.now) {
@@ -46,7 +46,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     } else if let Some(mut open) = without_data(check, group, None, context) {
         let is_whole = mesh.is_whole(context.now);
         if is_whole && mesh.gateways.exist() {
-            let words = Some(format!("meta group {} has its routes and gateways", group.key));
+            let words = Some(format!("meta group {} has all its routes and gateways", group.key));
             open.problem = Problem { words, ..Problem::default() }.into();
         }
         results.push(if is_whole { open.with(Verdict::Clear) } else { open });
@@ -75,8 +75,6 @@ fn describe_gateways(mesh: &RouteMesh) -> Option<(String, String)> {
     let directions = join_some(directions.map(|[from, to]| format!("from {from} to {to}")));
     Some((
         format!("a gateway is missing {ends}"),
-        format!(
-            "both clusters were running, but no answering member lists a gateway connection {directions}"
-        ),
+        format!("both clusters were running, but no responding peer lists a gateway connection {directions}"),
     ))
 }

@@ -37,7 +37,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
         let but = if loss.is_none_or(|loss| loss.is_repaired(stored)) {
             ""
         } else {
-            "; their messages may be lost"
+            ", but their messages may be lost"
         };
         let words = format!("meta group {} has streams again: {}{but}", group.key, in_words(stored));
         if stored.streams > 0 {
@@ -51,11 +51,11 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
 fn reasons(loss: &LostStores, group: &GroupView) -> Vec<String> {
     let Some((members, before)) = &loss.emptied else {
         let before = loss.bytes.map(|lost| format!("before that they held {} on disk", bytes(lost)));
-        return ["they had no stream after a restart".to_owned()].into_iter().chain(before).collect();
+        return ["they had no streams after a restart".to_owned()].into_iter().chain(before).collect();
     };
     let names = join_some(members.iter().map(|id| group.label_of(*id)).collect::<BTreeSet<_>>());
     vec![
-        format!("{names} had no stream after a restart"),
+        format!("{names} had no streams after a restart"),
         format!("before that they held {}", in_words(*before)),
     ]
 }

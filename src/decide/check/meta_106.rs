@@ -15,7 +15,7 @@ pub(super) const CHECK: Check = Check {
     event: "catch_up_stalled",
     usual: true,
     about: Subject::Condition,
-    well: "the replicas of {} are moving",
+    well: "the replicas on {} are making progress",
     run: super::findings_only,
 };
 

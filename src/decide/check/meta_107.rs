@@ -28,7 +28,7 @@ pub(super) const CHECK: Check = Check {
     event: "streams_degraded",
     usual: true,
     about: Subject::Condition,
-    well: "the streams of {} have their leaders and replicas",
+    well: "all streams in {} have their leaders and replicas",
     run: super::findings_only,
 };
 

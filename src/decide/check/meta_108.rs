@@ -19,7 +19,7 @@ pub(super) const CHECK: Check = Check {
     event: "all_servers_down",
     usual: true,
     about: Subject::Condition,
-    well: "{} works",
+    well: "{} is available",
     run: super::findings_only,
 };
 
@@ -35,7 +35,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     if let Some(total_outage) = last.filter(is_due) {
         results.push(explain(CheckResult::new(check, group, None, Verdict::Fault), group, total_outage));
     } else if let Some(mut open) = open {
-        let words = last.map(|last| format!("meta group {} works again; {}", group.key, headline(last)));
+        let words = last.map(|last| format!("meta group {} has recovered ({})", group.key, headline(last)));
         open.problem = Problem { words, ..Problem::default() }.into();
         open.measure = last.map(measure);
         results.push(if group.led { open.with(Verdict::Clear) } else { open });
@@ -46,9 +46,9 @@ fn explain(mut result: CheckResult, group: &GroupView, total_outage: &TotalOutag
     let TotalOutage { since, until, facts } = total_outage;
     let (restarted, size) = (facts.restarted.len() as u64, group.size.unwrap_or_default());
     let mut because = vec![
-        format!("no member of meta group {} was heard between {since} and {until}", group.key),
+        format!("no peer in meta group {} responded between {since} and {until}", group.key),
         format!(
-            "{restarted} of {} came back with a new server id, and none with its old one",
+            "{restarted} of {} came back with a new server ID, and none with the old one",
             size.max(restarted)
         ),
     ];
@@ -60,7 +60,7 @@ fn explain(mut result: CheckResult, group: &GroupView, total_outage: &TotalOutag
     let silent: Vec<String> = group.clusters.iter().filter(is_silent).map(Name::to_string).collect();
     if !silent.is_empty() && group.answering > 0 {
         because.push(format!(
-            "no member in {} answers, so those servers may have kept running",
+            "no peer in {} is responding, so those servers may have kept running",
             join_some(silent)
         ));
     }
@@ -77,9 +77,9 @@ fn explain(mut result: CheckResult, group: &GroupView, total_outage: &TotalOutag
 fn headline(TotalOutage { since, until, facts }: &TotalOutage) -> String {
     let lasted = human_duration(until.since(*since));
     match (facts.is_certain, facts.was_watched) {
-        (true, true) => format!("all servers were down: none answered for {lasted}"),
+        (true, true) => format!("all servers were down, with no response for {lasted}"),
         (true, false) => format!("all servers were down for up to {lasted}"),
-        (false, _) => format!("all servers restarted while no watcher saw them for {lasted}"),
+        (false, _) => format!("all servers restarted during a monitoring gap of {lasted}"),
     }
 }
 

@@ -25,7 +25,7 @@ pub(super) const CHECK: Check = Check {
     event: "messages_lost",
     usual: true,
     about: Subject::Condition,
-    well: "no further loss of messages in {} for 10 minutes",
+    well: "message loss alert expired for {}. Messages may still be missing",
     run: super::findings_only,
 };
 
@@ -62,7 +62,8 @@ fn of_streams(losses: &[&MessageLoss], context: &Context<'_>) -> Option<(String,
     let first = named.first()?;
     let streams =
         if context.names_assets { some_names(&first.label, count) } else { counted(count, "stream") };
-    let what = if first.sequences.is_some() { "lost messages" } else { "did not come back, unless deleted" };
+    let what =
+        if first.sequences.is_some() { "lost messages" } else { "did not come back (lost or deleted)" };
     let because = named.iter().map(|stream| {
         let name = if context.names_assets { shortened(&stream.label, 120) } else { "a stream".to_owned() };
         format!("{name}: {}", stream_in_words(stream))

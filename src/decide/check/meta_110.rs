@@ -19,7 +19,7 @@ pub(super) const CHECK: Check = Check {
     event: "stops_blocked",
     usual: true,
     about: Subject::Condition,
-    well: "any one server of {} may stop",
+    well: "any one server in {} can be stopped",
     run: super::findings_only,
 };
 
@@ -46,7 +46,7 @@ fn describe(result: CheckResult, report: &GateReport, names: bool) -> CheckResul
         Some(reason) => format!("stops are blocked: {reason}"),
         None => format!("stops are blocked by {assets}"),
     };
-    let lasts = "`metawatch ok-to-stop --any` has refused for 10 minutes or more".to_owned();
+    let lasts = "`metawatch ok-to-stop --any` has been refusing for at least 10 minutes".to_owned();
     let of_assets = named.iter().map(|(name, why)| format!("{name}: {why}"));
     let because = [lasts].into_iter().chain(report.reasons.iter().cloned()).chain(of_assets);
     fault(result, ProbableCause::StopsBlocked, words, because.collect())

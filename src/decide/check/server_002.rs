@@ -17,7 +17,7 @@ pub(super) const CHECK: Check = Check {
     event: "version_mismatch",
     usual: false,
     about: Subject::Condition,
-    well: "{} runs the version of its group",
+    well: "{} is running the same version as its peers",
     run: super::findings_only,
 };
 
@@ -41,8 +41,8 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
         if own == *usual {
             return Some(result.with(Verdict::Clear));
         }
-        let words = format!("{} runs nats-server {own}, its group {usual}", peer.label());
-        let because = vec![format!("{count} of {} members run {usual}", counts.values().sum::<usize>())];
+        let words = format!("{} is running nats-server {own} instead of {usual}", peer.label());
+        let because = vec![format!("{count} of {} peers on {usual}", counts.values().sum::<usize>())];
         Some(fault(result, CauseKind::VersionMismatch, words, because))
     });
 }

@@ -18,7 +18,7 @@ pub(super) const CHECK: Check = Check {
     event: "server_restarted",
     usual: false,
     about: Subject::Condition,
-    well: "{} runs without restarts",
+    well: "{} is running without restarts",
     run: super::findings_only,
 };
 
@@ -42,8 +42,8 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
         };
         let away = human_duration(restart.away);
         let because = vec![
-            format!("its server id has changed to {}", peer.server_id),
-            format!("before that it had not answered for {away}"),
+            format!("its server ID has changed to {}", peer.server_id),
+            format!("before that, it had not responded for {away}"),
         ];
         result.severity = severity;
         result.occurrence = Some(restart.times.into());

@@ -17,7 +17,7 @@ pub(super) const CHECK: Check = Check {
     event: "storage_pressure",
     usual: false,
     about: Subject::Condition,
-    well: "{} has free space in what its streams reserve",
+    well: "{} has room in its reserved storage",
     run: super::findings_only,
 };
 
@@ -27,7 +27,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
         let room = load.usage.reserved_storage.get()?;
         let of = server_019::StorageLimit {
             bytes: room,
-            called: "the disk space that its streams reserve",
+            called: "its reserved storage",
             critical: None,
             share_max: STORAGE_SHARE_MAX,
         };

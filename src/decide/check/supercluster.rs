@@ -92,15 +92,16 @@ fn broken_link(
     let (name, cluster) = (peer.label(), &peer.cluster);
     let (from, headline, because) = if clusters::is_silent(group, cluster) && is_alive(peer) {
         let from = clusters::of_watcher(group, context)?;
-        let headline = format!("cluster {cluster} is unreachable from {from}, but the leader hears {name}");
-        (from, headline, with_own_reasons(format!("no server of cluster {cluster} answers"), result))
+        let headline =
+            format!("cluster {cluster} is unreachable from {from}, but the leader can reach {name}");
+        (from, headline, with_own_reasons(format!("no server in cluster {cluster} is responding"), result))
     } else if peer.answer != Answer::None && clusters::is_cut_off_from_leader(group, cluster) {
         let from = clusters::of_leader(group)?;
         let because = vec![
-            format!("the leader has lost contact with every member of cluster {cluster}"),
-            format!("{name} still answers metawatch"),
+            format!("the leader has lost contact with every peer in cluster {cluster}"),
+            format!("{name} is still responding to metawatch"),
         ];
-        (from, format!("cluster {cluster} is cut off from the leader in {from} ({name})"), because)
+        (from, format!("cluster {cluster} is partitioned from the leader in {from} ({name})"), because)
     } else {
         return None;
     };
@@ -137,7 +138,7 @@ fn unreachable_cluster(
     let side = side.map(|side| format!(" from {side}")).unwrap_or_default();
     Some(Explanation {
         headline: format!("{lost} {verb} unreachable{side} ({subject})"),
-        because: with_own_reasons(format!("no server of {lost} answers"), result),
+        because: with_own_reasons(format!("no server in {lost} is responding"), result),
         attribution,
     })
 }

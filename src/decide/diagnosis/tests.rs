@@ -206,7 +206,7 @@ fn a_server_without_jetstream_is_asked_itself_at_the_first_suspicion() {
     let mut replies = Replies::default();
     replies.receive(&well.0, well.1.as_bytes());
     let says = conclude(Some(PeerId::of_server("s3")), None, &step.view.groups[0], &replies).remove(0).says;
-    assert_eq!(says, "its health check passes, so its configuration has no JetStream");
+    assert_eq!(says, "its health check passes, so JetStream is not enabled in its configuration");
     // Later events keep the diagnosis.
     let mut fires = None;
     for away in 1..20 {
@@ -288,8 +288,8 @@ fn members_without_a_leader_say_what_they_know_and_the_same_words_are_said_once(
     let reported: Vec<_> =
         reported[0].iter().map(|reported| format!("{}: {}", reported.server, reported.says)).collect();
     let expected = [
-        "s3: its write-ahead log has failed, knows no leader and is a candidate",
-        "s1, s2: knows no leader and is a candidate",
+        "s3: its write-ahead log has failed, no leader (Raft candidate)",
+        "s1, s2: no leader (Raft candidate)",
     ];
     assert_eq!(reported, expected);
     let said = |about: Option<&str>, (_, payload): (Question, String)| {
@@ -299,7 +299,7 @@ fn members_without_a_leader_say_what_they_know_and_the_same_words_are_said_once(
         reported.first().map(|reported| reported.says.clone()).unwrap_or_default()
     };
     let fresh = raftz("s2", r#""state":"FOLLOWER","ever_had_leader":false,"peers":{}"#);
-    assert_eq!(said(None, fresh), "has never had a leader since it started");
+    assert_eq!(said(None, fresh), "no leader since it started");
     assert_eq!(said(None, leader_saw_s3("35.2s")), "last saw s3 35 s ago");
     assert_eq!(said(Some("s2"), follower("s2")), "follows s1, which it last saw 0.7 s ago");
     let lacks = raftz("s1", r#""state":"LEADER","leader":"k2My6qdB","peers":{}"#);

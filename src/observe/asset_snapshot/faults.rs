@@ -105,14 +105,14 @@ impl HealthCheck {
         let mut limited = json.take(BYTES_MAX);
         let reply: Reply =
             serde_json::from_reader(BufReader::new(&mut limited)).map_err(|error| match limited.limit() {
-                0 => format!("its reply has more than {} MiB", BYTES_MAX >> 20),
+                0 => format!("its reply is larger than {} MiB", BYTES_MAX >> 20),
                 _ => format!("its reply cannot be read ({})", parser_error(error)),
             })?;
         if reply.server.id != *run {
-            return Err("another server answered".to_owned());
+            return Err("another server responded".to_owned());
         }
         let is_explained = |data: &Status| data.status.as_str() == "ok" || !data.errors.is_empty();
-        let data = reply.data.filter(is_explained).ok_or("it answers with an error")?;
+        let data = reply.data.filter(is_explained).ok_or("it returned an error")?;
         let mut check = Self::default();
         // What was asked about is not assigned to this server, or no longer.
         if data.status_code == 404 {
@@ -133,7 +133,7 @@ impl HealthCheck {
                 // It has a fault of its own, such as no meta leader, and then looks at no replica.
                 (None, _) => match error.strip_prefix(META_WRITE_ERROR) {
                     Some(error) => check.meta_write_error = Some(without_paths(error)),
-                    None => return Err(format!("it says \"{}\"", without_paths(&error))),
+                    None => return Err(format!("it reports \"{}\"", without_paths(&error))),
                 },
             }
         }
@@ -160,7 +160,9 @@ impl HealthCheck {
 
     /// Returns why it says nothing about the replicas, if so.
     pub(crate) fn gap(&self) -> Option<&'static str> {
-        self.meta_write_error.as_ref().map(|_| "it cannot write its meta log, and checks no replica")
+        self.meta_write_error
+            .as_ref()
+            .map(|_| "it cannot write its meta log, so it did not check its replicas")
     }
 
     /// Whether it has a complaint that may pass by itself.
@@ -388,7 +390,7 @@ mod tests {
         let of_another = br#"{"server":{"id":"N2"},"data":{"status":"ok"}}"#;
         assert!(HealthCheck::read(&of_another[..], &"N1".into()).is_err());
         let endless = br#"{"server":{"id":"N1"},"data":{"status":"ok","x":""#.chain(std::io::repeat(b'x'));
-        assert_eq!(HealthCheck::read(endless, &"N1".into()).unwrap_err(), "its reply has more than 16 MiB");
+        assert_eq!(HealthCheck::read(endless, &"N1".into()).unwrap_err(), "its reply is larger than 16 MiB");
     }
 
     #[test]

@@ -42,7 +42,7 @@ impl TargetServer {
         match self.version.as_str() {
             version if healthz_can_deadlock(version) => Ok(HealthMethod::RaftGroups),
             version if healthz_is_read_only(version, true) => Ok(HealthMethod::Accounts),
-            _ => Err("servers before 2.11.5 are not asked for their health".to_owned()),
+            _ => Err("health checks are skipped on servers before 2.11.5".to_owned()),
         }
     }
 }

@@ -181,8 +181,19 @@ struct Position {
 struct Cluster {
     leader: Option<String>,
     raft_group: Option<Box<str>>,
-    replicas: Box<[ListedReplica]>,
+    replicas: Box<[ReplicaRow]>,
     desired: Option<IgnoredAny>,
+}
+
+#[derive(Deserialize)]
+struct ReplicaRow {
+    name: Option<Name>,
+    peer: PeerId,
+    active: i64,
+    #[serde(default)]
+    lag: u64,
+    #[serde(default)]
+    offline: bool,
 }
 
 #[derive(Deserialize)]
@@ -219,7 +230,7 @@ impl<D: DeserializeOwned> ApiReply<D> {
     pub(crate) fn read(json: impl Read) -> Result<Self, String> {
         let mut limited = json.take(BYTES_MAX);
         serde_json::from_reader(BufReader::new(&mut limited)).map_err(|error| match limited.limit() {
-            0 => format!("its reply has more than {} MiB", BYTES_MAX >> 20),
+            0 => format!("its reply is larger than {} MiB", BYTES_MAX >> 20),
             _ => format!("its reply cannot be read ({})", parser_error(error)),
         })
     }
@@ -230,7 +241,7 @@ impl<D: DeserializeOwned> ApiReply<D> {
 
     pub(super) fn into_data(self) -> Result<D, String> {
         let description = || self.error.map(|error| error.description).unwrap_or_default();
-        self.data.ok_or_else(|| format!("it answers with an error ({})", description()))
+        self.data.ok_or_else(|| format!("it returned an error ({})", description()))
     }
 }
 
@@ -357,6 +368,13 @@ impl AssetSnapshot {
     fn add_stream(&mut self, target: &TargetServer, account: Arc<str>, stream: Stream, now_ns: i64) {
         let Stream { name, created, cluster, config, state, consumer_detail } = stream;
         let (server, key) = (target.peer, AssetKey { account, stream: name, consumer: None });
+        for row in &cluster.replicas {
+            // A server sends a sentence in place of a name that it does not know.
+            let is_new = !self.peer_names.contains_key(&row.peer);
+            let name =
+                row.name.as_ref().filter(|name| is_new && PeerId::of_server(name.as_str()) == row.peer);
+            self.peer_names.extend(name.map(|name| (row.peer, name.clone())));
+        }
         let configured = config.as_ref().map_or(0, |config| config.num_replicas);
         let is_in_memory = config.as_ref().is_some_and(|config| config.storage.as_str() == "memory");
         if let Some(config) = &config {
@@ -476,7 +494,17 @@ impl Asset {
             server,
             leader: cluster.leader.as_deref().map(PeerId::of_server),
             // A replica without a leader lists itself, too.
-            others: cluster.replicas.iter().filter(|row| row.peer != server).copied().collect(),
+            others: cluster
+                .replicas
+                .iter()
+                .filter(|row| row.peer != server)
+                .map(|&ReplicaRow { peer, active, lag, offline, .. }| ListedReplica {
+                    peer,
+                    active,
+                    lag,
+                    offline,
+                })
+                .collect(),
             has_raft_node: cluster.raft_group.is_some() || !cluster.replicas.is_empty(),
             first: state.first_seq,
             sequence: state.last_seq,

@@ -37,12 +37,12 @@ pub enum ConflictKind {
 
 impl fmt::Display for Conflict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let shown = |id: &Name| if id.is_empty() { "without an id".to_owned() } else { id.to_string() };
+        let shown = |id: &Name| if id.is_empty() { "without an ID".to_owned() } else { id.to_string() };
         let (name, ids) = (&self.name, join_some(self.ids.iter().map(shown)));
         match self.kind {
-            ConflictKind::Answers => write!(f, "{name} ({ids}) gave two different answers to one request"),
+            ConflictKind::Answers => write!(f, "{name} ({ids}) sent two different responses to one request"),
             ConflictKind::Parts => {
-                write!(f, "servers with different JetStream states answer as {name} ({ids})")
+                write!(f, "servers with different JetStream states are responding as {name} ({ids})")
             }
         }
     }

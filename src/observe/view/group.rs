@@ -448,7 +448,7 @@ fn one_each<'a>(replies: &GroupReplies<'a>, inconsistent: &mut Inconsistencies) 
             Entry::Occupied(mut entry) => {
                 let (other, _) = *entry.get();
                 inconsistent.warn(format!(
-                    "two servers answer as {} ({} and {})",
+                    "two servers are responding as {} ({} and {})",
                     reply.server.name, other.server.id, reply.server.id
                 ));
                 if *reply > other {

@@ -258,7 +258,7 @@ fn join_across_domains(
             if lists_it && !is_taken() {
                 sets.join(node.own, *leader_node);
                 let says = format!(
-                    "{} answers with the domain `{}`, its leader {} with `{}`",
+                    "{} reports the domain `{}`, but its leader {} reports `{}`",
                     server.name, server.domain, leader.server.name, leader.server.domain
                 );
                 remarks.add(RemarkKind::Contradiction, RemarkScope::of(server), says);

@@ -52,9 +52,9 @@ pub(super) fn sizes(group: &GroupView, remarks: &mut Remarks) {
     for (name, size) in reported {
         by_size.entry(*size).or_default().push(name.to_string());
     }
-    let reported = by_size.into_iter().map(|(size, names)| format!("{size} by {}", join_some(names)));
+    let reported = by_size.into_iter().map(|(size, names)| format!("{size} ({})", join_some(names)));
     let says =
-        format!("the members of meta group {} report different sizes: {}", group.key, join_some(reported));
+        format!("the peers in meta group {} report different sizes: {}", group.key, join_some(reported));
     let is_fault = streak.epochs == 1 || streak.duration() >= SIZES_DIFFER_MIN;
     let kind = if is_fault { RemarkKind::Warning } else { RemarkKind::Contradiction };
     remarks.add(kind, RemarkScope::Group(group.key.clone()), says);
@@ -85,7 +85,7 @@ pub(super) fn flaws(gathered: &EpochData, remarks: &mut Remarks) {
     let dropped = gathered.counts.announcements_dropped;
     if dropped > 0 {
         let says =
-            format!("{dropped} announcements of stopping servers were ignored, because there were too many");
+            format!("{dropped} shutdown or lame duck events were ignored, because there were too many");
         remarks.add(RemarkKind::Contradiction, RemarkScope::System, says);
     }
     let replies = gathered.replies.iter().map(|reply| (&reply.server, &reply.flaws));

@@ -45,7 +45,7 @@ pub(super) fn false_claims(members: &MemberReplies<'_>, inconsistent: &mut Incon
         let id = meta.leader_id.filter(|id| meta.leader.as_ref() == Some(name) && *id != reply.server.peer);
         if let Some(id) = id {
             inconsistent.note(format!(
-                "{name} says that it leads with the peer id {id}, but its own is {}",
+                "{name} claims to be leader with peer ID {id}, but its own ID is {}",
                 reply.server.peer
             ));
         }
@@ -116,7 +116,7 @@ pub(super) fn list_of<'a>(
     }
     if i64::try_from(list.len() + 1).is_ok_and(|peers| peers > meta.size) {
         inconsistent.note(format!(
-            "the leader {leader} lists {} peers besides itself but gives a cluster size of {}",
+            "the leader {leader} lists {} peers besides itself but reports a cluster size of {}",
             list.len(),
             meta.size
         ));

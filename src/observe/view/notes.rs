@@ -39,15 +39,15 @@ fn in_words(advisory: &Advisory) -> Option<String> {
     let name = printable(advisory.name.as_str());
     Some(match &advisory.kind {
         AdvisoryKind::OutOfStorage { stream } if stream.is_empty() => {
-            format!("{name} says that its storage is full")
+            format!("{name} reports that its storage is full")
         }
         AdvisoryKind::OutOfStorage { stream } => {
             let stream = printable(stream.as_str());
-            format!("{name} says that its storage is full: it could not store stream {stream}")
+            format!("{name} reports that its storage is full, so it could not store stream {stream}")
         }
-        AdvisoryKind::Removed => format!("{name} says that it was removed from the meta group"),
+        AdvisoryKind::Removed => format!("{name} reports that it was removed from the meta group"),
         AdvisoryKind::MetaRescue => {
-            format!("{name} says that an operator lowered the quorum of its meta group (rescue)")
+            format!("{name} reports that an operator lowered the quorum of its meta group (rescue)")
         }
         // The leader's list shows who leads.
         AdvisoryKind::Elected => return None,
@@ -75,6 +75,8 @@ pub(super) fn overfull(peer: &PeerView) -> Option<String> {
     let (stored, limit) = (usage.storage.get()?, usage.max_storage.get().filter(|limit| *limit > 0)?);
     (stored > limit.max(STORAGE_BELIEVED_MAX)).then(|| {
         let (name, stored, limit) = (peer.label(), bytes(stored), bytes(limit));
-        format!("{name} reports that it stores {stored} although its limit is {limit}: this value is ignored")
+        format!(
+            "{name} reports that it stores {stored} although its limit is {limit}, so the value is ignored"
+        )
     })
 }

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use super::{Load, Streak, TermLength};
-use crate::base::name::{Name, PeerId, printable};
+use crate::base::name::{Name, PeerId, ShortNames, printable};
 use crate::base::rare::{Rare, StaticDefault};
 use crate::base::rules::{HEARD_LATELY, TOGETHER_MAX};
 use crate::base::stamp::Stamp;
@@ -39,6 +39,14 @@ impl ClusterView {
     /// Returns the group with this key.
     pub fn group(&self, key: &Name) -> Option<&GroupView> {
         self.groups.binary_search_by(|group| group.key.cmp(key)).ok().map(|index| &self.groups[index])
+    }
+
+    /// Returns the short forms of the peers' printable names.
+    pub(crate) fn short_names(&self) -> ShortNames {
+        let names = |group: &GroupView| -> Vec<String> {
+            group.peers.iter().filter(|peer| peer.name.is_some()).map(PeerView::label).collect()
+        };
+        ShortNames::of_groups(self.groups.iter().map(names))
     }
 
     /// Returns what people should read beside the verdicts: first the contradictions, then the notes.

@@ -46,16 +46,16 @@ pub(super) fn explain(group: &GroupView, peer: &PeerView, context: &Context<'_>)
     let names: Vec<Name> = hosts.iter().map(|(host, _)| Name::new(&host.label())).collect();
     let which = if names.len() == 1 { "which is silent" } else { "which are silent" };
     let any = names.iter().map(Name::to_string).collect::<Vec<_>>().join(" or ");
-    let state = if peer.symptoms.leader_still_hears { "hidden from metawatch" } else { "cut off" };
+    let state = if peer.symptoms.leader_still_hears { "unreachable from metawatch" } else { "partitioned" };
     let because = vec![
         format!(
-            "{} in cluster {} went silent {} ago",
+            "{} in cluster {} stopped responding {} ago",
             first.label(),
             first.cluster,
             human_duration(*silent_for)
         ),
         sign_of_life(peer),
-        "a gateway connection to a silent host takes up to a minute to time out".to_owned(),
+        "a gateway connection to an unresponsive host takes up to a minute to time out".to_owned(),
     ];
     Some(Explanation {
         headline: format!("{} is probably {state}: {gateway} led to {any}, {which}", peer.label()),
@@ -102,10 +102,13 @@ fn out_of_reach_for(peer: &PeerView, context: &Context<'_>) -> Duration {
 fn sign_of_life(peer: &PeerView) -> String {
     let (name, neighbors) = (peer.label(), &peer.symptoms.still_receive);
     if peer.answer != Answer::None || peer.symptoms.answers_statsz {
-        format!("{name} answers metawatch, but the leader has no contact with it")
+        format!("{name} is responding to metawatch, but the leader has no contact with it")
     } else if peer.symptoms.leader_still_hears {
-        format!("{name} does not answer metawatch, but the leader hears from it")
+        format!("{name} is unreachable from metawatch, but still in contact with the meta leader")
     } else {
-        format!("{} still receive messages from {name}", join_some(neighbors.iter().map(Name::to_string)))
+        format!(
+            "messages from {name} are still reaching {}",
+            join_some(neighbors.iter().map(Name::to_string))
+        )
     }
 }

@@ -168,7 +168,7 @@ impl History {
         self.moves.0.iter().map(|(key, DomainMove { new, moved, members, .. })| {
             let domain = if new.is_empty() { "no domain".to_owned() } else { format!("the domain `{new}`") };
             let (moved, members) = (moved.len(), members.len());
-            (key, format!("{moved} of {members} members of meta group {key} answer with {domain}"))
+            (key, format!("{moved} of {members} peers in meta group {key} report {domain}"))
         })
     }
 }
