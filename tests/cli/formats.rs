@@ -15,7 +15,10 @@ fn nagios_gives_one_line_with_performance_data_and_then_the_details() {
     let said = check(&["check", "--from", "-"], &lines(&one_offline("s3")), 2, &[], &[]);
     let first = said.out.lines().next().expect("a line");
     let (words, data) = first.split_once(" | ").expect("performance data");
-    assert!(words.ends_with("2 of 3 meta peers online, the next failure stops the JetStream API"), "{words}");
+    assert!(
+        words.ends_with("2 of 3 peers online, one more failure would take down the JetStream API"),
+        "{words}"
+    );
     assert_eq!(
         data,
         "peers=3 online=2;;;0;3 quorum=2 failures_left=0 offline=1 suspected=0 silent=1 not_current=0 lag=0 servers=2;;;0;3 \
@@ -136,11 +139,11 @@ fn the_table_shows_groups_peers_outsiders_and_trouble() {
     replies.push(json!({"server": server("lone"), "data": {"config": {}}}));
     replies.push(json!({"server": server("odd"), "error": {"code": 400, "description": "bad payload"}}));
     let words = [
-        "meta group default, cluster c1, led by s1",
-        "3 of 3 online, quorum 2, failures left: 1",
-        "s1    k2My6qdB  c1       leader   –        –    online",
-        "s3    3ahZoO2Q  c1       current  500ms    0    online\n    s1 lists it as online; s2 lists it as offline",
-        "servers outside of the meta groups",
+        "meta group default, cluster c1, leader s1",
+        "3 of 3 online, quorum 2, can tolerate 1 failure",
+        "s1    k2My6qdB  c1       leader   –          –    online",
+        "s3    3ahZoO2Q  c1       current  500ms      0    online\n    s1 lists it as online; s2 lists it as offline",
+        "servers that are not in a meta group",
         "lone",
         "standalone",
         "unreadable: odd: ",

@@ -63,8 +63,8 @@ fn remarks_about_b() -> Vec<(String, &'static str)> {
     let elected = json!({"type": "io.nats.jetstream.advisory.v1.domain_leader_elected", "leader": PeerId::of_server("stranger").as_str(), "domain": "b"});
     vec![
         (beside_a(listing_itself(), &[]), "lists itself"),
-        (beside_a(with_namesake(), &[]), "two servers answer as s2"),
-        (changed(|all| all.push(member("s2", None, 3, &[]))), "gave two different answers"),
+        (beside_a(with_namesake(), &[]), "two servers are responding as s2"),
+        (changed(|all| all.push(member("s2", None, 3, &[]))), "sent two different responses"),
         (changed(|all| all[1]["data"]["meta_cluster"]["cluster_size"] = json!(5)), "different sizes"),
         (changed(|all| all[1]["data"]["meta_cluster"]["pending"] = json!("many")), "s2: "),
         (beside_a(healthy(), &[advisory("SERVER.OUT_OF_STORAGE", full)]), "storage is full"),
@@ -121,7 +121,7 @@ fn a_warning_about_a_server_in_no_group_is_shown_with_every_selection() {
     let mut replies = vec![alone(json!({"max_storage": 1})), disabled];
     replies.extend(in_domain("a", healthy()));
     let said = run(&["check", "--from", "-", "--group", "a"], &recording(&replies, &[]));
-    assert!(said.code == Some(1) && said.out.contains("gave two different answers"), "{said:?}");
+    assert!(said.code == Some(1) && said.out.contains("sent two different responses"), "{said:?}");
 }
 
 fn observe(recording: &str) -> Observation {

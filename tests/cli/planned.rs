@@ -42,19 +42,19 @@ fn an_announced_stop_pages_only_when_something_else_goes_wrong() {
         ("+1s×26 connection lost", Some("s3 is offline")),
         (
             "+1s×26 s3 restarted; s3 disabled; s1 says s3 online",
-            Some("s3 is offline (JetStream disabled), and the grace of 30 s"),
+            Some("s3 is offline (JetStream disabled), and its grace period of 30 s"),
         ),
         ("+1s×40 s3 restarted; s3 well", None),
         ("+1s×5 nobody leads\n+1s s1 leads; s1 says s3 offline", None),
         ("+1s×15 nobody leads", Some("and the quorum is lost")),
-        ("+1s×5 s2 crashed", Some("and so is s2")),
-        (&format!("+1s {next}"), Some("and so is s2")),
+        ("+1s×5 s2 crashed", Some("and s2 is offline too")),
+        (&format!("+1s {next}"), Some("and s2 is offline too")),
         (&format!("+1s s3 restarted\n+1s {next}\n+1s×5 s3 well"), None),
         ("+1s s3 restarted\n+1s×5 s3 crashed", failed),
         ("+1s s3 restarted; s3 well\n+1s×5 s3 crashed", failed),
         ("+1s×3 s1 says s3 online", failed),
         ("+1s s1 says s3 online\n+1s×5 s3 restarted; s3 well", None),
-        ("+1s×5 s3 restarted; s3 well\n+1s×5 s3 crashed", Some("s3 is offline (crashed): ")),
+        ("+1s×5 s3 restarted; s3 well\n+1s×5 s3 crashed", Some("s3 is offline (crashed). ")),
         (&format!("+1s×20 s3 restarted; s3 well\n{STOP}+1s×20"), None),
     ] {
         let page = page("s1 s2 s3 s4 s5", &format!("{STOP}{then}"));
@@ -64,7 +64,11 @@ fn an_announced_stop_pages_only_when_something_else_goes_wrong() {
     }
     assert!(wrong.is_empty(), "{wrong:#?}");
     assert!(page("s1 s3", STOP).unwrap().contains("and the quorum is lost"));
-    assert!(page("s1 s2 s3 s4 s5", &format!("+1s×5 s2 crashed\n{STOP}")).unwrap().contains("and so is s2"));
+    assert!(
+        page("s1 s2 s3 s4 s5", &format!("+1s×5 s2 crashed\n{STOP}"))
+            .unwrap()
+            .contains("and s2 is offline too")
+    );
 }
 
 #[test]
@@ -74,7 +78,7 @@ fn a_server_that_answers_in_lame_duck_mode_keeps_its_grace_until_it_is_back() {
         ("+1s×5 s3 crashed", None),
         ("+1s×5 s3 announces SHUTDOWN; s3 crashed\n+1s×30 s3 restarted; s3 well", None),
         ("+1s×25", Some("s3 is stopping (lame duck mode), not back within 30 s")),
-        ("+1s×5 s2 crashed", Some("and so is s2")),
+        ("+1s×5 s2 crashed", Some("and s2 is offline too")),
         ("+1s s3 restarted\n+1s×5 s3 crashed", Some("it failed after its restart")),
     ] {
         let page = page("s1 s2 s3 s4 s5", &format!("{enters}{then}"));
@@ -118,7 +122,7 @@ fn the_third_stop_in_a_row_pages_unless_it_is_part_of_an_upgrade_or_a_roll() {
     ] {
         let page = page("s1 s2 s3", &script);
         assert_eq!(
-            page.as_ref().map(|page| page.contains("keeps being stopped")),
+            page.as_ref().map(|page| page.contains("has been stopped repeatedly")),
             pages.then_some(true),
             "{script}{page:?}"
         );
@@ -135,7 +139,10 @@ fn a_server_that_answers_is_not_called_stopped_during_the_grace() {
     std::fs::write(&file, played(file.path(), &script).recording).unwrap();
     let last = firing(file.path(), "30s", "warning").pop().unwrap();
     let summary = last["description"].as_str().unwrap();
-    assert!(summary.starts_with("s3 is offline (JetStream disabled), planned for up to 30 s"), "{summary}");
+    assert!(
+        summary.starts_with("s3 is offline (JetStream disabled). Pages if down for over 30 s"),
+        "{summary}"
+    );
 }
 
 #[test]

@@ -18,21 +18,21 @@ fn every_verdict_has_its_exit_code_and_says_why() {
     let refused = [json!({"server": server("s1"), "error": {"code": 400, "description": "bad payload"}})];
     let incomplete = [member("s1", Some("s1"), 3, &[row("s2", json!({}))]), member("s2", Some("s1"), 3, &[])];
     let cases = [
-        (0, lines(&healthy()), "OK metawatch 3 of 3 meta peers online, the JetStream API survives 1 failure"),
-        (0, timeline(), "OK metawatch 3 of 3 meta peers online"),
+        (0, lines(&healthy()), "OK metawatch 3 of 3 peers online, can tolerate 1 failure"),
+        (0, timeline(), "OK metawatch 3 of 3 peers online"),
         (
             1,
             lines(&out_of_contact),
             "WARNING metawatch s3 may be offline (the leader has lost contact with it)",
         ),
         (2, lines(&one_offline("s3")), "CRITICAL metawatch s3 is offline"),
-        (3, lines(just_silent), "UNKNOWN metawatch s3 did not answer"),
-        (3, lines(&leaderless), "UNKNOWN metawatch no leader, 3 of 3 meta peers answering, quorum 2"),
-        (3, lines(&standalone), "UNKNOWN metawatch there is no meta group: JetStream is standalone on s1"),
-        (3, lines(&off), "UNKNOWN metawatch there is no meta group: JetStream is off on s1"),
+        (3, lines(just_silent), "UNKNOWN metawatch s3 did not respond"),
+        (3, lines(&leaderless), "UNKNOWN metawatch no leader, 3 of 3 peers responding, quorum 2"),
+        (3, lines(&standalone), "UNKNOWN metawatch no meta group found: JetStream is standalone on s1"),
+        (3, lines(&off), "UNKNOWN metawatch no meta group found: JetStream is disabled on s1"),
         (3, lines(&refused), "UNKNOWN metawatch no reply could be read (s1: "),
-        (3, lines(&incomplete), "the list of the leader s1 is not complete"),
-        (3, epoch(0, &[]), "UNKNOWN metawatch no server answered"),
+        (3, lines(&incomplete), "the peer list from leader s1 is incomplete"),
+        (3, epoch(0, &[]), "UNKNOWN metawatch no server responded"),
     ];
     for (code, input, words) in cases {
         check(&FROM, &input, code, &[words], &[]);
@@ -47,7 +47,7 @@ fn what_is_contradictory_or_unreadable_is_said_and_accuses_nobody() {
         // Two epochs, 3 s apart, so that conditions that must last have lasted long enough.
         format!("{}{}", epoch(0, &replies), epoch(3, &replies))
     };
-    let everybody = "3 of 3 meta peers online";
+    let everybody = "3 of 3 peers online";
     let cases = [
         (0, with(&|meta| meta["quorum_needed"] = json!(99)), ["OK metawatch", everybody, "failures_left=1"]),
         (0, with(&|meta| meta["quorum_needed"] = json!(-2)), ["OK metawatch", everybody, "failures_left=1"]),
@@ -56,7 +56,7 @@ fn what_is_contradictory_or_unreadable_is_said_and_accuses_nobody() {
             with(&|meta| *meta = json!("away")),
             [
                 "UNKNOWN metawatch a reply cannot be read (s1: ",
-                "the answer of the leader s1 cannot be read, 2 of 3 meta peers answering",
+                "the leader s1 sent an unreadable response, 2 of 3 peers responding",
                 "servers=3;;;0;3",
             ],
         ),
@@ -64,19 +64,18 @@ fn what_is_contradictory_or_unreadable_is_said_and_accuses_nobody() {
             3,
             with(&|meta| meta["peer"] = json!("AAAAAAAA")),
             [
-                "UNKNOWN metawatch inconsistent: s1 says that it leads with the peer id AAAAAAAA, but its \
-                 own is k2My6qdB",
-                "no leader, 3 of 3 meta peers answering",
-                "not known: no leader (meta group default)",
+                "UNKNOWN metawatch inconsistent: s1 claims to be leader with peer ID AAAAAAAA, but its \
+                 own ID is k2My6qdB",
+                "no leader, 3 of 3 peers responding",
+                "unknown: no leader (meta group default)",
             ],
         ),
         (
             3,
             with(&|meta| meta["cluster_size"] = json!(-3)),
             [
-                "UNKNOWN metawatch the list of the leader s1 is not complete; the leader's list is not \
-                 complete, 3 of 3 meta peers answering",
-                "\nnot known: inconsistent: the leader s1 lists 2 peers",
+                "the leader's peer list is incomplete, 3 of 3 peers responding",
+                "\nunknown: inconsistent: the leader s1 lists 2 peers",
                 "online=U",
             ],
         ),
@@ -102,12 +101,15 @@ fn what_is_wrong_with_the_answers_is_shown_beside_the_rest() {
     let mut damaged = healthy();
     damaged[0]["data"]["meta_cluster"]["replicas"][1] = json!(7);
     let lost = "inconsistent: the leader s1 lists 1 peer that cannot be read";
-    view(&damaged, &["led by s1", "the leader's list is not complete", lost, "replicas[1] is not an object"]);
+    view(
+        &damaged,
+        &[", leader s1", "the leader's peer list is incomplete", lost, "replicas[1] is not an object"],
+    );
     let mut forged = healthy();
     forged.push(forged[2].clone());
     view(&forged, &["replies: 1 duplicate\n"]);
     forged[3]["data"]["meta_cluster"]["leader"] = json!("s2");
-    let two = "inconsistent: s3 (Ns3) gave two different answers to one request";
+    let two = "inconsistent: s3 (Ns3) sent two different responses to one request";
     view(&forged, &["replies: 1 duplicate, 1 conflicting\n", two]);
 }
 
@@ -119,7 +121,7 @@ fn what_was_known_holds_until_something_says_otherwise() {
     check(&FROM, &input, 2, &words, &[]);
     // An epoch in which no server answered is no evidence about any server.
     input.push_str(&epoch(10, &[]));
-    check(&FROM, &input, 3, &["UNKNOWN metawatch no server answered"], &[]);
+    check(&FROM, &input, 3, &["UNKNOWN metawatch no server responded"], &[]);
 }
 
 #[test]

@@ -73,7 +73,7 @@ async fn it_tells_alerts_and_heartbeats_and_when_the_last_watcher_has_gone_quiet
     watch.expect_heartbeat("the first", |beat| beat.monitor.name == "first").await;
     let mut second = Sidecar::start(&cluster, binary, "second", &cluster.urls(), &[]).unwrap();
     let both = watch.expect_heartbeat("both", |beat| beat.watchers == 2 && beat.status == Status::Ok).await;
-    listening.expect(&listening.out, "heartbeat first: ok: 3 of 3 servers answered").await;
+    listening.expect(&listening.out, "heartbeat first: ok: 3 of 3 servers responded").await;
     first.kill().unwrap();
     listening.expect(&listening.out, "heartbeat second: ").await;
     let follower = cluster.follower("").await.unwrap();
@@ -83,7 +83,7 @@ async fn it_tells_alerts_and_heartbeats_and_when_the_last_watcher_has_gone_quiet
     assert!(both.system.is_some() && firing.event.system == both.system, "whoever speaks, it is one system");
     assert!(!listening.warnings().contains("no heartbeat"), "one of them spoke: {}", listening.warnings());
     second.kill().unwrap();
-    listening.expect(&listening.err, "no heartbeat for 10 s, the last one came at ").await;
+    listening.expect(&listening.err, "no heartbeat for 10 s (the last was at ").await;
     second.again().unwrap();
     listening.expect(&listening.err, "heartbeats have resumed").await;
     assert_eq!(listening.warnings().matches("no heartbeat").count(), 1, "{}", listening.warnings());
@@ -114,7 +114,7 @@ async fn a_script_waits_for_an_alert_and_goes_by_the_exit_code() {
     let begins: Vec<&str> = begins.lines().collect();
     assert_eq!(begins[0], format!("listening on metawatch.alert.> at {other}"));
     assert!(
-        begins[1].contains("last heartbeat at ") && begins[1].contains("3 of 3 servers answered"),
+        begins[1].contains("last heartbeat at ") && begins[1].contains("3 of 3 servers responded"),
         "{begins:?}"
     );
     // A `listen` that starts after the event fetches it, once that is no longer published again.

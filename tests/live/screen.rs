@@ -111,8 +111,7 @@ fn erasures_of_the_last_column(written: &[u8], columns: u16, rows: u16) -> usize
 async fn the_screen_follows_an_outage_and_the_keys() {
     let mut cluster = three().await;
     let mut terminal = Terminal::start(&cluster, 80, 24);
-    let text =
-        terminal.expect(&["OK  3 of 3 meta peers online", "meta group default, led by", "q quit"]).await;
+    let text = terminal.expect(&["OK  3 of 3 peers online", "meta group default, leader", "q quit"]).await;
     assert!(terminal.screen.screen().alternate_screen() && terminal.screen.screen().hide_cursor(), "{text}");
     let follower = cluster.follower("").await.unwrap();
     cluster.kill(&follower).unwrap();
@@ -121,16 +120,16 @@ async fn the_screen_follows_an_outage_and_the_keys() {
         .expect(&[
             "META_001 in group default",
             &offline,
-            "failures left: 0",
+            "cannot tolerate a failure",
             "offline (crashed)",
-            "it does not answer",
+            "it is not responding",
             "start s",
         ])
         .await;
     assert!(text.contains("CRITICAL"), "{text}");
     // The length of the reasons decides whether the events are on the first page.
     terminal.type_in("d\x1b[6~").await;
-    terminal.expect(&["LAST EVENTS"]).await;
+    terminal.expect(&["RECENT EVENTS"]).await;
     assert_eq!(erasures_of_the_last_column(&terminal.written, 80, 24), 0, "{text}");
     terminal.type_in("\x1b[5~d").await;
     terminal.expect(&["META_001 in group default"]).await;
@@ -148,7 +147,7 @@ async fn the_screen_follows_an_outage_and_the_keys() {
     let still = terminal.text().await;
     assert!(still.contains(&offline), "{paused}\n{still}");
     terminal.type_in(" ").await;
-    terminal.expect(&["OK  3 of 3 meta peers online", "is back after", "failures left: 1"]).await;
+    terminal.expect(&["OK  3 of 3 peers online", "is back after", "can tolerate 1 failure"]).await;
     terminal.type_in("q").await;
     terminal.expect_given_back(0).await;
     terminal.helper.end().await;
@@ -164,7 +163,7 @@ async fn a_terminal_may_change_its_size_be_too_small_and_go_away() {
         let words: &[&str] = match columns {
             0..20 => &[],
             20..60 => &["OK  3 of 3", "PEER", "q quit"],
-            _ => &["OK  3 of 3 meta peers online", "CLUSTER", "q quit"],
+            _ => &["OK  3 of 3 peers online", "CLUSTER", "q quit"],
         };
         terminal.expect(words).await;
         tokio::time::sleep(Duration::from_millis(700)).await;
@@ -231,7 +230,7 @@ async fn check_is_read_by_people_on_a_terminal_and_by_programs_elsewhere() {
     let written = helper.tell(json!(["screen"])).await;
     let written = base64::engine::general_purpose::STANDARD.decode(written.as_str().unwrap()).unwrap();
     let text = String::from_utf8_lossy(&written).into_owned();
-    assert!(text.contains("servers answered") && !text.contains("| peers="), "the text form: {text}");
+    assert!(text.contains("servers responded") && !text.contains("| peers="), "the text form: {text}");
     let piped =
         tokio::process::Command::new(BINARY).args(["check", "--from", &recording]).output().await.unwrap();
     let text = String::from_utf8_lossy(&piped.stdout).into_owned();
@@ -254,13 +253,13 @@ async fn it_tells_lines_where_there_is_no_terminal() {
         tokio::io::BufReader::new(child.stdout.take().unwrap()).lines()
     };
     let first = lines.next_line().await.unwrap().unwrap();
-    assert!(first.contains("3 of 3 servers answered"), "{first}");
+    assert!(first.contains("3 of 3 servers responded"), "{first}");
     let document = first_document(&cluster, &["--group", "default"]).await.expect("a document");
     assert_eq!((&document["only"], &document["status"]), (&json!(["default"]), &json!("OK")));
     let document = first_document(&cluster, &["--problems"]).await.expect("a document");
     assert_eq!((&document["groups"], &document["counts"]["groups"]), (&json!([]), &json!(1)));
     let refused = first_document(&cluster, &["--group", "nowhere"]).await.expect_err("no such group");
-    assert!(refused.contains("there is no meta group nowhere") && refused.contains("default"), "{refused}");
+    assert!(refused.contains("meta group nowhere was not found") && refused.contains("default"), "{refused}");
     let follower = cluster.follower("").await.unwrap();
     cluster.stop(&follower).await.unwrap();
     let offline = format!(": {follower} is offline (stopped).");

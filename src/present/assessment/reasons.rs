@@ -99,7 +99,7 @@ pub(crate) fn no_group(view: &ClusterView) -> String {
     }
 }
 
-fn not_complete(group: &GroupView) -> Option<String> {
+pub(crate) fn not_complete(group: &GroupView) -> Option<String> {
     let authority = group.authority.as_ref().filter(|authority| !authority.complete)?;
     Some(format!("the peer list from leader {} is incomplete", authority.name))
 }

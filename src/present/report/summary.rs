@@ -48,7 +48,12 @@ fn problem(assessment: &Assessment<'_>, findings: &[FindingReport]) -> Option<St
         (None, Status::Ok) => return None,
         // The numbers of a single group already say that there is no complete list.
         (None, Status::Unknown) => {
-            let is_told = |why: &String| groups.len() == 1 && reasons::no_list(groups[0].view) == *why;
+            let is_told = |why: &String| {
+                groups.len() == 1
+                    && reasons::not_complete(groups[0].view)
+                        .unwrap_or_else(|| reasons::no_list(groups[0].view))
+                        == *why
+            };
             unknown.iter().find(|why| !is_told(why))?.clone()
         }
         (None, Status::Warning | Status::Critical) => match incidents.first() {

@@ -137,8 +137,8 @@ const TWO_CRASHES: &[(u32, &str)] =
 fn check_and_view_tell_what_the_watcher_has_paged() {
     for (lines, cause, words) in [
         (FROZEN, "frozen_or_partitioned", "s3 is offline (frozen or partitioned)"),
-        (REPLACED, "replaced", "s3 is offline (perhaps replaced)"),
-        (TWO_CRASHES, "too_few_members", "has lost its quorum, the JetStream API does not work"),
+        (REPLACED, "replaced", "s3 is offline (possibly replaced)"),
+        (TWO_CRASHES, "too_few_members", "has lost its quorum, so the JetStream API is down"),
     ] {
         let mut system = System::after(lines);
         let mut command = system.command(false);
@@ -179,9 +179,9 @@ fn a_command_that_starts_in_a_lost_quorum_tells_it_in_two_polls_and_on_one_scree
     let view = table::render(&assessment, &table::problems(&assessment), Shown::All, style, Some(80));
     let row =
         |name: &str| view.lines().find(|line| line.starts_with(&format!("  {name} "))).unwrap_or_default();
-    assert!(row("s1").contains("runs without a leader") && !row("s1").contains("unknown"), "{view}");
+    assert!(row("s1").contains("no leader") && !row("s1").contains("unknown"), "{view}");
     assert!(["s2", "s3"].iter().all(|name| row(name).ends_with("offline (crashed)")), "{view}");
-    assert!(view.contains("1 of 3 servers answered") && !view.contains("asked"), "{view}");
+    assert!(view.contains("1 of 3 servers responded") && view.contains("1 of 3 responding"), "{view}");
     assert!(view.lines().all(|line| line.chars().count() <= 80), "{view}");
 }
 

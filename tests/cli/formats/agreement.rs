@@ -182,13 +182,13 @@ fn a_chosen_group_is_not_blamed_for_another_one() {
     sizes[1]["data"]["meta_cluster"]["cluster_size"] = json!(4);
     twins.push(twins[2].clone());
     twins[3]["server"]["id"] = json!("Ntwin");
-    for (other, words) in [(sizes, "different sizes"), (twins, "two servers answer as s3")] {
+    for (other, words) in [(sizes, "different sizes"), (twins, "two servers are responding as s3")] {
         let input = lines(&[group("a"), other].concat());
         for command in ["check", "view"] {
             let said = check(&[command, "--from", "-", "--group", "a"], &input, 0, &["OK "], &[]);
             assert!(!said.out.contains(words), "{said:?}");
         }
         check(&["check", "--from", "-", "--group", "ab"], &input, 1, &[words], &[]);
-        check(&["view", "--from", "-", "--problems"], &input, 0, &["WARNING", "meta group ab,", words], &[]);
+        check(&["view", "--from", "-", "--problems"], &input, 0, &["WARNING", "domain ab,", words], &[]);
     }
 }
