@@ -18,7 +18,7 @@ fn events(out: &str) -> Vec<Value> {
 
 #[test]
 fn a_replay_prints_what_would_have_been_published() {
-    let said = check(&["replay", "-"], &timeline(), 0, &[], &["15 epochs, 0 unreadable lines, 2 events"]);
+    let said = check(&["replay", "-"], &timeline(), 0, &[], &["15 polls, 0 unreadable lines, 2 events"]);
     let events = events(&said.out);
     let subjects: Vec<&str> = events.iter().filter_map(|event| event["subject"].as_str()).collect();
     assert_eq!(
@@ -69,7 +69,7 @@ fn lines_that_cannot_be_read_are_named_and_the_rest_goes_on() {
         &input,
         0,
         &[],
-        &[&names[..], &["15 epochs, 4 unreadable lines, 2 events"]].concat(),
+        &[&names[..], &["15 polls, 4 unreadable lines, 2 events"]].concat(),
     );
     check(&["check", "--from", "-"], &input, 0, &["OK metawatch", "from line 20 on, is cut off"], &names);
     let flood = format!("{}{}", "nonsense\n".repeat(2_000), timeline());
@@ -88,7 +88,7 @@ fn lines_that_cannot_be_read_are_named_and_the_rest_goes_on() {
     check(&["view", "--from", "-"], "nonsense\n", 1, &[], &["line 1", "error: ", "hint: "]);
     // It is not clear when a reply among epochs was sent.
     let mixed = timeline() + &lines(&healthy()[..1]);
-    let words = ["line 16: a server reply outside a recorded poll", "15 epochs, 1 unreadable line, 2 events"];
+    let words = ["line 16: a server reply outside a recorded poll", "15 polls, 1 unreadable line, 2 events"];
     check(&["replay", "-"], &mixed, 0, &[], &words);
 }
 
@@ -119,7 +119,7 @@ fn what_is_packed_with_gzip_is_read_as_it_is() {
     std::fs::write(&path, &packed).expect("a file");
     let path = path.to_str().expect("UTF-8");
     let plain = check(&["replay", "-"], &timeline(), 0, &[], &[]);
-    let said = check(&["replay", path], "", 0, &[], &["15 epochs, 0 unreadable lines, 2 events"]);
+    let said = check(&["replay", path], "", 0, &[], &["15 polls, 0 unreadable lines, 2 events"]);
     assert_eq!(said.out, plain.out);
     for arguments in [["check", "--from"], ["view", "--from"]] {
         let [plain, named, piped] = [
@@ -174,7 +174,7 @@ fn a_recording_is_its_owners_alone_and_never_written_through_a_link() {
     for link in ["link", "dangling"] {
         let path = at(link);
         let run = [&["run", "--record", path.as_str()], &server[..]].concat();
-        check(&run, "", 1, &[], &["cannot write the recording", "it is a link", "hint: "]);
+        check(&run, "", 1, &[], &["cannot write the recording", "it is a symbolic link", "hint: "]);
     }
     assert_eq!(std::fs::read_to_string(at("target")).expect("the file"), "precious");
     assert!(!std::path::Path::new(&at("nothing")).exists());
@@ -196,7 +196,7 @@ fn bare_replies_are_one_epoch_however_they_are_written() {
     let concatenated: String = rest.iter().map(Value::to_string).collect();
     for input in [lines(&healthy()), format!("{pretty}{concatenated}"), format!("{concatenated}\n\n{pretty}")]
     {
-        let said = check(&["view", "--from", "-"], &input, 0, &["3 of 3 servers answered"], &[]);
+        let said = check(&["view", "--from", "-"], &input, 0, &["3 of 3 servers responded"], &[]);
         // The replies' own times give the time of the epoch.
         assert!(said.out.contains("at 2026-11-22T20:43:42.300Z"), "{said:?}");
     }
@@ -259,10 +259,10 @@ fn several_requests_in_one_file_are_several_epochs() {
     };
     let replies: Vec<Value> = healthy().into_iter().chain(one_offline("s3").into_iter().map(later)).collect();
     check(&["check", "--from", "-"], &lines(&replies), 2, &["s3 is offline"], &[]);
-    check(&["view", "--from", "-"], &lines(&replies), 0, &["2 of 3 servers answered", "20:43:52.300Z"], &[]);
+    check(&["view", "--from", "-"], &lines(&replies), 0, &["2 of 3 servers responded", "20:43:52.300Z"], &[]);
     let firing = "metawatch.alert.META_001.default.s3.firing";
-    check(&["replay", "-"], &lines(&replies), 0, &[firing], &["2 epochs, 0 unreadable lines"]);
-    check(&["replay", "-"], &lines(&healthy()), 0, &[], &["1 epoch, 0 unreadable lines, 0 events"]);
+    check(&["replay", "-"], &lines(&replies), 0, &[firing], &["2 polls, 0 unreadable lines"]);
+    check(&["replay", "-"], &lines(&healthy()), 0, &[], &["1 poll, 0 unreadable lines, 0 events"]);
 }
 
 #[test]
@@ -304,7 +304,7 @@ fn a_recording_says_how_far_apart_its_epochs_are_or_shows_it() {
         &["replay", "-", "--format", "text"],
         &slow,
         0,
-        &["s3 does not answer metawatch, but the leader hears from it"],
+        &["s3 is unreachable from metawatch, but still in contact with the meta leader"],
         &[],
     );
     let said = check(
@@ -312,11 +312,11 @@ fn a_recording_says_how_far_apart_its_epochs_are_or_shows_it() {
         &slow,
         0,
         &[],
-        &["6 epochs, 0 unreadable lines, 0 events"],
+        &["6 polls, 0 unreadable lines, 0 events"],
     );
     assert_eq!(said.out, "");
     let reported = slow.replacen("{", "{\"interval_ms\":1000,", 1);
-    check(&["replay", "-"], &reported, 0, &[], &["6 epochs, 0 unreadable lines, 0 events"]);
+    check(&["replay", "-"], &reported, 0, &[], &["6 polls, 0 unreadable lines, 0 events"]);
 }
 
 #[test]

@@ -257,7 +257,7 @@ async fn a_browser_shows_a_server_that_is_lost_and_comes_back() {
     browser.helper.tell(json!(["tell", unfold])).await;
     let text = browser.text().await;
     for words in [
-        "every route to it closed at once",
+        "all its routes closed at once",
         "Can tolerate",
         "Copy",
         "nats --server",

@@ -225,7 +225,7 @@ async fn prometheus_pages_for_a_server_that_was_killed_until_it_is_back() {
     prometheus.fires(&[("MetawatchPeerOffline", &offline)]).await;
     // Stopping the watcher resolves no alert.
     watch.stop().await;
-    let silent = ("MetawatchSilent", "nobody may be watching");
+    let silent = ("MetawatchSilent", "JetStream may be unmonitored");
     prometheus.fires(&[("MetawatchPeerOffline", &offline), silent]).await;
 }
 

@@ -38,7 +38,7 @@ async fn a_recording_goes_to_stdout_or_stays_within_its_limit() {
     let mut child = command.kill_on_drop(true).spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     let line = timeout(LONG, lines.next_line()).await.unwrap().unwrap().unwrap();
-    assert!(run(&["replay", "-"], &line).err.contains("1 epoch, 0 unreadable lines"), "{line}");
+    assert!(run(&["replay", "-"], &line).err.contains("1 poll, 0 unreadable lines"), "{line}");
     child.kill().await.unwrap();
 
     let (file, older) = (cluster.folder().join("epochs"), cluster.folder().join("epochs.1"));
@@ -72,6 +72,6 @@ async fn a_recording_is_reopened_on_sighup_and_replays_with_the_diagnosis() {
     assert!(numbers.windows(2).all(|pair| pair[1] == pair[0] + 1), "{numbers:?}");
     for arguments in [&["replay", "-"][..], &["check", "--format", "text", "--from", "-"]] {
         let said = run(arguments, &text);
-        assert!(said.out.contains("its configuration has no JetStream"), "{said:?}");
+        assert!(said.out.contains("JetStream is not enabled in its configuration"), "{said:?}");
     }
 }

@@ -142,7 +142,7 @@
   const reasons = one => {
     const because = (one.cause && one.cause.because) || [];
     const says = one.diagnosis.map(d => el('li', {}, serverName('b', d.server), withNames(`: ${d.says} (${d.asked})`)));
-    return because.length + says.length > 0 && el('ul', {}, because.map(text => el('li', {}, withNames(text))), says);
+    return because.length + says.length > 0 && el('ul', {}, because.map(text => el('li', {}, withNames(text, fullName))), says);
   };
   const steps = one => {
     const step = (advice, at) => el('li', {}, prose(advice.do), advice.command && command(advice.command, `${one.incident} ${at}`));
@@ -340,7 +340,7 @@
     const more = expected - heard - missing.length;
     const silent = missing.join(', ') + (more > 0 ? ` and ${more} more` : '');
     const isListed = name => status.groups.some(one => one.peers.some(peer => peer.name === name && peer.verdict !== 'clear'));
-    const all = [!missing.every(isListed) ? `not responding: ${silent}` : '', ...status.notes].filter(Boolean);
+    const all = [!missing.every(isListed) ? `no response from ${silent}` : '', ...status.notes].filter(Boolean);
     return all.length ? [el('h2', {}, 'Notes'), el('div', { class: 'card' }, el('ul', { class: 'notes' }, all.map(text => el('li', {}, text))))] : [];
   };
   const watchers = () => {

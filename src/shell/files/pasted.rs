@@ -137,7 +137,7 @@ fn rival_leaders(snapshots: &[Snapshot]) -> Option<String> {
         let [earlier, later] = [leader, later.leader()?].map(Name::new);
         Some(format!(
             "the input shows both {earlier} and {later} as leader, either because of an election or because both \
-             claim to lead"
+             claim to be the leader"
         ))
     })
 }

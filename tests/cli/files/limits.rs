@@ -56,11 +56,11 @@ fn an_archive_that_is_damaged_or_of_something_else_is_named() {
     is_refused(&flipped[..200], "the zip archive is damaged or incomplete");
     is_refused(&report(" ".repeat(5 << 20)), "more than 250 times its size");
     is_refused(&zipped(&[("epochs.ndjson".to_owned(), timeline())]), "unzip -p FILE");
-    is_refused(&zipped(&[]), "without the JetStream report");
+    is_refused(&zipped(&[]), "contains no JetStream report");
 }
 
 #[test]
 fn epochs_after_many_broken_ones_are_read() {
     let text = "{\"replies\":[\n".repeat(20) + &timeline();
-    check(&["replay", "-"], &text, 0, &[], &["15 epochs, 20 unreadable lines, 2 events"]);
+    check(&["replay", "-"], &text, 0, &[], &["15 polls, 20 unreadable lines, 2 events"]);
 }

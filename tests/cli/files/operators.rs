@@ -33,11 +33,11 @@ fn the_files_of_curl_and_of_the_nats_cli_tell_the_same() {
         let (said, view) = (feed(CHECK, &file), feed(&["view", "--from", "-"], &file));
         assert_eq!((said.code, said.err.as_str(), view.code), (Some(2), "", Some(0)), "{said:?}");
         assert!(
-            said.out.contains("mq-2 is offline (stopped)") && said.out.contains("2 of 3 meta peers online"),
+            said.out.contains("mq-2 is offline (stopped)") && said.out.contains("2 of 3 peers online"),
             "{said:?}"
         );
         assert!(!said.out.contains("inconsistent") && !said.out.contains("mq-0"), "{said:?}");
-        assert!(view.out.contains("led by mq-1") && view.out.contains("2026-12-25T07:00:2"), "{view:?}");
+        assert!(view.out.contains("leader mq-1") && view.out.contains("2026-12-25T07:00:2"), "{view:?}");
     }
 }
 
@@ -47,20 +47,22 @@ fn the_monitoring_port_shows_what_the_leader_knows_and_no_more() {
     let flags = [row("s1", json!({})), row("s3", json!({"offline": true}))];
     for (replies, code, words) in [
         (vec![led(json!({}))], 0, "only the leader's view"),
-        (healthy(), 0, "3 of 3 meta peers online"),
+        (healthy(), 0, "3 of 3 peers online"),
         ([healthy(), one_offline("s3")].concat(), 2, "s3 is offline"),
         // A leader calls a crashed peer current for 10 s.
         (vec![led(json!({"active": 6_000_000_000_u64}))], 3, "s3"),
         (vec![led(json!({"active": 60_000_000_000_u64, "current": false}))], 1, "s3"),
-        (vec![led(json!({})), member("s2", None, 3, &[])], 1, "a server that knows no leader"),
-        (vec![member("s2", Some("s1"), 3, &[])], 3, "names s1 as its leader"),
-        (vec![member("s2", Some("s1"), 3, &flags)], 3, "flags s3 as offline"),
+        (vec![led(json!({})), member("s2", None, 3, &[])], 1, "a server that has no leader"),
+        (vec![member("s2", Some("s1"), 3, &[])], 3, "reports s1 as its leader"),
+        (vec![member("s2", Some("s1"), 3, &flags)], 3, "marks s3 as offline"),
         (vec![json!({"data": {"server_id": "N1", "routes": []}})], 3, "not from /jsz"),
     ] {
         let said = check(CHECK, &jsz(&replies), code, &[words], &[]);
-        assert!(!said.out.contains("not answer"), "nobody has asked the followers: {said:?}");
+        for words in ["not respond", "no response"] {
+            assert!(!said.out.contains(words), "nobody has asked the followers: {said:?}");
+        }
     }
-    check(CHECK, &lines(&healthy()[..2]), 3, &["down, slow or not asked"], &[]);
+    check(CHECK, &lines(&healthy()[..2]), 3, &["down, slow or never queried"], &[]);
 }
 
 #[test]
@@ -75,12 +77,12 @@ fn answers_from_before_and_after_an_election_show_the_later_leader() {
     };
     for earlier in [1, 3] {
         let file: Vec<_> = before().take(earlier).chain([led_by_s2(json!({}))]).collect();
-        check(CHECK, &jsz(&file), 0, &["led by s2"], &[]);
+        check(CHECK, &jsz(&file), 0, &["leader s2"], &[]);
     }
     // This one has heard nobody since before the other's answer: it was cut off, and still claims to lead.
     let stale = led_by_s2(json!({"active": 9_000_000_000_u64}));
     let file: Vec<_> = before().take(1).chain([stale]).collect();
-    check(CHECK, &jsz(&file), 3, &["s1 and s2 claim to lead"], &[]);
+    check(CHECK, &jsz(&file), 3, &["claim to be the leader (s1, s2)"], &[]);
 }
 
 #[test]
@@ -106,6 +108,6 @@ fn a_list_of_streams_may_be_larger_than_a_reply() {
     let mut replies = healthy();
     replies[0]["data"]["account_details"] = json!([{"name": "x".repeat(5 << 20)}]);
     for text in [lines(&replies), jsz(&replies)] {
-        check(CHECK, &text, 0, &["3 of 3 meta peers online"], &[]);
+        check(CHECK, &text, 0, &["3 of 3 peers online"], &[]);
     }
 }

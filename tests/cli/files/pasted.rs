@@ -24,12 +24,12 @@ fn each_line(text: &str, prefix: &str, ending: &str) -> String {
 #[test]
 fn tables_and_excerpts_show_the_leaders_view() {
     for (name, code, status, view) in [
-        ("healthy.txt", 0, "3 of 3 meta peers online", "domain hub, cluster c, led by n2"),
-        ("supercluster.txt", 0, "4 of 4 meta peers online", "led by w14"),
+        ("healthy.txt", 0, "3 of 3 peers online", "domain hub, cluster c, leader n2"),
+        ("supercluster.txt", 0, "4 of 4 peers online", "leader w14"),
         ("down.txt", 2, "n3 is offline", "FrozcP41"),
-        ("ascii.txt", 2, "bus-2 is offline", "led by bus-0"),
-        ("leader.json", 0, "3 of 3 meta peers online", "led by n2.example.test"),
-        ("offline.json", 2, "s3 is offline", "led by s2"),
+        ("ascii.txt", 2, "bus-2 is offline", "leader bus-0"),
+        ("leader.json", 0, "3 of 3 peers online", "leader n2.example.test"),
+        ("offline.json", 2, "s3 is offline", "leader s2"),
     ] {
         let said = check(CHECK, &sample(name), code, &[status, "only the leader's view"], &[]);
         assert_eq!(said.err, "", "{name}");
@@ -38,7 +38,10 @@ fn tables_and_excerpts_show_the_leaders_view() {
             ["healthy.txt", "down.txt"].contains(&name),
             "{said:?}"
         );
-        check(&["view", "--from", "-"], &sample(name), 0, &[view], &[]);
+        let table = check(&["view", "--from", "-"], &sample(name), 0, &[view], &[]);
+        for text in [&said.out, &table.out] {
+            assert!(!text.contains("servers responded") && !text.contains("no reply"), "{name}: {text}");
+        }
     }
 }
 
@@ -157,17 +160,17 @@ fn incomplete_and_unrelated_output_gets_a_specific_error() {
         (sample("server-list.txt"), "the table \"Server Overview\""),
         (sample("server-list.json"), "`nats server list --json`"),
         (varz.to_owned(), "no JetStream information"),
-        (sample("follower.json"), "names n2.example.test as its leader"),
+        (sample("follower.json"), "reports n2.example.test as its leader"),
         (leader[..200].to_owned(), "is cut off"),
         (leader.replace("\"cluster_size\": 3,", ""), "no `cluster_size`"),
         (leader.replace("\"replicas\": [", "\"replicas\": [ ..."), "not valid JSON"),
         (r#"{"meta_leader": null, "meta_cluster": null}"#.to_owned(), "is null"),
     ] {
         let said = check(CHECK, &input, 3, &["UNKNOWN"], &[words, "hint: "]);
-        assert!(!said.err.contains("warning") && !said.out.contains("no server answered"), "{said:?}");
+        assert!(!said.err.contains("warning") && !said.out.contains("no server responded"), "{said:?}");
     }
     check(&["view", "--from", "-"], &sample("server-list.json"), 1, &[], &["error: "]);
-    check(CHECK, &leader.replace("\"cluster_size\": 3", "\"cluster_size\": 5"), 3, &["not complete"], &[]);
+    check(CHECK, &leader.replace("\"cluster_size\": 3", "\"cluster_size\": 5"), 3, &["is incomplete"], &[]);
 }
 
 /// Returns the replies of the servers in `healthy.txt` or `down.txt`, starting with the leader's.

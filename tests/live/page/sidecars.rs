@@ -71,7 +71,8 @@ async fn commands_show(url: &str, assets: &Value) {
     ];
     let answers = futures_util::future::join_all(asked.map(|words| said(url, words))).await;
     for text in &answers[..3] {
-        assert_eq!(text.lines().nth(1), Some(format!("  impact  {words}").as_str()), "{text}");
+        let impact = text.lines().nth(1).and_then(|line| line.strip_prefix("  impact  "));
+        assert_eq!(impact.map(str::trim_start), Some(words), "{text}");
     }
     for json in &answers[3..5] {
         assert_eq!(json.parse::<Value>().unwrap()["assets"][0]["impact"]["streams"], *streams, "{json}");
@@ -164,6 +165,9 @@ async fn a_lost_quorum_is_critical_before_the_deadline() {
     cluster.client_soon("app").await;
     let hurried = said(&cluster.url("s1"), "check --deadline 9s").await;
     // A server that has had no route since its start cannot know that the others are down.
-    assert!(hurried.starts_with("CRITICAL metawatch meta group default is out of sight"), "{hurried}");
-    assert!(hurried.contains("note: the deadline of 9s ended the check"), "{hurried}");
+    assert!(
+        hurried.starts_with("CRITICAL metawatch meta group default is unreachable from metawatch's server"),
+        "{hurried}"
+    );
+    assert!(hurried.contains("note: the check stopped at its deadline of 9s"), "{hurried}");
 }
