@@ -60,12 +60,12 @@ impl Rejection {
     pub(crate) fn advice(self) -> &'static str {
         match self {
             Self::ByAll => {
-                "renew or correct the credentials, because metawatch cannot report an outage until then. \
-                 Run `metawatch doctor` with the same flags for details"
+                "renew or correct the credentials. Until then, metawatch cannot tell whether any server is down. \
+                 For details, run `metawatch doctor` with the same flags"
             }
             Self::BySome => {
-                "check whether the unreachable servers are down, and renew or correct the credentials. \
-                 Run `metawatch doctor` with the same flags for details"
+                "check the unreachable servers, which may be down, and renew or correct the credentials. \
+                 For details, run `metawatch doctor` with the same flags"
             }
         }
     }

@@ -480,7 +480,7 @@ fn a_watcher_that_calls_the_system_by_another_name_is_told_of_once() {
         "{warnings:?}"
     );
     assert!(receive(2, "theirs").is_empty(), "once");
-    assert_eq!(receive(3, "no id at all"), ["1 invalid entries in the state of the watcher w are ignored"]);
+    assert_eq!(receive(3, "no id at all"), ["ignoring 1 invalid entries in the state from watcher w"]);
 }
 
 #[test]
@@ -490,12 +490,7 @@ fn watchers_of_another_version_are_told_of_once_however_often_they_speak() {
         alone.wake(Wake::OtherVersion("old".into()));
     }
     alone.pass(3_000);
-    assert_eq!(
-        alone.said(
-            "the watcher old has a version that is not compatible with this one: alerts may be duplicated"
-        ),
-        1
-    );
+    assert_eq!(alone.said("watcher old is running an incompatible version, so alerts may be duplicated"), 1);
     assert_eq!(alone.daemon.role(), Role::Active);
 }
 

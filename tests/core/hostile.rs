@@ -299,6 +299,8 @@ fn a_server_whose_reply_is_one_of_many_bad_ones_is_not_silent() {
         let events = play(&mut pipeline, number, &replies, &[]).events;
         // This ignores the events that result from the announcements which `play` adds to every epoch.
         let reported: Vec<&String> = events.iter().map(|outgoing| &outgoing.event.summary).collect();
-        assert!(!reported.iter().any(|summary| summary.contains("does not answer")), "{reported:?}");
+        for silent in ["not responding", "unreachable from metawatch"] {
+            assert!(!reported.iter().any(|summary| summary.contains(silent)), "{reported:?}");
+        }
     }
 }

@@ -193,7 +193,7 @@ fn a_heartbeat_lists_a_lost_quorum_before_everything_else_and_counts_what_it_lea
     let report = CheckReport::new(&step, 5, watch.pipeline.alert_table());
     assert_eq!(report.findings[0].check, "META_006");
     let line = nagios::page(&report).lines().next().expect("a line").to_owned();
-    let start = "CRITICAL metawatch meta group default has lost its quorum, the JetStream API does not work (25 peers missing) | ";
+    let start = "CRITICAL metawatch meta group default has lost its quorum, so the JetStream API is down (25 peers missing) | ";
     assert!(line.starts_with(start), "{line}");
     assert!(report.findings[1].summary.starts_with("s02 is offline"), "{line}");
 
@@ -297,7 +297,7 @@ fn a_system_of_many_groups_is_told_in_sums_with_the_worst_by_name() {
     let start = "CRITICAL metawatch meta group d7 has lost its quorum";
     assert!(line.starts_with(start), "{line}");
     for part in [
-        "(and 5 more problems); 120 groups, 1,070 of 1,080 servers answered",
+        "(and 5 more problems); 120 groups, 1,070 of 1,080 servers responded",
         "groups=120 groups_bad=5 peers=1080 online=1070;;;0;1080",
     ] {
         assert!(line.contains(part), "{part} in {line}");

@@ -55,9 +55,9 @@ fn what_servers_tell_of_themselves_stands_in_the_notes() {
     assert_eq!(
         step.view.notes,
         [
-            "s1 says that an operator lowered the quorum of its meta group (rescue)",
-            "s2 says that its storage is full: it could not store stream FILL",
-            "s3 says that it was removed from the meta group",
+            "s1 reports that an operator lowered the quorum of its meta group (rescue)",
+            "s2 reports that its storage is full, so it could not store stream FILL",
+            "s3 reports that it was removed from the meta group",
             "an operator lowered the quorum of meta group default to 1 of 3 (rescue)",
         ]
     );

@@ -138,7 +138,7 @@ fn the_first_screen_of_a_lost_quorum_has_the_page_the_first_step_and_the_peers()
     }
     viewer.press(Key::Char('d'), SIZES[0]);
     let whole = screen(&viewer, Size { columns: 200, rows: 200 });
-    for folded in ["the quorum is 2", "s3 is offline (crashed)", "LAST EVENTS"] {
+    for folded in ["the quorum is 2", "s3 is offline (crashed)", "RECENT EVENTS"] {
         assert!(whole.contains(folded) && !first.contains(folded), "{folded:?} in\n{whole}");
     }
 }

@@ -13,7 +13,7 @@ const SUMMARY_MAX: usize = HEADLINE_MAX - "SUSPECTED: ".len();
 /// The length of a name, in characters, if there is no room for all of it.
 const NAME_SHORT: usize = 24;
 /// The lengths to which names shrink further if a headline also names clusters or other servers.
-const NAME_SHORTER: [usize; 2] = [16, 12];
+const NAME_SHORTER: [usize; 2] = [16, 11];
 /// The most streams that a summary names.
 const STREAMS_NAMED_MAX: usize = 3;
 
@@ -283,11 +283,12 @@ mod tests {
             line(&east, &format!("cluster {east} is unreachable ({server})")),
             "cluster production-m…saging-east is unreachable (production-m…east-nats-2). Down from here: 3 streams."
         );
-        let bystander = format!("{server} is probably cut off: its gateway led to {host}, which is silent");
+        let bystander =
+            format!("{server} is probably partitioned: its gateway led to {host}, which is silent");
         for system in [&east, "the-production-system-of-the-company"] {
             let line = line(system, &bystander);
             assert!(length(&line) <= SUMMARY_MAX && line.ends_with(" Down from here: 3 streams."), "{line}");
-            assert!(line.contains("ats-2 is probably cut off") && line.contains("ats-1"), "{line}");
+            assert!(line.contains("ats-2 is probably partitioned") && line.contains("ats-1"), "{line}");
         }
     }
 

@@ -50,7 +50,7 @@ fn bystanders_point_at_the_silent_host() {
         for server in bystanders {
             let [event] = &about(server)[..] else { panic!("{server}: {:#?}", about(server)) };
             let headline =
-                format!("{server} is probably cut off: its gateway led to {host}, which is silent");
+                format!("{server} is probably partitioned: its gateway led to {host}, which is silent");
             assert_says(event, &headline, &format!("check {host} first"), "gateway_cut_off");
             assert_eq!(event["cause"]["kind"], "partly_cut_off");
             assert!(!event.to_string().contains("write"), "{event}");
