@@ -124,7 +124,7 @@ async fn the_script_rolls_a_cluster_and_memory_streams_keep_their_messages() {
     .await;
     // The command fails, because it cannot write there.
     let let_go = script(&[holder], &[("KEEP_MESSAGES", "0"), ("WANTED", "")]).await.unwrap();
-    assert!(String::from_utf8_lossy(&let_go.stderr).contains("the command failed"), "{let_go:?}");
+    assert!(String::from_utf8_lossy(&let_go.stderr).contains("the restart command failed"), "{let_go:?}");
     let rolled = async {
         // With --strict, the consumer of one replica would block.
         let output =

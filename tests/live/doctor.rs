@@ -114,7 +114,7 @@ async fn all_is_well_with_the_configuration_that_is_shipped_and_nobody_hears_of_
     for more in [[].as_slice(), &OWN] {
         let (code, report) = examine(&cluster, "s1", "metawatch", more).await;
         assert_eq!((code, lacks(&report)), (Some(0), vec![]), "{report:#}");
-        assert!(says(&report, "group", "ok", "3 of 3 meta peers online"), "{report:#}");
+        assert!(says(&report, "group", "ok", "3 of 3 peers online"), "{report:#}");
         assert!(says(&report, "watchers", "note", "no running watcher found"), "{report:#}");
         assert!(!report.to_string().contains("forge"), "{report:#}");
     }
@@ -131,8 +131,11 @@ async fn all_is_well_with_the_configuration_that_is_shipped_and_nobody_hears_of_
     let more = ["--state", state.to_str().unwrap()];
     let (code, report) = examine(&cluster, "s1", "metawatch", &more).await;
     assert_eq!((code, lacks(&report)), (Some(0), vec![]), "{report:#}");
-    assert!(says(&report, "state", "ok", "a running metawatch uses it"), "{report:#}");
-    assert!(["one at s", " runs"].iter().all(|words| says(&report, "watchers", "ok", words)), "{report:#}");
+    assert!(says(&report, "state", "ok", "in use by a running metawatch"), "{report:#}");
+    assert!(
+        ["one on s", "1 running"].iter().all(|words| says(&report, "watchers", "ok", words)),
+        "{report:#}"
+    );
     assert_eq!(running.log().matches("WARN").count(), 0, "{}", running.log());
     // A user with all permissions also sees who receives alerts.
     let (_, report) = examine(&cluster, "s1", "admin", &[]).await;
@@ -150,7 +153,7 @@ async fn the_login_is_tried_at_each_listed_server() {
     assert!(says(&report, "connection", "note", &bad), "{report:#}");
     let tls = format!("tls {{ {} }}", Certificates::new(&other).server);
     for (config, words) in [
-        ("authorization { user: admin, password: old }", " refuses the user and the password"),
+        ("authorization { user: admin, password: old }", " rejected the user name or password"),
         ("", " accepts the credentials, but not for the system account"),
         (tls.as_str(), ": TLS: "),
     ] {
@@ -177,9 +180,9 @@ async fn forward_and_doctor_warn_when_forward_runs_outside_the_system_account() 
         assert!(!report.to_string().contains("forge"), "{report:#}");
         let outside =
             Forwarder::start_in(&cluster, &flags, &[("NATS_USER", "app"), ("NATS_PASSWORD", "app")]);
-        outside.says("forward runs outside the system account").await;
+        outside.says("the forwarder is not in the system account").await;
         let (_, report) = examine(&cluster, "s1", "admin", &[]).await;
-        assert!(says(&report, "forward", "warning", "forward runs in APP, outside"), "{report:#}");
+        assert!(says(&report, "forward", "warning", "forward is running in APP, outside"), "{report:#}");
         assert!(!inside.log().contains("system account"), "{}", inside.log());
     }
 }
@@ -299,8 +302,7 @@ async fn each_right_that_is_missing_is_named_with_the_line_to_add() {
                     "watchers:",
                     "account:",
                     "alerts:",
-                    "forward: its account is not known",
-                    "right: publish $SYS.REQ.SERVER.PING.RAFTZ: nothing answers it here",
+                    "right: publish $SYS.REQ.SERVER.PING.RAFTZ: no responders",
                 ]
                 .iter()
                 .any(|topic| reported.starts_with(topic))
@@ -339,7 +341,7 @@ async fn a_user_without_any_right_is_told_all_that_it_lacks() {
     }
     // A permission that could not be tested must never be reported as in order.
     assert!(!found(&report, &["ok"]).iter().any(|reported| reported.starts_with("right:")), "{report:#}");
-    assert!(says(&report, "account", "unknown", "no server answers"), "{report:#}");
+    assert!(says(&report, "account", "unknown", "no server responded"), "{report:#}");
 }
 
 #[tokio::test]
@@ -378,8 +380,8 @@ async fn the_wrong_account_an_export_and_a_leaf_node_are_told_apart() {
     assert_eq!(
         lacks(&report),
         [
-            "account: APP is not the system account: no server answers there",
-            "forward: with these credentials, forward would run outside the system account: an application in its account \
+            "account: APP is not the system account (no responders for $SYS requests)",
+            "forward: with these credentials, forward would run outside the system account, so an application in its account \
              can forge or resolve an alert"
         ],
         "{report:#}"
@@ -394,7 +396,7 @@ async fn the_wrong_account_an_export_and_a_leaf_node_are_told_apart() {
     let cluster = with_accounts("service-export.conf").await;
     let (_, report) = examine(&cluster, "s1", "monitor", &[]).await;
     assert!(says(&report, "account", "note", "MONITORING imports the requests"), "{report:#}");
-    assert!(says(&report, "group", "ok", "3 of 3 meta peers online"), "{report:#}");
+    assert!(says(&report, "group", "ok", "3 of 3 peers online"), "{report:#}");
 }
 
 #[tokio::test]
@@ -422,9 +424,9 @@ async fn a_wrong_inbox_prefix_is_named_and_so_is_the_watcher_that_it_blinds() {
     let admin = cluster.admin().await.unwrap();
     let mut health = admin.subscribe("$SYS.REQ.SERVER.*.HEALTHZ").await.unwrap();
     let said = printed(&cluster, "metawatch", &["--inbox-prefix", "_INBOX"]).await;
-    assert!(said.contains("give --inbox-prefix _METAWATCH") && said.contains("3 of 3"), "{said}");
+    assert!(said.contains("add --inbox-prefix _METAWATCH") && said.contains("3 of 3"), "{said}");
     assert!(!said.contains("permissions {") && !said.contains("has subscribers"), "{said}");
-    assert!(!traces() || said.contains("nobody subscribes"), "{said}");
+    assert!(!traces() || said.contains("has no subscribers"), "{said}");
     assert_eq!(health.next().await.unwrap().payload, r#"{"js-enabled-only":true}"#);
 
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
@@ -433,7 +435,7 @@ async fn a_wrong_inbox_prefix_is_named_and_so_is_the_watcher_that_it_blinds() {
     watch.expect_status(Status::Unknown).await;
     let (code, report) = examine(&cluster, "s1", "metawatch", &[]).await;
     let is_named =
-        ["one at s", ": not monitoring"].iter().all(|words| says(&report, "watchers", "failed", words));
+        ["one on s", ": not monitoring"].iter().all(|words| says(&report, "watchers", "failed", words));
     assert!(code == Some(1) && is_named, "{report:#}");
 }
 
@@ -457,8 +459,8 @@ async fn every_command_finds_the_shipped_inbox_and_a_test_alert_reaches_another_
     let said = printed(&cluster, "metawatch", &[&OWN[..4], &["--test-alert"]].concat()).await;
     assert!(
         said.matches("ok       permission ").count() == 1
-            && said.contains(" are granted")
-            && !said.contains("may not"),
+            && said.contains(" granted")
+            && !said.contains("no permission"),
         "{said}"
     );
     for state in [State::Firing, State::Resolved] {

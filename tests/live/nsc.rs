@@ -41,13 +41,14 @@ async fn nsc_steps_grant_all_watcher_permissions_and_export_the_alerts() {
         commands + reported[commands..].find("bare.creds\n").expect("the last command") + "bare.creds".len();
     cluster.run(&reported[commands..end]);
     let reported = String::from_utf8(cluster.output(&doctor).stdout).unwrap();
-    assert!(!reported.contains("may not") && reported.contains("23 of 23 are granted"), "{reported}");
+    assert!(!reported.contains("no permission") && reported.contains("23 of 23 granted"), "{reported}");
 
     let listen = format!("metawatch listen --no-context --server {servers} --creds app.creds --heartbeats");
     let heard = cluster.run(&format!("timeout 8 {listen} || true"));
     let log = cluster.log("watcher");
-    assert!(heard.contains("3 of 3 meta peers online"), "{heard}\n{log}");
-    for word in ["may not", "ermission", "cannot hear other watchers", "not offered"] {
+    assert!(heard.contains("3 of 3 peers online"), "{heard}\n{log}");
+    for word in ["not permitted", "ermission", "cannot communicate with other watchers", "the micro service"]
+    {
         assert!(!log.contains(word), "{log}");
     }
 }

@@ -32,7 +32,8 @@ fn seen_by(user: &'static str) -> Watching {
 }
 
 /// The words with which a watcher reports a missing permission.
-const REFUSED: [&str; 4] = ["may not", "ermission", "cannot hear other watchers", "not offered"];
+const REFUSED: [&str; 4] =
+    ["not permitted", "ermission", "cannot communicate with other watchers", "the micro service"];
 
 /// Checks that the watcher had all permissions.
 #[track_caller]

@@ -46,7 +46,7 @@ def password(hosts: Hosts) -> None:
     hosts.configure(accounts(old, new))
     hosts.watch("--user metawatch-2 --password new")
     hosts.configure(accounts(new))
-    assert "refuses" in hosts.ask(f"check {LOGIN}")
+    assert "rejected" in hosts.ask(f"check {LOGIN}")
     hosts.expect_no_page("a new password")
 
 
@@ -59,7 +59,7 @@ def credentials(hosts: Hosts) -> None:
     shell(recipe.replace("--name metawatch", "--name metawatch-2").replace("nats.creds", "new.creds"))
     hosts.watch("--creds new.creds")
     shell("nsc revocations add-user --account SYS --name metawatch; nsc push --account SYS -u nats://10.0.0.1:4222")
-    assert "refuses" in hosts.ask("check --creds nats.creds")
+    assert "rejected" in hosts.ask("check --creds nats.creds")
     hosts.expect_no_page("new credentials")
 
 

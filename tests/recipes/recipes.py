@@ -650,7 +650,7 @@ async def give_the_names_back(operator: Operator) -> list[str]:
     async def has_leader() -> bool:
         nonlocal view
         _, view = await operator.servers.attempt("metawatch view | cat")
-        return " online, quorum " in view and "META_006" not in view
+        return bool(re.search(r"\d online, (.* responding, )?quorum ", view)) and "META_006" not in view
 
     await operator.stop_all()
     await operator.start_all()

@@ -275,7 +275,7 @@ impl Queue {
         let lacking = || (1..3).filter(|server| !holes[*server].is_subset(&holes[STOPPING]));
         let reasons = || decision.blocking.iter().flat_map(|it| &it.quorum.because);
         let is_blamed =
-            |server: usize| reasons().any(|why| why.starts_with(&format!("s{} lacks", server + 1)));
+            |server: usize| reasons().any(|why| why.starts_with(&format!("s{} is missing", server + 1)));
         match decision.safety() {
             _ if (1..3).any(|server| is_whole(server) && is_blamed(server)) => Outcome::WholeReplicaBlamed,
             Safety::Unsafe if (1..3).any(is_blamed) => Outcome::RefusedForAHole,

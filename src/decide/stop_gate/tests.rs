@@ -32,13 +32,13 @@ fn a_replica_counts_only_if_it_and_its_leader_show_it_in_sync() {
         (3, "/state/last_seq", json!(240), "s3 is at sequence 240 of 1000"),
         (1, "/state/last_seq", json!(0), "s1 is at sequence 0 of 1000"),
         (3, "", Value::Null, "s3 has not created its replica (HEALTHZ: stream not found)"),
-        (3, "/cluster", json!({"leader": "s3"}), "s3 runs no Raft node for it"),
-        (3, "/cluster/leader", Value::Null, "s3 does not keep up with the leader"),
+        (3, "/cluster", json!({"leader": "s3"}), "s3 is not running a Raft node for it"),
+        (3, "/cluster/leader", Value::Null, "s3 is not keeping up with the leader"),
         (3, "/cluster/leader", json!("s3"), "it has no leader"),
-        (1, "/cluster/replicas/1/active", json!(0), "s3 does not keep up with the leader"),
-        (1, "/cluster/replicas/1/active", json!(3_000_000_000_u64), "s3 does not keep up with the leader"),
-        (1, "/cluster/replicas/1/lag", json!(100), "s3 does not keep up with the leader"),
-        (3, "/state/messages", json!(700), "s3 lacks 300 messages that another replica has"),
+        (1, "/cluster/replicas/1/active", json!(0), "s3 is not keeping up with the leader"),
+        (1, "/cluster/replicas/1/active", json!(3_000_000_000_u64), "s3 is not keeping up with the leader"),
+        (1, "/cluster/replicas/1/lag", json!(100), "s3 is not keeping up with the leader"),
+        (3, "/state/messages", json!(700), "s3 is missing 300 messages that another replica has"),
         (1, "/config/num_replicas", json!(5), "only 3 of its replicas exist"),
     ];
     for (server, pointer, value, why) in cases {
@@ -71,7 +71,7 @@ fn any_one_server_may_stop_exactly_if_each_may() {
     let muted = FakeCluster { mute: [3].into(), ..orders() };
     assert_eq!(ask(&muted, &StopRequest { any: true, ..StopRequest::default() }).safety(), Unknown);
     let elsewhere = StopRequest { any: true, group: Some("edge".into()), ..StopRequest::default() };
-    assert_eq!(ask(&orders(), &elsewhere).unknown, ["no meta group edge answers"]);
+    assert_eq!(ask(&orders(), &elsewhere).unknown, ["meta group edge is unknown or is not responding"]);
 }
 
 #[test]
@@ -300,9 +300,12 @@ fn the_last_replica_that_is_no_observer_must_not_stop() {
 #[test]
 fn a_name_is_not_called_unknown_while_no_leader_lists_the_peers() {
     let frozen = ask(&FakeCluster { mute: [1].into(), ..orders() }, &stop(&[9]));
-    assert!(frozen.unknown[0].starts_with("the meta leader s1 does not answer, so s9"), "{frozen:?}");
+    assert!(frozen.unknown[0].starts_with("the meta leader s1 is not responding, so s9"), "{frozen:?}");
     let leaderless = ask(&FakeCluster { leaderless: true, ..orders() }, &stop(&[9]));
-    assert!(leaderless.unknown[0].contains("has no leader that answers, so s9"), "{leaderless:?}");
+    assert!(
+        leaderless.unknown[0].contains("no leader responded in meta group default, so s9"),
+        "{leaderless:?}"
+    );
 }
 
 #[test]
@@ -353,7 +356,7 @@ fn streams_that_come_and_go_do_not_block() {
 
 #[test]
 fn what_cannot_be_seen_is_not_safe() {
-    assert!(ask(&orders(), &stop(&[9])).unknown[0].starts_with("no server named s9"));
+    assert!(ask(&orders(), &stop(&[9])).unknown[0].starts_with("unknown server s9. Known peers: s1, s2"));
     for mute in [1, 2, 3] {
         assert_eq!(
             ask(&FakeCluster { mute: [mute].into(), ..orders() }, &stop(&[2])).safety(),

@@ -31,7 +31,7 @@ fn an_account_is_judged_by_who_answers_there() {
         (facts(Some("SYS"), 3, false, false), Outcome::Ok, "SYS, the system account"),
         (facts(None, 3, false, false), Outcome::Ok, "the system account"),
         (facts(Some("APP"), 0, true, false), Outcome::Failed, "APP is not the system account"),
-        (facts(None, 0, false, false), Outcome::Unknown, "the account name is not known: no server answers"),
+        (facts(None, 0, false, false), Outcome::Unknown, "no server responded in this account"),
         (facts(Some("MON"), 3, false, true), Outcome::Note, "MON imports the requests"),
     ] {
         let item = judge::account(&facts);
@@ -224,8 +224,8 @@ fn other_watchers_are_counted_and_those_that_do_not_fit_are_named() {
     let v = crate::watcher::election::MESSAGE_VERSION;
     for (item, outcome, words) in [
         (judge(&[], &[], true), Outcome::Note, "no running watcher found"),
-        (judge(&[], &[], false), Outcome::Unknown, "other watchers cannot be heard"),
-        (judge(&[beat("a", "0.1.0", 1)], &[], true), Outcome::Ok, "a runs, version 0.1.0"),
+        (judge(&[], &[], false), Outcome::Unknown, "this user cannot receive messages from watchers"),
+        (judge(&[beat("a", "0.1.0", 1)], &[], true), Outcome::Ok, "1 running (a), version 0.1.0"),
         (
             judge(&[beat("a", "0.1.0", 3)], &[message("a", "active", v)], true),
             Outcome::Ok,
@@ -234,7 +234,7 @@ fn other_watchers_are_counted_and_those_that_do_not_fit_are_named() {
         (
             judge(&[beat("a", "0.0.9", 2)], &[], true),
             Outcome::Warning,
-            "2 running, version 0.0.9; this is 0.1.0",
+            "2 running, version 0.0.9 (this command is version 0.1.0)",
         ),
         (
             judge(&[], &[message("a", "active", v - 1)], true),
@@ -286,16 +286,34 @@ fn an_item_stands_in_80_columns_with_the_permission_as_it_is_written() {
                     add         \"$SYS.SERVER.*.SHUTDOWN\" to subscribe\n         next        do this\n";
     assert_eq!(lines(&item, Style::new(false)), expected);
     let report = DoctorReport::new(vec![item, Item::new("state", Outcome::Note, "x")]);
-    assert_eq!((report.code, report.summary.split("; ").next()), (1, Some("1 with a warning")));
+    assert_eq!((report.code, report.summary.split("; ").next()), (1, Some("1 warning")));
+}
+
+#[test]
+fn names_shortened_only_in_long_items() {
+    let names = crate::base::name::ShortNames::of(["s1.example.com", "s2.example.com"]);
+    let shown =
+        |text: &str| super::text::with_short_names(Item::new("group", Outcome::Ok, text), &names).text;
+    assert_eq!(shown("leader s1.example.com"), "leader s1.example.com");
+    assert_eq!(
+        shown("leader s1.example.com: 3 of 3 peers online, can tolerate 1 failure"),
+        "leader s1: 3 of 3 peers online, can tolerate 1 failure"
+    );
 }
 
 #[test]
 fn the_last_lines_say_what_is_established_and_what_cannot_be_seen() {
-    let (in_order, untested) = ("the setup is valid", "alert delivery was not tested: add --test-alert");
+    let (in_order, untested) =
+        ("the configuration is valid", "alert delivery was not tested: add --test-alert");
     let unseen = "doctor cannot see your receivers: check that the test alert arrived";
     for (topic, outcome, code, last) in [
         ("watchers", Outcome::Ok, 0, &[in_order, untested][..]),
-        ("watchers", Outcome::Note, 0, &[in_order, "no watcher is active, so no alert is sent", untested]),
+        (
+            "watchers",
+            Outcome::Note,
+            0,
+            &[in_order, "no watcher is active, so you will not be alerted", untested],
+        ),
         ("group", Outcome::Note, 0, &[in_order, "the servers have a problem: run metawatch check", untested]),
         ("test", Outcome::Ok, 0, &[in_order, unseen]),
         ("connection", Outcome::Failed, 1, &["1 failed"]),

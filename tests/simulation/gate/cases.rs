@@ -147,5 +147,5 @@ fn a_failed_health_check_of_the_server_that_stops_is_quoted() {
     let mut system = system(1);
     system.domains[0].servers[0].cannot_write = true;
     let notes = ask(&mut system, &stop("s1"))["notes"].to_string();
-    assert!(notes.contains("the health check of s1 fails") && notes.contains("no space"), "{notes}");
+    assert!(notes.contains("s1 is failing its health check") && notes.contains("no space"), "{notes}");
 }

@@ -63,7 +63,7 @@ async fn holes_block_and_alert_and_leftovers_are_only_named() {
 
     // The watcher sees leftovers and holes for equally long, so a false alert would come no later than the right one.
     let (_watcher, mut events) = site.watch("s1", orders).await;
-    site.expect_blocking("s1", TRACKS, &format!("s3 lacks {} messages", whole - third)).await;
+    site.expect_blocking("s1", TRACKS, &format!("s3 is missing {} messages", whole - third)).await;
     site.expect_holes("s1", &[orders, TRACKS, LEDGER]).await;
     site.expect_holes("s3", &[orders, LEDGER]).await;
     let impact = site.expect_impact(&[], &[orders, TRACKS, LEDGER]).await;
@@ -90,7 +90,7 @@ async fn a_gap_in_one_of_five_replicas_blocks_every_stop_but_its_own() {
     allowed(&site.urls, ADMIN, "s5").await;
     site.lose_blocks("s2", &[(TRACKS, 2)]).await;
     allowed(&site.urls, ADMIN, "s2").await;
-    site.expect_blocking("s5", TRACKS, "s2 lacks").await;
+    site.expect_blocking("s5", TRACKS, "s2 is missing").await;
 }
 
 #[tokio::test]
@@ -107,11 +107,11 @@ async fn lagging_worker_keeps_backlog() {
     site.move_consumer_off_s2(JOBS).await;
     let [total, incomplete, _] = site.counts(JOBS).await;
     let block = total - incomplete;
-    site.expect_blocking("s1", JOBS, &format!("s2 lacks {block} messages")).await;
+    site.expect_blocking("s1", JOBS, &format!("s2 is missing {block} messages")).await;
 
     // With the worker inside the second block, s2 merely starts at a later sequence.
     site.work_off(JOBS, 1..=2 * block - 20).await;
-    site.expect_blocking("s1", JOBS, "s2 lacks 20 messages").await;
+    site.expect_blocking("s1", JOBS, "s2 is missing 20 messages").await;
 
     site.work_off(JOBS, 2 * block - 19..=2 * block).await;
     allowed(&site.urls, ADMIN, "s1").await;
@@ -154,7 +154,8 @@ impl Site {
     async fn expect_holes(&self, server: &str, streams: &[&str]) {
         eventually(async || {
             let answer = refused(&self.urls, ADMIN, server).await;
-            let holed = names_where(&answer["blocking"], |it| it["because"].to_string().contains("s2 lacks"));
+            let holed =
+                names_where(&answer["blocking"], |it| it["because"].to_string().contains("s2 is missing"));
             (holed == set(streams) && holed == names(&answer["blocking"]), answer)
         })
         .await;
