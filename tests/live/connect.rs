@@ -52,13 +52,13 @@ async fn users_and_tokens_are_accepted_or_refused() {
         "a wrong password",
         user("u", "hunter2"),
         refused,
-        "refuses the user and the password",
+        "rejected the user name or password (Authorization Violation)",
         "--password",
     )
     .await;
     fails("no login", server.flags(), refused, "a connection without credentials", "--creds").await;
     let token = ConnectFlags { token: secret("hunter2"), ..server.flags() };
-    fails("a token", token, refused, "refuses the token", "--password").await;
+    fails("a token", token, refused, "rejected the token", "--password").await;
 
     let server = Server::with("authorization { token: \"t0ken\" }").await;
     works("a token", &server, ConnectFlags { token: secret("t0ken"), ..server.flags() }).await;
@@ -76,7 +76,7 @@ async fn an_nkey_signs_and_its_file_is_read_anew() {
     let nkey = |nkey: &str| ConnectFlags { nkey: secret(nkey), ..server.flags() };
     works("a file", &server, nkey(&file)).await;
     works("a seed", &server, nkey(&seed)).await;
-    fails("a wrong seed", nkey(&wrong), FailureKind::Credentials, "refuses the NKey", "public key").await;
+    fails("a wrong seed", nkey(&wrong), FailureKind::Credentials, "rejected the NKey", "public key").await;
     fails("no file", nkey("/no/such.nk"), FailureKind::Config, "/no/such.nk cannot be read", "path").await;
 
     let mut link = once(&nkey(&file)).await.expect("a link");
@@ -163,7 +163,7 @@ async fn credentials_of_an_operator_work_as_a_file_and_in_parts() {
     let foreign = server.write("foreign.creds", &operator.creds(&foreign));
     let with = |file: &str| ConnectFlags { creds: secret(file), ..server.flags() };
     works("a file", &server, with(&file)).await;
-    fails("a foreign file", with(&foreign), FailureKind::Credentials, "refuses the credentials", "expired")
+    fails("a foreign file", with(&foreign), FailureKind::Credentials, "rejected the credentials", "expired")
         .await;
     let fields = serde_json::json!({"user_jwt": user_jwt, "user_seed": seed}).to_string();
     let context = Some(server.write("context.json", &fields));
@@ -171,7 +171,7 @@ async fn credentials_of_an_operator_work_as_a_file_and_in_parts() {
     let apart = ConnectFlags { jwt: secret(&user_jwt), seed: secret(&seed), ..server.flags() };
     works("flags", &server, apart).await;
     let alone = ConnectFlags { jwt: secret(&user_jwt), ..server.flags() };
-    fails("a JWT alone", alone, FailureKind::Credentials, "refuses the credentials", "--seed").await;
+    fails("a JWT alone", alone, FailureKind::Credentials, "rejected the credentials", "--seed").await;
 }
 
 #[tokio::test]
@@ -193,8 +193,8 @@ system_account: SYS"
         (cluster, "is the cluster port"),
         (gateway, "is the gateway port"),
         (leaf, "is the port for leaf nodes"),
-        (monitoring, "answers with HTTP"),
-        (websocket, "answers with HTTP"),
+        (monitoring, "responded with HTTP"),
+        (websocket, "responded with HTTP"),
     ] {
         let mut flags = server.flags();
         flags.server = secret(&format!("nats://u:p@127.0.0.1:{port}"));
@@ -207,8 +207,8 @@ system_account: SYS"
 async fn a_missing_or_silent_server_is_named_and_the_next_one_is_tried() {
     let unreachable = FailureKind::Unreachable;
     let nobody = Server::new();
-    fails("nobody", nobody.flags(), unreachable, "nothing listens at nats://127.0.0.1:", "start the server")
-        .await;
+    let refused = format!("nats://127.0.0.1:{}: connection refused", nobody.port);
+    fails("nobody", nobody.flags(), unreachable, &refused, "start the server").await;
     let mut unknown = nobody.flags();
     unknown.server = secret("nats://no-such-host.invalid");
     fails("an unknown host", unknown, unreachable, "no-such-host.invalid", "DNS").await;
@@ -217,7 +217,7 @@ async fn a_missing_or_silent_server_is_named_and_the_next_one_is_tried() {
     let mut flags = nobody.flags();
     flags.server = secret(&format!("127.0.0.1:{port}"));
     flags.timeout = Some(Duration::from_millis(300));
-    fails("a silent one", flags, unreachable, "no answer from nats://127.0.0.1:", "--tlsfirst").await;
+    fails("a silent one", flags, unreachable, "no response from nats://127.0.0.1:", "--tlsfirst").await;
 
     let (strict, open) = (Server::with("authorization { token: t }").await, Server::with("").await);
     let list = |ports: &[u16]| {

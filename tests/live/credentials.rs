@@ -17,8 +17,8 @@ use crate::fixtures::program::{metawatch, run};
 use crate::fixtures::server::Server;
 use crate::support::unix_seconds;
 
-const BY_ALL: &str = "the servers answer, but reject the credentials of";
-const BY_SOME: &str = "some servers do not answer, and the others reject the credentials of";
+const BY_ALL: &str = "NATS rejected the credentials of";
+const BY_SOME: &str = "some servers are unreachable, and the rest rejected the credentials of";
 
 /// Starts metawatch in the background. Its output and its log go to files in the server's directory.
 fn start(server: &Server, arguments: &str) -> Child {
@@ -108,7 +108,7 @@ async fn changed_password_is_reported_and_hides_no_outage() {
     wait_for(BY_ALL, view).await;
     wait_for(BY_ALL, async || get(page, "/readyz").await).await;
     let text = wait_for(BY_ALL, async || page_text(page).await).await;
-    assert!(!text.contains("silent") && !text.contains("all-down") && text.contains("renew"), "{text}");
+    assert!(!text.contains("no reply") && !text.contains("all-down") && text.contains("renew"), "{text}");
     wait_for(BY_ALL, async || last_request(&receiver)).await;
 
     servers[1..].iter_mut().for_each(Server::stop);

@@ -116,7 +116,7 @@ async fn every_command_names_a_group_that_only_a_watcher_knows() {
     let names_it = |command| {
         eventually(async move || {
             let (_, answer) = ask(url, ADMIN, command).await;
-            (answer.to_string().contains("the meta group edge, which a watcher has seen"), answer)
+            (answer.to_string().contains("meta group edge is unreachable and was not checked"), answer)
         })
     };
     futures_util::future::join_all(COMMANDS.into_iter().chain(["ok-to-stop e1"]).map(names_it)).await;
@@ -154,7 +154,7 @@ async fn lost_leaf_site() {
         let output = tokio::process::Command::new(BINARY).args(arguments).env_clear().output().await.unwrap();
         let text = String::from_utf8(output.stdout).unwrap();
         let headline = text.trim_start_matches("CRITICAL").trim_start();
-        assert!(headline.starts_with("all 3 servers of cluster edge are unreachable"), "{text}");
+        assert!(headline.starts_with("all 3 servers in cluster edge are unreachable"), "{text}");
     }
 }
 

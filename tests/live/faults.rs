@@ -325,7 +325,7 @@ async fn a_full_disk_that_switches_jetstream_off_is_found_though_the_flag_never_
         Some((Some(false), true))
     );
     let because = firing.event.cause.map(|cause| cause.because.join("; ")).unwrap_or_default();
-    assert!(because.contains("could not store stream FILL"), "{because}");
+    assert!(because.contains("could not write to stream FILL"), "{because}");
 }
 
 #[tokio::test]

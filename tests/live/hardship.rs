@@ -67,7 +67,7 @@ async fn a_disk_that_hangs_costs_the_persistence_and_nothing_else() {
     cluster.stop(&follower).await.unwrap();
     watch.expect_heartbeat("one that tells of the disk again", |beat| beat.unsaved).await;
     sidecar.signal("TERM").unwrap();
-    until("the end", || sidecar.log().contains("stopped; incidents open: 1")).await;
+    until("the end", || sidecar.log().contains("stopped (open incidents: 1)")).await;
     assert!(disk.set_frozen(false));
     assert_eq!(sidecar.wait().unwrap(), Some(0), "{}", sidecar.log());
 }
@@ -195,8 +195,8 @@ async fn events_are_shortened_for_a_server_that_takes_little_and_counted_where_t
             assert!(!event.left_out.is_empty());
         } else {
             let log = || sidecar.log();
-            until("a word about the limit", || log().contains("messages of at most 600 bytes")).await;
-            until("a word about the loss", || log().contains("is dropped: it cannot be published")).await;
+            until("a word about the limit", || log().contains("max_payload is only 600 bytes")).await;
+            until("a word about the loss", || log().contains("so far): it cannot be published")).await;
         }
         cluster.boot(&follower).unwrap();
         cluster.wait_until_well().await.unwrap();
@@ -231,9 +231,12 @@ async fn a_watcher_keeps_its_place_though_strangers_flood_the_subject_of_the_wat
     assert!(lost > 50_000, "{last:?}");
     // The watcher stayed active: every epoch has its heartbeat.
     let log = sidecar.log();
-    assert!(!log.contains("lost contact") && !log.contains("cannot hear other watchers"), "{log}");
+    assert!(
+        !log.contains("lost contact") && !log.contains("cannot communicate with other watchers"),
+        "{log}"
+    );
     assert_eq!(
-        log.matches("messages on the subjects of the watchers are invalid, or too many").count(),
+        log.matches("dropped invalid or excess messages on the watchers' subjects").count(),
         1,
         "{log}"
     );

@@ -166,7 +166,7 @@ async fn pages(program: impl Fn() -> Command, trust: impl FnOnce(&str)) -> Strin
     let (mut watcher, _forwarder) = (start(&["run"]), start(&["forward", "--webhook", &hook]));
     let sees = async {
         let listen = ["listen", "--heartbeats", "--for", "3s"];
-        while !String::from_utf8_lossy(&output(&listen).await.stdout).contains("3 of 3 meta peers online") {
+        while !String::from_utf8_lossy(&output(&listen).await.stdout).contains("3 of 3 peers online") {
             sleep(Duration::from_millis(200)).await;
         }
     };

@@ -57,7 +57,7 @@ async fn freezes(mut cluster: Cluster, servers: &str) {
     // One line each for the connection, the fault, its end, and the return. There may be a suspicion before,
     // and one update of the cause.
     let count = |text: &str| log.lines().filter(|line| line.contains(text)).count();
-    assert_eq!((count(", connected again"), count("s1 is back")), (1, 1), "{log}");
+    assert_eq!((count("; reconnected"), count("s1 is back")), (1, 1), "{log}");
     let reported = log.lines().count() - told_before;
     assert!((4..=6).contains(&reported), "{reported} lines: {log}");
     // All other lines are about the alerts.
@@ -139,7 +139,7 @@ async fn a_single_look_passes_over_a_server_that_does_not_answer_and_says_so() {
         let (output, reported) = look(command, &servers).await;
         assert_eq!(output.status.code(), Some(0), "{reported}");
         assert!(
-            reported.contains("connected to another server") && reported.contains("no answer from"),
+            reported.contains("connected to a fallback server") && reported.contains("no response from"),
             "{reported}"
         );
     }
@@ -181,9 +181,6 @@ async fn a_single_look_goes_on_with_another_server_when_the_first_one_freezes() 
     for command in ["check", "view"] {
         let (output, reported) = look(command, &servers).await;
         assert_eq!(output.status.code(), Some(0), "{reported}");
-        assert!(
-            reported.contains("connection timed out") && reported.contains("connected again"),
-            "{reported}"
-        );
+        assert!(reported.contains("connection timed out") && reported.contains("reconnected"), "{reported}");
     }
 }

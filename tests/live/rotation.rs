@@ -55,12 +55,15 @@ impl Watcher {
 
     /// Waits until it has reconnected once more, without a refusal since the last time.
     async fn is_back(&mut self, what: &str) {
-        const BACK: &str = "connected again";
+        const BACK: &str = "reconnected";
         self.returns += 1;
         self.wait_for(BACK, self.returns).await;
         let text = self.text();
         let since = text.split(BACK).nth(self.returns - 1);
-        assert!(since.is_some_and(|since| !since.contains("refuse")), "{what}: {text}");
+        assert!(
+            since.is_some_and(|since| !since.contains("rejected") && !since.contains("refused")),
+            "{what}: {text}"
+        );
     }
 }
 
@@ -122,7 +125,7 @@ async fn a_jwt_that_expires_is_renewed_in_the_credentials_file_or_apart_from_its
         let mut watcher = Watcher::start(&mut server, &flags, environment).await;
         server.write("renewed", &text(0));
         watcher.returns += 1;
-        watcher.wait_for("connected again", 1).await;
+        watcher.wait_for("reconnected", 1).await;
         let reported = watcher.text();
         assert!(
             reported.contains("the credentials have expired") && !reported.contains("ERROR"),

@@ -80,7 +80,9 @@ async fn a_first_try_on_a_single_server_is_told_what_is_missing() {
     let (binary, url) = (Path::new(env!("CARGO_BIN_EXE_metawatch")), cluster.url("s1"));
     let watcher = Sidecar::start(&cluster, binary, "w", &url, &[]).unwrap();
     let warned = async {
-        while !watcher.log().contains("WARN nothing to watch: there is no meta group: JetStream is off on s1")
+        while !watcher
+            .log()
+            .contains("WARN nothing to watch: no meta group found: JetStream is disabled on s1")
         {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }

@@ -29,7 +29,8 @@ fn the_demo_shows_a_stop_and_a_crash_and_says_what_next() {
     for part in ["says: OK to stop", "NOT OK to stop", "Down: ", "stream APP/ORDERS"] {
         assert!(words.contains(part), "{part} in\n{text}");
     }
-    for after_a_start in text.split("is started again.\n").skip(1) {
+    assert_eq!(text.matches(" again …\n").count(), 2, "{text}");
+    for after_a_start in text.split(" again …\n").skip(1) {
         assert!(after_a_start.lines().next().is_some_and(|line| line.contains("is back after")), "{text}");
     }
     assert!(!text.contains('\u{1b}'), "no colour where there is no terminal");

@@ -56,8 +56,8 @@ async fn events_arrive_in_order_with_their_secret_whatever_the_receiver_answers_
         assert!(events.contains(body), "the event as it is: {body:#}");
     }
     forwarder.says("redirects are not followed").await;
-    forwarder.says("it answers 422").await;
-    forwarder.says("accepts alerts again").await;
+    forwarder.says("HTTP 422").await;
+    forwarder.says("is accepting alerts again").await;
     redirecting.sent(1).await;
     assert_eq!(elsewhere.sent(0).await.len(), 0);
     let refused = without_repeated_end(refusing.sent(4).await);
@@ -82,8 +82,8 @@ async fn forward_test_calls_the_ping_url_and_never_prints_it() {
     let hook = format!("http://{}", receiver.listen().await);
     let flags = ["-v", "--test", "--webhook", &hook];
     for (url, words) in [
-        (format!("127.0.0.1/{SECRET}"), "--ping-url is not a valid address"),
-        (format!("http://user:{SECRET}@127.0.0.1:1/"), "--ping-url has credentials in its address"),
+        (format!("127.0.0.1/{SECRET}"), "--ping-url is not a valid URL"),
+        (format!("http://user:{SECRET}@127.0.0.1:1/"), "--ping-url has credentials in its URL"),
         ("env://MISSING".to_owned(), "MISSING"),
     ] {
         let (code, text) = with_ping_url(&url, &flags).await;
@@ -92,8 +92,8 @@ async fn forward_test_calls_the_ping_url_and_never_prints_it() {
     assert!(receiver.sent(0).await.is_empty(), "an invalid URL must fail before anyone is paged");
     let redirect = format!("302 Found\r\nLocation: http://{}/", elsewhere.listen().await);
     for (answer, expected, words) in [
-        ("202 Accepted", 0, "accepts pings"),
-        ("404 Not Found", 1, "does not accept pings: it answers 404"),
+        ("202 Accepted", 0, "accepted the ping"),
+        ("404 Not Found", 1, "did not accept the ping: HTTP 404"),
         (redirect.leak(), 1, "redirects are not followed"),
     ] {
         let (service, file) = (Mock::answering(&[answer]), tempfile::NamedTempFile::new().unwrap());

@@ -23,7 +23,7 @@ async fn tls_is_used_and_its_failures_name_what_to_give() {
     server.stop();
 
     server.start(&format!("tls {{ {} }}", certificates.elsewhere)).await;
-    fails("another name", trusted.clone(), tls, "not for \"127.0.0.1\"", "--server").await;
+    fails("another name", trusted.clone(), tls, "not valid for \"127.0.0.1\"", "--server").await;
     server.stop();
 
     server.start("").await;

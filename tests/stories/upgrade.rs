@@ -232,8 +232,7 @@ async fn beside_watchers_of_ae79cf5_each_alert_comes_twice_at_most_and_that_is_s
         .map(|seen| seen.event.incident.clone())
         .collect();
     assert!((1..=2).contains(&fired.len()), "{fired:?}");
-    let reported =
-        |sidecar: &Sidecar| sidecar.log().contains("has a version that is not compatible with this one");
+    let reported = |sidecar: &Sidecar| sidecar.log().contains("is running an incompatible version");
     assert!(news.iter().any(reported), "{}", news[0].log());
 
     // The old watchers are replaced one after the other, and continue with their state.

@@ -66,14 +66,18 @@ async fn servers_that_join_later_are_learned_and_verified_against_the_configured
     let url = cluster.url("s1").replace("nats://127.0.0.1", "tls://localhost");
     let flags = [&AS_APP[..], &["--tlsca", &cert]].concat();
     let watcher = Sidecar::start(&cluster, Path::new(BINARY), "watcher", &url, &flags).unwrap();
-    says(|| watcher.log(), "alerts: no other server to fail over to: if s1 fails").await;
+    says(
+        || watcher.log(),
+        "alerts: no other server to fail over to, so metawatch will be disconnected whenever s1",
+    )
+    .await;
     says(|| watcher.log(), "two or more servers in --server").await;
     let heard = listen(&mut place, &["--server", &url, "--tlsca", &cert]);
     says(&heard, "metawatch.alert.>").await;
     cluster.boot("s2").unwrap();
     cluster.boot("s3").unwrap();
     let mut watch = cluster.observe(Watching { user: "app", ..Watching::default() }).await.unwrap();
-    says(|| watcher.log(), "another server is known now").await;
+    says(|| watcher.log(), "discovered another server for failover").await;
     watch.expect_status(Status::Ok).await;
     cluster.kill("s1").unwrap();
     watch.expect_peer("s1", State::Firing).await;
@@ -95,16 +99,16 @@ async fn a_watcher_its_alerts_and_a_forwarder_start_without_their_server_if_they
     for file in ["watcher.state.servers", "watcher.state.alert-servers", "forward.state.servers"] {
         says(|| std::fs::read_to_string(folder.join(file)).unwrap_or_default(), &cluster.url("s2")).await;
     }
-    says(|| watcher.log(), "3 of 3 meta peers online").await;
+    says(|| watcher.log(), "3 of 3 peers online").await;
     forwarder.kill().await;
     watcher.kill().unwrap();
     cluster.kill("s1").unwrap();
 
     let forwarder = Forwarder::start_in(&cluster, &flags, &as_app);
-    forwarder.says("connected to another server").await;
+    forwarder.says("connected to a fallback server").await;
     watcher.again().unwrap();
     assert_eq!(pager.sent(1).await[0].1["peer"]["name"], "s1");
-    assert!(!forwarder.log().contains("no server can be reached"), "{}", forwarder.log());
+    assert!(!forwarder.log().contains("any NATS server"), "{}", forwarder.log());
 }
 
 #[tokio::test]
@@ -121,7 +125,7 @@ async fn another_cluster_at_a_remembered_address_gets_no_login() {
     std::fs::write(&file, saved().replace(&ours.url("s2"), &theirs.url("s2"))).unwrap();
     watcher.again().unwrap();
     says(|| watcher.log(), "not connected; retrying").await;
-    assert!(!watcher.log().contains("connected to another server"), "{}", watcher.log());
+    assert!(!watcher.log().contains("connected to a fallback server"), "{}", watcher.log());
 }
 
 #[tokio::test]
@@ -156,14 +160,14 @@ async fn failover_to_another_cluster_pages() {
     let hook = format!("http://{}/", pager.listen().await);
     let watcher =
         Sidecar::start(&ours, Path::new(BINARY), "watcher", &servers, &["--system", "prod"]).unwrap();
-    says(|| watcher.log(), "3 of 3 meta peers online").await;
+    says(|| watcher.log(), "3 of 3 peers online").await;
     let forwarder = Forwarder::start(&ours, &["--server", &servers, "--webhook", &hook, "--only-critical"]);
     forwarder.says("forwarding to").await;
     // The other cluster accepts the same credentials.
     retired.set(Mode::Pass);
     ours.kill("s2").unwrap();
     ours.kill("s3").unwrap();
-    says(|| watcher.log(), "the server is cut off").await;
+    says(|| watcher.log(), "partitioned from other servers").await;
     says(|| pager.requests.lock().unwrap().concat(), r#""check":"META_101""#).await;
 }
 
@@ -172,7 +176,7 @@ async fn failover_to_another_cluster_pages() {
 async fn failover_to_restarted_majority() {
     let mut cluster = Cluster::start(advertised().proxied()).await.unwrap();
     let watcher = Sidecar::start(&cluster, Path::new(BINARY), "watcher", &cluster.urls(), &[]).unwrap();
-    says(|| watcher.log(), "3 of 3 meta peers online").await;
+    says(|| watcher.log(), "3 of 3 peers online").await;
     for name in ["s2", "s3"] {
         cluster.stop(name).await.unwrap();
         cluster.route("s1", name, Mode::Reset);
@@ -180,7 +184,7 @@ async fn failover_to_restarted_majority() {
     says(|| watcher.log(), "META_006").await;
     cluster.boot("s2").unwrap();
     cluster.boot("s3").unwrap();
-    says(|| watcher.log(), "the server is cut off").await;
+    says(|| watcher.log(), "partitioned from other servers").await;
     let beyond = Watching { servers: cluster.url("s2"), ..Watching::default() };
     let mut watch = cluster.observe(beyond).await.unwrap();
     watch
@@ -234,10 +238,10 @@ async fn a_server_without_routes_is_left_by_the_watcher_its_alerts_and_a_subscri
     watch.expect_status(Status::Ok).await;
     says(&heard, "metawatch.alert.>").await;
     cluster.routes("s1", Mode::Reset);
-    says(&heard, "the server is cut off").await;
+    says(&heard, "partitioned from other servers").await;
     says(&heard, "CRITICAL firing    META_001 default s1").await;
     let log = watcher.log();
-    assert!(log.contains("alerts: connection ended"), "{log}");
+    assert!(log.contains("alerts: connection closed"), "{log}");
     assert!(!log.contains("s2 is offline") && !log.contains("s3 is offline"), "{log}");
 }
 
@@ -274,12 +278,14 @@ async fn a_server_without_routes_is_left_by_a_screen() {
     let cluster = Cluster::start(advertised().proxied()).await.unwrap();
     let (own, mut place) = (cluster.follower("").await.unwrap(), Server::new());
     let shown = start(&mut place, command("view --watch", "admin", &["--server", &cluster.url(&own)]));
-    says(&shown, "3 of 3 meta peers online").await;
+    says(&shown, "3 of 3 peers online").await;
     cluster.routes(&own, Mode::Reset);
-    says(&shown, "the server is cut off").await;
+    says(&shown, "partitioned from other servers").await;
     says(
         &shown,
-        &format!("CRITICAL c1: {own} runs, but has no routes to the other servers. 2 of 3 peers online."),
+        &format!(
+            "CRITICAL c1: {own} is running, but has no routes to the other servers. 2 of 3 peers online."
+        ),
     )
     .await;
 }
@@ -298,13 +304,13 @@ async fn a_server_without_routes_is_left_by_commands_that_list_streams() {
     };
     // The two others keep their quorum without it, which cannot be seen from there.
     let (code, said) = run(&format!("ok-to-stop {own} --wait 50s")).await;
-    assert!(code == Some(0) && said.contains("the server is cut off"), "{code:?}: {said}");
+    assert!(code == Some(0) && said.contains("partitioned from other servers"), "{code:?}: {said}");
     let (code, said) = run(&format!("ok-to-stop {other}")).await;
     assert_eq!(code, Some(2), "{said}");
     for words in ["impact", "view", "check"] {
         let (code, said) = run(words).await;
         assert_eq!(code, Some(if words == "check" { 2 } else { 0 }), "{said}");
-        assert!(said.contains("the server is cut off"), "{said}");
+        assert!(said.contains("partitioned from other servers"), "{said}");
         assert!(!said.contains("no reply within") && !said.contains("did not list"), "{said}");
     }
 }
@@ -343,6 +349,6 @@ async fn a_watcher_returns_to_its_own_server_and_leaves_it_when_it_freezes() {
     cluster.freeze("s1").unwrap();
     watch.expect_peer("s1", State::Firing).await;
     let log = watcher.log();
-    let left = log.lines().rfind(|line| line.contains("connected again")).unwrap();
+    let left = log.lines().rfind(|line| line.contains("reconnected")).unwrap();
     assert!(left.contains("s1") && left.contains("frozen"), "{log}");
 }

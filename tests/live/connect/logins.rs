@@ -31,11 +31,11 @@ fn table(operator: &Operator) -> Vec<(String, Vec<(&'static str, End)>)> {
         ("-s nats://u:pa%24WORD@127.0.0.1:PORT", Connects),
         (".user=u .password=pa$WORD WORD=other", Connects),
         (".user=u .password=env://KEPT KEPT=pa$WORD", Connects),
-        (".user=u .password=$KEPT KEPT=pa$WORD", OnlyHere("write env://VAR")),
+        (".user=u .password=$KEPT KEPT=pa$WORD", OnlyHere("use env://VAR")),
         (".user=u .password=data:;base64,cGEkV09SRAo=", Connects),
         (".user=u .password=file://DIR/crlf", Connects),
         (".user=u .password=file://DIR/empty", Refused("empty is empty")),
-        (".user=u .password=file://DIR/spaces", Refused("spaces ends in spaces")),
+        (".user=u .password=file://DIR/spaces", Refused("spaces has trailing whitespace")),
         ("--user u --password pa$WORD --token t", Connects),
         (".user=u .password=pa$WORD NATS_TOKEN=t", Connects),
         ("-s nats://u:pa%24WORD@127.0.0.1:PORT --token t", Connects),
@@ -43,7 +43,7 @@ fn table(operator: &Operator) -> Vec<(String, Vec<(&'static str, End)>)> {
         ("-s ws://127.0.0.1:WEB --user u --password pa$WORD --tlsca DIR/self.pem", Refused("TLS")),
         (".user=u .password=pa$WORD NATS_JWT=<jwt>", Connects),
         ("-s ws://127.0.0.1:WEB --user u --password pa$WORD", Connects),
-        ("-s ws://127.0.0.1:WEB/nats --user u --password wrong", Refused("refuses the user")),
+        ("-s ws://127.0.0.1:WEB/nats --user u --password wrong", Refused("rejected the user")),
     ];
     let tokens = vec![
         ("--token t", Connects),
@@ -63,7 +63,7 @@ fn table(operator: &Operator) -> Vec<(String, Vec<(&'static str, End)>)> {
     let certificates = vec![
         ("--tlsca DIR/self.pem --tlscert DIR/v1.pem --tlskey DIR/v1.key", Connects),
         (".ca=file://DIR/self.pem .cert=file://DIR/v1.pem .key=file://DIR/v1.key", Connects),
-        (".ca=DIR/self.pem .cert=DIR/v1.pem .key=DIR/self.key", Refused("does not belong")),
+        (".ca=DIR/self.pem .cert=DIR/v1.pem .key=DIR/self.key", Refused("does not match")),
         ("-s wss://127.0.0.1:WEB --tlsca DIR/self.pem", Connects),
         ("-s ws://127.0.0.1:WEB --tlsca DIR/self.pem", Connects),
         ("-s wss://127.0.0.1:WEB SSL_CERT_FILE=DIR/self.pem", Connects),

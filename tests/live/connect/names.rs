@@ -128,9 +128,9 @@ async fn a_subscriber_reconnects_to_the_last_addresses_while_look_ups_fail() {
         place.write("hosts", "");
     }
     cluster.stop("s1").await.unwrap();
-    says(&logs[0], "connected again").await;
+    says(&logs[0], "reconnected").await;
     cluster.boot("s1").unwrap();
-    says(&logs[1], "connected again").await;
+    says(&logs[1], "reconnected").await;
 }
 
 /// Starts a watcher for `all.test` with this hosts file. Returns what reads its log.
@@ -149,7 +149,7 @@ async fn former_address_of_a_name_is_not_saved_or_used() {
         return;
     };
     let log = watcher(&mut place, port, &format!("{HOSTS}127.0.0.14 all.test\n"));
-    says(&log, "3 of 3 meta peers online").await;
+    says(&log, "3 of 3 peers online").await;
     place.write("hosts", HOSTS);
     // It has the same cluster name and the same credentials.
     let stranger = Relay::start(&format!("127.0.0.14:{port}"), &theirs.url("s1")).await;
@@ -187,10 +187,10 @@ async fn inventory_follows_the_watcher_away_from_the_address_chosen_at_startup()
     // Only the second address answers at first.
     relays[2].lead_to(&silent.local_addr().unwrap().to_string());
     let log = watcher(&mut place, port, HOSTS);
-    says(&log, "3 of 3 meta peers online").await;
+    says(&log, "3 of 3 peers online").await;
     relays[0].lead_to(&cluster.url("s2"));
     relays[2].lead_to(&cluster.url("s3"));
     cluster.routes("s2", Mode::Reset);
-    says(&log, "the server is cut off").await;
+    says(&log, "partitioned from other servers").await;
     says(|| relays[2].connects(), "metawatch-inventory").await;
 }

@@ -364,12 +364,12 @@ fn a_connection_beside_another_shares_its_servers_and_never_its_login() {
 
     let alone = ConnectFlags { password: some("p"), ..ConnectFlags::default() };
     let failure = for_alerts(&alone).expect_err("a password without a user");
-    assert!(failure.to_string().contains("--alert-password is given without a user"), "{failure}");
+    assert!(failure.to_string().contains("--alert-password is set without a user"), "{failure}");
     assert!(failure.hint().contains("--alert-user NAME"), "{}", failure.hint());
     let absent = ConnectFlags { context: Some("absent".into()), ..ConnectFlags::default() };
     let failure = for_alerts(&absent).expect_err("no context");
     assert!(failure.to_string().contains("(--alert-context)"), "{failure}");
-    assert!(failure.hint().contains("leave --alert-context out"), "{}", failure.hint());
+    assert!(failure.hint().contains("omit --alert-context"), "{}", failure.hint());
     assert!(!ConnectFlags { server: some(""), ..ConnectFlags::default() }.is_any() && alone.is_any());
 }
 
@@ -428,7 +428,7 @@ fn what_cannot_be_used_is_named_with_a_hint_and_no_secret() {
         (on("number"), "a field \"password\" that is not a string", "nats context edit"),
         (on("word"), "a field \"tls_first\" that is not true or false", "nats context edit"),
         (on("nsc"), "\"nsc\" of the context \"nsc\" is deprecated", "--creds FILE"),
-        (on("socks"), "asks for a SOCKS proxy", "--no-context"),
+        (on("socks"), "uses a SOCKS proxy", "--no-context"),
         (on("hole"), "the variable NOPE, which is not set", "export NOPE"),
         (token("env://NOPE"), "--token points to the variable NOPE", "export NOPE"),
         (token("file:///no/hunter"), "--token: /no/hunter cannot be read", "path"),
@@ -448,12 +448,12 @@ fn what_cannot_be_used_is_named_with_a_hint_and_no_secret() {
         ),
         (
             ConnectFlags { password: some("hunter2"), ..flags() },
-            "--password is given without a user",
+            "--password is set without a user",
             "--user NAME",
         ),
-        (ConnectFlags { seed: some("hunter2"), ..flags() }, "--seed is given without a JWT", "--nkey"),
-        (ConnectFlags { tlscert: Some("/c".into()), ..flags() }, "--tlscert is given without", "--tlskey"),
-        (ConnectFlags { tlskey: Some("/k".into()), ..flags() }, "--tlskey is given without", "--tlscert"),
+        (ConnectFlags { seed: some("hunter2"), ..flags() }, "--seed is set without a JWT", "--nkey"),
+        (ConnectFlags { tlscert: Some("/c".into()), ..flags() }, "--tlscert is set without", "--tlskey"),
+        (ConnectFlags { tlskey: Some("/k".into()), ..flags() }, "--tlskey is set without", "--tlscert"),
         (
             ConnectFlags { inbox_prefix: Some("a.*".into()), ..flags() },
             "--inbox-prefix is not a valid",

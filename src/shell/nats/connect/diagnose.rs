@@ -307,7 +307,7 @@ fn io_failure(
         Some(io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe)
             if wants_tls =>
         {
-            let hint = "check the server's log, because it may have TLS disabled or require a client \
+            let hint = "check the server's log, because it may not use TLS, or may require a client \
                 certificate (--tlscert and --tlskey)";
             Failure::new(FailureKind::Tls, format!("{url}: the server aborted the TLS handshake"), hint)
         }

@@ -161,7 +161,7 @@ mod tests {
             (ca(&key), Some("key.pem contains no certificate")),
             (pair(&text, &key), Some("text.pem contains no certificate")),
             (pair(&cert, &text), Some("text.pem contains no private key")),
-            (pair(&cert, &other), Some("cert.pem does not belong to the private key")),
+            (pair(&cert, &other), Some("cert.pem does not match the private key")),
         ] {
             let outcome = load(&tls).await;
             assert_eq!(outcome.is_ok(), wanted.is_none(), "{tls:?}: {outcome:?}");
