@@ -146,7 +146,7 @@ async fn changes_of_leader_run_and_size_are_told_and_a_rolling_restart_by_defaul
     watch.expect_peer(&follower, State::Firing).await;
     cluster.peer_remove(&follower).await.unwrap();
     let smaller = expect(&mut watch, "META_007", State::Firing).await.event;
-    assert_eq!(smaller.summary, "c1: meta group default has 2 peers, it had 3 before.");
+    assert_eq!(smaller.summary, "c1: meta group default has 2 peers, down from 3.");
     let because = smaller.cause.unwrap().because;
     assert_eq!(because, [format!("{follower} was removed while it was down")]);
     watch.stop().await;
@@ -166,7 +166,7 @@ async fn a_member_of_another_version_is_told() {
     let reported = expect(&mut watch, "SERVER_002", State::Firing).await.event;
     assert_eq!(reported.peer.and_then(|peer| peer.name).as_deref(), Some("s3"));
     assert!(
-        reported.summary.starts_with(&format!("c1: s3 runs nats-server {other}, its group ")),
+        reported.summary.starts_with(&format!("c1: s3 is running nats-server {other} instead of ")),
         "{}",
         reported.summary
     );

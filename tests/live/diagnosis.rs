@@ -50,7 +50,7 @@ async fn what_the_leader_knows_of_a_frozen_follower_follows_the_alert() {
         let said = &update.event.diagnosis[0];
         assert_eq!((said.server.as_str(), said.asked.as_str()), (leader.as_str(), "RAFTZ"));
         assert!(said.says.starts_with(&format!("last saw {follower} ")), "{said:?}");
-        assert!(update.description.ends_with(&format!("; {leader} says: {}", said.says)), "{update:?}");
+        assert!(update.description.ends_with(&format!(". {leader} says: {}", said.says)), "{update:?}");
         let after = update.at.duration_since(firing.at);
         assert!(after < Duration::from_secs(3), "it took {after:?}");
     }
@@ -92,7 +92,7 @@ async fn a_server_that_comes_back_without_jetstream_says_itself_why() {
     let update = watch.expect("the diagnosis", |event| event.reason == Reason::Diagnosed).await;
     let said = &update.event.diagnosis[0];
     assert_eq!((said.server.as_str(), said.asked.as_str()), (follower.as_str(), "HEALTHZ"));
-    assert!(said.says.contains("its configuration has no JetStream"), "{said:?}");
+    assert!(said.says.contains("JetStream is not enabled in its configuration"), "{said:?}");
     if update.event.state != State::Firing {
         let firing = watch.expect_peer(&follower, State::Firing).await;
         assert_eq!(firing.event.diagnosis, update.event.diagnosis, "later events keep it");

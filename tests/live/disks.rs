@@ -65,7 +65,7 @@ async fn a_server_that_runs_without_routes_is_not_left_as_crashed() {
     watch.expect_status(Status::Ok).await;
     let victim = cluster.follower("").await.unwrap();
     cluster.routes(&victim, Mode::Reset);
-    let headline = format!("{victim} runs, but has no routes to the other servers");
+    let headline = format!("{victim} is running, but has no routes to the other servers");
     let event = watch.expect(&headline, |event| event.summary.contains(&headline)).await.event;
     assert_eq!((event.state, event.cause.unwrap().kind), (State::Firing, CauseKind::PartlyCutOff));
     assert_eq!(checked(&cluster, &cluster.urls()).await, [headline]);
@@ -113,7 +113,7 @@ async fn a_check_waits_until_a_peer_that_the_leader_does_not_hear_is_offline() {
     watch.expect_status(Status::Ok).await;
     cluster.hold_messages(&victim, &leader);
     watch.expect_peer(&victim, State::Suspected).await;
-    let headline = format!("{victim} runs, but the leader has lost contact with it");
+    let headline = format!("{victim} is running, but the leader has lost contact with it");
     assert!(checked(&cluster, &through).await.contains(&headline));
     watch.expect(&headline, |event| event.state == State::Firing && event.summary.contains(&headline)).await;
 }

@@ -60,7 +60,7 @@ async fn the_third_crash_is_a_loop() {
     }
     let event = expect(&mut watch, "META_103", State::Firing).await;
     assert_eq!(event.severity, Severity::Critical);
-    assert!(event.summary.contains(&format!(": {victim} is in a crash loop: 3 unannounced")), "{event:?}");
+    assert!(event.summary.contains(&format!(": {victim} is in a crash loop: 3 unexpected")), "{event:?}");
     super::service::assets::check_crash_loop(&mut cluster, &victim).await;
 }
 
@@ -227,7 +227,7 @@ async fn a_sidecar_that_dies_with_its_server_counts_the_crashes_and_no_orderly_s
     }
     watch.expect_heartbeat("a loop", |beat| has_open(beat, "META_103")).await;
     let event = expect(&mut watch, "META_103", State::Firing).await;
-    assert!(event.summary.contains(&format!(": {own} is in a crash loop: 3 unannounced")), "{event:?}");
+    assert!(event.summary.contains(&format!(": {own} is in a crash loop: 3 unexpected")), "{event:?}");
 }
 
 #[tokio::test]

@@ -73,7 +73,7 @@ impl PeerAdviceInput<'_> {
 
     fn restart_after_removal(&self) -> Advice {
         let shown = self.shown();
-        say(format!("{shown} was removed from the meta group, so {}", rejoin("it")))
+        say(format!("the removal has disabled JetStream on {shown}, but {}", rejoin("it")))
     }
 
     fn configure(&self) -> Advice {

@@ -123,7 +123,7 @@ pub(super) fn share(
         let full = growth.map(|growth| human_duration(growth.time_for(storage_limit.bytes - stored)));
         let when = full.map_or_else(String::new, |full| format!(", full in {full} at this rate"));
         let words =
-            format!("{} has used {value} % of {}, {used} of {all}{when}", peer.label(), storage_limit.called);
+            format!("{} has used {value}% of {}, {used} of {all}{when}", peer.label(), storage_limit.called);
         let mut because = vec![format!("it stores {used} of {all}")];
         because.extend(growth.map(|growth| {
             format!("it grew by {} in {}", bytes(growth.bytes), human_duration(growth.within))

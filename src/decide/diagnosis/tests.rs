@@ -138,7 +138,7 @@ fn a_frozen_peer_is_asked_about_once_and_the_answer_is_an_update() {
         [Diagnosis { server: "s1".into(), asked: "RAFTZ".into(), says, kind: None, missing: Vec::new() }]
     );
     let description = reported.details().description.unwrap();
-    assert!(description.ends_with("; s1 says: last saw s3 12 s ago"), "{description}");
+    assert!(description.ends_with(". s1 says: last saw s3 12 s ago"), "{description}");
     assert_eq!(reported.subject, "metawatch.alert.META_001.default.s3.firing");
     assert!(watch.answer(&follow_up, &[leader_saw_s3("12.9s")], &later).is_empty(), "nothing new");
     let mut resolved = Vec::new();
@@ -201,7 +201,7 @@ fn a_server_without_jetstream_is_asked_itself_at_the_first_suspicion() {
     let event = &events[0].event;
     assert_eq!((event.state, event.reason), (State::Suspected, Reason::Diagnosed));
     let description = events[0].details().description.unwrap();
-    assert!(description.ends_with("; s3 says: JetStream not \\u{1b}[31menabled"), "{description}");
+    assert!(description.ends_with(". s3 says: JetStream not \\u{1b}[31menabled"), "{description}");
     let well = (health.clone(), envelope("s3", r#""data":{"status":"ok","status_code":200}"#));
     let mut replies = Replies::default();
     replies.receive(&well.0, well.1.as_bytes());

@@ -337,27 +337,27 @@ fn answers_that_cannot_all_be_one_servers_are_told_in_whatever_order_they_come()
         // A repeated or later equal answer is no contradiction.
         (vec![member.clone()], "", 1),
         (vec![said("NA", 9, "c1", MEMBER)], "", 1),
-        (vec![said("NA", 9, "c1", OTHER)], "s1 (NA) gave two different answers to one request", 1),
-        (vec![said("NA", 1, "c1", OTHER)], "s1 (NA) gave two different answers to one request", 1),
+        (vec![said("NA", 9, "c1", OTHER)], "s1 (NA) sent two different responses to one request", 1),
+        (vec![said("NA", 1, "c1", OTHER)], "s1 (NA) sent two different responses to one request", 1),
         (
             vec![said("NA", 9, "c1", OTHER), said("NA", 5, "c1", MEMBER)],
-            "s1 (NA) gave two different answers to one request",
+            "s1 (NA) sent two different responses to one request",
             2,
         ),
-        (vec![said("NA", 1, "c2", MEMBER)], "s1 (NA) gave two different answers to one request", 1),
-        (vec![said("NA", 2, "c1", "[]")], "s1 (NA) gave two different answers to one request", 0),
+        (vec![said("NA", 1, "c2", MEMBER)], "s1 (NA) sent two different responses to one request", 1),
+        (vec![said("NA", 2, "c1", "[]")], "s1 (NA) sent two different responses to one request", 0),
         // Servers of different clusters can share a name, servers of one cluster cannot.
         (vec![said("NB", 1, "leaf", ALONE)], "", 0),
         (vec![said("NB", 1, "", ALONE)], "", 0),
         (
             vec![said("NB", 1, "c1", ALONE)],
-            "servers with different JetStream states answer as s1 (NA, NB)",
+            "servers with different JetStream states are responding as s1 (NA, NB)",
             0,
         ),
         (
             vec![said("NB", 1, "c1", OFF), said("NB", 2, "c1", ALONE)],
-            "s1 (NB) gave two different answers to one request, servers with different JetStream states \
-             answer as s1 (NA, NB)",
+            "s1 (NB) sent two different responses to one request, servers with different JetStream states \
+             are responding as s1 (NA, NB)",
             1,
         ),
         // Two members with the same name are reported elsewhere, where the group is known.

@@ -72,22 +72,26 @@ macro_rules! words {
     };
 }
 
+// Some alternatives match the wording of earlier releases, whose events are checked too.
 words! {
-    PEER_REMOVE = r"peer-remove|SERVER\.REMOVE|remove (its|the) peer";
+    PEER_REMOVE = r"peer-remove|SERVER\.REMOVE|remove (its|this) peer";
     NO_REMOVAL = r"(do not|never|don't) remove (a |any |the )?peers?\b";
-    QUORUM_LOST = r"lost its quorum|quorum (of \d+ )?is lost|JetStream API (does not work|down)";
-    TOO_FEW = r"lost its quorum|quorum (of \d+ )?is lost|quorum lost(\.|, JetStream)";
+    QUORUM_LOST = r"lost its quorum|quorum (of \d+ )?is lost|JetStream API (does not work|(is )?down)";
+    TOO_FEW = r"lost its quorum|quorum (of \d+ )?is lost|below the quorum|quorum lost(\.|, JetStream)";
     ONLINE = r"(\d+) of (\d+) (?:meta )?(?:peers|members) (?:are )?online";
-    ANSWERING = r"(\d+) of (\d+) (?:meta )?(?:peers|members) (?:are )?answer(?:ing)?\b";
+    ANSWERING = r"(\d+) of (\d+) (?:meta )?(?:peers|members) (?:are )?(?:answer(?:ing)?|responding)\b";
     QUORUM = r"\bquorum (?:is |of )?(\d+)";
-    FAILURES = r"\b(no|\d+|the next) failures? (?:left|stops)";
-    NO_ANNOUNCEMENT = r"without an? (?:announcement|word)|did not announce|announced nothing";
-    NO_ROUTE = r"(?:no server(?: of its cluster)?|nobody) has a route|every route to it closed";
-    STUCK = r"answers STATSZ|takes part|monitoring is stuck";
+    FAILURES = r"\b(no|\d+|the next|one more) failures?(?: left| stops| would take|[.,;]|$)";
+    NO_ANNOUNCEMENT = r"without an announcement|did not announce|with no shutdown event|no shutdown event was";
+    ANNOUNCED = r"it (?:announced (?:its stop|a shutdown)|sent a shutdown event|entered lame duck mode)";
+    REPORTED_EARLIER = r"the cause that was reported first|this cause was reported earlier";
+    SILENT = r"it does not answer|did not (?:answer|respond)|it is not responding";
+    NO_ROUTE = r"(?:no server(?: (?:of|in) its cluster)?|nobody) has a route|(?:route to it|its routes) closed";
+    STUCK = r"(?:answers|responds to) STATSZ|takes part|active in the meta group|monitoring is stuck";
     NEVER_HEARD = r"(?:ever|never) heard of it|never seen";
     NO_LEADER = r"nobody leads|no (meta )?leader|electing a|no member (?:leads|has claimed)";
-    LED_BY = r"\bled by (\S+)";
-    BRING_BACK = r"bring back ([^:|]*)";
+    LED_BY = r"(?:\bled by|, leader) (\S+)";
+    BRING_BACK = r"bring back (.*?)(?:\. |[:|]|$)";
 }
 
 fn says(text: &str, words: &Regex) -> bool {
@@ -213,8 +217,13 @@ fn start_of_one_that_answers(answer: &Answer, truth: Option<&Truth>) -> Option<&
 fn start_of_a_server_named_by_an_id(answer: &Answer, _: Option<&Truth>) -> Option<&'static str> {
     let id = answer.id.as_ref().filter(|_| answer.name.is_none())?;
     let named = answer.advice.iter().filter(|advice| !says(advice, &PEER_REMOVE));
-    let forms =
-        [format!("named {id}"), format!("start {id}"), format!("process of {id}"), format!("log of {id}")];
+    let forms = [
+        format!("named {id}"),
+        format!("start {id}"),
+        format!("process of {id}"),
+        format!("log of {id}"),
+        format!("logs on {id}"),
+    ];
     let found = named.into_iter().any(|advice| forms.iter().any(|form| advice.contains(form)));
     found.then_some("a peer id is no name of a server")
 }
@@ -237,7 +246,7 @@ fn crashed_beside_an_announcement(answer: &Answer, _: Option<&Truth>) -> Option<
 fn no_announcement_beside_one(answer: &Answer, _: Option<&Truth>) -> Option<&'static str> {
     let text = answer.text();
     let announced = answer.evidence.as_ref().is_some_and(|evidence| evidence.announced.is_some())
-        || text.contains("it announced its stop");
+        || says(&text, &ANNOUNCED);
     (announced && says(&text, &NO_ANNOUNCEMENT)).then_some("it announced its stop, and did not")
 }
 
@@ -254,7 +263,7 @@ fn no_announcement_while_we_were_blind(answer: &Answer, truth: Option<&Truth>) -
 fn routes_without_a_witness_of_its_cluster(answer: &Answer, truth: Option<&Truth>) -> Option<&'static str> {
     let (evidence, truth) = (answer.evidence.as_ref()?, truth?);
     let text = answer.text();
-    let told_before = text.contains("the cause that was reported first");
+    let told_before = says(&text, &REPORTED_EARLIER);
     let claims = answer.cause == "crashed" || says(&text, &NO_ROUTE);
     let own = answer.name.as_ref().and_then(|name| truth.clusters.get(&answer.server(name)));
     // The cluster of a peer that has never answered is only known from its routes.
@@ -278,7 +287,7 @@ fn never_heard_beside_a_contact(answer: &Answer, _: Option<&Truth>) -> Option<&'
 }
 
 fn silent_beside_an_answer(answer: &Answer, truth: Option<&Truth>) -> Option<&'static str> {
-    let silent = answer.summary.contains("it does not answer") || answer.summary.contains("did not answer");
+    let silent = says(&answer.summary, &SILENT);
     (stands(answer) && silent && answers(answer, truth)).then_some("it does not answer, and does")
 }
 
@@ -291,8 +300,9 @@ fn none_answered_beside_an_announcement(answer: &Answer, _: Option<&Truth>) -> O
 fn leader_beside_none(answer: &Answer, _: Option<&Truth>) -> Option<&'static str> {
     let leader = answer.group.as_ref().and_then(|group| group.leader.as_ref());
     let none_said = stands(answer) && says(&answer.summary, &NO_LEADER);
-    let said =
-        LED_BY.captures(&answer.summary).map(|found| found[1].trim_end_matches([':', ',', ';']).to_owned());
+    let said = LED_BY
+        .captures(&answer.summary)
+        .map(|found| found[1].trim_end_matches([':', ',', ';', '.']).to_owned());
     let wrong = (leader.is_some() && none_said)
         || said.is_some_and(|said| leader.is_none_or(|leader| *leader != said));
     wrong.then_some("somebody leads, and nobody or another one does")

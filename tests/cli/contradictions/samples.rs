@@ -67,9 +67,9 @@ fn what_contradicts_the_truth_is_found() {
     assert_eq!(found(&[], &answers), ["it is to be started, and answers as a member"]);
     let restart = [("/advice", json!([{"do": "restart s1, so that it asks to join again"}]))];
     assert_eq!(found(&restart, &answers), Vec::<String>::new());
-    let silent = [restart[0].clone(), ("/summary", json!("s1 may be offline (it does not answer)"))];
+    let silent = [restart[0].clone(), ("/summary", json!("s1 may be offline (it is not responding)"))];
     assert_eq!(found(&silent, &answers), ["it does not answer, and does"]);
-    let removes = "if it never comes back, remove its peer: it is shut out for 5 minutes";
+    let removes = "if it never comes back, remove this peer: it is shut out for 5 minutes";
     let removes =
         [("/advice", json!([{"do": removes, "command": "nats server cluster peer-remove k2My6qdB"}]))];
     assert_eq!(found(&removes, &answers), ["peer-remove is advised for one that answers as a member"]);
@@ -98,6 +98,6 @@ fn a_report_that_contradicts_itself_is_found() {
     assert_eq!(with("/status", json!("OK")), 1);
     assert_eq!(with("/groups/0/offline", json!(0)), 1);
     assert_eq!(with("/groups/0/online", json!(3)), 2, "all are online, and failures_left does not add up");
-    let removed = "if it never comes back, remove its peer: it is shut out for 5 minutes";
+    let removed = "if it never comes back, remove this peer: it is shut out for 5 minutes";
     assert_eq!(with("/findings/0/advice", json!([{"do": removed}, {"do": "do not remove peers now"}])), 2);
 }

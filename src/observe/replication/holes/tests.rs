@@ -375,8 +375,8 @@ fn a_gap_in_one_of_five_replicas_blocks_every_stop_but_its_own() {
     assert_eq!(allowed, [2, 6]);
     let text = StopReport::new(&stop(5), &ask(&cluster, &stop(5))).text();
     for part in [
-        "NOT OK to stop s5: 1 stream could elect a replica that lacks messages\n",
-        "(s2 lacks 83 messages that another replica has)",
+        "NOT OK to stop s5: 1 stream could elect a leader that is missing messages\n",
+        "(s2 is missing 83 messages that another replica has)",
         "explain rebuild",
         "MESSAGES CAN BE LOST",
     ] {
@@ -396,7 +396,9 @@ fn differing_replicas_take_one_line() {
     let text = StopReport::new(&stop, &ask(&cluster, &stop)).text();
     let lines: Vec<&str> = text.lines().filter(|line| line.contains("differ")).collect();
     assert!(
-        lines.len() == 1 && lines[0].contains("APP/E and 2 more") && lines[0].contains("blocks nothing"),
+        lines.len() == 1
+            && lines[0].contains("APP/E and 2 more")
+            && lines[0].contains("does not block the stop"),
         "{text}"
     );
 }
