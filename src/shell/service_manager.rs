@@ -194,7 +194,7 @@ mod tests {
 
     #[test]
     fn a_status_names_variables_and_keeps_its_hint_behind_any_number_of_servers() {
-        let message = "nats://ä:4222 refuses the user and the password; ".repeat(40);
+        let message = "nats://ä:4222 rejected the user name or password; ".repeat(40);
         let failure =
             Failure::new(FailureKind::Credentials, message, "check --user and --inbox-prefix, or so");
         let status = failure_status(&failure);

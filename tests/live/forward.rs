@@ -37,7 +37,7 @@ async fn a_test_takes_the_way_of_a_real_alert_and_tells_which_receiver_does_not_
     let out = String::from_utf8_lossy(&output.stdout);
     let err = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{out}{err}");
-    assert!(out.contains("accepts alerts") && err.contains("it answers 404"), "{out}{err}");
+    assert!(out.contains("accepted the test alert") && err.contains("HTTP 404"), "{out}{err}");
     let (head, alerts) = accepting.sent(1).await.remove(0);
     assert!(head.starts_with("post /api/v2/alerts "), "{head}");
     assert_eq!(alerts[0]["labels"]["alertname"], "META_001", "{alerts:#}");
@@ -55,7 +55,7 @@ async fn no_pings_without_heartbeat_permission() {
         [pager.listen().await, switch.listen().await].map(|address| format!("http://{address}/"));
     let credentials = [("NATS_USER", "alerts"), ("NATS_PASSWORD", "alerts")];
     let forwarder = Forwarder::start_in(&cluster, &["--webhook", &hook, "--ping-url", &ping], &credentials);
-    forwarder.says("pings stop: this user may not subscribe to heartbeats").await;
+    forwarder.says("pausing pings: this user has no permission to subscribe to heartbeats").await;
     publish(&cluster, &event(1, "firing")).await;
     assert_eq!(pager.sent(1).await[0].1["state"], "firing");
     forwarder.stop().await;
@@ -106,7 +106,7 @@ async fn a_receiver_is_trusted_only_with_its_authority_and_a_slow_one_is_not_wai
     publish(&cluster, &event(1, "firing")).await;
     assert_eq!(mock.sent(1).await.len(), 1);
     untrusting.says("TLS: invalid peer certificate").await;
-    trusting.says("no answer within 10 s").await;
+    trusting.says("no response within 10 s").await;
     receivers::check_authorities(&hook, &ca).await;
     receivers::check_proxy(&address.to_string(), &ca).await;
 }
@@ -223,5 +223,5 @@ async fn a_crash_is_at_the_real_alertmanager_within_seconds_and_so_is_a_dead_wat
     alertmanager.wait("MetawatchQuiet", "critical", false).await;
     cluster.boot(&follower).unwrap();
     alertmanager.wait("META_001", "critical", false).await;
-    assert!(!forwarder.log().contains("WARN metawatch is"), "{}", forwarder.log());
+    assert!(!forwarder.log().contains("rejected alert"), "{}", forwarder.log());
 }

@@ -20,7 +20,7 @@ async fn a_receiver_that_is_away_gets_everything_in_order_although_the_forwarder
     let forwarder = Forwarder::start(&cluster, &flags);
     forwarder.says("forwarding to webhook http").await;
     publish(&cluster, &event(1, "suspected")).await;
-    forwarder.says("it cannot be reached").await;
+    forwarder.says("queued: cannot connect").await;
     wait_until(|| std::fs::read_to_string(&state).is_ok_and(|text| text.contains("suspected"))).await;
     forwarder.kill().await;
 
@@ -100,7 +100,7 @@ async fn the_real_alertmanager_takes_events_with_odd_times_names_and_lengths() {
         assert!(alert["startsAt"].as_str().unwrap() < "2100", "{alert:#}");
     }
     assert!(
-        !forwarder.log().contains("refuses") && !forwarder.log().contains("does not accept alerts"),
+        !forwarder.log().contains("rejected alert") && !forwarder.log().contains("is not accepting alerts"),
         "{}",
         forwarder.log()
     );
@@ -118,7 +118,7 @@ async fn the_queue_in_the_default_file_survives_a_change_of_the_receivers_and_th
     let forwarder = Forwarder::start_in(&cluster, &["--webhook", &old], &home);
     forwarder.says("forwarding to webhook http").await;
     publish(&cluster, &event(1, "firing")).await;
-    forwarder.says("it cannot be reached").await;
+    forwarder.says("queued: cannot connect").await;
     forwarder.stop().await;
     let forwarder = Forwarder::start_in(&cluster, &["--webhook", &new, "--webhook", &old], &home);
     forwarder.says("forwarding to webhook http").await;

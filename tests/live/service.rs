@@ -190,6 +190,6 @@ async fn without_the_right_to_offer_the_service_the_watching_goes_on() {
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
     watch.expect_status(Status::Ok).await;
     let said = |word: &str| sidecar.log().lines().filter(|line| line.contains(word)).count();
-    assert_eq!(said("parts of the micro service are not offered"), 1, "{}", sidecar.log());
+    assert_eq!(said("some endpoints of the micro service are unavailable"), 1, "{}", sidecar.log());
     assert_eq!(said("allow_responses"), 1, "with a hint: {}", sidecar.log());
 }

@@ -177,7 +177,7 @@ async fn a_damaged_state_file_is_set_aside_with_a_word_and_watching_starts_anew(
     let sidecar = alone(&cluster);
     watch.expect_status(Status::Ok).await;
     let log = sidecar.log();
-    assert!(log.contains("was not written by metawatch: it is set aside"), "{log}");
+    assert!(log.contains("was not written by metawatch. It has been moved aside"), "{log}");
     assert_eq!(
         std::fs::read_to_string(cluster.folder().join("alone.state.set-aside-1")).unwrap(),
         "not a state file\n"

@@ -76,7 +76,7 @@ fn a_watcher_without_a_server_asks_for_time_on_a_socket_with_a_path_and_on_an_ab
     ] {
         let mut manager = Manager::new(&address);
         let mut watcher = alone(&socket);
-        manager.receive("STATUS=looking for a server");
+        manager.receive("STATUS=connecting to NATS");
         assert!(manager.has_heard("EXTEND_TIMEOUT_USEC=30000000"), "{:?}", manager.heard);
         // It asks for more time again, and is not ready. The watchdog of the shipped unit runs already.
         manager.receive("EXTEND_TIMEOUT_USEC=");
@@ -93,7 +93,7 @@ async fn the_status_of_both_services_says_which_login_to_correct() {
     std::fs::write(&empty, "\n").unwrap();
     let wrong = [("METAWATCH_USER", "admin"), ("METAWATCH_PASSWORD", "wrong")];
     for (number, (login, words)) in
-        [(&wrong[..], "refuses the user"), (&[], "no credentials are given")].iter().enumerate()
+        [(&wrong[..], "rejected the user"), (&[], "no credentials are set")].iter().enumerate()
     {
         for command in ["run", "forward"] {
             let path = cluster.folder().join(format!("{command}-{number}"));
@@ -184,9 +184,9 @@ async fn it_is_ready_after_a_whole_epoch_and_feeds_the_watchdog_also_when_all_se
     manager.receive("READY=1");
     // When it is ready, it has information about the servers.
     manager.receive("WATCHDOG=1");
-    assert!(manager.heard.iter().any(|line| line.contains("servers answered")), "{:?}", manager.heard);
+    assert!(manager.heard.iter().any(|line| line.contains("servers responded")), "{:?}", manager.heard);
     manager.passed = 0;
-    manager.receive("STATUS=ok: 3 of 3 servers answered");
+    manager.receive("STATUS=ok: 3 of 3 servers responded");
     for name in cluster.names() {
         cluster.kill(&name).unwrap();
     }

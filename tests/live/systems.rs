@@ -55,7 +55,7 @@ async fn one_systems_health_ends_no_incident_of_the_other() {
     let ours = watch.expect_heartbeat("ours", by("here")).await.system.expect("a system");
     let theirs = watch.expect_heartbeat("theirs", by("there")).await.system.expect("a system");
     assert_ne!(ours, theirs);
-    wait("both are told", || said("err").contains("arrive together with those of the system")).await;
+    wait("both are told", || said("err").contains("receiving heartbeats from both")).await;
     let follower = here.follower("").await.unwrap();
     here.stop(&follower).await.unwrap();
     let firing = watch.expect_peer(&follower, State::Firing).await;
@@ -64,7 +64,7 @@ async fn one_systems_health_ends_no_incident_of_the_other() {
     // Our watcher is silent, and theirs reports no problem. This must not end our incident.
     own.kill().unwrap();
     let quiet =
-        format!("no watcher is running, or its heartbeats do not reach this subscriber (system {ours})");
+        format!("no watcher is running, or its heartbeats are not reaching this subscriber (system {ours})");
     wait("the quiet is told", || said("err").contains(&quiet)).await;
     for _ in 0..5 {
         watch.expect_heartbeat("theirs", by("there")).await;
@@ -107,10 +107,10 @@ async fn two_watchers_of_one_system_that_cannot_hear_each_other_are_told() {
     let second = watch.expect_heartbeat("the other", by("other")).await;
     assert!(first.system.is_some() && first.system == second.system, "{first:?} {second:?}");
     wait("both are told", || {
-        said("err").contains("are both active for the same system and do not hear each other")
+        said("err").contains("are both active for the same system and cannot reach each other")
     })
     .await;
-    assert_eq!(said("err").matches("do not hear each other").count(), 1, "{}", said("err"));
+    assert_eq!(said("err").matches("cannot reach each other").count(), 1, "{}", said("err"));
     // Both publish the fault, each with its own incident and its own end.
     let follower = cluster.follower("").await.unwrap();
     cluster.stop(&follower).await.unwrap();

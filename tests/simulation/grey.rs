@@ -145,9 +145,9 @@ fn a_server_without_routes_does_not_accuse_the_others() {
 
         story.lasts(20..=30, "");
         let outcome = story.play();
-        outcome.ends_with("META_006", "has no routes and may be the one that is cut off");
+        outcome.ends_with("META_006", "has no routes and may itself be partitioned");
         outcome.ends_with("META_006", &format!("{own} has no routes"));
-        outcome.never_says(&["crashed", "API does not work", "cluster rescue"]);
+        outcome.never_says(&["crashed", "so the JetStream API is down", "cluster rescue"]);
         for other in others {
             outcome.never_says(&[&format!("META_001 {other} firing")]);
         }

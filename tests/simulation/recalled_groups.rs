@@ -68,7 +68,7 @@ fn namesake_is_not_a_peer_without_jetstream() {
 const HUB: &str = "group h1 h2 h3 leader h1 version 2.15 domain hub cluster hub";
 const EDGE: &str = "group e1 e2 e3 leader e1 version 2.15 domain edge cluster edge";
 const EDGE_WITHOUT_DOMAIN: &str = "group e1 e2 e3 leader e1 version 2.15 cluster edge";
-const EDGE_IS_LOST: &str = "all 3 servers of cluster edge are unreachable";
+const EDGE_IS_LOST: &str = "all 3 servers in cluster edge are unreachable";
 const DAY: u64 = 86_400;
 
 /// Two sites, and a watcher that has seen both of them healthy.

@@ -47,7 +47,7 @@ def the_image_pages(site):
     images = machine.run("docker images --format '{{.Repository}}:{{.Tag}}'").split()
     assert len([image for image in images if "metawatch" in image]) == 1, images
     listen = "docker exec metawatch /metawatch listen --heartbeats --for 3s"
-    until("a heartbeat", lambda: "3 of 3 meta peers online" in machine.output(listen))
+    until("a heartbeat", lambda: "3 of 3 peers online" in machine.output(listen))
     site.crash_server("s3")
     site.post("a page", since, check="META_001", state="firing", severity="critical")
     assert machine.run("docker stop metawatch metawatch-forward >/dev/null; docker wait metawatch metawatch-forward") == "0\n0"
@@ -59,7 +59,7 @@ def compose_pages(site):
     machine.run("systemctl stop nats-server")
     site.type(commands("Try it with Compose")[0].replace(" up", " up --detach"))
     listen = f"{COMPOSE} exec metawatch /metawatch listen --heartbeats --for 3s"
-    until("a heartbeat", lambda: "3 of 3 meta peers online" in machine.output(listen))
+    until("a heartbeat", lambda: "3 of 3 peers online" in machine.output(listen))
     query = "curl --silent 'http://127.0.0.1:9090/api/v1/query?query=up==1'"
     until("a scrape", lambda: json.loads(machine.output(query) or "{}").get("data", {}).get("result"))
     machine.run("curl --fail --silent http://127.0.0.1:7778/readyz")

@@ -28,7 +28,7 @@ def says(site, unit, words):
 
 
 def healthy(site):
-    says(site, "metawatch", "ok: 3 of 3 servers answered")
+    says(site, "metawatch", "ok: 3 of 3 servers responded")
     says(site, "metawatch-forward", "forwarding to webhook")
 
 
@@ -45,7 +45,7 @@ def from_the_package_to_a_test_page(site):
     began, (setup, test) = time.monotonic(), commands("Debian and Ubuntu")[:2]
     site.will_edit(SERVER=SERVERS, WEBHOOK=PAGER, SYSTEM="prod", **LOGIN)
     said = site.type(setup + test)
-    assert "the setup is valid" in said and site.pages(0), said
+    assert "the configuration is valid" in said and site.pages(0), said
     print(f"  {len((setup + test).splitlines())} commands, {time.monotonic() - began:.0f} s", flush=True)
     assert site.machine.run(f"stat --format='%a %U' {SETTINGS}") == "600 root"
     files = site.machine.run("dpkg --listfiles metawatch")
@@ -106,7 +106,7 @@ def is_about_the_former_leader(page):
 def a_wrong_login_is_named_and_restarts_nothing(site):
     reconfigure(site, PASSWORD="wrong")
     for unit in UNITS:
-        says(site, unit, "refuses the user and the password")
+        says(site, unit, "rejected the user name or password")
         says(site, unit, "check METAWATCH_USER and METAWATCH_PASSWORD")
         assert show(site, unit, "NRestarts") == "0"
     reconfigure(site, **LOGIN)
@@ -128,8 +128,8 @@ def nothing_starts_without_a_login(site):
     began = time.monotonic()
     reconfigure(site, WEBHOOK=PAGER)
     for unit in UNITS:
-        says(site, unit, "no credentials are given")
-        says(site, unit, "give METAWATCH_USER and METAWATCH_PASSWORD")
+        says(site, unit, "no credentials are set")
+        says(site, unit, "set METAWATCH_USER and METAWATCH_PASSWORD")
     until("two restarts", lambda: max(int(show(site, unit, "NRestarts")) for unit in UNITS) >= 2)
     assert time.monotonic() - began >= 20
     site.type(PURGE)
@@ -146,7 +146,7 @@ def an_upgrade_keeps_settings_and_open_incidents(site):
     machine.write("/etc/metawatch/forward.environment", f"METAWATCH_WEBHOOK={PAGER}\n", 0o600)
     site.will_edit(SERVER=SERVERS, **LOGIN)
     site.type(commands("Debian and Ubuntu")[0].split("\n", 1)[1])
-    says(site, "metawatch", "ok: 3 of 3 servers answered")
+    says(site, "metawatch", "ok: 3 of 3 servers responded")
     since, settings = len(site.posts), machine.file(SETTINGS).read_text()
     site.crash_server("s3")
     page = site.post("a page", since, check="META_001", state="firing", severity="critical")

@@ -170,7 +170,7 @@ mod tests {
             ("[\n\n\"{{ sumary }}\"]", "line 3: undefined value"),
             ("[\n{{ sumary | tojson }}]", "line 2: undefined value"),
             ("[{% if state == 'resolved' %}\n{{ 1 | nope }}{% endif %}]", "line 2: unknown filter"),
-            ("[\"{{ event.peer.name }}\"]", "tried with missing heartbeats"),
+            ("[\"{{ event.peer.name }}\"]", "when rendering missing heartbeats"),
             ("[\n{{ summary }}]", "not render valid JSON: expected value at line 2 column 1"),
             ("", "renders nothing"),
             ("{{ 'x' * 300000 }}", "more than"),

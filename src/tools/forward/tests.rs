@@ -38,7 +38,7 @@ fn status(code: u16) -> Answer {
 }
 
 fn down() -> Answer {
-    Answer::None("it cannot be reached: connection refused".to_owned())
+    Answer::None("cannot connect (connection refused)".to_owned())
 }
 
 fn at(seconds: u64) -> Stamp {
@@ -297,8 +297,8 @@ fn a_system_with_a_generated_id_is_called_by_its_cluster() {
         }
         let summaries: Vec<_> = stage.posts.iter().map(|(_, post)| Message::of(&post.body).summary).collect();
         let wanted = [
-            "peer-of-a: NATS Offline Replica, firing.",
-            "nobody is watching: no heartbeats arrive from metawatch.",
+            "NATS Offline Replica is firing for peer-of-a.",
+            "monitoring is down. No heartbeats from any watcher.",
         ];
         assert_eq!(summaries, wanted.map(|words| format!("{name}: {words}")));
     }
@@ -407,18 +407,18 @@ fn a_receiver_that_is_down_for_an_hour_gets_everything_in_order_and_is_told_of_o
     assert!((890..910).contains(&tries), "{tries} tries in an hour");
     let reported = |words: &str| stage.lines.iter().filter(|line| line.contains(words)).count();
     assert_eq!(
-        reported("receiver 0 does not accept alerts, so they are queued: it cannot be reached"),
+        reported("receiver 0 is not accepting alerts, so they are queued: cannot connect"),
         1,
         "{:?}",
         stage.lines
     );
     assert_eq!(
-        reported("receiver 2 does not accept alerts, so they are queued: it answers 503"),
+        reported("receiver 2 is not accepting alerts, so they are queued: HTTP 503"),
         1,
         "{:?}",
         stage.lines
     );
-    assert_eq!((reported("accepts alerts again"), stage.lines.len()), (2, 4), "{:?}", stage.lines);
+    assert_eq!((reported("is accepting alerts again"), stage.lines.len()), (2, 4), "{:?}", stage.lines);
     assert!(stage.forward.is_idle(at(stage.now)));
 }
 
@@ -447,7 +447,7 @@ fn a_redirect_and_a_refused_login_are_told_and_nothing_is_posted_elsewhere() {
     for (code, words) in [
         (302, "redirects are not followed"),
         (401, "authentication failed"),
-        (404, "nothing accepts alerts at this address"),
+        (404, "HTTP 404 (check the path"),
     ] {
         for kind in [ReceiverKind::Webhook, ReceiverKind::Alertmanager] {
             let mut stage = Stage::new(&[kind]);
@@ -457,7 +457,7 @@ fn a_redirect_and_a_refused_login_are_told_and_nothing_is_posted_elsewhere() {
             stage.run(1_800, &[&open[0], &open[1]], |_| status(code));
             assert!((440..460).contains(&stage.posts.len()), "{code} {kind:?}: {}", stage.posts.len());
             assert!(stage.lines[0].contains(words), "{:?}", stage.lines);
-            let fault = stage.lines.iter().filter(|line| line.contains("does not accept alerts")).count();
+            let fault = stage.lines.iter().filter(|line| line.contains("is not accepting alerts")).count();
             assert_eq!(fault, 1, "{:?}", stage.lines);
             stage.posts.clear();
             stage.run(2_105, &[&open[0], &open[1]], |_| OK);

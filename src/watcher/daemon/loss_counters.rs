@@ -239,7 +239,7 @@ mod tests {
         }
         let seconds: Vec<i64> = logged.iter().map(|(second, _)| *second).collect();
         assert_eq!(seconds, [0, 60, 120]);
-        assert!(logged[1].1.ends_with("(60 more, 61 in all)"), "{logged:?}");
+        assert!(logged[1].1.ends_with("(60 more, 61 in total)"), "{logged:?}");
         assert_eq!(loss_counters.totals(), BTreeMap::from([("requests".to_owned(), 130)]));
     }
 

@@ -18,8 +18,8 @@ use crate::watcher::election::Role;
 /// Older results are not shown as current. As for heartbeats, the limit is four intervals if that is longer.
 const FRESH: Duration = Duration::from_secs(10);
 /// What to do if the servers answer, and none is in a meta group.
-const NO_GROUP: &str = "metawatch monitors JetStream clusters, not standalone servers. Connect it to a clustered server, or try `metawatch demo`. It keeps polling in case these servers \
-    join a cluster";
+const NO_GROUP: &str = "metawatch monitors JetStream clusters, not standalone servers. Connect it to a \
+    clustered server, or try `metawatch demo`. It keeps polling in case these servers join a cluster";
 
 /// What is remembered for the status page and the metrics.
 #[derive(Clone, Debug)]

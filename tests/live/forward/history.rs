@@ -124,7 +124,7 @@ async fn after_every_watcher_was_killed_in_turn_each_incident_is_listed_once() {
     std::fs::write(&file, &std::fs::read(&file).unwrap()[..500]).unwrap();
     last.again().unwrap();
     assert!(closed(&cluster, &[]).await.iter().all(|one| one["incident"] != ids[0]));
-    assert_eq!(last.log().matches("it is set aside").count(), 1, "only the history: {}", last.log());
+    assert_eq!(last.log().matches("It has been moved aside").count(), 1, "only the history: {}", last.log());
 }
 
 #[tokio::test]

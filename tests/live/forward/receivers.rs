@@ -129,10 +129,10 @@ async fn what_is_wrong_is_told_without_secrets() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), format!("\n\"{SECRET}{{{{ summary | }}}}\"")).unwrap();
     for (flags, words) in [
-        (["--webhook", &hook, "--webhook-header", &header], "it answers 400; it says: invalid_payload"),
+        (["--webhook", &hook, "--webhook-header", &header], "HTTP 400. Response: invalid_payload"),
         (["--pagerduty-url", &url, "--pagerduty", KEY], "invalid_payload"),
         (["--pagerduty-url", &url, "--pagerduty", SECRET], "12 characters instead of 32"),
-        (["--slack", &url, "--slack", &format!("{url}99/{SECRET}")], "invalid port number (address 2)"),
+        (["--slack", &url, "--slack", &format!("{url}99/{SECRET}")], "invalid port number (URL 2)"),
         (["--slack", &url, "--slack", &format!("{hook} x")], "is whitespace"),
         (["--webhook", &url, "--webhook-template", file.path().to_str().unwrap()], "line 2: syntax error"),
         (["--slack", &url, "--webhook-template", "none"], "1 --webhook-template for 0 --webhook"),
@@ -191,4 +191,31 @@ pub(super) async fn check_proxy(address: &str, ca: &Path) {
     let said = try_out(&flags, &variables[..1]).await.unwrap_err();
     assert!(said.contains("through the proxy"), "{said}");
     assert_eq!(try_out(&flags, &variables).await, Ok(()));
+}
+
+#[tokio::test]
+async fn delivery_is_logged_unless_template_renders_nothing() {
+    let cluster = alone(Layout::cluster(1)).await;
+    let (_receiver, url) = vendor(|_| true).await;
+    let template = cluster.folder().join("firing.j2");
+    std::fs::write(&template, "{% if state == 'firing' %}[\"{{ summary }}\"]{% endif %}").unwrap();
+    let flags = [
+        "--webhook",
+        &url,
+        "--webhook-template",
+        template.to_str().unwrap(),
+        "--slack",
+        &url,
+        "--state",
+        "none",
+    ];
+    let forwarder = Forwarder::start(&cluster, &flags);
+    forwarder.says("forwarding to slack").await;
+    publish(&cluster, &event(1, "firing")).await;
+    forwarder.says("delivered a critical alert to webhook").await;
+    forwarder.says("delivered a critical alert to slack").await;
+    publish(&cluster, &event(2, "resolved")).await;
+    forwarder.says("delivered a resolution to slack").await;
+    let log = forwarder.stop().await;
+    assert!(!log.contains("delivered a resolution to webhook"), "{log}");
 }

@@ -126,9 +126,7 @@ async fn the_service_tells_the_impact_and_whether_servers_may_stop() {
     let listed = lists.filter(|request| std::future::ready(request.payload.len() > 2)).count().await;
     assert!((6..40).contains(&listed), "{listed} requests for lists");
     assert_eq!((&answers[2]["servers"], &answers[2]["code"]), (&json!(["s1", "s2"]), &json!(2)));
-    assert!(
-        answers[9]["code"] == 3 && answers[9]["summary"].to_string().contains("the peers are s1, s2, s3")
-    );
+    assert!(answers[9]["code"] == 3 && answers[9]["summary"].to_string().contains("Known peers: s1, s2, s3"));
     let hostile = request(&client, "metawatch.ok-to-stop", json!({"a\r\nb": 1})).await;
     assert_eq!(hostile["error"]["code"], 400, "{hostile:#}");
 

@@ -66,10 +66,10 @@ fn says(story: &Story, who: usize, text: &str) -> bool {
 fn one_whose_connection_is_dead_or_whose_epochs_never_end_resigns_and_says_so() {
     for seed in 0..crate::support::tries(1, 4) {
         let (story, leader) = with_leader(seed, 4 * INTERVAL, |story, at| story.nodes[at].blind = true);
-        assert!(says(&story, leader, "sees no servers"), "{:?}", story.lines);
+        assert!(says(&story, leader, "cannot reach the servers"), "{:?}", story.lines);
         // The timeout of an epoch, two seconds that it may take longer, and the takeover.
         let (story, leader) = with_leader(seed, 9 * INTERVAL, |story, at| story.nodes[at].stuck = true);
-        assert!(says(&story, leader, "sees no servers"), "{:?}", story.lines);
+        assert!(says(&story, leader, "cannot reach the servers"), "{:?}", story.lines);
     }
 }
 
@@ -80,7 +80,7 @@ fn one_whose_disk_hangs_resigns_once_there_is_something_to_save() {
             story.nodes[at].disk_hangs_until = i64::MAX / 2;
             story.set_down("s1", true);
         });
-        assert!(says(&story, leader, "cannot save its state"), "{:?}", story.lines);
+        assert!(says(&story, leader, "or save its state"), "{:?}", story.lines);
     }
 }
 
@@ -109,7 +109,7 @@ fn one_that_may_not_publish_alerts_lets_another_one_do_it() {
             story.set_down("s1", true);
         });
         assert!(!who_told(&story, "s1").is_empty(), "seed {seed}: {}", story.roles());
-        assert!(says(&story, leader, "cannot send alerts"), "{:?}", story.lines);
+        assert!(says(&story, leader, "handing over to another watcher"), "{:?}", story.lines);
         assert!(!says(&story, leader, "lost contact"), "{:?}", story.lines);
     }
 }
@@ -123,7 +123,7 @@ fn where_none_may_publish_alerts_each_tries_and_one_stays_until_another_one_may(
         story.nodes.iter_mut().for_each(|node| node.refused = true);
         story.set_down("s1", true);
         story.calm(15 * INTERVAL);
-        assert!((0..3).all(|at| says(&story, at, "may not publish on")), "{:?}", story.lines);
+        assert!((0..3).all(|at| says(&story, at, "no permission to publish to")), "{:?}", story.lines);
         let active = story.active();
         assert_eq!(active.len(), 1, "seed {seed}: {}", story.roles());
         for _ in 0..150 {
@@ -171,8 +171,9 @@ fn one_that_beats_and_sends_no_heartbeats_is_overtaken_and_that_is_said() {
             story.partitions = true;
         });
         let others = (0..3).filter(|at| *at != leader);
-        let reported =
-            others.filter(|at| says(&story, *at, "sends no heartbeats: another one takes over")).count();
+        let reported = others
+            .filter(|at| says(&story, *at, "is not sending heartbeats, so another will take over"))
+            .count();
         assert!(reported > 0, "{:?}", story.lines);
     }
 }

@@ -66,7 +66,8 @@ fn lost_with_a_server(seed: u64, watchers: usize, known_for: i64) -> (i64, usize
         if let Some((at, who, outgoing)) = story.arrived.iter().find(firing) {
             let peer = outgoing.event.peer.as_ref().expect("a peer");
             assert_eq!(peer.name.as_deref(), Some("s3"), "seed {seed}");
-            let alone = story.lines.iter().find(|(_, line)| line.contains("cannot hear other watchers"));
+            let alone =
+                story.lines.iter().find(|(_, line)| line.contains("cannot communicate with other watchers"));
             assert_eq!(alone, None, "seed {seed}: it hears itself and the others");
             return (at - crashed, *who);
         }

@@ -262,8 +262,8 @@ fn a_blind_watcher_pages_after_a_minute_and_says_why() {
     let without_state = Heartbeat { system: None, ..seeing(&[], &[]) };
     for (blind, words) in [
         (denied, "no permission"),
-        (seeing(&[], &[]), "JetStream is off"),
-        (without_state, "JetStream is off"),
+        (seeing(&[], &[]), "JetStream is disabled"),
+        (without_state, "JetStream is disabled"),
     ] {
         let mut stage = watching();
         stage.reboot(0);

@@ -86,7 +86,11 @@ fn pings_stop_while_a_receiver_fails_and_resume_after_the_repair() {
         assert_eq!(it.pings, [30, 90], "{case}");
         assert_eq!(it.schedule.next_wake(at(400)), None, "a withheld ping must not busy-loop");
         it.run(460, &[&event("a", 1, State::Firing)], |_| OK);
-        assert_eq!((it.pings.len(), it.logged("pings stop"), it.logged("pings resume")), (3, 1, 1), "{case}");
+        assert_eq!(
+            (it.pings.len(), it.logged("pausing pings"), it.logged("resuming pings")),
+            (3, 1, 1),
+            "{case}"
+        );
     }
 }
 
@@ -120,12 +124,12 @@ fn no_pings_while_heartbeats_are_denied() {
     it.run(100, &[], |_| OK);
     it.stage.forward.set_link(LinkState::Lost, at(100));
     it.run(300, &[], |_| OK);
-    assert_eq!((it.pings.len(), it.logged("may not subscribe to heartbeats")), (0, 1));
+    assert_eq!((it.pings.len(), it.logged("no permission to subscribe to heartbeats")), (0, 1));
     assert_eq!(it.schedule.next_wake(at(300)), None, "a withheld ping must not busy-loop");
     it.stage.forward.set_link(LinkState::Up, at(300));
     it.hears_heartbeats = true;
     it.run(310, &[], |_| OK);
-    assert_eq!((it.pings.len(), it.logged("pings resume")), (1, 1));
+    assert_eq!((it.pings.len(), it.logged("resuming pings")), (1, 1));
 }
 
 #[test]
@@ -235,6 +239,6 @@ fn a_failing_ping_service_is_logged_once() {
         .filter_map(|(code, body)| schedule.handle_outcome(&outcome(code, body.as_bytes())));
     assert_eq!(
         lines.map(|line| line.text).collect::<Vec<_>>(),
-        ["service does not accept pings: it has no check with this URL", "service accepts pings again"]
+        ["service is not accepting pings: no check exists for this URL", "service is accepting pings again"]
     );
 }

@@ -23,8 +23,8 @@ fn what_is_refused_is_tried_again_and_holds_up_no_other_incident() {
     stage.post(|_| OK);
     assert_eq!(stage.keys(), ["a.1", "b.1", "a.1", "a.1"]);
     let reported = |words: &str| stage.lines.iter().filter(|line| line.contains(words)).count();
-    assert_eq!(reported("refuses the event a.1 (posted again later): it answers 422"), 1);
-    assert_eq!(reported("accepts alerts again"), 0, "it did all the time: {:?}", stage.lines);
+    assert_eq!(reported("rejected event a.1 (will retry): HTTP 422"), 1);
+    assert_eq!(reported("is accepting alerts again"), 0, "it did all the time: {:?}", stage.lines);
 }
 
 #[test]
@@ -56,8 +56,7 @@ fn a_page_does_not_wait_behind_a_suspicion_that_is_refused_for_ever() {
     assert_eq!(stage.keys(), ["a.1", "a.1", "a.2"], "once more, and then the newer one");
     assert_eq!(stage.posts.last().unwrap().0, 3);
     assert_eq!(stage.forward.waiting(), 0);
-    let replaced =
-        "refuses the event a.1; it is dropped, and the next one of its incident is posted: it answers 400";
+    let replaced = "rejected event a.1 (skipping to the incident's next event): HTTP 400";
     assert!(stage.lines.iter().any(|line| line.contains(replaced)), "{:?}", stage.lines);
 }
 
@@ -96,9 +95,9 @@ fn an_alert_that_an_alertmanager_cannot_read_spoils_no_other() {
     let of_b = stage.posts.iter().filter(|(_, post)| post.body.contains("peer-of-b")).count();
     assert_eq!(of_b, 4, "it is tried again");
     let refused =
-        stage.lines.iter().filter(|line| line.contains("refuses the alert META_001 peer-of-b")).count();
+        stage.lines.iter().filter(|line| line.contains("rejected alert META_001 peer-of-b")).count();
     assert_eq!(refused, 1, "{:?}", stage.lines);
-    assert!(!stage.lines.iter().any(|line| line.contains("accepts alerts again")), "{:?}", stage.lines);
+    assert!(!stage.lines.iter().any(|line| line.contains("is accepting alerts again")), "{:?}", stage.lines);
 }
 
 #[test]

@@ -140,7 +140,7 @@ fn a_webhook_keeps_its_queue_whatever_happens_to_others_on_its_host() {
         let to: Vec<usize> = next.posts.iter().map(|(_, post)| post.receiver).collect();
         assert_eq!(to, owed, "{before:?} {after:?}");
         let dropped =
-            lines.iter().any(|line| line.text.contains("1 waiting events for webhook https://pager"));
+            lines.iter().any(|line| line.text.contains("dropping 1 queued events for webhook https://pager"));
         assert_eq!(dropped, owed.is_empty());
     }
 }

@@ -268,8 +268,8 @@ fn without_a_connection_no_server_can_be_reached_and_with_one_nobody_watches() {
     stage.run(70, &[], |_| OK);
     let (said, keys) = (stage.summaries(), stage.all_keys());
     let words = [
-        "no server can be reached: all are down, or forward on nats-2 is cut off",
-        "nobody is watching",
+        "the forwarder on nats-2 cannot reach any NATS server. All may be down",
+        "No heartbeats from any watcher",
         "have resumed",
         "have resumed",
     ];
@@ -287,9 +287,13 @@ fn rejected_credentials_page_on_time_and_hide_no_outage() {
     stage.hear_nothing(LinkState::Rejected(Rejection::BySome), 40);
     stage.hear_nothing(LinkState::Lost, 50);
     let expected = [
-        (20, "the servers answer, but reject the credentials of forward", "renew"),
-        (35, "some servers do not answer, and the others reject", "check the servers that do not answer"),
-        (45, "no server can be reached", "check whether the NATS servers"),
+        (
+            20,
+            "monitoring is down. NATS rejected the credentials of the forwarder",
+            "cannot tell whether any server is down",
+        ),
+        (35, "some servers are unreachable, and the rest rejected", "check the unreachable servers"),
+        (45, "cannot reach any NATS server", "check that the NATS servers"),
     ];
     assert_eq!(stage.posts.len(), expected.len(), "{:?}", stage.summaries());
     for ((at, post), (due, summary, advice)) in stage.posts.iter().zip(expected) {

@@ -147,14 +147,12 @@ fn assert_says(event: &Value, words: &str) {
 #[test]
 fn the_first_event_tells_what_is_hurt_and_a_second_failure_updates_it() {
     let (mut watcher, events) = Watcher::after_a_crash();
-    assert_says(&events[0], "; 2 streams and 2 consumers unavailable, 1 stream degraded");
+    assert_says(&events[0], ". Impact: 2 streams and 2 consumers unavailable, 1 stream degraded");
     assert_eq!(events[0]["summary"], "c: s3 is offline (stopped). Down: R2, R1. 4 of 5 peers online.");
     let worst = json!({"account": "AKEY", "account_name": "APP", "stream": "R2", "replicas": 2, "online": 1,
         "state": "unavailable"});
     assert_eq!((&events[0]["impact"]["worst"][0], &events[0]["impact"]["complete"]), (&worst, &json!(true)));
-    assert!(watcher.removal().starts_with(
-        "1 stream and 2 consumers with no other complete replica online would be lost (APP/R1,"
-    ));
+    assert!(watcher.removal().starts_with("You would lose 1 stream and 2 consumers (APP/R1,"));
     watcher.run(40);
     watcher.cluster.dead.insert(4);
     let events = watcher.run(3);
@@ -173,7 +171,7 @@ fn a_lost_quorum_names_what_is_down_from_here() {
     assert_eq!(page["summary"], summary);
     assert_eq!(page["impact"]["worst"][0]["stream"], "R3");
     assert_eq!(page["local_impact"], page["impact"]);
-    assert_says(page, "; from here, 1 stream unavailable");
+    assert_says(page, ". Impact from here: 1 stream unavailable");
     assert!(Watcher::after_a_crash().1.iter().all(|event| event["local_impact"].is_null()));
 }
 
@@ -191,8 +189,8 @@ fn a_refresh_keeps_what_only_the_dead_hold_and_drops_what_was_deleted() {
 fn without_an_earlier_inventory_an_update_says_at_least() {
     let mut watcher = Watcher::new(FakeCluster { dead: [3].into(), ..world() });
     let events = watcher.run(2);
-    assert_says(events.last().unwrap(), "; at least 1 stream unavailable");
-    assert_eq!(watcher.removal(), "what it holds is not known");
+    assert_says(events.last().unwrap(), ". Impact: at least 1 stream unavailable");
+    assert_eq!(watcher.removal(), "It is unknown which streams it holds");
 }
 
 #[test]
@@ -202,7 +200,7 @@ fn a_peer_that_got_a_stream_after_it_was_listed_makes_the_impact_incomplete() {
     watcher.cluster.assets.insert("NEW".into(), vec![3]);
     watcher.run(1);
     watcher.cluster.dead.insert(3);
-    assert_says(&watcher.run(1)[0], "; at least 2 streams");
+    assert_says(&watcher.run(1)[0], ". Impact: at least 2 streams");
 }
 
 #[test]
@@ -245,7 +243,7 @@ fn a_returned_peer_resolves_with_its_backlog_and_a_stall_is_a_warning() {
     watcher.cluster.dead.clear();
     watcher.cluster.change(3, "R3", "/state/last_seq", 200);
     let resolved = watcher.run(5).pop().unwrap();
-    assert_says(&resolved, "; s3 is catching up: 1 stream, 800 messages behind");
+    assert_says(&resolved, ". s3 is catching up: 1 stream, 800 messages behind");
     assert_eq!(
         (&resolved["state"], &resolved["catch_up"]["state"]),
         (&json!("resolved"), &json!("catching_up"))
@@ -268,7 +266,7 @@ fn a_peer_that_cannot_be_asked_is_not_called_caught_up_and_is_asked_ever_less() 
     let events = watcher.run(100);
     assert_says(
         events.iter().rfind(|it| it["check"] == "META_001").unwrap(),
-        "; s3 may still be catching up",
+        ". s3 may still be catching up",
     );
     assert_eq!(watcher.refreshes, 6);
 }

@@ -10,7 +10,10 @@ fn back_but_behind() -> (Watcher, Vec<Value>) {
     watcher.cluster.dead.clear();
     watcher.cluster.change(3, "R3", "/state/last_seq", 200);
     events.extend(watcher.run(5));
-    assert!(events.last().unwrap()["summary"].as_str().unwrap().contains(", but is behind"), "{events:#?}");
+    assert!(
+        events.last().unwrap()["summary"].as_str().unwrap().contains(" and is catching up"),
+        "{events:#?}"
+    );
     (watcher, events)
 }
 
@@ -23,7 +26,7 @@ fn one_more_end_says_that_the_replicas_have_caught_up() {
         assert_eq!(watcher.run(wait), [] as [Value; 0]);
         watcher.cluster.changes.clear();
         let (end, [last]) = (events.last().unwrap(), &watcher.run(300)[..]) else { panic!("one event") };
-        assert!(last["summary"].as_str().unwrap().starts_with("c: s3 has caught up, "), "{last:#}");
+        assert!(last["summary"].as_str().unwrap().starts_with("c: s3 caught up in "), "{last:#}");
         for same in ["incident", "state", "reason", "severity", "flaps"] {
             assert_eq!(last[same], end[same], "{same}");
         }
@@ -56,7 +59,10 @@ fn a_missing_replica_gets_its_last_word_from_the_next_watcher_too() {
     first.cluster.dead.clear();
     first.cluster.change(3, "R3", "/state/messages", 0);
     let end = first.run(5).pop().unwrap();
-    assert!(end["summary"].as_str().unwrap().contains(", but has not copied all its streams"), "{end:#}");
+    assert!(
+        end["summary"].as_str().unwrap().contains(", but some of its replicas are incomplete"),
+        "{end:#}"
+    );
     let state = serde_json::to_string(&first.pipeline.replicated_state([].iter())).unwrap();
     let mut next = Watcher::new(FakeCluster { now: first.cluster.now, ..world() });
     next.pipeline.adopt(serde_json::from_str(&state).unwrap(), first.cluster.now);

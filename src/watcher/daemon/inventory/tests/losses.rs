@@ -57,7 +57,7 @@ fn a_consumer_ahead_of_its_stream_is_named_until_it_is_mended() {
         assert!(!losses(&watcher.run(620)).concat().contains("resolved"));
         watcher.cluster.dead.clear();
         watcher.cluster.changes.clear();
-        let end = "resolved no further loss of messages in meta group default for 10 minutes";
+        let end = "resolved message loss alert expired for meta group default. Messages may still be missing";
         assert_eq!(losses(&watcher.run(30)), [end]);
     }
 }
