@@ -65,7 +65,7 @@ fn metawatch_accepts_the_commands_that_it_suggests() {
         };
         let output = metawatch(&words).args(flags).output().unwrap();
         let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        let has_run = if is_offline { output.status.success() } else { said.contains("nothing listens at") };
+        let has_run = if is_offline { output.status.success() } else { said.contains("connection refused") };
         assert!(has_run, "metawatch {command}: {said}");
     }
 }

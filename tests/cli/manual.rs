@@ -142,7 +142,7 @@ fn explain_says_what_would_work() {
         (&["\u{1b}[2J"], &["no entry", "META_001"]),
         (&["crashed"], &["metawatch explain META_001 crashed"]),
         (&["META_001", "crash"], &["META_001 has no cause crash", "crashed, "]),
-        (&["META_006", "crash"], &["omit the cause: metawatch explain META_006"]),
+        (&["META_006", "crash"], &["omit the cause: `metawatch explain META_006`"]),
     ] {
         assert_eq!(check(&[&["explain"], words].concat(), "", 1, &[], said).out, "");
     }

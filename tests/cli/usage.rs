@@ -90,7 +90,7 @@ fn an_added_flag_is_in_the_help_the_manual_and_the_completions() {
     );
     check(&["man"], "", 0, &["best verdict so far"], &[]);
     assert!(super::run(&["completions", "bash"], "").out.contains("--deadline"));
-    check(&["check", "--deadline", "soon"], "", 3, &[], &["write a duration"]);
+    check(&["check", "--deadline", "soon"], "", 3, &[], &["expected a duration"]);
     check(&["view", "--deadline", "9s"], "", 1, &[], &["unexpected argument"]);
 }
 
@@ -123,13 +123,13 @@ fn wrong_usage_is_a_failure_and_unknown_for_a_check() {
         (1, &["view", "--frob"], "unexpected argument '--frob'"),
         (1, &["run", "--interval", "10ms"], "it must be at least 100ms"),
         (1, &["run", "--interval", "2h"], "it must be at most 1h"),
-        (1, &["run", "--interval", "soon"], "write a duration like 500ms"),
+        (1, &["run", "--interval", "soon"], "expected a duration like 500ms"),
         (1, &["run", "--resolve-after", "0"], "0 is not in 1..=1000"),
         (1, &["run", "--prefix", "a.*"], "without wildcards or spaces"),
         (1, &["run", "--prefix", "a b"], "without wildcards or spaces"),
         (1, &["run", "--prefix", "$SYS.x"], "are reserved for NATS"),
         (1, &["run", "--publish-mode", "quic"], "possible values: core, jetstream"),
-        (1, &["run", "--alert-password", "p"], "--alert-password is given without a user"),
+        (1, &["run", "--alert-password", "p"], "--alert-password is set without a user"),
         (1, &["run", "--alert-context", "absent"], "the context \"absent\" (--alert-context)"),
         (1, &["listen", "--prefix", "$JS"], "are reserved for NATS"),
         (1, &["run", "--system", "a b"], "letters, digits, dots, hyphens and underscores"),
@@ -253,11 +253,19 @@ fn logins_and_contexts_are_read_as_utf_16_and_have_a_size_limit() {
     };
     let (little, big) = (u16::to_le_bytes, u16::to_be_bytes);
     for (of_context, of_seed, words) in [
-        (utf_16(&text, little), utf_16(&key, big), "nothing listens at nats://127.0.0.1:1"),
+        (utf_16(&text, little), utf_16(&key, big), "nats://127.0.0.1:1: connection refused"),
         (utf_16(&text, big), b"\xe9t\xe9".to_vec(), "its encoding is neither UTF-8 nor UTF-16"),
         (b"\xff\xfe\0\0{\0\0\0".to_vec(), Vec::new(), "it is saved as UTF-32"),
-        (text.clone().into(), vec![b' '; 5 << 20], "seed cannot be read: it has more than 4 MiB"),
-        (vec![b' '; 5 << 20], Vec::new(), "context.json cannot be read: it has more than 4 MiB"),
+        (
+            text.clone().into(),
+            vec![b' '; 5 << 20],
+            "seed cannot be read: it is larger than the limit of 4 MiB",
+        ),
+        (
+            vec![b' '; 5 << 20],
+            Vec::new(),
+            "context.json cannot be read: it is larger than the limit of 4 MiB",
+        ),
     ] {
         std::fs::write(&context, of_context).expect("a context");
         std::fs::write(&seed, of_seed).expect("a seed");

@@ -6,7 +6,7 @@ use crate::base::name::is_subject;
 
 pub(crate) fn between(text: &str, min: Duration, max: Duration) -> Result<Duration, String> {
     let duration = humantime::parse_duration(text)
-        .map_err(|error| format!("{error}; write a duration like 500ms, 2s or 15m"))?;
+        .map_err(|error| format!("{error}; expected a duration like 500ms, 2s or 15m"))?;
     let shown = humantime::format_duration;
     if duration < min {
         return Err(format!("it must be at least {}", shown(min)));
@@ -42,7 +42,7 @@ pub(crate) fn positive(text: &str) -> Result<Duration, String> {
 /// Parses a prefix of subjects that anyone may publish to.
 pub(crate) fn prefix(text: &str) -> Result<String, String> {
     if !is_subject(text) {
-        return Err("write a subject like ops.metawatch, without wildcards or spaces".to_owned());
+        return Err("expected a subject like ops.metawatch, without wildcards or spaces".to_owned());
     }
     let first = text.split('.').next().unwrap_or_default();
     if first.starts_with('$') || first == "_INBOX" {

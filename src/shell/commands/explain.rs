@@ -50,7 +50,7 @@ fn find(code: &str) -> Result<RunbookEntry, Failure> {
     entries().find(|entry| is_wanted(entry.code)).or_else(by_alias).ok_or_else(|| {
         let cause = code.to_lowercase();
         let hint = match entries().find(|entry| entry.causes().any(|own| own == cause)) {
-            Some(entry) => format!("that is a cause, so try metawatch explain {} {cause}", entry.code),
+            Some(entry) => format!("that is a cause, so try `metawatch explain {} {cause}`", entry.code),
             None => format!("use one of {}", listed(entries().map(|entry| entry.code))),
         };
         Failure::new(FailureKind::Config, format!("the runbook has no entry {}", printable(code)), hint)
@@ -59,7 +59,7 @@ fn find(code: &str) -> Result<RunbookEntry, Failure> {
 
 fn unknown_cause(entry: RunbookEntry, cause: &str) -> Failure {
     let hint = match listed(entry.causes()) {
-        causes if causes.is_empty() => format!("omit the cause: metawatch explain {}", entry.code),
+        causes if causes.is_empty() => format!("omit the cause: `metawatch explain {}`", entry.code),
         causes => format!("omit the cause, or use one of {causes}"),
     };
     Failure::new(FailureKind::Config, format!("{} has no cause {}", entry.code, printable(cause)), hint)

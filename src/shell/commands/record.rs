@@ -43,7 +43,7 @@ fn set_on_hangup(flag: Arc<AtomicBool>) {
 }
 
 fn size(text: &str) -> Result<u64, &'static str> {
-    const FORM: &str = "write a size like 500MB or 2GiB";
+    const FORM: &str = "expected a size like 500MB or 2GiB";
     let text = text.to_ascii_lowercase();
     let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
     let unit = unit.strip_suffix('b').unwrap_or(unit);
