@@ -248,15 +248,18 @@ fn outsiders(view: &ClusterView, style: Style) -> String {
 fn trouble(view: &ClusterView, report: &CheckReport, style: Style, short: &ShortNames) -> String {
     let epoch = &view.epoch;
     let took = epoch.closed.since(epoch.opened);
-    let line = format!(
-        "{} of {} servers responded in {}, at {}",
-        epoch.heard,
-        epoch.expected,
-        ago(took),
-        epoch.closed
-    );
-    let mut text =
-        if report.counts_all_servers() { style.paint(Tone::Faint, &line) + "\n" } else { String::new() };
+    let line = if report.counts_all_servers() {
+        format!(
+            "{} of {} servers responded in {}, at {}",
+            epoch.heard,
+            epoch.expected,
+            ago(took),
+            epoch.closed
+        )
+    } else {
+        format!("evaluated at {}", epoch.closed)
+    };
+    let mut text = format!("{}\n", style.paint(Tone::Faint, &line));
     if !epoch.missing.is_empty() {
         let names: Vec<String> = epoch.missing.iter().map(|name| short.apply(&name.to_string())).collect();
         text.push_str(&no_answer(&names, epoch.expected as u64, epoch.heard as u64));
