@@ -145,7 +145,7 @@ fn a_server_without_routes_does_not_accuse_the_others() {
 
         story.lasts(20..=30, "");
         let outcome = story.play();
-        outcome.ends_with("META_006", "has no routes and may itself be partitioned");
+        outcome.ends_with("META_006", "metawatch's server, which may itself be partitioned");
         outcome.ends_with("META_006", &format!("{own} has no routes"));
         outcome.never_says(&["crashed", "so the JetStream API is down", "cluster rescue"]);
         for other in others {
@@ -202,7 +202,7 @@ fn an_overloaded_leader_is_called_overloaded() {
         let outcome = flood(story, usize::MAX);
         outcome.says_once(" firing ");
         outcome.ends_with("META_008 the group firing", "probably overloaded");
-        outcome.ends_with(&format!("META_001 {leader} suspected"), "check the load");
+        outcome.ends_with(&format!("META_001 {leader} suspected"), "check the leader's load");
         outcome.never_says(&["gateway", "frozen", "crashed"]);
     });
 }
