@@ -124,7 +124,7 @@ mod tests {
             (&long, "more than 1024 bytes"),
         ] {
             let refused = ServiceQuestion::ok_to_stop(body.as_bytes()).expect_err("an error");
-            let is_clear = refused.why.contains(why) && refused.why.ends_with(r#"like {"servers":["s2"]}"#);
+            let is_clear = refused.why.contains(why) && refused.why.ends_with(r#"send {"servers":["s2"]}"#);
             assert!(refused.code == 400 && is_clear, "{body}: {refused:?}");
         }
         assert!(

@@ -70,7 +70,7 @@ fn what_does_not_fit_into_a_message_is_an_error() {
     assert!(sent.try_recv().expect("an answer").1.is_ok());
     let refused = sent.try_recv().expect("an answer").1.expect_err("an error");
     assert_eq!((refused.code, requests.refused()), (507, 1));
-    assert!(refused.why.ends_with("max_payload is 10: run `metawatch view --format json`"), "{refused:?}");
+    assert!(refused.why.ends_with("max_payload is 10; run `metawatch view --format json`"), "{refused:?}");
 }
 
 #[test]
