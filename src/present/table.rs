@@ -288,7 +288,7 @@ fn trouble(view: &ClusterView, report: &CheckReport, style: Style, short: &Short
         text.push_str(&format!("unreadable: {more} more\n"));
     }
     for note in &view.notes {
-        text.push_str(&format!("note: {}\n", printable(note)));
+        text.push_str(&format!("note: {}\n", printable(&short.apply(note))));
     }
     for contradiction in &view.inconsistent {
         text.push_str(&format!("inconsistent: {}\n", printable(contradiction)));

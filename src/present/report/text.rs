@@ -56,7 +56,7 @@ pub(crate) fn render_with_names(
         text.push_str(&format!("{}  {}\n", style.paint(Tone::Bad, "warning"), printable(warning)));
     }
     for note in &report.notes {
-        text.push_str(&format!("{}  {}\n", style.paint(Tone::Strong, "note"), printable(note)));
+        text.push_str(&format!("{}  {}\n", style.paint(Tone::Strong, "note"), printable(&names.apply(note))));
     }
     for reason in unknown {
         text.push_str(&format!(

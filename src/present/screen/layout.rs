@@ -192,7 +192,7 @@ fn notes(status: &SystemStatus, columns: usize, names: &ShortNames, lines: &mut 
         lines.extend(filled(&printable(&text), columns).iter().map(|line| Line::toned(Tone::Unknown, line)));
     }
     for note in &status.notes {
-        let text = format!("note: {note}");
+        let text = format!("note: {}", names.apply(note));
         lines.extend(filled(&printable(&text), columns).iter().map(|line| Line::plain(line)));
     }
 }
