@@ -16,7 +16,6 @@ use crate::fixtures::three;
 /// Commands that are not run here, with the reason.
 const ELSEWHERE: &[(&str, &str)] = &[
     ("cargo ", "builds or runs this very test"),
-    ("metawatch demo", "starts its own cluster; tests/stories/demo.rs runs it"),
     ("for version in", "runs the tests on every version"),
     ("nats stream add --config", "the same files are created in streams by the tests of the recipes"),
     (
