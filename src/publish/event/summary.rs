@@ -103,7 +103,13 @@ pub(super) fn of_peer(
                 result.is_some_and(|result| result.probable_cause == Some(ProbableCause::CannotWrite));
             let online = impact.online.or(impact.last_online.filter(|_| cannot_write));
             let impact = Impact { online, failures_left: Impact::failures_left(group, online), ..impact };
-            return EventText::with_peers(headline, &(in_full + confirmed), group, impact);
+            let mut text = EventText::with_peers(headline, &format!("{in_full}{confirmed}"), group, impact);
+            // Otherwise the description would go on to call the crashed server an unreachable leader.
+            let was_leader = group.authority.is_none() && group.silent_leader == alert.identity.peer;
+            if let Some(peers) = text.peers.as_ref().filter(|_| has_crashed && was_leader) {
+                text.description = format!("{in_full}{confirmed}. It was the meta leader. {peers}");
+            }
+            return text;
         }
         State::Suspected => suspected(name, result),
         State::Resolved if reason == Reason::Removed => format!("{name} was removed from the meta group"),
