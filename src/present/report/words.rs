@@ -111,7 +111,7 @@ pub(crate) fn state_of(peer: &PeerView, was_asked: bool, is_leaderless: bool) ->
 pub fn contact(peer: &PeerView) -> String {
     match (&peer.row, peer.contact) {
         (None, _) => "–".to_owned(),
-        (Some(row), Contact::Away(_)) if row.active_ns == 0 => "never".to_owned(),
+        (Some(row), Contact::Away(_)) if row.active_ns == 0 => "unknown".to_owned(),
         (Some(row), _) => match u64::try_from(row.active_ns) {
             Ok(0) => "–".to_owned(),
             Ok(active) => ago(Duration::from_nanos(active)),

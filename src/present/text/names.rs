@@ -3,6 +3,7 @@
 use super::style::width;
 use crate::base::name::ShortNames;
 use crate::decide::check::{Cause, CauseKind};
+use crate::decide::watcher_report::WatcherReport;
 use crate::observe::view::ClusterView;
 
 /// A name fits if it takes up no more than this share of a line.
@@ -16,11 +17,22 @@ pub(crate) fn for_width(groups: Vec<Vec<&str>>, columns: usize) -> ShortNames {
 
 /// Like [`for_width`], for the peers of a view. Output that doesn't go to a terminal keeps the full names.
 pub(crate) fn of_view(view: &ClusterView, columns: Option<usize>) -> ShortNames {
+    with_lost_sites(view, &WatcherReport::default(), columns)
+}
+
+/// Like [`of_view`], but includes the peers of unreachable groups, which only a watcher knows.
+pub(crate) fn with_lost_sites(
+    view: &ClusterView,
+    watcher: &WatcherReport,
+    columns: Option<usize>,
+) -> ShortNames {
     let Some(columns) = columns else { return ShortNames::default() };
     let groups = view.groups.iter().map(|group| {
         group.peers.iter().filter_map(|peer| Some(peer.name.as_ref()?.as_str())).collect::<Vec<_>>()
     });
-    for_width(groups.collect(), columns)
+    let sites =
+        watcher.unreachable().map(|(_, site)| site.peers.iter().map(String::as_str).collect::<Vec<_>>());
+    for_width(groups.chain(sites).collect(), columns)
 }
 
 /// Shortens the names in a reason or a step, unless the reader may have to restore an exact `server_name`.

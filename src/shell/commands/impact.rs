@@ -96,7 +96,7 @@ pub(super) fn run(flags: &ImpactArgs, invocation: &Invocation<'_>, out: &mut Out
         }
         let list =
             ImpactList::new(&step.view, &reports).with_missing_groups(&watcher, &step.view, &inventories);
-        Ok((list, names::of_view(&step.view, screen)))
+        Ok((list, names::with_lost_sites(&step.view, &watcher, screen)))
     })?;
     out.write(&match flags.format {
         ImpactFormat::Text => {
