@@ -137,15 +137,17 @@
     ];
   };
 
-  // Commands that a sentence mentions stand between backticks. Advice keeps full names, since it may ask for them to be typed.
-  const prose = text => text.split('`').map((part, at) => (at % 2 ? el('code', {}, part) : withNames(part, fullName)));
+  // Commands that a sentence mentions stand between backticks.
+  const prose = (text, show) => text.split('`').map((part, at) => (at % 2 ? el('code', {}, part) : withNames(part, show)));
+  // As in `in_explanation`, names stay whole where the reader may have to restore an exact `server_name`.
+  const namesFor = ({ cause }) => (['renamed', 'replaced', 'ghost', 'unlisted'].includes(cause?.kind) ? fullName : undefined);
   const reasons = one => {
     const because = (one.cause && one.cause.because) || [];
     const says = one.diagnosis.map(d => el('li', {}, serverName('b', d.server), withNames(`: ${d.says} (${d.asked})`)));
-    return because.length + says.length > 0 && el('ul', {}, because.map(text => el('li', {}, withNames(text, fullName))), says);
+    return because.length + says.length > 0 && el('ul', {}, because.map(text => el('li', {}, withNames(text, namesFor(one)))), says);
   };
   const steps = one => {
-    const step = (advice, at) => el('li', {}, prose(advice.do), advice.command && command(advice.command, `${one.incident} ${at}`));
+    const step = (advice, at) => el('li', {}, prose(advice.do, namesFor(one)), advice.command && command(advice.command, `${one.incident} ${at}`));
     const cause = one.cause && one.cause.kind !== 'unknown' ? ` ${one.cause.kind}` : '';
     const hasRunbook = one.advice.some(advice => advice.command?.startsWith('metawatch explain '));
     const runbook = hasRunbook ? [] : [{ do: 'read the runbook', command: `metawatch explain ${one.check}${cause}` }];
