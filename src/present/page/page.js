@@ -153,7 +153,7 @@
     const runbook = hasRunbook ? [] : [{ do: 'read the runbook', command: `metawatch explain ${one.check}${cause}` }];
     return [...one.advice, ...runbook].map(step);
   };
-  const about = one => el('div', { class: 'soft small' }, age(one.since, 'for '), ` · ${one.check}`,
+  const about = one => el('div', { class: 'soft small' }, age(one.since, 'open for '), ` · ${one.check}`,
     status.counts.groups > 1 && ` · group ${one.group}`, one.flaps > 0 && ` · ${one.flaps + 1} outages in a row`,
     ` · incident ${one.incident}`);
   const isCritical = one => one.state === 'firing' && one.severity === 'critical';
@@ -189,13 +189,13 @@
     ['Streams degraded', streams.no_margin, 'warn'], ['Consumers degraded', consumers.no_margin, 'warn'],
   ];
   const assets = () => {
-    const asset = one => el('li', {},
+    const asset = (one, local) => el('li', {},
       el('b', { class: 'name' }, [one.account_name || one.account, one.stream, one.consumer].filter(Boolean).join('/')),
-      one.state && ` is ${one.state}`, ` (${one.online} of ${plural(one.replicas, 'replica')} online)`, one.reason && `: ${one.reason}`);
+      one.state && ` is ${one.state}`, ` (${one.online} of ${plural(one.replicas, 'replica')} ${local ? 'reachable' : 'online'})`, one.reason && `: ${one.reason}`);
     const hurt = ({ group, impact, local }) => [
       el('dl', { class: 'numbers' }, harms(impact, local ? ' from here' : '').filter(([, count]) => count > 0).map(([term, count, kind]) =>
         number(term, count, !impact.complete && ' or more', kind))),
-      details(`assets ${group}`, 'Affected streams and consumers', el('ul', { class: 'notes said' }, (impact.worst || []).map(asset)),
+      details(`assets ${group}`, 'Most affected streams and consumers', el('ul', { class: 'notes said' }, (impact.worst || []).map(one => asset(one, local))),
         el('p', { class: 'soft small' }, prose(`Based on the stream list from ${ago(impact.age_ms)} ago. Run \`metawatch impact\` to list everything that is affected.`)))];
     const progress = one => el('label', {}, one.summary,
       el('progress', { max: 100, value: one.state !== 'unknown' && String(one.percent) }));
@@ -363,7 +363,7 @@
     const one = status.watcher;
     const fact = (term, value, bad) => el('div', {}, el('dt', {}, term), el('dd', { class: bad ? 'bad' : '' }, value));
     const p = one.publishing;
-    const results = { all_heard: 'complete', quiet: 'no more replies', deadline: 'timed out', full: 'too many replies', denied: 'permission denied' };
+    const results = { all_heard: 'finished', quiet: 'no more replies', deadline: 'timed out', full: 'too many replies', denied: 'permission denied' };
     const troubles = p ? [p.lost > 0 && fact('Events lost', p.lost, true), p.unsaved && fact('State file', 'cannot be written', true),
       !p.connected && fact('Alert connection', 'lost', true)].filter(Boolean) : [];
     const counters = el('dl', { class: 'facts' },
