@@ -107,10 +107,10 @@ impl StopRequest {
 fn suggest_names(given: &str, peers: BTreeSet<String>) -> String {
     let prefix = format!("{given}.");
     let full: Vec<String> = peers.iter().filter(|peer| peer.starts_with(&prefix)).cloned().collect();
-    match &full[..] {
-        [] => format!("Known peers: {}", join_some(peers)),
-        [only] => format!("Did you mean {only}?"),
-        _ => format!("Did you mean one of {}?", join_some(full)),
+    if full.is_empty() {
+        format!("Known peers: {}", join_some(peers))
+    } else {
+        format!("Use the full name: {}", join_some(full))
     }
 }
 

@@ -45,7 +45,11 @@ impl<'a> StopReport<'a> {
                 let will = if stop.any { "in memory can" } else { "in memory will" };
                 let losing = losses(decision.interrupted.iter().chain(&decision.ignored), will);
                 let loss = losing.map(|losses| format!(", but {losses}"));
-                (0, format!("OK to stop {servers}{}", loss.unwrap_or_default()))
+                let scope = decision
+                    .unchecked_groups
+                    .as_ref()
+                    .map(|note| format!(" in {} ({note})", group_names(&decision.meta)));
+                (0, format!("OK to stop {servers}{}{}", scope.unwrap_or_default(), loss.unwrap_or_default()))
             }
             Safety::Unsafe => {
                 (2, format!("NOT OK to stop {servers}: {}", refusal_reasons(decision).join("; ")))
@@ -94,10 +98,15 @@ impl<'a> StopReport<'a> {
         lines.extend(
             alerts.iter().map(|alert| format!("  alert {}: {}", printable(&alert.check), alert.summary())),
         );
+        let unavailable = if self.servers.is_empty() {
+            "Unavailable if a server that hosts them stops"
+        } else {
+            "Unavailable during the stop"
+        };
         let lists = [
             ("Blocked by", blocking),
             ("Cannot be evaluated (being created, scaled, moved or deleted, or replicas differ)", changing),
-            ("Unavailable during the stop", interrupted),
+            (unavailable, interrupted),
             ("Ignored, and may fail during the stop", ignored),
         ];
         for (title, assets) in lists {
@@ -155,7 +164,9 @@ impl<'a> StopReport<'a> {
                  before you discard a replica"
             )
         });
-        [("Not checked", not_checked.collect()), ("Notes", notes.iter().cloned().chain(differing).collect())]
+        let in_headline = self.decision.unchecked_groups.as_ref().filter(|_| self.verdict == Safety::Safe);
+        let notes = notes.iter().filter(|note| Some(*note) != in_headline);
+        [("Not checked", not_checked.collect()), ("Notes", notes.cloned().chain(differing).collect())]
     }
 
     /// Returns what the operator can do if waiting is unlikely to help.
@@ -210,7 +221,10 @@ fn refusal_reasons(decision: &GateDecision) -> Vec<String> {
         blocking().filter(|it| !it.quorum.holds()).partition(|it| it.asset.replicas == 1);
     let consumers = replicated.iter().filter(|it| it.asset.consumer.is_some()).count();
     let separator = if (1..replicated.len()).contains(&consumers) { ", " } else { " and " };
-    let meta = (!decision.meta.iter().all(RemainingQuorum::holds)).then(|| "the meta group".to_owned());
+    let meta = (!decision.meta.iter().all(RemainingQuorum::holds)).then(|| match decision.meta.len() {
+        1 => "the meta group".to_owned(),
+        _ => group_names(decision.meta.iter().filter(|it| !it.holds())),
+    });
     let no_quorum =
         meta.into_iter().chain(count(replicated)).reduce(|meta, assets| meta + separator + &assets);
     let with_quorum =
@@ -228,6 +242,12 @@ fn refusal_reasons(decision: &GateDecision) -> Vec<String> {
             .map(|alert| format!("a critical alert is open ({})", printable(&alert.check))),
     ];
     reasons.into_iter().flatten().collect()
+}
+
+fn group_names<'a>(groups: impl IntoIterator<Item = &'a RemainingQuorum>) -> String {
+    let names: Vec<String> = groups.into_iter().map(|it| it.group.to_string()).collect();
+    let noun = if names.len() == 1 { "meta group" } else { "meta groups" };
+    format!("{noun} {}", join_some(names))
 }
 
 fn topic(kind: EvidenceKind) -> &'static str {

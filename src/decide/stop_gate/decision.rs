@@ -56,6 +56,9 @@ pub(crate) struct GateDecision {
     pub(crate) diverged: Vec<DivergedStream>,
     /// Remarks that do not change the answer.
     pub(crate) notes: Vec<String>,
+    /// If any one server would stop: the note about unreachable meta groups, which an OK does not cover.
+    #[serde(skip)]
+    pub(crate) unchecked_groups: Option<String>,
     /// Empty if a server was not found, so that the names on offer are printed in full.
     #[serde(skip)]
     pub(crate) short_names: ShortNames,

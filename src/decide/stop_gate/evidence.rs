@@ -65,6 +65,7 @@ impl GateEvidence {
             let list =
                 if stop.any && unheard.forbids_ok { &mut decision.unknown } else { &mut decision.notes };
             list.push(unheard.words());
+            decision.unchecked_groups = stop.any.then(|| unheard.words());
         }
         // A group that missed the first poll has not listed its streams.
         let late = stop
@@ -260,8 +261,10 @@ impl GroupStop<'_> {
         let watched = evidence.last.epoch.opened.since(snapshots.earlier.began);
         for peer in &silent {
             let contact = peer.row.as_ref().filter(|row| !row.offline).and_then(|row| row.last_contact());
-            if contact.is_some_and(|ago| ago < watched) || peer.answer == Answer::Unreadable {
-                spots.insert(format!("{} is running, but sent no usable response", peer.label()));
+            if peer.answer == Answer::Unreadable {
+                spots.insert(format!("{} is running, but its response is unreadable", peer.label()));
+            } else if contact.is_some_and(|ago| ago < watched) {
+                spots.insert(format!("{} is running, but is not responding to metawatch", peer.label()));
             } else if strict && stopping.contains(&peer.id) {
                 spots.insert(format!(
                     "{} is not responding, and may hold data that no other server has",

@@ -56,10 +56,13 @@ pub(super) fn absence(peer: &PeerView, name: &str) -> String {
     // In lame duck mode, older servers answer nothing, but keep their routes.
     let runs =
         peer.answer != Answer::None || peer.symptoms.routes.values().any(|route| *route == Route::Held);
+    let is_in_contact = peer.row.as_ref().is_some_and(|row| !row.offline && keeps_up(row.active_ns, 0));
     let words = if runs && has_announced_its_stop(peer) {
         "is in lame duck mode"
     } else if peer.answer == Answer::Member {
         "is not keeping up with the meta leader"
+    } else if peer.answer == Answer::None && is_in_contact {
+        "is not responding"
     } else {
         "is offline"
     };

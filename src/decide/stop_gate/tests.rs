@@ -312,8 +312,8 @@ fn a_name_is_not_called_unknown_while_no_leader_lists_the_peers() {
 fn short_name_suggests_full_name() {
     let suggest =
         |given| suggest_names(given, ["n1.hub", "n10.hub", "n2.edge", "n2.hub"].map(str::to_owned).into());
-    assert_eq!(suggest("n1"), "Did you mean n1.hub?");
-    assert_eq!(suggest("n2"), "Did you mean one of n2.edge, n2.hub?");
+    assert_eq!(suggest("n1"), "Use the full name: n1.hub");
+    assert_eq!(suggest("n2"), "Use the full name: n2.edge, n2.hub");
     assert_eq!(suggest("n"), "Known peers: n1.hub, n10.hub, n2.edge, n2.hub");
 }
 
@@ -334,6 +334,27 @@ fn strict_refusal_calls_r1_stream_unavailable() {
         text.lines().next(),
         Some("NOT OK to stop s2: 1 stream would have no quorum; 1 stream would be unavailable")
     );
+}
+
+#[test]
+fn silent_peer_in_contact_is_not_called_offline() {
+    let decision = ask(&FakeCluster { mute: [3].into(), ..orders() }, &stop(&[2]));
+    assert_eq!(decision.meta[0].because, ["s3 is not responding"]);
+}
+
+#[test]
+fn any_headline_names_unchecked_group() {
+    let (mut cluster, any) = (orders(), StopRequest { any: true, ..StopRequest::default() });
+    let mut evidence = fixture::gather(&mut cluster, &any, fixture::answer);
+    let report = r#"{"alerts": [], "groups": [{"name": "edge", "domain": "edge", "answering": 0}]}"#;
+    evidence.watcher =
+        WatcherAnswer::Heard { report: serde_json::from_str(report).unwrap(), asked: cluster.now };
+    let text = crate::tools::stop_report::StopReport::new(&any, &evidence.decision(&any)).text();
+    assert!(
+        text.starts_with("OK to stop any one server in meta group default (meta group edge is unreachable"),
+        "{text}"
+    );
+    assert_eq!(text.matches("meta group edge").count(), 1, "{text}");
 }
 
 #[test]

@@ -29,11 +29,11 @@ Exit codes:
      group and for every stream and durable consumer with three or more
      replicas. Those peers are not missing any data that a stopping server holds
   2  not OK to stop: one of these conditions is not met, or a running watcher
-     has a critical alert about another server
+     has a critical alert about another server in the same meta group
   3  cannot tell
 
-The output lists anything that could not be checked. An OK does not guarantee
-that the server will start again.
+The output lists anything that could not be checked. An OK for --any does not
+cover unreachable meta groups. No OK guarantees that a server will start again.
 
 The command is read-only and works without a watcher. It is not a lock: two
 callers can each get an OK for a different server.";
@@ -43,11 +43,13 @@ pub(crate) struct StopArgs {
     /// Names of the servers that would stop together
     #[arg(value_name = "SERVER", required_unless_present = "any")]
     names: Vec<String>,
-    /// Check that any one server could be stopped. Watchers warn if this is refused for 10 minutes
+    /// Check that any one server could be stopped. If repeated calls are refused for 10 minutes, the watchers raise
+    /// a warning
     #[arg(long, conflicts_with = "names")]
     any: bool,
-    /// Also refuse for R1 and R2 streams and durable consumers, and if a stopping server has more messages of a
-    /// stream than every remaining replica
+    /// Also refuse if an R1 or R2 stream or durable consumer would be unavailable, or if a stopping replica has more
+    /// messages than every remaining one. By default, such a difference blocks only if it shows that messages are
+    /// missing
     #[arg(long)]
     strict: bool,
     /// Also refuse if the stop would empty a memory stream, or reset a sequence that a mirror or source depends on

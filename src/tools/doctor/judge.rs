@@ -159,7 +159,7 @@ pub(crate) fn deadlock(servers: &[ServerView]) -> Option<Item> {
         "a full health check can hang JetStream on {names}, so metawatch skips it and cannot detect some \
          consumer faults"
     );
-    let next = "upgrade to nats-server 2.12.12, 2.14.3 or later. Until then, make sure that nothing polls the full /healthz";
+    let next = "upgrade to nats-server 2.14.3 or later (on 2.12, to 2.12.12 or later). Until then, make sure that nothing polls the full /healthz";
     (!names.is_empty()).then(|| Item::new("versions", Outcome::Note, text).next(next))
 }
 
