@@ -51,7 +51,7 @@ pub(crate) fn unchecked_in_words<'a>(servers: impl Iterator<Item = (String, &'a 
     for (name, why) in servers {
         by_reason.entry(why).or_default().insert(name);
     }
-    let words = |(why, names)| format!("a write error on {} may go undetected: {why}", join_some(names));
+    let words = |(why, names)| format!("cannot check {} for write errors: {why}", join_some(names));
     by_reason.into_iter().map(words).collect()
 }
 

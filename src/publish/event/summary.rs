@@ -8,7 +8,7 @@ use crate::base::stamp::{Stamp, human_duration};
 use crate::decide::alert::{Alert, Reason, State};
 use crate::decide::check::attribution::Attribution;
 use crate::decide::check::clusters;
-use crate::decide::check::unreachable::{absentees, may_work_elsewhere};
+use crate::decide::check::unreachable::{absentees, may_work_elsewhere, our_side};
 use crate::decide::check::{
     CauseKind, Check, CheckResult, Grounds, Impact, ProbableCause, Site, Verdict, Witness, offline,
 };
@@ -36,13 +36,20 @@ impl EventText {
     }
 
     fn with_peers(headline: String, in_full: &str, group: &GroupView, impact: Impact) -> Self {
-        let mut peers = peers_online(group, impact);
-        if let Some(initial) = peers.get_mut(..1) {
-            initial.make_ascii_uppercase();
-        }
-        let description = format!("{in_full}. {peers}");
+        let description = format!("{in_full}. {}", sentence(&peers_online(group, impact), group));
         Self { headline, peers: peers_in_summary(group, impact), description }
     }
+}
+
+/// Capitalizes `text`, unless it begins with the name of a peer.
+fn sentence(text: &str, group: &GroupView) -> String {
+    let first_word = text.split([' ', ',']).next();
+    let is_name = group.peers.iter().any(|peer| peer.name.as_ref().map(Name::as_str) == first_word);
+    let mut sentence = text.to_owned();
+    if let Some(initial) = sentence.get_mut(..1).filter(|_| !is_name) {
+        initial.make_ascii_uppercase();
+    }
+    sentence
 }
 
 /// Returns the words for an alert that ends without evidence; `None` for any other reason.
@@ -166,7 +173,8 @@ pub(super) fn of_group(
         ),
         (code::META_101, _) => {
             let headline = format!("{} after {duration}", Site::of(group).reachable_headline(&group.key));
-            (headline.clone(), headline + &leader)
+            let caveat = if group.authority.is_none() { ", with no meta leader confirmed yet" } else { "" };
+            (format!("{headline}{caveat}"), headline + &leader)
         }
         _ => (
             format!("{} again after {duration}", well(check, "the meta group")),
@@ -271,7 +279,14 @@ pub(super) fn group_fault(
     result: Option<&CheckResult>,
     diagnosis: &[Diagnosis],
 ) -> String {
-    with_reasons(&group_headline(check, group, result, diagnosis), result)
+    let headline = group_headline(check, group, result, diagnosis);
+    match result.and_then(|result| result.problem.cause.as_ref()) {
+        // A lost quorum has too many reasons for one sentence.
+        Some(cause) if check == code::META_006 => {
+            cause.because.iter().fold(headline, |text, reason| format!("{text}. {}", sentence(reason, group)))
+        }
+        Some(_) | None => with_reasons(&headline, result),
+    }
 }
 
 fn with_reasons(headline: &str, result: Option<&CheckResult>) -> String {
@@ -299,6 +314,13 @@ pub(crate) fn group_headline(
     if let Some(lost) = clusters::unreachable_in_words(lost_clusters(result)) {
         return format!(
             "meta group {} has lost its quorum ({lost}), so the JetStream API is down here",
+            group.key
+        );
+    }
+    let is_one_sided = result.is_some_and(|it| it.probable_cause == Some(ProbableCause::MajorityUnreachable));
+    if let Some(side) = is_one_sided.then(|| our_side(group)).flatten() {
+        return format!(
+            "meta group {} has lost its quorum as seen from {side}, where the JetStream API is down",
             group.key
         );
     }

@@ -140,7 +140,11 @@ pub(super) fn silence(examined: &ExaminedPeer<'_>) -> Option<String> {
         return None;
     }
     let Some(heard) = examined.peer.last_heard else {
-        return say("it has not responded since this metawatch process started");
+        let observed = examined.peer.symptoms.silence.map(|silence| silence.duration());
+        return Some(match observed.filter(|duration| duration.as_secs() > 0) {
+            Some(duration) => format!("it has not responded for at least {}", human_duration(duration)),
+            None => "it has not responded to any poll".to_owned(),
+        });
     };
     Some(match examined.peer.symptoms.silence {
         Some(silence) => format!("it has not responded for {}", human_duration(silence.duration())),
@@ -184,7 +188,10 @@ pub(super) fn routes_held(examined: &ExaminedPeer<'_>) -> Option<String> {
     let holders = |all: &BTreeMap<Name, Route>| names(all.keys().filter(|name| all[*name] == Route::Held));
     Some(match (holders(&examined.peer.symptoms.routes), holders(&examined.peer.symptoms.gateways)) {
         (None, Some(holders)) => format!("{holders} still had a gateway connection to its cluster"),
-        (holders, _) => format!("{} still had a route to it", holders.as_deref().unwrap_or("other servers")),
+        (holders, _) => format!(
+            "{} still had a route to it, so a process crash is unlikely",
+            holders.as_deref().unwrap_or("other servers")
+        ),
     })
 }
 
