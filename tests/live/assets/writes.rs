@@ -172,7 +172,7 @@ async fn without_the_permission_a_check_is_ok_and_says_what_it_could_not_see() {
     let user = User { account: "SYS", name: "least", publish, subscribe: Vec::new() };
     let (cluster, ..) = with_a_stream(Layout::cluster(3).version(Some("2.15.1")).user(user)).await;
     let report = expect_check(&cluster.urls(), "--user least --password least", 0).await;
-    let note = "a write error on s1, s2, s3 may go undetected: no permission for $SYS.REQ.SERVER.*.HEALTHZ";
+    let note = "cannot check s1, s2, s3 for write errors: no permission for $SYS.REQ.SERVER.*.HEALTHZ";
     assert!(report["notes"].as_array().unwrap().contains(&json!(note)), "{report:#}");
 }
 
