@@ -132,10 +132,19 @@ impl ImpactList {
         let nothing =
             || format!("no unavailable or degraded streams or durable consumers found\n{WHAT_IS_CHECKED}");
         let mut lines = vec![self.sums.words().unwrap_or_else(nothing)];
+        // The servers of a lost site may still be running.
+        let (down, up) = if self.lost_sites.is_empty() {
+            ("offline", "online")
+        } else {
+            ("offline or unreachable", "reachable")
+        };
         if !self.offline.is_empty() {
             let age = human_duration(Duration::from_millis(self.sums.age_ms));
-            lines.push(format!("offline: {}", self.offline.join(", ")));
-            lines.push(format!("stream list from up to {age} ago"));
+            lines.push(format!("{down}: {}", self.offline.join(", ")));
+            lines.push(format!("the stream list is at most {age} old"));
+        }
+        if !self.lost_sites.is_empty() {
+            lines.push("Streams at an unreachable site may still be serving its local clients.".to_owned());
         }
         if !self.sums.complete {
             lines.push(
@@ -154,7 +163,7 @@ impl ImpactList {
             lines.extend(assets.iter().map(|ImpactRow { asset, group }| {
                 let name = labelled(asset, self.several_groups.then_some(group));
                 let reason = asset.reason.as_ref().map(|reason| format!("; {reason}")).unwrap_or_default();
-                format!("  {name}: {} of {} replicas online{reason}", asset.online, asset.replicas)
+                format!("  {name}: {} of {} replicas {up}{reason}", asset.online, asset.replicas)
             }));
         }
         if !self.lost.is_empty() {

@@ -140,7 +140,7 @@ fn a_server_that_answers_is_not_called_stopped_during_the_grace() {
     let last = firing(file.path(), "30s", "warning").pop().unwrap();
     let summary = last["description"].as_str().unwrap();
     assert!(
-        summary.starts_with("s3 is offline (JetStream disabled). Pages if down for over 30 s"),
+        summary.starts_with("s3 is offline (JetStream disabled). Alert escalates after 30 s offline"),
         "{summary}"
     );
 }

@@ -70,7 +70,7 @@ pub fn heartbeat_as_text(heartbeat: &Heartbeat, style: Style) -> String {
 pub fn watched_by(heartbeat: &Heartbeat) -> String {
     let others = match heartbeat.watchers {
         0 | 1 => String::new(),
-        more => format!(" (1 of {more} watchers)"),
+        more => format!(" ({more} watchers running)"),
     };
     let Heartbeat { timestamp, monitor, summary, .. } = heartbeat;
     format!("last heartbeat at {timestamp} from {}{others}: {summary}", monitor.name)

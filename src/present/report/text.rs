@@ -2,7 +2,7 @@
 
 use super::style::{Style, Tone};
 use super::{FINDINGS_MAX, FindingReport, Report, Status};
-use crate::base::name::{FEW, ShortNames, join_some, printable};
+use crate::base::name::{FEW, ShortNames, printable};
 pub use crate::compat::present::text_page as page;
 use crate::decide::advice::Advice;
 use crate::present::text::names::in_explanation;
@@ -79,14 +79,17 @@ fn reasons(finding: &FindingReport, parts: &[&FindingReport], names: &ShortNames
     if finding.is_lost_quorum() {
         let mut own =
             parts.iter().filter(|part| part.group == finding.group).map(|part| part.summary.clone());
-        // Two lines are enough for all the peers that a supercluster of nine can be missing.
-        let listed = [join_some(own.by_ref().take(FEW)), join_some(own)];
-        lines.extend(listed.into_iter().filter(|parts| !parts.is_empty()).map(|parts| ("because", parts)));
+        // This covers all the peers that a supercluster of nine can be missing.
+        let mut listed: Vec<String> = own.by_ref().take(2 * FEW).collect();
+        if let more @ 1.. = own.count() {
+            listed.push(format!("and {more} more"));
+        }
+        // A summary can itself contain commas.
+        lines.extend((!listed.is_empty()).then(|| ("because", listed.join("; "))));
     } else {
         lines.extend(finding.cause.iter().flat_map(|cause| &cause.because).map(|it| ("because", it.clone())));
     }
-    let says =
-        finding.diagnosis.iter().map(|it| ("says", format!("{}: {} ({})", it.server, it.says, it.asked)));
+    let says = finding.diagnosis.iter().map(|it| ("detail", format!("{} ({})", it.in_words(), it.asked)));
     lines
         .into_iter()
         .chain(says)

@@ -65,10 +65,10 @@ fn head(incident: &IncidentStatus, is_in_title: bool, now_ns: i64, names: &Short
 fn body(incident: &IncidentStatus, room: usize, columns: usize, names: &ShortNames) -> Vec<Line> {
     let short = |text: &str| in_explanation(text, incident.cause.as_ref(), names);
     let because = incident.cause.iter().flat_map(|cause| &cause.because);
-    let says = incident.diagnosis.iter().map(|it| format!("{}: {} ({})", it.server, it.says, it.asked));
+    let says = incident.diagnosis.iter().map(|it| format!("{} ({})", it.in_words(), it.asked));
     let because = because.flat_map(|text| labelled("because", &short(text), columns));
     let reasons: Vec<Line> =
-        because.chain(says.flat_map(|text| labelled("says", &short(&text), columns))).collect();
+        because.chain(says.flat_map(|text| labelled("detail", &short(&text), columns))).collect();
     let runbook = runbook_command(&incident.incident.check, incident.cause.as_ref(), &incident.advice);
     let runbook = runbook.map(|text| command("runbook", &text, columns)).unwrap_or_default();
     let mut steps = incident

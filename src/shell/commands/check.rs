@@ -29,7 +29,7 @@ use crate::shell::terminal::report::{self, Out};
 pub(crate) struct CheckArgs {
     #[command(flatten)]
     pub(crate) flags: CheckFlags,
-    /// Stop after this time, and report the best verdict so far; 9s stays within the 10 s timeout of Nagios
+    /// Stop after this time and report the result so far (no limit by default). For Nagios, use 9s
     #[arg(long, env = "METAWATCH_DEADLINE", hide_env_values = true, value_name = "DURATION")]
     #[arg(value_parser = values::interval, conflicts_with = "from")]
     pub(crate) deadline: Option<Duration>,

@@ -136,7 +136,10 @@ fn paragraphs(record: &IncidentRecord) -> impl Iterator<Item = (&str, Vec<String
             None => "No watcher saw how it ended".to_owned(),
         };
         let since = period.since.get(..19).unwrap_or(&period.since).replace('T', " ");
-        let cause = worst.cause.as_ref().map(|cause| format!(" Likely cause: {}.", cause_label(cause)));
+        // These two only restate the alert.
+        let cause =
+            worst.cause.as_deref().filter(|cause| !["too_few_members", "group_unheard"].contains(cause));
+        let cause = cause.map(|cause| format!(" Likely cause: {}.", cause_label(cause)));
         let impact =
             record.impact_of(period).and_then(|impact| Some(format!(" Worst impact: {}.", impact.words()?)));
         let mut lines = vec![
@@ -156,8 +159,7 @@ fn paragraphs(record: &IncidentRecord) -> impl Iterator<Item = (&str, Vec<String
 /// Describes how an incident ended, given the `reason` of its last event.
 fn outcome(reason: &str, lasted: &str) -> String {
     match reason {
-        "recovered" => format!("Recovered after {lasted}"),
-        "withdrawn" => format!("Cleared after {lasted}"),
+        "recovered" | "withdrawn" => format!("Lasted {lasted}"),
         "removed" => format!("Removed from the meta group after {lasted}"),
         "forgotten" | "displaced" => format!("Closed after {lasted} without a confirmed recovery"),
         other => format!("Lasted {lasted} ({other})"),
@@ -199,7 +201,7 @@ mod tests {
         loss.check = code::META_109.to_owned();
         loss.periods[0].lost = vec!["APP/LOGS: its last sequence fell from at least 468 to 0".to_owned()];
         let text = outages(&[loss]);
-        assert!(text.contains("at least 468 to 0") && !text.contains("Recovered"), "{text}");
+        assert!(text.contains("at least 468 to 0") && text.contains("the data is still lost"), "{text}");
     }
 
     #[test]
@@ -214,10 +216,10 @@ mod tests {
             "    Lasted 12 s. Likely cause: crashed. Worst impact: 5 streams unavailable.",
             "2026-01-31 22:01:00 UTC  critical   META_001  s2",
             "    it is offline",
-            "    Recovered after 12 s.",
+            "    Lasted 12 s.",
             "2026-01-31 22:02:00 UTC  warning    META_001  s1",
             "    it is offline",
-            "    Recovered after 12 s. Likely cause: shutdown. Worst impact: 1 stream unavailable.",
+            "    Lasted 12 s. Likely cause: shutdown. Worst impact: 1 stream unavailable.",
         ];
         assert_eq!(
             outages(&[twice, record("s2", &[period(1, "critical", None, 0)])]),
