@@ -177,7 +177,8 @@ impl ConnectionMonitor {
                             server,
                             ..
                         }) => {
-                            tracing::info!(left = server, to, "{prefix}{}", disconnect.reason());
+                            let reason = disconnect.reason();
+                            tracing::info!(left = server, to, "{prefix}switched back because {reason}");
                         }
                         Some(LostConnection { reason: disconnect, server, address }) => {
                             let (reason, what) = (disconnect.reason(), disconnect.what());

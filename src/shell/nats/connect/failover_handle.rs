@@ -282,8 +282,9 @@ impl FailoverHandle {
         );
         let flag = if prefix.is_empty() { "--server" } else { "--alert-server" };
         let hint = format!(
-            "list two or more servers in {flag}, or have the servers advertise addresses that are \
-             reachable from here and match their certificates (client_advertise, no_advertise)"
+            "check that the other servers are running; if they are, list two or more servers in {flag}, \
+             or have the servers advertise addresses that are reachable from here and match their \
+             certificates (client_advertise, no_advertise)"
         );
         Some(Item::new("connection", Outcome::Warning, text).next(hint))
     }
