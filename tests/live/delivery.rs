@@ -118,7 +118,8 @@ async fn a_stream_keeps_each_event_once_though_its_leader_is_restarted() {
     let follower = cluster.follower("").await.unwrap();
     cluster.stop(&follower).await.unwrap();
     watch.expect_heartbeat("an alert that waits", |beat| beat.waiting > 0).await;
-    until("what is missing in the log", || async { sidecar.log().contains("no stream has") }).await;
+    until("what is missing in the log", || async { sidecar.log().contains("(will retry): no stream ") })
+        .await;
     assert!(sidecar.log().contains("nats stream add"), "{}", sidecar.log());
     cluster.boot(&follower).unwrap();
     cluster.wait_until_well().await.unwrap();

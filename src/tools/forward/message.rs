@@ -167,8 +167,12 @@ impl Message {
 
     /// The advice comes last, because it can be so long that a chat cuts it.
     fn lines(&self, is_over: bool) -> Vec<String> {
-        let place =
-            [("", &self.check), ("group ", &self.group), ("system ", &self.system), ("since ", &self.since)];
+        let place = [
+            ("", &self.check),
+            ("group ", &self.group),
+            ("system ", &self.system),
+            ("started ", &self.since),
+        ];
         let is_described = self.because.iter().all(|reason| self.description.contains(reason.as_str()));
         let because =
             if is_described { String::new() } else { shortened(&self.because.join("; "), SENTENCE_MAX) };
