@@ -91,13 +91,15 @@ pub(super) fn beside_a_cut(group: &GroupView, mut steps: Vec<Advice>) -> Vec<Adv
         (true, true) if group.answering > 1 => (
             0,
             format!(
-                "this may be a network partition, so run `metawatch check` on {missing}. If they are up, \
-                 repair the gateway or the routes to them"
+                "this may be a network partition, so run `metawatch check` locally on {missing}. If they \
+                 are up, repair the gateway or the routes to them"
             ),
         ),
         (true, true) | (false, _) => (
             steps.len().min(1),
-            format!("run `metawatch check` on {missing}. If they are up, this is a network partition"),
+            format!(
+                "run `metawatch check` locally on {missing}. If they are up, this is a network partition"
+            ),
         ),
     };
     steps.insert(place, say(step));
@@ -165,7 +167,7 @@ pub fn for_group(cause: CauseKind, case: &GroupCase<'_>) -> Vec<Advice> {
         CauseKind::NoLeaderElected => without_a_leader(case),
         CauseKind::TooFewMembers if case.may_never_have_been_whole() => without_a_leader(case),
         CauseKind::ElectionUnderWay => {
-            vec![say("wait for the election, which takes up to 10 s, or longer on a busy system"), raft()]
+            vec![say("wait for the election, which usually takes less than 10 s"), raft()]
         }
         CauseKind::GroupUnheard => vec![
             say("check whether that site has power and its servers are running"),

@@ -293,7 +293,7 @@ fn silent_beside_an_answer(answer: &Answer, truth: Option<&Truth>) -> Option<&'s
 
 fn none_answered_beside_an_announcement(answer: &Answer, _: Option<&Truth>) -> Option<&'static str> {
     let announced = answer.evidence.as_ref().is_some_and(|evidence| evidence.announced.is_some());
-    let none = answer.summary.contains("none of ");
+    let none = answer.summary.to_lowercase().contains("none of ");
     (announced && none).then_some("an announced stop needs no replies: none were due")
 }
 
