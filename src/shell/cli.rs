@@ -74,9 +74,9 @@ pub enum ColorWhen {
 /// Which evidence may call a peer offline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum BasisWord {
-    /// The servers' offline flag, or two independent signals that agree.
+    /// The meta leader marks the peer offline, or two independent signals agree.
     Observed,
-    /// Only the servers' offline flag; any other evidence is a warning.
+    /// The meta leader marks the peer offline. Any other evidence is only a warning.
     Reported,
 }
 
@@ -92,12 +92,13 @@ impl From<BasisWord> for Basis {
 /// What counts as offline.
 #[derive(Clone, Debug, Args)]
 pub struct RuleFlags {
-    /// Suspect a peer when the leader has not heard from it for this long
+    /// Suspect a peer when the leader has not heard from it for this long, even if it still responds to metawatch
     #[arg(long, env = "METAWATCH_LOST_CONTACT", hide_env_values = true, help_heading = "Verdict")]
     #[arg(value_name = "DURATION", default_value = "10s", value_parser = values::lost_contact)]
     pub lost_contact: Duration,
     /// Report a peer as offline when the leader has not heard from it for this long, and it is not responding
-    /// to metawatch either. If you set only --lost-contact, this takes the same value
+    /// to metawatch either. The default is shorter, because two signals agree.
+    /// If you set only --lost-contact, this takes the same value
     #[arg(long, env = "METAWATCH_LOST_CONTACT_SILENT", hide_env_values = true, help_heading = "Verdict")]
     #[arg(value_name = "DURATION", default_value = "4s", value_parser = values::lost_contact)]
     pub lost_contact_silent: Duration,
@@ -105,7 +106,7 @@ pub struct RuleFlags {
     #[arg(long, env = "METAWATCH_BASIS", hide_env_values = true, help_heading = "Verdict")]
     #[arg(value_name = "BASIS", value_enum, default_value_t = BasisWord::Observed)]
     pub basis: BasisWord,
-    /// Assume that a peer is gone permanently after it has been offline for this long
+    /// Suggest removing a peer that has been offline for this long. metawatch never removes it
     #[arg(long, env = "METAWATCH_GHOST_AFTER", hide_env_values = true, help_heading = "Verdict")]
     #[arg(value_name = "DURATION", default_value = "24h", value_parser = values::positive)]
     pub ghost_after: Duration,
@@ -228,7 +229,7 @@ pub struct CheckFlags {
 /// Which part of a large system is shown.
 #[derive(Clone, Debug, Args)]
 pub struct SelectionFlags {
-    /// Show only this meta group: its domain, or `default` for the group without one; may be repeated
+    /// Limit the output and the status to the meta group of this domain (`default` if it has none); may be repeated
     #[arg(long = "group", value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub groups: Vec<String>,
     /// Show only problems and unknown results

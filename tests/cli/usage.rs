@@ -88,7 +88,7 @@ fn an_added_flag_is_in_the_help_the_manual_and_the_completions() {
         &["Check once", "--deadline <DURATION>", "Use ok-to-stop before a restart"],
         &[],
     );
-    check(&["man"], "", 0, &["best verdict so far"], &[]);
+    check(&["man"], "", 0, &["result so far"], &[]);
     assert!(super::run(&["completions", "bash"], "").out.contains("--deadline"));
     check(&["check", "--deadline", "soon"], "", 3, &[], &["expected a duration"]);
     check(&["view", "--deadline", "9s"], "", 1, &[], &["unexpected argument"]);

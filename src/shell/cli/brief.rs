@@ -18,7 +18,7 @@ metawatch monitors NATS JetStream servers, and alerts when one goes offline.
 Usage: metawatch COMMAND [OPTIONS]
 
 Commands:
-  run           Watch the servers, and publish alerts on NATS
+  run           Start a watcher, which publishes alerts on NATS
   check         Check once, and report the result in the exit code
   view          Show the servers and their meta groups
   explain       Print the runbook entry for an alert, or a procedure
@@ -211,7 +211,7 @@ Options:
       --webhook <URL>            Send to this webhook
       --webhook-header <HEADER>  Add this header for webhooks, such as a token
       --only-critical            Send Slack and webhooks only critical alerts
-      --test                     Send a test alert to every receiver, and exit
+      --test                     Send a critical test alert, and exit
 
 Examples:
   metawatch forward --context system --alertmanager http://127.0.0.1:9093

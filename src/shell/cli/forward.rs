@@ -39,7 +39,8 @@ pub struct ForwardFlags {
     #[arg(long, env = "METAWATCH_ONLY_FIRING", hide_env_values = true)]
     #[arg(value_parser = clap::builder::FalseyValueParser::new())]
     pub only_firing: bool,
-    /// How long alerts stay open at the receivers after heartbeats stop
+    /// How long alerts stay open after the watchers' heartbeats stop. They are then resolved as "not confirmed",
+    /// and only MetawatchQuiet stays open
     #[arg(long, env = "METAWATCH_KEEP", hide_env_values = true, value_name = "DURATION")]
     #[arg(default_value = "1h", value_parser = values::positive)]
     pub keep: Duration,
@@ -47,7 +48,7 @@ pub struct ForwardFlags {
     /// [default: a file under $STATE_DIRECTORY, else $XDG_STATE_HOME, else ~/.local/state]
     #[arg(long, env = "METAWATCH_FORWARD_STATE", hide_env_values = true, value_name = "FILE|none")]
     pub state: Option<PathBuf>,
-    /// Send a test alert to every receiver, call --ping-url, print the results, and exit
+    /// Send a critical test alert (which pages people) to every receiver, call --ping-url, print the results, and exit
     #[arg(long)]
     pub test: bool,
     /// Subject prefix for alerts and heartbeats

@@ -21,6 +21,7 @@ Examples:
   metawatch explain META_001          what to do about an alert
   metawatch ok-to-stop s2 --context system    is it safe to stop s2?
 
+`run` starts a watcher, which detects faults and publishes alerts on NATS. To be notified, also run `forward`.
 metawatch must connect as a user of the system account.
 The connection flags, their environment variables and contexts work as in the nats CLI.
 A poll is one round of requests to all servers. JSON fields and metric names call it an epoch.
@@ -62,7 +63,9 @@ Where alerts go:
   and alerts are queued. For its permissions, see metawatch example user.conf
   --publish-mode core       an alert is delivered when a server has accepted it
   --publish-mode jetstream  ... when a stream has acknowledged it
-  Input for nats stream add --config: metawatch example stream-history.json
+  To create that stream:
+    metawatch example stream-history.json > stream.json
+    nats stream add --config stream.json
 
 Published subjects:
   PREFIX.alert.CHECK.GROUP.PEER.STATE
@@ -120,7 +123,8 @@ Exit codes:
                another check warns (see --checks)
   2  CRITICAL  a peer is offline, the quorum is lost, there are two leaders, or
                the storage is nearly full
-  3  UNKNOWN   no access, no reply, no leader, or an invalid command line
+  3  UNKNOWN   no access, no reply, not enough evidence (such as during an
+               election), or an invalid command line
 
 OK does not mean that a restart is safe. Use ok-to-stop before a restart,
 because stopping a server while replicas are catching up can lose messages.

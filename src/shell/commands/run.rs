@@ -30,7 +30,8 @@ pub(crate) struct RunArgs {
 /// The flags of `run` that the released [`RunFlags`] cannot hold. `doctor` takes them, too.
 #[derive(Debug, Default, Args)]
 pub(crate) struct WatcherFlags {
-    /// List all streams and consumers at least this often; `off` disables the list [default: 5m]
+    /// Refresh the inventory of streams and consumers at least this often. With `off`, alerts do not say which
+    /// streams are affected [default: 5m]
     #[arg(long, env = "METAWATCH_INVENTORY", hide_env_values = true, help_heading = "Alerts")]
     #[arg(value_name = "DURATION|off", value_parser = inventory_options)]
     inventory: Option<InventoryOptions>,
