@@ -173,7 +173,8 @@ impl Message {
             ("system ", &self.system),
             ("started ", &self.since),
         ];
-        let is_described = self.because.iter().all(|reason| self.description.contains(reason.as_str()));
+        let description = self.description.to_lowercase();
+        let is_described = self.because.iter().all(|reason| description.contains(&reason.to_lowercase()));
         let because =
             if is_described { String::new() } else { shortened(&self.because.join("; "), SENTENCE_MAX) };
         let [down, degraded, then] = if is_over {

@@ -99,9 +99,9 @@ fn resolution_omits_impact() {
 
 #[test]
 fn reason_is_shown_once() {
-    for description in ["s1 is offline", "s1 is offline (its routes closed)"] {
+    for description in ["s1 is offline", "s1 is offline. Its routes closed"] {
         let event = json!({"description": description, "cause": {"because": ["its routes closed"]}});
         let text = Message::of(&event.to_string()).for_slack();
-        assert_eq!(text.matches("its routes closed").count(), 1, "{text}");
+        assert_eq!(text.matches("routes closed").count(), 1, "{text}");
     }
 }
