@@ -8,6 +8,9 @@ permissions:
   contents: read
 
 jobs:
+  check:
+    uses: ./.github/workflows/check.yml
+
   build:
     runs-on: ubuntu-latest
     timeout-minutes: 90
@@ -22,8 +25,6 @@ jobs:
       - name: Check that the tag is the version
         run: grep --fixed-strings --line-regexp "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: cargo install --debug --locked cargo-deny@0.19.0
-      - run: cargo deny --locked check --config .ci/deny.toml advisories
       - run: .ci/release
       - uses: actions/upload-artifact@v6
         with:
@@ -33,7 +34,7 @@ jobs:
 
   # Only this job may write, and it runs no code of ours or of a dependency.
   publish:
-    needs: build
+    needs: [check, build]
     runs-on: ubuntu-latest
     permissions:
       contents: write
