@@ -48,23 +48,22 @@ fn packaged(root: &Path) -> Option<String> {
 /// Returns the commit of the working tree. It is read from the files of git, because git may be missing or
 /// may not trust the owner of the directory.
 fn checked_out(root: &Path) -> Option<String> {
-    let shipped = SHIPPED.map(|folder| Path::new("examples").join(folder));
+    let shipped = SHIPPED.map(|dir| Path::new("examples").join(dir));
     let explained = EXPLAINED.map(|(_, file)| Path::new("docs").join(file));
     for source in SOURCES.map(PathBuf::from).into_iter().chain(shipped).chain(explained) {
         println!("cargo:rerun-if-changed={}", source.display());
     }
     let git = root.join(".git");
-    let folder = if git.is_file() {
+    let dir = if git.is_file() {
         // An additional working tree of a repository.
         root.join(read(&git)?.strip_prefix("gitdir:")?.trim())
     } else {
         git
     };
-    let head = read(&folder.join("HEAD"))?;
+    let head = read(&dir.join("HEAD"))?;
     let Some(name) = head.trim().strip_prefix("ref: ") else { return commit_in(&head) };
-    let common =
-        read(&folder.join("commondir")).map_or_else(|| folder.clone(), |path| folder.join(path.trim()));
-    let loose = read(&folder.join(name)).or_else(|| read(&common.join(name)));
+    let common = read(&dir.join("commondir")).map_or_else(|| dir.clone(), |path| dir.join(path.trim()));
+    let loose = read(&dir.join(name)).or_else(|| read(&common.join(name)));
     let packed = || {
         let packed = read(&common.join("packed-refs"))?;
         packed.lines().find_map(|line| line.strip_suffix(name)?.strip_suffix(' ')).map(str::to_owned)

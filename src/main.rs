@@ -6,6 +6,6 @@ use metawatch::shell::commands;
 use metawatch::shell::config::Env;
 
 fn main() -> ExitCode {
-    let words: Vec<_> = std::env::args_os().collect();
-    ExitCode::from(commands::main(&words, &Env::of_process()))
+    let args: Vec<_> = std::env::args_os().collect();
+    ExitCode::from(commands::main(&args, &Env::of_process()))
 }

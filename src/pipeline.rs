@@ -20,7 +20,7 @@ use crate::decide::check::{
     self, CauseKind, Check, CheckResult, CheckResults, Finding, KnownAlerts, Verdict,
 };
 use crate::decide::diagnosis::{self, QUESTIONS_MAX, Question, Replies};
-use crate::decide::health_questions::HealthQuestions;
+use crate::decide::health_requests::HealthRequests;
 use crate::decide::impact::{AssetReports, InventoryKeeper, PublishedImpacts, replicas_of};
 use crate::decide::open_alert::OpenAlert;
 use crate::decide::watcher_explanations::WatcherExplanations;
@@ -35,10 +35,10 @@ use crate::publish::replicated_state::ReplicatedState;
 use crate::publish::system::{KnownSystem, SystemId};
 
 /// One follow-up covers at most this many alerts.
-const ABOUT_MAX: usize = 16;
+const FOLLOW_UP_ALERTS_MAX: usize = 16;
 /// How often members are asked whether they still see a leader that we cannot hear. A leader that has lost
 /// its majority gives up within 20 s (nats-server, `server/raft.go`).
-const HIDDEN_LEADER_ASKED_EVERY: Duration = Duration::from_secs(10);
+const HIDDEN_LEADER_REQUEST_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The fixed settings of a pipeline.
 #[derive(Clone, Debug)]
@@ -84,8 +84,8 @@ pub struct Pipeline {
     pub(crate) holds_recoveries: bool,
     rejected_entries: u64,
     /// When members were last asked again whether they still see a leader that we cannot hear.
-    leaders_asked_at: Option<Stamp>,
-    health_questions: HealthQuestions,
+    hidden_leader_requested_at: Option<Stamp>,
+    health_requests: HealthRequests,
 }
 
 impl Pipeline {
@@ -158,8 +158,8 @@ impl Pipeline {
             standby: false,
             holds_recoveries: false,
             rejected_entries: 0,
-            leaders_asked_at: None,
-            health_questions: HealthQuestions::default(),
+            hidden_leader_requested_at: None,
+            health_requests: HealthRequests::default(),
         }
     }
 
@@ -185,7 +185,7 @@ impl Pipeline {
     pub fn set_active(&mut self, active: bool) {
         if active && self.standby {
             // The last active watcher may know of a write error that came after our last question.
-            self.health_questions = HealthQuestions::default();
+            self.health_requests = HealthRequests::default();
         }
         self.standby = !active;
     }
@@ -270,8 +270,8 @@ impl Pipeline {
         let part_of_others = self.alert_table.merged_incidents();
         restored.waiting.retain(|waiting| {
             let incident = waiting.event.incident.as_str();
-            let is_news = reported.get(incident).is_none_or(|reported| *reported < waiting.event.seq);
-            is_news && !part_of_others.contains(incident)
+            let is_new = reported.get(incident).is_none_or(|reported| *reported < waiting.event.seq);
+            is_new && !part_of_others.contains(incident)
         });
         (restored.waiting, self.count_rejected(restored.refused + invalid))
     }
@@ -288,8 +288,8 @@ impl Pipeline {
 
     /// Takes in the alerts of a running watcher. Call it before [`Self::plan`], which expects the peers that they name.
     #[cfg(any(feature = "shell", test))]
-    pub(crate) fn hear_watcher(&mut self, alerts: Vec<OpenAlert>) {
-        crate::decide::watcher_explanations::add_missing_members(&alerts, &mut self.history);
+    pub(crate) fn record_watcher_alerts(&mut self, alerts: Vec<OpenAlert>) {
+        crate::decide::watcher_explanations::add_missing_peers(&alerts, &mut self.history);
         self.watcher_alerts = alerts;
     }
 
@@ -492,7 +492,10 @@ impl Pipeline {
             let questions = diagnosis::questions(finding, group, alert.state == State::Firing);
             let all: BTreeSet<_> =
                 follow_up.questions.iter().cloned().chain(questions.iter().cloned()).collect();
-            if questions.is_empty() || all.len() > QUESTIONS_MAX || follow_up.about.len() >= ABOUT_MAX {
+            if questions.is_empty()
+                || all.len() > QUESTIONS_MAX
+                || follow_up.about.len() >= FOLLOW_UP_ALERTS_MAX
+            {
                 continue;
             }
             follow_up.questions = all;
@@ -506,8 +509,8 @@ impl Pipeline {
 
     /// Returns the questions about the servers' own health that are due. A standby asks them too, so that it knows
     /// of a write error when it takes over.
-    pub(crate) fn health_questions(&mut self, step: &Step) -> Option<FollowUp> {
-        let questions = self.health_questions.due(&step.view, &step.findings);
+    pub(crate) fn health_requests(&mut self, step: &Step) -> Option<FollowUp> {
+        let questions = self.health_requests.due(&step.view, &step.findings);
         (!questions.is_empty()).then(|| {
             let answering =
                 step.view.servers.iter().filter(|server| has_raftz(server.version.as_str())).count();
@@ -516,17 +519,17 @@ impl Pipeline {
     }
 
     /// Returns what a watcher asks after a step: first about its alerts, otherwise about the servers' health.
-    pub(crate) fn next_questions(&mut self, step: &Step) -> Option<FollowUp> {
-        self.follow_ups(step).or_else(|| self.health_questions(step))
+    pub(crate) fn next_requests(&mut self, step: &Step) -> Option<FollowUp> {
+        self.follow_ups(step).or_else(|| self.health_requests(step))
     }
 
     /// Takes in what servers say about their own health. Returns whether that may change the next epoch.
-    pub(crate) fn take_meta_health(&mut self, replies: &Replies) -> bool {
-        let mut has_news = false;
+    pub(crate) fn record_meta_health(&mut self, replies: &Replies) -> bool {
+        let mut has_changed = false;
         for (server, report) in replies.meta_health() {
-            has_news |= self.history.apply_health_report(server, report);
+            has_changed |= self.history.apply_health_report(server, report);
         }
-        has_news
+        has_changed
     }
 
     /// Asks the members of a group whose leader we cannot hear whether they still see it. They may lose it
@@ -540,14 +543,14 @@ impl Pipeline {
         let mut hidden =
             step.findings.iter().filter(is_hidden).map(|finding| finding.group.clone()).peekable();
         if hidden.peek().is_none() {
-            self.leaders_asked_at = None;
+            self.hidden_leader_requested_at = None;
             return;
         }
         let now = step.view.epoch.closed;
         // The first question goes out with the alert.
-        let asked_at = *self.leaders_asked_at.get_or_insert(now);
-        if now.since(asked_at) >= HIDDEN_LEADER_ASKED_EVERY {
-            self.leaders_asked_at = Some(now);
+        let asked_at = *self.hidden_leader_requested_at.get_or_insert(now);
+        if now.since(asked_at) >= HIDDEN_LEADER_REQUEST_INTERVAL {
+            self.hidden_leader_requested_at = Some(now);
             follow_up.questions.insert(Question::Raft);
             follow_up.groups.extend(hidden);
         }
@@ -562,8 +565,8 @@ impl Pipeline {
         step: &Step,
         now: Stamp,
     ) -> Vec<Outgoing> {
-        self.learned = self.take_meta_health(replies);
-        self.health_questions.answered(&follow_up.questions, replies, self.learned);
+        self.learned = self.record_meta_health(replies);
+        self.health_requests.handle_responses(&follow_up.questions, replies, self.learned);
         if self.standby {
             return Vec::new();
         }

@@ -36,13 +36,13 @@ impl PeerId {
     /// The hash of the empty name.
     const NOBODY: Self = Self(*b"fqA4S4SK\0\0\0\0\0\0\0\0");
     /// The length of the ids that servers compute.
-    const SOUND_BYTES: usize = 8;
+    const VALID_BYTES: usize = 8;
 
     /// Returns the id that a server with this name has in every Raft group.
     pub fn of_server(name: &str) -> Self {
         let mut id = [0; PEER_ID_BYTES_MAX];
         let hash = Sha256::digest(name.as_bytes());
-        for (place, letter) in id.iter_mut().take(Self::SOUND_BYTES).zip(base62(&hash)) {
+        for (place, letter) in id.iter_mut().take(Self::VALID_BYTES).zip(base62(&hash)) {
             *place = letter;
         }
         Self(id)
@@ -62,7 +62,7 @@ impl PeerId {
     /// Whether a server can have this id. Servers compute ids of eight ASCII letters and digits from their
     /// names.
     pub fn is_valid(&self) -> bool {
-        let (id, rest) = self.0.split_at(Self::SOUND_BYTES);
+        let (id, rest) = self.0.split_at(Self::VALID_BYTES);
         // Ids are random, so a branch for each letter would be mispredicted half of the time.
         rest[0] == 0 && id.iter().fold(true, |valid, byte| valid & byte.is_ascii_alphanumeric())
     }
@@ -139,10 +139,10 @@ impl Name {
     /// Keeps `text`, cut to [`NAME_BYTES_MAX`] if it is longer.
     #[inline]
     pub fn new(text: &str) -> Self {
-        if text.len() <= NAME_BYTES_MAX { Self(SharedStr::new(text)) } else { Self::cut(text) }
+        if text.len() <= NAME_BYTES_MAX { Self(SharedStr::new(text)) } else { Self::truncated(text) }
     }
 
-    fn cut(text: &str) -> Self {
+    fn truncated(text: &str) -> Self {
         let mut end = NAME_BYTES_MAX - 16;
         while !text.is_char_boundary(end) {
             end -= 1;
@@ -162,7 +162,7 @@ impl Name {
     }
 
     /// Whether it may be the cut form of a longer name, which no server would recognize.
-    pub(crate) fn may_be_cut(&self) -> bool {
+    pub(crate) fn may_be_truncated(&self) -> bool {
         self.as_str().contains('…')
     }
 
@@ -231,7 +231,7 @@ fn is_hidden(character: char) -> bool {
 }
 
 /// At most this many names are listed in one sentence.
-pub(crate) const FEW: usize = 4;
+pub(crate) const NAMES_LISTED_MAX: usize = 4;
 
 /// Returns the error of a parser as a short line. It may quote any part of the input.
 pub(crate) fn parser_error(error: impl fmt::Display) -> String {
@@ -241,7 +241,7 @@ pub(crate) fn parser_error(error: impl fmt::Display) -> String {
 /// Joins names for a sentence. The first four are listed: `s1, s2, s3, s4 and 3 more`.
 pub fn join_some(names: impl IntoIterator<Item = String>) -> String {
     let mut names = names.into_iter();
-    let listed: Vec<String> = names.by_ref().take(FEW).collect();
+    let listed: Vec<String> = names.by_ref().take(NAMES_LISTED_MAX).collect();
     let more = names.count();
     let listed = listed.join(", ");
     if more > 0 { format!("{listed} and {more} more") } else { listed }
@@ -324,7 +324,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_are_told_in_the_unit_that_fits() {
+    fn byte_units() {
         let listed = [
             (0, "0 bytes"),
             (999, "999 bytes"),
@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn peer_ids_are_the_ones_that_real_servers_send() {
+    fn peer_ids_match_real_servers() {
         let measured = [("s1", "k2My6qdB"), ("s2", "noC8kOtg"), ("s3", "3ahZoO2Q"), ("c1s1", "CJDTUsEZ")];
         for (name, id) in measured {
             assert_eq!(PeerId::of_server(name).as_str(), id);
@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_peer_ids_are_kept_as_they_were_sent() {
+    fn corrupt_peer_ids_are_preserved() {
         for text in ["\"kCGheKT", "x", "nine char", "3ahZoO2\n", "3ahZoO2é", "3ahZoO2Q0", "0123456789abcdef"]
         {
             let id = PeerId::parse(text).unwrap();
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_a_peer_id_is_refused() {
+    fn unparsable_peer_ids() {
         assert_eq!(PeerId::of_server(""), PeerId::NOBODY);
         for text in ["", "fqA4S4SK", "3ahZoO2Q\0", "\0", "0123456789abcdef0", "éééééééé0"] {
             assert_eq!(PeerId::parse(text), None, "{text:?}");
@@ -377,13 +377,13 @@ mod tests {
     }
 
     #[test]
-    fn a_subject_has_neither_gaps_nor_wildcards() {
+    fn subject_validation() {
         assert!(["a", "_INBOX.metawatch", "$SYS.x"].into_iter().all(is_subject));
         assert!(!["", "a..b", ".a", "a.", "a.*", "a.>", "a>", "a b", "a\n"].into_iter().any(is_subject));
     }
 
     #[test]
-    fn long_names_are_cut_and_stay_distinct() {
+    fn truncated_names_stay_distinct() {
         let long = "é".repeat(5_000);
         let other = format!("{long}x");
         let (name, other) = (Name::new(&long), Name::new(&other));
@@ -393,14 +393,14 @@ mod tests {
     }
 
     #[test]
-    fn a_sentence_names_four_and_counts_the_rest() {
+    fn join_some_lists_four_names() {
         let listed = |count: usize| join_some((1..=count).map(|number| format!("s{number}")));
         assert_eq!([listed(0), listed(1), listed(4)], ["", "s1", "s1, s2, s3, s4"]);
         assert_eq!(listed(7), "s1, s2, s3, s4 and 3 more");
     }
 
     #[test]
-    fn hostile_names_neither_reach_the_terminal_nor_split_a_subject() {
+    fn hostile_names_are_escaped() {
         assert_eq!(printable("\u{1b}[31mred\n"), "\\u{1b}[31mred\\u{a}");
         assert_eq!(printable("a\u{202e}b\u{85}"), "a\\u{202e}b\\u{85}");
         assert_eq!(subject_token("a.b*c>d e"), "a%2Eb%2Ac%3Ed%20e");

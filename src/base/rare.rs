@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_value_that_is_not_the_default_takes_memory() {
+    fn default_value_does_not_allocate() {
         let mut rare = Rare::from(Seen { times: 2 });
         assert_eq!((rare.times, rare.is_default()), (2, false));
         rare = Seen { times: rare.take().times - 2 }.into();

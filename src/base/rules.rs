@@ -140,9 +140,9 @@ pub(crate) const CATCH_UP_DELAY_MAX: Duration = Duration::from_secs(15);
 /// [`Rules::lost_contact`].
 pub(crate) const LOST_CONTACT_ALONE_FACTOR: u32 = 2;
 /// How often servers are asked about their own health while there is a reason.
-pub(crate) const HEALTH_ASKED_EVERY: Duration = Duration::from_secs(4);
+pub(crate) const HEALTH_REQUEST_INTERVAL: Duration = Duration::from_secs(4);
 /// The pause grows to this while the answer stays the same.
-pub(crate) const HEALTH_ASKED_EVERY_MAX: Duration = Duration::from_secs(30);
+pub(crate) const HEALTH_REQUEST_INTERVAL_MAX: Duration = Duration::from_secs(30);
 /// If a meta group has had no leader for this long, the reason is no longer an election (measured:
 /// 3.5 to 7.5 s).
 pub const LEADERLESS_MIN: Duration = Duration::from_secs(10);

@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wall_clock_that_jumps_does_not_change_a_duration() {
+    fn duration_ignores_wall_clock_jump() {
         let before = Stamp::new(1_000_000_000, 500_000_000_000);
         let after = Stamp::new(3_000_000_000, 100_000_000_000);
         assert_eq!(after.since(before), Duration::from_secs(2));
@@ -136,7 +136,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn no_number_makes_time_wrap_or_panic(
+        fn arithmetic_never_overflows(
             steady: i64, wall: i64, other: i64, more: u64, nanos in 0_u32..1_000_000_000,
         ) {
             let (stamp, earlier) = (Stamp::new(steady, wall), Stamp::new(other, wall));
@@ -151,7 +151,7 @@ mod tests {
         }
 
         #[test]
-        fn no_text_makes_a_moment_panic(
+        fn timestamp_parsing_never_panics(
             text in ".{0,40}", year in 0_u32..99_999, offset in "[+-][0-9]{2}:[0-9]{2}",
         ) {
             let _ = parse_wall_ns(&text);
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stamp_reads_as_rfc_3339_and_back() {
+    fn rfc_3339_round_trip() {
         let stamp = Stamp::new(0, 1_795_380_222_300_000_000);
         assert_eq!(stamp.to_string(), "2026-11-22T20:43:42.300Z");
         assert_eq!(parse_wall_ns(&stamp.to_string()), Some(stamp.wall_ns()));

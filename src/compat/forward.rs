@@ -24,6 +24,6 @@ impl Forward {
 
     /// Handles the answer to the current post of this receiver.
     pub fn done(&mut self, receiver: usize, answer: &Answer, now: Stamp) -> Vec<Line> {
-        self.handle_answer(receiver, answer, now)
+        self.handle_response(receiver, answer, now)
     }
 }

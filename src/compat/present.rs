@@ -23,7 +23,7 @@ pub(crate) mod remarks;
 pub(crate) mod shell;
 
 /// Lends the assessment of a step, with what else its epoch most likely had.
-fn assessed<T>(step: &Step, alerts: &AlertTable, make: impl FnOnce(&Assessment<'_>) -> T) -> T {
+fn with_assessment<T>(step: &Step, alerts: &AlertTable, make: impl FnOnce(&Assessment<'_>) -> T) -> T {
     let check_results = check_results_of(&step.findings, Some(&step.view));
     make(&Assessment::of_parts(step, &check_results, &remarks::warnings_of(&step.view), alerts))
 }
@@ -31,12 +31,12 @@ fn assessed<T>(step: &Step, alerts: &AlertTable, make: impl FnOnce(&Assessment<'
 impl CheckReport {
     /// Creates the report for the last of `epochs` epochs. `alerts` has the answers to follow-up questions.
     pub fn new(step: &Step, epochs: u64, alerts: &AlertTable) -> Self {
-        assessed(step, alerts, |assessment| Self::whole(assessment, epochs))
+        with_assessment(step, alerts, |assessment| Self::full(assessment, epochs))
     }
 
     /// Creates the same report without healthy findings and [`Self::checks`], which are most of a large system.
     pub fn of_problems(step: &Step, epochs: u64, alerts: &AlertTable) -> Self {
-        assessed(step, alerts, |assessment| Self::brief(assessment, epochs))
+        with_assessment(step, alerts, |assessment| Self::brief(assessment, epochs))
     }
 
     /// Returns the same as [`Self::of_problems`] after this first epoch, if there are many groups and nothing
@@ -54,7 +54,7 @@ impl CheckReport {
 impl SystemStatus {
     /// Returns the status after an epoch.
     pub fn new(step: &Step, publishing: Option<PublishingStatus>, context: &StatusContext<'_>) -> Self {
-        assessed(step, context.alerts, |assessment| Self::of(assessment, publishing, context))
+        with_assessment(step, context.alerts, |assessment| Self::of(assessment, publishing, context))
     }
 
     /// Returns the status after an epoch for the selected groups. Servers and replies still cover the
@@ -65,20 +65,20 @@ impl SystemStatus {
         }
         let mut step = step.clone();
         chosen.narrow(&mut step);
-        assessed(&step, context.alerts, |assessment| Self::of_chosen(assessment, chosen, context))
+        with_assessment(&step, context.alerts, |assessment| Self::of_chosen(assessment, chosen, context))
     }
 }
 
 impl Seen {
     /// Returns the numbers of an epoch.
     pub fn new(step: &Step, leaders: &LeaderChanges, context: &StatusContext<'_>) -> Self {
-        assessed(step, context.alerts, |assessment| Self::of(assessment, leaders))
+        with_assessment(step, context.alerts, |assessment| Self::of(assessment, leaders))
     }
 }
 
 /// Removes the groups that have no problem and are fully known.
 pub fn only_problems(step: &mut Step) {
-    let wanted: BTreeSet<String> = assessed(step, &AlertTable::default(), |all| {
+    let wanted: BTreeSet<String> = with_assessment(step, &AlertTable::default(), |all| {
         all.not_ok().map(|key| key.as_str().to_owned()).collect()
     });
     selection::retain(step, |key| wanted.contains(key));
@@ -103,7 +103,7 @@ pub fn prometheus_page(report: &CheckReport) -> String {
 
 /// Returns the table. If there are more than a few groups, each gets one line.
 pub fn table_report(step: &Step, shown: Shown, style: Style) -> String {
-    assessed(step, &AlertTable::default(), |assessment| {
+    with_assessment(step, &AlertTable::default(), |assessment| {
         table::render(assessment, &table::problems(assessment), shown, style, None)
     })
 }

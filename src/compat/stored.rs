@@ -10,49 +10,52 @@ use serde_json::Value;
 use crate::observe::inventory::Inventories;
 use crate::observe::view::SavedRuns;
 use crate::publish::history::IncidentLog;
-use crate::support::{holds, path};
+use crate::support::{is_json_superset, path};
 
 /// Reads a file as `T`, checks that nothing is missing when it is written again, and returns that JSON.
 #[track_caller]
-fn read_and_written<T: Serialize + DeserializeOwned>(file: &str) -> Value {
+fn round_trip<T: Serialize + DeserializeOwned>(file: &str) -> Value {
     let content = file.lines().nth(1).expect("a line after the header");
     let read: T = serde_json::from_str(content).expect("a readable content");
     let written = serde_json::to_value(read).expect("JSON");
-    assert!(holds(&written, &serde_json::from_str(content).expect("JSON")), "{written}\n{content}");
+    assert!(
+        is_json_superset(&written, &serde_json::from_str(content).expect("JSON")),
+        "{written}\n{content}"
+    );
     written
 }
 
 #[test]
-fn released_incidents_open_whole() {
+fn released_incidents_round_trip() {
     let file = include_str!("../../tests/data/releases/7cbc2ad/run.state.incidents");
-    let log = read_and_written::<IncidentLog>(file);
+    let log = round_trip::<IncidentLog>(file);
     let incidents = log["incidents"].as_object().expect("incidents by id");
     assert!(incidents.values().map(|incident| &incident["state"]).eq(["resolved", "firing"]), "{log}");
 }
 
 #[test]
-fn a_released_inventory_opens_whole() {
+fn released_inventory_round_trips() {
     let file = include_str!("../../tests/data/releases/7cbc2ad/run.state.inventory");
-    let inventories = read_and_written::<Inventories>(file);
+    let inventories = round_trip::<Inventories>(file);
     assert_eq!(inventories["default"]["placements"][1]["consumers"]["APP"]["ORDERS"][0], "billing");
 }
 
 #[test]
-fn released_runs_open_whole() {
+fn released_runs_file_round_trips() {
     let file = include_str!("../../tests/data/releases/7cbc2ad/run.state.runs");
-    let runs = read_and_written::<SavedRuns>(file);
+    let runs = round_trip::<SavedRuns>(file);
     assert_eq!(runs["groups"]["default"]["restarts"]["restarts"].as_array().map(Vec::len), Some(1));
 }
 
 #[test]
-fn the_files_of_later_releases_open_whole() {
+fn later_release_files_round_trip() {
     for release in ["ceade69", "4849147", "61dccd4", "fa4bd9a", "294a590", "1b37eb2"] {
         let file =
             |name: &str| read_to_string(path(&format!("releases/{release}/run.state.{name}"))).unwrap();
-        let log = read_and_written::<IncidentLog>(&file("incidents"));
+        let log = round_trip::<IncidentLog>(&file("incidents"));
         assert!(log["incidents"].as_object().is_some_and(|incidents| incidents.len() >= 2), "{log}");
-        assert!(read_and_written::<Inventories>(&file("inventory")).to_string().contains("billing"));
-        let runs = read_and_written::<SavedRuns>(&file("runs"));
+        assert!(round_trip::<Inventories>(&file("inventory")).to_string().contains("billing"));
+        let runs = round_trip::<SavedRuns>(&file("runs"));
         assert_eq!(runs["groups"]["default"]["restarts"]["restarts"].as_array().map(Vec::len), Some(1));
     }
 }

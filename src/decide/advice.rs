@@ -64,11 +64,11 @@ impl Advice {
 }
 
 /// Suggests a command of metawatch, for which the login of a watcher is enough.
-fn ask(action: &str, arguments: &str) -> Advice {
+fn run_metawatch(action: &str, arguments: &str) -> Advice {
     Advice { action: action.to_owned(), command: Some(format!("metawatch {arguments}")) }
 }
 
-fn say(action: impl Into<String>) -> Advice {
+fn instruct(action: impl Into<String>) -> Advice {
     Advice { action: action.into(), command: None }
 }
 
@@ -86,7 +86,7 @@ fn run(action: impl Into<String>, command: impl Into<String>) -> Advice {
 
 /// Advises to restart a server that still works.
 fn restart(condition: &str) -> Advice {
-    say(format!(
+    instruct(format!(
         "{condition}, restart it at a quiet time, once all other servers have caught up. That empties its \
          R1 memory streams, so first read `metawatch explain restart`"
     ))

@@ -27,7 +27,7 @@ use crate::decide::diagnosis::Diagnosis;
 use crate::observe::view::GroupView;
 
 pub(crate) use caught_up::ReplicaProgress;
-use limits::{GroupShares, SHOWN_TRANSITIONS_MAX};
+use limits::{FINDING_TRANSITIONS_MAX, GroupShares};
 use quorum::QuorumRelation;
 pub use saved::{InvalidAlert, SavedAlert};
 
@@ -162,11 +162,11 @@ pub struct Alert {
     followed_up: BTreeSet<CauseKind>,
     clear_epochs: u32,
     /// The first clear epoch since there was evidence of the fault.
-    well_since: Option<Stamp>,
+    healthy_since: Option<Stamp>,
     /// Whether the incident had paged before it was reopened.
     has_paged_before: bool,
     /// Whether the last event is an end that a watcher published while another held the alert open.
-    end_is_told: bool,
+    resolution_published: bool,
     /// When an epoch last showed the subject of the alert.
     shown: Stamp,
     last_event_at: Stamp,
@@ -188,7 +188,7 @@ impl Alert {
     /// The number under which heartbeats list the open alert. Subscribers that have its end must not take
     /// that for a relapse.
     pub(crate) fn open_sequence(&self) -> u64 {
-        self.sequence - u64::from(self.end_is_told)
+        self.sequence - u64::from(self.resolution_published)
     }
 
     /// Whether the alert is still open and may change soon. Polling more often may then settle it.
@@ -316,7 +316,7 @@ impl AlertTable {
         let matters = |finding: &Finding| finding.verdict.is_bad() || alerted.contains(&finding.group);
         for index in self.groups.order(findings, matters, now) {
             let finding = &findings[index];
-            let has_room = transitions.len() < SHOWN_TRANSITIONS_MAX;
+            let has_room = transitions.len() < FINDING_TRANSITIONS_MAX;
             let bad = finding.verdict.is_bad();
             let identity = Identity::of(finding);
             if bad && has_room && !self.alerts.contains_key(&identity) {
@@ -327,7 +327,7 @@ impl AlertTable {
             alert.size = about(&identity).size.or(alert.size);
             let before = (!has_room).then(|| alert.clone());
             let check_result = check_results.of(finding);
-            let reason = alert.take(&check_result, now, rules).or_else(|| alert.remind(now, rules));
+            let reason = alert.apply_result(&check_result, now, rules).or_else(|| alert.remind(now, rules));
             let Some(reason) = reason else { continue };
             if let Some(before) = before {
                 // The next epoch publishes it.
@@ -337,7 +337,7 @@ impl AlertTable {
             transitions.push(alert.transition(reason, Some(index), now));
             if bad && !alert.is_open() {
                 // Only its critical part has ended. No heartbeat may lack the warning that is left.
-                let reason = alert.take(&check_result, now, rules);
+                let reason = alert.apply_result(&check_result, now, rules);
                 transitions.extend(reason.map(|reason| alert.transition(reason, Some(index), now)));
             }
             self.groups.served(&identity.group, now);

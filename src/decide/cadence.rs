@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_without_contact_is_looked_at_more_often_and_for_half_a_minute_only() {
+    fn lost_contact_polls_faster_for_30s() {
         let table = AlertTable::default();
         let mut cadence = Cadence::default();
         let mut next = |contact, millis| {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::asset_words::{counted, some_names};
+use super::asset_text::{counted, some_names};
 use crate::base::name::printable;
 use crate::base::stamp::{between, human_duration, millis};
 use crate::observe::inventory::{Inventory, MessageLoss, Placement};
@@ -79,7 +79,7 @@ impl CatchUp {
             let has_some = |it: &Placement| it.members.contains(&peer.id);
             return inventory.placements.iter().any(has_some).then_some(unknown);
         };
-        let lacking = inventory.placements.iter().filter(|it| it.condition.is_lacking(peer.id));
+        let lacking = inventory.placements.iter().filter(|it| it.condition.is_incomplete(peer.id));
         let lacking = Some(lacking.map(|it| it.totals().0).sum()).filter(|streams| *streams > 0);
         let is_its = |loss: &&MessageLoss| loss.found_ns >= since_ns && loss.runs.contains(&peer.server_id);
         let losses = || inventory.losses.iter().filter(is_its);
@@ -116,13 +116,13 @@ impl CatchUp {
     }
 
     /// Returns the loss as a sentence. It does not name the peer, which may only have been given an empty stream.
-    pub(crate) fn loss_in_words(&self) -> Option<String> {
+    pub(crate) fn describe_loss(&self) -> Option<String> {
         let streams = printable(self.lost_streams.as_deref().unwrap_or("a stream"));
         self.lost_messages.then(|| format!("{streams} lost messages"))
     }
 
     /// Returns the state as a sentence.
-    pub(crate) fn words(&self) -> String {
+    pub(crate) fn description(&self) -> String {
         let peer = printable(&self.peer);
         let behind =
             format!("{}, {} behind", counted(self.streams, "stream"), counted(self.messages, "message"));
@@ -139,7 +139,8 @@ impl CatchUp {
         let lacking =
             self.lacking.map(|streams| format!("has no complete replica of {}", counted(streams, "stream")));
         let own = lacking.into_iter().chain(progress).reduce(|all, part| all + ", and " + &part);
-        let parts = self.loss_in_words().into_iter().chain(own.map(|words| format!("{peer} {words}")));
+        let parts =
+            self.describe_loss().into_iter().chain(own.map(|description| format!("{peer} {description}")));
         parts
             .reduce(|all, part| all + ", and " + &part)
             .unwrap_or_else(|| format!("{peer} may still be catching up"))

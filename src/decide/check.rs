@@ -108,7 +108,7 @@ macro_rules! checks {
     ($($module:ident),* $(,)?) => {
         /// All checks, in the order in which they run: those of [`Subject::Membership`] come first.
         pub const CHECKS: &[Check] = &[$($module::CHECK),*];
-        const JUDGES: &[CheckFn] = &[$($module::run),*];
+        const CHECK_FNS: &[CheckFn] = &[$($module::run),*];
     };
 }
 
@@ -121,7 +121,7 @@ checks! {
 /// The released [`Check::run`] of every check.
 fn findings_only(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Finding>) {
     let mut results = findings.drain(..).map(CheckResult::from).collect();
-    for (_, judge) in CHECKS.iter().zip(JUDGES).filter(|(known, _)| known.code == check.code) {
+    for (_, judge) in CHECKS.iter().zip(CHECK_FNS).filter(|(known, _)| known.code == check.code) {
         judge(check, group, context, &mut results);
     }
     findings.extend(results.into_iter().map(|result| result.finding));
@@ -299,7 +299,7 @@ impl<'a> Context<'a> {
         inventories: &'a Inventories,
     ) -> Self {
         let (opened, now) = (view.epoch.opened, view.epoch.closed);
-        let all = CHECKS.iter().zip(JUDGES.iter().copied());
+        let all = CHECKS.iter().zip(CHECK_FNS.iter().copied());
         let chosen = all.filter(|(check, _)| check.is_chosen(rules)).collect();
         Self {
             rules,
@@ -416,18 +416,18 @@ pub fn unhealthy_groups<'a>(view: &'a ClusterView, findings: &[Finding]) -> Vec<
         Verdict::Unknown => 1,
         Verdict::Clear | Verdict::Gone => 0,
     };
-    let mut unwell: Vec<(_, &GroupView)> = Vec::new();
+    let mut unhealthy: Vec<(_, &GroupView)> = Vec::new();
     for (group, found) in by_group(view, findings) {
         let worst = found.iter().map(badness).max().unwrap_or(1);
         if worst > 0 {
             let whole = |finding: &Finding| finding.peer.is_none() && finding.about() == Subject::Membership;
             let whole = found.iter().any(|finding| badness(finding) == worst && whole(finding));
             let left = impact(group, found).failures_left.unwrap_or(i64::MAX);
-            unwell.push(((Reverse(worst), !whole, left), group));
+            unhealthy.push(((Reverse(worst), !whole, left), group));
         }
     }
-    unwell.sort_by_key(|(key, _)| *key);
-    unwell.into_iter().map(|(_, group)| group).collect()
+    unhealthy.sort_by_key(|(key, _)| *key);
+    unhealthy.into_iter().map(|(_, group)| group).collect()
 }
 
 /// What the loss of peers means for a group.

@@ -26,7 +26,7 @@ pub const QUESTIONS_MAX: usize = 4;
 /// At most this many sentences are kept for one incident.
 pub const DIAGNOSES_MAX: usize = 4;
 /// Sentences are cut to this many characters.
-const SAYS_MAX: usize = 200;
+const SENTENCE_CHARS_MAX: usize = 200;
 /// At most this many missing members are named.
 const MISSING_MAX: usize = 8;
 /// If a leader has not been seen for this long, the reason is no longer an election.
@@ -106,7 +106,7 @@ impl DiagnosisKind {
             ("apply error", Self::MetaStopped),
             ("recovering", Self::Recovering),
         ];
-        meanings.into_iter().find(|(words, _)| error.contains(words)).map(|(_, kind)| kind)
+        meanings.into_iter().find(|(text, _)| error.contains(text)).map(|(_, kind)| kind)
     }
 
     fn of_raft(raft: &Raft) -> Option<Self> {
@@ -208,8 +208,8 @@ pub fn questions(finding: &Finding, group: &GroupView, firing: bool) -> Vec<Ques
 pub(super) fn health_of(peer: &PeerView) -> Option<Question> {
     let id = peer.server_id.as_str();
     let token = !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_alphanumeric());
-    let answers = peer.answer != Answer::None || peer.symptoms.answers_statsz;
-    (token && answers).then(|| Question::Health(peer.server_id.clone()))
+    let responds = peer.answer != Answer::None || peer.symptoms.answers_statsz;
+    (token && responds).then(|| Question::Health(peer.server_id.clone()))
 }
 
 /// The readable replies to a set of questions.
@@ -304,8 +304,8 @@ pub fn conclude(
         });
     }
     // A server that has just started has not had a leader either. In a new group, no member has had one.
-    let nobody_had_a_leader = members(group, replies).all(|raft| !raft.ever_had_leader);
-    for raft in members(group, replies) {
+    let nobody_had_a_leader = peer_reports(group, replies).all(|raft| !raft.ever_had_leader);
+    for raft in peer_reports(group, replies) {
         let own = about == Some(raft.server.peer);
         if let Some(says) = sentence(raft, about, group) {
             let rank = match raft.role {
@@ -328,7 +328,7 @@ pub fn conclude(
 }
 
 /// Returns the reports of the group's members. Members of other groups answer too.
-fn members<'a>(group: &'a GroupView, replies: &'a Replies) -> impl Iterator<Item = &'a Raft> {
+fn peer_reports<'a>(group: &'a GroupView, replies: &'a Replies) -> impl Iterator<Item = &'a Raft> {
     let of_it = |raft: &&Raft| group.peer(raft.server.peer).is_some() && is_of(group, &raft.server);
     replies.raft.iter().filter(of_it)
 }
@@ -341,7 +341,7 @@ fn is_of(group: &GroupView, server: &Server) -> bool {
 
 /// Returns the terms of the members. Each election starts a new term, even one that nobody else saw.
 fn terms(group: &GroupView, replies: &Replies) -> Vec<Diagnosis> {
-    let mut statements: Vec<ServerStatement> = members(group, replies)
+    let mut statements: Vec<ServerStatement> = peer_reports(group, replies)
         .filter_map(|raft| {
             let term = raft.term?;
             let (rank, does) = match raft.role {
@@ -374,11 +374,11 @@ struct ServerStatement {
 fn join_same(statements: Vec<ServerStatement>) -> Vec<Diagnosis> {
     let mut merged: Vec<Diagnosis> = Vec::new();
     for ServerStatement { server, asked, says, kind, missing, .. } in statements {
-        let says: String = says.chars().take(SAYS_MAX).collect();
+        let says: String = says.chars().take(SENTENCE_CHARS_MAX).collect();
         let same = |merged: &&mut Diagnosis| merged.asked == asked && merged.says == says;
         if let Some(same) = merged.iter_mut().find(same) {
             same.kind = same.kind.or(kind);
-            if same.server.len() < SAYS_MAX {
+            if same.server.len() < SENTENCE_CHARS_MAX {
                 same.server += &format!(", {server}");
             }
         } else if merged.len() < DIAGNOSES_MAX {
@@ -400,7 +400,7 @@ fn sees_its_leader(raft: &Raft) -> bool {
 /// agree on them and none of those peers answers; otherwise an empty set. Then whether no member sees the
 /// leader that it names. `None` if no member answered.
 pub fn of_the_group(group: &GroupView, replies: &Replies) -> Option<(BTreeSet<PeerId>, bool)> {
-    let raft: Vec<&Raft> = members(group, replies).collect();
+    let raft: Vec<&Raft> = peer_reports(group, replies).collect();
     let first = raft.first()?;
     // A member lists only the other members. So if the members that answer appear in no list, the group does
     // not know them.
@@ -414,10 +414,10 @@ pub fn of_the_group(group: &GroupView, replies: &Replies) -> Option<(BTreeSet<Pe
 
 /// Returns the peers that a member expects and that do not answer, by name, or by id if the name is unknown.
 fn missing(raft: &Raft, group: &GroupView) -> Vec<String> {
-    let answers =
+    let responds =
         |id: PeerId| id == raft.server.peer || group.peer(id).is_some_and(|peer| peer.answer != Answer::None);
-    let missing = raft.peers.keys().filter(|id| !answers(**id));
-    let mut missing: Vec<String> = missing.map(|id| called(*id, raft, group)).collect();
+    let missing = raft.peers.keys().filter(|id| !responds(**id));
+    let mut missing: Vec<String> = missing.map(|id| peer_label(*id, raft, group)).collect();
     missing.sort();
     missing.truncate(MISSING_MAX);
     missing
@@ -441,7 +441,7 @@ fn sentence(raft: &Raft, about: Option<PeerId>, group: &GroupView) -> Option<Str
         (Role::Candidate, _) => parts.push("no leader (Raft candidate)".to_owned()),
         (Role::Follower | Role::Other, None) => parts.push("no leader".to_owned()),
         (Role::Follower | Role::Other, Some(leader)) if about == Some(raft.server.peer) => {
-            parts.push(format!("follows {}{}", called(leader, raft, group), seen_ago(raft, leader)));
+            parts.push(format!("follows {}{}", peer_label(leader, raft, group), seen_ago(raft, leader)));
         }
         (Role::Leader | Role::Follower | Role::Other, _) => {}
     }
@@ -464,7 +464,7 @@ fn contacts(raft: &Raft, about: Option<PeerId>, group: &GroupView) -> Option<Str
         if id == raft.server.peer {
             return None;
         }
-        let name = called(id, raft, group);
+        let name = peer_label(id, raft, group);
         return match raft.peers.get(&id) {
             None if leads => Some(format!("does not list {name}")),
             Some(peer) if leads && peer.last_seen.is_none() => {
@@ -475,7 +475,7 @@ fn contacts(raft: &Raft, about: Option<PeerId>, group: &GroupView) -> Option<Str
         };
     }
     let lost = raft.peers.iter().filter_map(|(id, peer)| {
-        let name = called(*id, raft, group);
+        let name = peer_label(*id, raft, group);
         match peer.last_seen {
             Some(seen) if seen > SEEN_LATELY => Some(format!("{name} {} ago", human_duration(seen))),
             // A follower reports contacts only for its leader, so a missing one is no loss.
@@ -492,7 +492,7 @@ fn seen_ago(raft: &Raft, id: PeerId) -> String {
 }
 
 /// Returns a peer's name for people: the one we know, else the one that the member knows.
-fn called(id: PeerId, raft: &Raft, group: &GroupView) -> String {
+fn peer_label(id: PeerId, raft: &Raft, group: &GroupView) -> String {
     let ours = group.peer(id).and_then(|peer| peer.name.as_ref());
     let theirs = raft.peers.get(&id).and_then(|peer| peer.name.as_ref());
     label(ours.or(theirs), id)

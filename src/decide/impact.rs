@@ -13,10 +13,10 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::asset_words::{assets_in_words, condition_in_words};
+use super::asset_text::{describe_asset_counts, describe_condition};
 pub(crate) use super::catch_up::CatchUp;
 use super::lost_data::{self, LostData};
-pub(crate) use health_checks::{HealthAnswer, HealthAnswers, HealthRound};
+pub(crate) use health_checks::{HealthResponse, HealthResponses, HealthRound};
 pub(crate) use keeper::{InventoryKeeper, InventoryOptions};
 pub(crate) use published::{PublishedImpacts, carries_impact};
 
@@ -162,14 +162,14 @@ pub(crate) fn replicas_of(reports: &AssetReports, identity: &Identity) -> Replic
 
 /// Returns the peers that can serve their replicas: those that show life, or against which nothing speaks.
 fn online(group: &GroupView, findings: &[Finding], alerts: &AlertTable) -> BTreeSet<PeerId> {
-    let is_accused = |finding: &&Finding| {
+    let is_suspect = |finding: &&Finding| {
         finding.verdict.is_bad()
             || finding.verdict == Verdict::Gone
             || (finding.verdict == Verdict::Unknown && group.quorum_gone())
             || alerts.get(&Identity::of(finding)).is_some_and(Alert::is_open)
     };
-    let accused: BTreeSet<PeerId> =
-        check::peers_of(findings).filter(is_accused).filter_map(|finding| finding.peer).collect();
+    let suspects: BTreeSet<PeerId> =
+        check::peers_of(findings).filter(is_suspect).filter_map(|finding| finding.peer).collect();
     // A peer that the meta leader no longer hears is offline, even if it answers us.
     let is_confirmed = |finding: &&Finding| {
         let fires = || alerts.get(&Identity::of(finding)).is_some_and(|alert| alert.state == State::Firing);
@@ -180,7 +180,7 @@ fn online(group: &GroupView, findings: &[Finding], alerts: &AlertTable) -> BTree
     let serves = |peer: &&PeerView| match peer.answer {
         Answer::Member | Answer::Unreadable => !confirmed.contains(&peer.id) || peer.contradicts_its_flag(),
         Answer::Disabled | Answer::Standalone => false,
-        Answer::None => peer.has_other_sign_of_life() || !accused.contains(&peer.id),
+        Answer::None => peer.has_other_sign_of_life() || !suspects.contains(&peer.id),
     };
     group.peers.iter().filter(serves).map(|peer| peer.id).collect()
 }
@@ -263,7 +263,7 @@ impl AssetReport {
         let label = |peer| self.labels.get(&peer).cloned().unwrap_or_default();
         AffectedAsset {
             state: Some(availability),
-            reason: condition_in_words(condition, members.len(), label),
+            reason: describe_condition(condition, members.len(), label),
             ..AffectedAsset::new(
                 key,
                 &self.inventory.accounts,
@@ -309,18 +309,18 @@ impl AssetReport {
         let known = self.inventory.hosts.get(&peer).is_some_and(|host| !host.outdated);
         let stranded = |placement: &&Placement| {
             let Placement { members, condition, .. } = placement;
-            let is_whole = |member| self.online.contains(member) && !condition.flaws.contains_key(member);
-            members.contains(&peer) && members.iter().all(|member| *member == peer || !is_whole(member))
+            let is_complete = |member| self.online.contains(member) && !condition.flaws.contains_key(member);
+            members.contains(&peer) && members.iter().all(|member| *member == peer || !is_complete(member))
         };
         let lost = || self.inventory.placements.iter().filter(stranded);
         let (streams, consumers) = lost().map(Placement::totals).fold((0, 0), |a, b| (a.0 + b.0, a.1 + b.1));
-        let Some(assets) = assets_in_words(streams, consumers) else {
-            let words = if known {
+        let Some(assets) = describe_asset_counts(streams, consumers) else {
+            let description = if known {
                 "All its streams and consumers have another replica online"
             } else {
                 "It is unknown which streams it holds"
             };
-            return words.to_owned();
+            return description.to_owned();
         };
         let (count, bytes) = LOSSES_NAMED;
         let name = |key: AssetKey| shortened(&key.label(&self.inventory.accounts), bytes);
@@ -346,14 +346,15 @@ impl ImpactCounts {
 
 impl AssetImpact {
     /// Returns the numbers as a part of a sentence; `None` if nothing is known to be affected.
-    pub(crate) fn words(&self) -> Option<String> {
+    pub(crate) fn description(&self) -> Option<String> {
         let Self { streams, consumers, .. } = self;
         let parts = [
-            assets_in_words(streams.unavailable, consumers.unavailable).map(|assets| assets + " unavailable"),
-            assets_in_words(streams.no_margin, consumers.no_margin).map(|assets| assets + " degraded"),
+            describe_asset_counts(streams.unavailable, consumers.unavailable)
+                .map(|assets| assets + " unavailable"),
+            describe_asset_counts(streams.no_margin, consumers.no_margin).map(|assets| assets + " degraded"),
         ];
-        let words = parts.into_iter().flatten().reduce(|one, other| format!("{one}, {other}"))?;
-        Some(if self.complete { words } else { format!("at least {words}") })
+        let description = parts.into_iter().flatten().reduce(|one, other| format!("{one}, {other}"))?;
+        Some(if self.complete { description } else { format!("at least {description}") })
     }
 }
 

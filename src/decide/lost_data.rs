@@ -31,7 +31,7 @@ pub(crate) fn recent(inventory: &Inventory, now_ns: i64) -> impl Iterator<Item =
 }
 
 /// Returns what has happened to a stream.
-pub(crate) fn stream_in_words(stream: &LostStream) -> String {
+pub(crate) fn describe_lost_stream(stream: &LostStream) -> String {
     match stream.sequences {
         Some((before, after)) => {
             // The stream may have taken more messages after the last inventory.
@@ -45,7 +45,7 @@ pub(crate) fn stream_in_words(stream: &LostStream) -> String {
 }
 
 /// Returns what is wrong with a consumer that is ahead of its stream.
-pub(crate) fn consumer_in_words(delivered: u64, last_sequence: u64) -> String {
+pub(crate) fn describe_consumer_ahead(delivered: u64, last_sequence: u64) -> String {
     format!(
         "it is skipping new messages, because it has delivered sequence {} and its stream ends at {}",
         thousands(delivered),
@@ -71,14 +71,14 @@ pub(crate) fn list(inventory: &Inventory) -> Vec<LostData> {
             account_name: (name != account).then(|| name.to_owned()),
             stream: stream.to_owned(),
             consumer: None,
-            reason: stream_in_words(lost),
+            reason: describe_lost_stream(lost),
         })
     });
     let mut list: Vec<LostData> = streams.collect();
     for (stream, behind) in inventory.consumers_ahead.iter() {
         list.extend(behind.consumers.iter().map(|(name, delivered)| {
             let key = AssetKey { consumer: Some(name.clone()), ..stream.clone() };
-            entry(&key, consumer_in_words(*delivered, behind.last_sequence))
+            entry(&key, describe_consumer_ahead(*delivered, behind.last_sequence))
         }));
     }
     list

@@ -5,12 +5,12 @@
 
 pub mod advice;
 pub mod alert;
-pub(crate) mod asset_words;
+pub(crate) mod asset_text;
 pub mod cadence;
 pub(crate) mod catch_up;
 pub mod check;
 pub mod diagnosis;
-pub(crate) mod health_questions;
+pub(crate) mod health_requests;
 pub(crate) mod impact;
 pub(crate) mod lost_data;
 pub(crate) mod open_alert;

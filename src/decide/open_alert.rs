@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_critical_alert_forbids_every_stop_but_the_one_that_mends_it() {
+    fn critical_alert_blocks_stop_except_repair() {
         for (alerts, servers) in [
             ("META_103+s2", "2"),
             ("META_103+s2 META_001/s2", "2"),
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn warnings_suspicions_and_other_meta_groups_forbid_nothing() {
+    fn warnings_and_other_groups_do_not_block() {
         let others = [
             OpenAlert { severity: Severity::Warning, ..alert("META_103+s2") },
             OpenAlert { state: State::Suspected, ..alert("META_001/s2") },

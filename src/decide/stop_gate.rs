@@ -25,9 +25,9 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use collector::{APART, EvidenceCollector, GateRequest, Polls};
+pub(crate) use collector::{EvidenceCollector, GateRequest, Polls, SNAPSHOT_INTERVAL};
 pub(crate) use decision::{AssetQuorum, DivergedStream, EvidenceKind, GateDecision, RemainingQuorum, Safety};
-pub(crate) use evidence::{GateEvidence, WatcherAnswer};
+pub(crate) use evidence::{GateEvidence, WatcherResponse};
 
 use crate::base::name::{Name, PeerId, join_some, printable};
 use crate::observe::view::{ClusterView, GroupView, Part, PeerView};

@@ -58,7 +58,7 @@ impl WatcherExplanations {
 }
 
 /// Adds the peers that a watcher misses in a lost quorum, so that a command that starts then shows them too.
-pub(crate) fn add_missing_members(alerts: &[OpenAlert], history: &mut History) {
+pub(crate) fn add_missing_peers(alerts: &[OpenAlert], history: &mut History) {
     for alert in alerts.iter().filter(|it| it.check == code::META_001 && has_lost_quorum(alerts, &it.group)) {
         let Some(id) = alert.peer.as_deref().and_then(PeerId::parse) else { continue };
         // An alert about a peer without a known name carries the id as its name.
@@ -90,7 +90,7 @@ fn explained_by(
         Verdict::Clear | Verdict::Gone => false,
     };
     // The watcher may lack the permission or the address to hear what a server says about itself.
-    let has_own_word = matches!(
+    let is_self_reported = matches!(
         own.probable_cause,
         Some(
             ProbableCause::CannotWrite
@@ -99,7 +99,7 @@ fn explained_by(
         )
     );
     let is_same_kind = own.cause() == Some(cause.kind);
-    let knows_better = has_own_word && (own.verdict == Verdict::Fault || !is_same_kind);
+    let knows_better = is_self_reported && (own.verdict == Verdict::Fault || !is_same_kind);
     if own.about() != Subject::Membership || !is_still_so || knows_better {
         return None;
     }

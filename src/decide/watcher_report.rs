@@ -36,7 +36,7 @@ pub(crate) struct KnownGroup {
 
 /// The meta groups that a watcher knows, and that have not answered a command.
 #[derive(Debug)]
-pub(crate) struct UnheardGroups {
+pub(crate) struct UnreachableGroups {
     names: BTreeSet<Name>,
     /// Whether the watcher can reach one of them, or pages for it. A page for a lost site doesn't count, because a
     /// leaf site that is down for days must not block restarts in the hub.
@@ -67,7 +67,7 @@ impl WatcherReport {
     }
 
     /// Returns the groups that the view of a command lacks, if there are any.
-    pub(crate) fn unheard_in(&self, view: &ClusterView) -> Option<UnheardGroups> {
+    pub(crate) fn unreachable_in(&self, view: &ClusterView) -> Option<UnreachableGroups> {
         // Groups that share a domain are named in the order in which they were heard, so a watcher may have
         // another name for the same group.
         let has_another_name = |group: &KnownGroup| {
@@ -84,17 +84,17 @@ impl WatcherReport {
             .alerts
             .iter()
             .map(|alert| (Name::new(&alert.group), alert.is_critical() && !self.is_about_lost_site(alert)));
-        let mut unheard = UnheardGroups { names: BTreeSet::new(), forbids_ok: false };
+        let mut unreachable = UnreachableGroups { names: BTreeSet::new(), forbids_ok: false };
         for (name, forbids_ok) in listed.chain(alerted).filter(|(name, _)| !is_heard(name)) {
-            unheard.names.insert(name);
-            unheard.forbids_ok |= forbids_ok;
+            unreachable.names.insert(name);
+            unreachable.forbids_ok |= forbids_ok;
         }
-        (!unheard.names.is_empty()).then_some(unheard)
+        (!unreachable.names.is_empty()).then_some(unreachable)
     }
 }
 
-impl UnheardGroups {
-    pub(crate) fn words(&self) -> String {
+impl UnreachableGroups {
+    pub(crate) fn description(&self) -> String {
         let (groups, is, was) =
             if self.names.len() == 1 { ("group", "is", "was") } else { ("groups", "are", "were") };
         let names: Vec<String> = self.names.iter().map(ToString::to_string).collect();
@@ -138,7 +138,7 @@ mod tests {
             (json!({"alerts": [alert("critical")]}), Some(true)),
         ] {
             let report: WatcherReport = serde_json::from_str(&reply.to_string()).expect("a report");
-            assert_eq!(report.unheard_in(&view).map(|it| it.forbids_ok), forbids_ok, "{reply}");
+            assert_eq!(report.unreachable_in(&view).map(|it| it.forbids_ok), forbids_ok, "{reply}");
         }
     }
 }

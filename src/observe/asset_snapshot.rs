@@ -70,7 +70,7 @@ pub(crate) struct ReportingServer {
     /// Its numbers of streams and consumers, which every epoch shows too.
     pub(crate) totals: (u64, u64),
     /// Whether it knows a meta leader. If not, it may not have created all that is assigned to it yet.
-    pub(crate) led: bool,
+    pub(crate) has_meta_leader: bool,
     pub(crate) raftz: RaftzSupport,
     pub(crate) reached_limits: ReachedLimits,
     /// The accounts for which it runs JetStream; `None` if it was not asked.

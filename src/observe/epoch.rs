@@ -5,7 +5,7 @@
 //! bad one is data. [`crate::shell`] talks to the servers, and [`crate::observe::view`] interprets the replies.
 
 mod conflict;
-mod gathered;
+mod data;
 mod key;
 mod last_announcements;
 mod last_replies;
@@ -19,11 +19,11 @@ use crate::base::name::{Name, PeerId};
 use crate::base::stamp::Stamp;
 use crate::observe::wire::{self, Advisory, AdvisoryKind, JetStream, Reject, Reply, Server, Statsz};
 use last_announcements::LastAnnouncements;
-use last_replies::Read;
-use servers::{MemberCoverage, PolledServers, ReceivedReplies};
+use last_replies::DecodedReply;
+use servers::{PeerCoverage, PolledServers, ReceivedReplies};
 
 pub use conflict::{Conflict, ConflictKind};
-pub use gathered::{Counts, Ended, EpochData, Late, Respondent};
+pub use data::{Counts, Ended, EpochData, Late, Respondent};
 pub use key::ServerKey;
 pub use last_replies::LastReplies;
 #[cfg(feature = "shell")]
@@ -109,7 +109,7 @@ pub struct Epoch {
     last_reply: Stamp,
     servers: PolledServers,
     replies: ReceivedReplies,
-    member_coverage: MemberCoverage,
+    peer_coverage: PeerCoverage,
     statsz: BTreeMap<(ServerKey, Name), Statsz>,
     /// The runs of servers that gave two different answers.
     contradicted: BTreeSet<(ServerKey, Name)>,
@@ -124,12 +124,12 @@ pub struct Epoch {
     counts: Counts,
     bytes: usize,
     active_servers: Option<usize>,
-    refused: bool,
+    no_responders: bool,
     disconnected: bool,
     denied: bool,
     last_replies: LastReplies,
     /// Whether the last epoch expected the same servers.
-    expects_the_same: bool,
+    expects_same_servers: bool,
     /// Whether a server whose reply is otherwise unchanged reports a different load.
     new_loads: bool,
 }
@@ -144,7 +144,7 @@ impl Epoch {
     pub fn open_after(mut plan: Plan, now: Stamp, mut last_replies: LastReplies) -> Self {
         last_replies.begin(plan.number);
         let servers = PolledServers::expected(std::mem::take(&mut plan.expected));
-        let expects_the_same = last_replies.expects(servers.keys()) && !plan.learning;
+        let expects_same_servers = last_replies.expects(servers.keys()) && !plan.learning;
         Self {
             plan,
             opened: now,
@@ -152,7 +152,7 @@ impl Epoch {
             last_reply: now,
             servers,
             replies: ReceivedReplies::default(),
-            member_coverage: MemberCoverage::default(),
+            peer_coverage: PeerCoverage::default(),
             statsz: BTreeMap::new(),
             contradicted: BTreeSet::new(),
             unreadable: BTreeSet::new(),
@@ -165,11 +165,11 @@ impl Epoch {
             counts: Counts::default(),
             bytes: 0,
             active_servers: None,
-            refused: false,
+            no_responders: false,
             disconnected: false,
             denied: false,
             last_replies,
-            expects_the_same,
+            expects_same_servers,
             new_loads: false,
         }
     }
@@ -180,7 +180,7 @@ impl Epoch {
             EpochInput::Jsz { epoch, payload } => self.receive_jsz(now, epoch, payload),
             EpochInput::Statsz { epoch, payload } => self.receive_statsz(now, epoch, payload),
             EpochInput::Event { at, subject, payload } => self.receive_event(at, subject, payload),
-            EpochInput::NoResponders { epoch } => self.refused |= epoch == self.plan.number,
+            EpochInput::NoResponders { epoch } => self.no_responders |= epoch == self.plan.number,
             EpochInput::Late { replies } => self.counts.late = self.counts.late.saturating_add(replies),
             EpochInput::ConnectedTo(name) => {
                 self.connected_to = (!name.is_empty()).then(|| PeerId::of_server(name));
@@ -200,7 +200,7 @@ impl Epoch {
         if self.denied && self.replies.is_empty() {
             return Some(Ended::Denied);
         }
-        if self.refused && self.replies.is_empty() {
+        if self.no_responders && self.replies.is_empty() {
             return Some(Ended::NoResponders);
         }
         if self.replies.len().max(self.servers.heard()) >= REPLIES_MAX || self.bytes >= BYTES_MAX {
@@ -216,8 +216,8 @@ impl Epoch {
     }
 
     /// Returns why an epoch ended if its recording does not say it: by the timeout if a server is missing.
-    pub(crate) fn ended_of_a_recording(&self) -> Ended {
-        if self.all_answered() { Ended::AllHeard } else { Ended::Deadline }
+    pub(crate) fn infer_end_reason(&self) -> Ended {
+        if self.all_responded() { Ended::AllHeard } else { Ended::Deadline }
     }
 
     /// Closes the epoch.
@@ -232,7 +232,7 @@ impl Epoch {
             self.servers.name(&ServerKey::of(server), &server.name);
         }
         let heard = self.servers.heard();
-        let several = self.replies.are_of_several_runs();
+        let several = self.replies.has_multiple_runs();
         let (respondents, replies) = self.servers.close(self.replies);
         let contradicted = self.contradicted.iter().chain(&self.unreadable);
         let contradicted =
@@ -243,7 +243,7 @@ impl Epoch {
         self.counts.conflicting = conflicts.len() as u64;
         conflicts.truncate(EXAMPLES_MAX);
         self.advisories.append(&mut self.elections);
-        let gathered = EpochData {
+        let data = EpochData {
             number: self.plan.number,
             opened: self.opened,
             closed: now,
@@ -263,7 +263,7 @@ impl Epoch {
             counts: self.counts,
             replies,
         };
-        (gathered, self.last_replies)
+        (data, self.last_replies)
     }
 
     /// Returns when the epoch ends if nothing more arrives, and why.
@@ -277,27 +277,29 @@ impl Epoch {
         let settle = self.plan.settle.max((slowest * 2).min(for_slow_max)).max(SETTLE_MIN);
         let settled = self.last_reply.plus(settle);
         let end = if self.plan.learning {
-            let listed_heard = self.servers.listed_are_heard();
+            let listed_responded = self.servers.all_listed_responded();
             match self.active_servers {
                 // The servers agree that no other server exists. They count only those that share the system
                 // account, so other leaf nodes are not missed.
                 Some(count)
                     if self.servers.heard() == count
-                        && listed_heard
-                        && self.member_coverage.is_complete() =>
+                        && listed_responded
+                        && self.peer_coverage.is_complete() =>
                 {
                     (self.last_reply, Ended::AllHeard)
                 }
-                Some(floor) if self.servers.heard() >= floor && listed_heard => (settled, Ended::AllHeard),
+                Some(floor) if self.servers.heard() >= floor && listed_responded => {
+                    (settled, Ended::AllHeard)
+                }
                 _ => {
-                    let listed = listed_heard && self.servers.somebody_is_listed();
+                    let listed = listed_responded && self.servers.any_listed();
                     let quiet = if listed { QUIET_MIN_LISTED } else { QUIET_MIN };
                     (self.last_reply.plus(quiet.max(slowest * 20).max(settle)), Ended::Quiet)
                 }
             }
-        } else if self.servers.somebody_is_awaited() {
+        } else if self.servers.any_awaited() {
             deadline
-        } else if self.all_answered_fully() {
+        } else if self.all_responded_fully() {
             (self.last_reply, Ended::AllHeard)
         } else {
             (settled, Ended::AllHeard)
@@ -305,12 +307,12 @@ impl Epoch {
         end.min(deadline)
     }
 
-    fn all_answered(&self) -> bool {
-        self.servers.heard() > 0 && self.servers.all_are_heard()
+    fn all_responded(&self) -> bool {
+        self.servers.heard() > 0 && self.servers.all_responded()
     }
 
-    fn all_answered_fully(&self) -> bool {
-        self.all_answered() && (!self.plan.ask_statsz || self.statsz.len() >= self.replies.len())
+    fn all_responded_fully(&self) -> bool {
+        self.all_responded() && (!self.plan.ask_statsz || self.statsz.len() >= self.replies.len())
     }
 
     fn receive_jsz(&mut self, now: Stamp, epoch: u64, payload: &[u8]) {
@@ -323,7 +325,7 @@ impl Epoch {
             Err(reject) => {
                 if let Some(server) = &reject.server {
                     let key = ServerKey::of(server);
-                    self.sign_of_life(now, key.clone());
+                    self.record_unreadable_reply(now, key.clone());
                     if self.unreadable.len() < REPLIES_MAX {
                         self.unreadable.insert((key, server.id.clone()));
                     }
@@ -331,16 +333,16 @@ impl Epoch {
                 return self.reject(reject);
             }
         };
-        self.take(now, read);
+        self.record_reply(now, read);
     }
 
-    fn take(&mut self, now: Stamp, read: Read) {
+    fn record_reply(&mut self, now: Stamp, read: DecodedReply) {
         let known = read.known();
-        let Read { reply, unchanged, new_load, hint, .. } = read;
+        let DecodedReply { reply, unchanged, new_load, hint, .. } = read;
         self.new_loads |= new_load;
         // A server that lists the same peers as before, all of them expected, adds no information.
-        if !(unchanged && self.expects_the_same && self.last_replies.lists_expected(known)) {
-            let lists_expected = self.learn_members(&reply);
+        if !(unchanged && self.expects_same_servers && self.last_replies.lists_expected(known)) {
+            let lists_expected = self.record_listed_peers(&reply);
             self.last_replies.set_lists_expected(known, lists_expected);
         }
         self.last_reply = self.last_reply.max(now);
@@ -349,7 +351,7 @@ impl Epoch {
         self.servers.rename(place, &reply.server.name);
         let answered = self.servers.receive(place, now.since(self.opened));
         answered.unchanged = unchanged;
-        if let Some((reply, other)) = self.replies.take(answered, reply) {
+        if let Some((reply, other)) = self.replies.record_reply(answered, reply) {
             self.counts.duplicate += 1;
             if !conflict::agree(&reply, &*other) {
                 self.contradicted.insert((ServerKey::of(&reply.server), reply.server.id.clone()));
@@ -396,7 +398,7 @@ impl Epoch {
             Some(Err(reject)) => self.reject(reject),
             Some(Ok(announcement)) => {
                 let server = ServerKey::of(&announcement.server);
-                let expected = self.servers.stops(&server);
+                let expected = self.servers.record_stop(&server);
                 if !self.announcements.keep(at, announcement, expected) {
                     self.counts.announcements_dropped += 1;
                 }
@@ -435,7 +437,7 @@ impl Epoch {
         }
     }
 
-    fn sign_of_life(&mut self, now: Stamp, key: ServerKey) {
+    fn record_unreadable_reply(&mut self, now: Stamp, key: ServerKey) {
         self.last_reply = self.last_reply.max(now);
         let place = self.servers.place(key, None);
         self.servers.receive(place, now.since(self.opened));
@@ -443,10 +445,10 @@ impl Epoch {
 
     /// Learns the members that a leader lists, because an epoch that knows no servers yet waits for them too.
     /// Returns whether all listed peers are expected.
-    fn learn_members(&mut self, reply: &Reply) -> bool {
+    fn record_listed_peers(&mut self, reply: &Reply) -> bool {
         let JetStream::Member(meta) = &reply.jetstream else { return true };
         if self.plan.learning {
-            self.member_coverage.receive(reply, meta, &self.servers);
+            self.peer_coverage.receive(reply, meta, &self.servers);
         }
         if meta.leader.as_ref() != Some(&reply.server.name) {
             return true;

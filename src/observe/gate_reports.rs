@@ -10,7 +10,7 @@ use crate::base::name::{Name, printable, shortened};
 use crate::base::stamp::Stamp;
 
 /// After this long without a report, nobody is waiting at the gate any more.
-const REPORT_LASTS: Duration = Duration::from_secs(120);
+const REPORT_TTL: Duration = Duration::from_secs(120);
 /// How many reasons of each kind a report has, and their length in bytes.
 const REASONS_MAX: usize = 5;
 const REASON_BYTES: usize = 200;
@@ -59,9 +59,9 @@ pub(crate) struct LastGateReport {
 pub(crate) struct LastGateReports(BTreeMap<(Name, Name), LastGateReport>);
 
 impl LastGateReports {
-    pub(crate) fn take(&mut self, report: GateReport, now: Stamp) {
+    pub(crate) fn record(&mut self, report: GateReport, now: Stamp) {
         let report = report.bounded();
-        self.0.retain(|_, gate| now.since(gate.reported) < REPORT_LASTS);
+        self.0.retain(|_, gate| now.since(gate.reported) < REPORT_TTL);
         for group in &report.groups {
             let key = (group.clone(), report.flags_hash.clone());
             let known = self.0.get(&key);
@@ -76,7 +76,7 @@ impl LastGateReports {
     /// Returns a gate of a group that somebody still asks: the one that has been closed the longest, if any is.
     pub(crate) fn of(&self, group: &Name, now: Stamp) -> Option<&LastGateReport> {
         let own = self.0.iter().filter(|((key, _), _)| key == group).map(|(_, gate)| gate);
-        let asked = own.filter(|gate| now.since(gate.reported) < REPORT_LASTS);
+        let asked = own.filter(|gate| now.since(gate.reported) < REPORT_TTL);
         asked.min_by_key(|gate| (gate.report.open, gate.since))
     }
 }

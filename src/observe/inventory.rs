@@ -95,12 +95,12 @@ impl Inventory {
 
     /// Whether assets are broken in a way that may still pass by itself, as an election does.
     pub(crate) fn needs_confirming(&self) -> bool {
-        self.placements.iter().any(|it| it.may_pass() && self.unhealthy_for(it) < Some(BROKEN_AFTER))
+        self.placements.iter().any(|it| it.may_be_transient() && self.unhealthy_for(it) < Some(BROKEN_AFTER))
     }
 
     /// Counts assets as healthy that only the last refresh has found broken, unless that cannot pass by itself.
     pub(crate) fn forget_new_faults(&mut self) {
-        let is_new = |it: &&mut Placement| it.may_pass() && it.since_ns == Some(self.taken_ns);
+        let is_new = |it: &&mut Placement| it.may_be_transient() && it.since_ns == Some(self.taken_ns);
         for placement in Arc::make_mut(&mut self.placements).iter_mut().filter(is_new) {
             (placement.condition, placement.since_ns) = Default::default();
         }
@@ -153,7 +153,7 @@ impl Placement {
         names.entry(owner).or_insert_with(|| Vec::with_capacity(1)).push(name);
     }
 
-    fn may_pass(&self) -> bool {
+    fn may_be_transient(&self) -> bool {
         self.condition.is_broken() && self.condition.errors.is_empty()
     }
 

@@ -1,13 +1,13 @@
 //! The one judgement of each replica and each asset. Impact, catch-up, the checks and the gate only read it.
 //!
 //! The servers are asked one after the other, so a snapshot shows no single moment. A replica is therefore compared
-//! with what the others held in an *earlier* snapshot. Only [`holes`] needs more.
+//! with what the others held in an *earlier* snapshot. Only [`gaps`] needs more.
 //!
 //! **Invariant:** a replica is in sync only on its own word and its leader's, so nothing that is missing from a
 //! snapshot can make it look so.
 
 mod condition;
-mod holes;
+mod gaps;
 #[cfg(test)]
 mod tests;
 
@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use condition::AssetCondition;
 pub use condition::Availability;
-pub(crate) use holes::{Comparison, Difference, sample_wanted};
+pub(crate) use gaps::{Comparison, Difference, sample_wanted};
 
 use super::asset_snapshot::{
     Asset, AssetKey, AssetSnapshot, ListDetail, RaftzSupport, Replica, ReplicaFault, StreamSettings,
@@ -76,7 +76,7 @@ pub(crate) struct JudgedReplica {
     pub(crate) state: ReplicaState,
     pub(crate) sequence: u64,
     /// How many messages it lacks, if it is behind or has holes.
-    pub(crate) lacks: u64,
+    pub(crate) missing: u64,
     /// Whether it leads or keeps up with the leader, as a replica with holes can.
     pub(crate) keeps_up: bool,
     /// Whether it votes but cannot become leader, as on a leaf node with `jetstream_cluster_migrate` and no uplink.
@@ -127,14 +127,14 @@ pub(crate) struct JudgedAsset<'a> {
 }
 
 /// Returns what a second snapshot must list to settle the doubts of the first; `None` if there are none.
-pub(crate) fn doubts(snapshot: &AssetSnapshot) -> Option<ListDetail> {
-    let doubtful = judge(snapshot, snapshot).filter(JudgedAsset::is_doubtful);
-    doubtful
+pub(crate) fn recheck_detail(snapshot: &AssetSnapshot) -> Option<ListDetail> {
+    let uncertain = judge(snapshot, snapshot).filter(JudgedAsset::needs_recheck);
+    uncertain
         .map(|asset| if asset.key.consumer.is_some() { ListDetail::Consumers } else { ListDetail::Streams })
         .max()
 }
 
-/// Judges all assets. `earlier` has the configurations and the voters. `later` lists at least what [`doubts`]
+/// Judges all assets. `earlier` has the configurations and the voters. `later` lists at least what [`recheck_detail`]
 /// asks for; without doubts it can be `earlier` again.
 pub(crate) fn judge<'a>(
     earlier: &'a AssetSnapshot,
@@ -143,8 +143,8 @@ pub(crate) fn judge<'a>(
     let known = earlier.assets.iter().filter_map(move |(key, before)| {
         let once = || Evidence { key, before, asset: before, earlier, latest: earlier }.judge();
         // A consumer that was sound is not looked at again: its client may be deleting it by now.
-        if let Some(sound) = key.consumer.as_ref().map(|_| once()).filter(|it| !it.is_doubtful()) {
-            return Some(sound);
+        if let Some(healthy) = key.consumer.as_ref().map(|_| once()).filter(|it| !it.needs_recheck()) {
+            return Some(healthy);
         }
         match later.assets.get(key) {
             Some(asset) => Some(Evidence { key, before, asset, earlier, latest: later }.judge()),
@@ -205,7 +205,7 @@ impl JudgedAsset<'_> {
             || self.members(is_not_compared).next().is_some()
     }
 
-    fn is_doubtful(&self) -> bool {
+    fn needs_recheck(&self) -> bool {
         self.is_stuck
             || self.comparison.is_unsettled()
             || self.members(ReplicaState::is_flaw).next().is_some()
@@ -232,7 +232,7 @@ impl<'a> Evidence<'a> {
         let is_replicated = members.len().max(settings.replicas) > 1;
         let leader = leader_of(asset, is_replicated);
         let comparison = Comparison::of(before, asset, latest.began.since(earlier.began));
-        let judge = |peer| (peer, self.replica(peer, leader, target, comparison.hole(peer), is_replicated));
+        let judge = |peer| (peer, self.replica(peer, leader, target, comparison.gap(peer), is_replicated));
         let replicas: BTreeMap<PeerId, JudgedReplica> = members.iter().copied().map(judge).collect();
         let counted = earlier.voters.get(&key.account);
         let size = counted.zip(before.raft_group.as_ref()).and_then(|(groups, name)| groups.get(name));
@@ -253,8 +253,8 @@ impl<'a> Evidence<'a> {
             uncounted: needs.filter(|_| is_replicated && counted.is_none()).unwrap_or(RaftzSupport::Optional),
             has_leader: leader.is_some(),
             is_stuck: can_elect
-                && ((lacks_leader(before, earlier, is_replicated)
-                    && lacks_leader(asset, latest, is_replicated))
+                && ((is_leaderless(before, earlier, is_replicated)
+                    && is_leaderless(asset, latest, is_replicated))
                     || leader.is_some_and(|leader| self.leads_without_writing(leader))),
             change: self.change(members.len(), leader),
             sequence,
@@ -274,19 +274,19 @@ impl<'a> Evidence<'a> {
         peer: PeerId,
         leader: Option<&Replica>,
         target: u64,
-        hole: Option<u64>,
+        gap: Option<u64>,
         is_replicated: bool,
     ) -> JudgedReplica {
         let Some(own) = self.asset.replica(peer) else {
             let answers = self.latest.servers.contains_key(&peer);
             let state = if answers { ReplicaState::Missing } else { ReplicaState::Offline };
-            return JudgedReplica { state, sequence: 0, lacks: 0, keeps_up: false, is_observer: false };
+            return JudgedReplica { state, sequence: 0, missing: 0, keeps_up: false, is_observer: false };
         };
         let fault = self.fault(peer);
         let keeps_up = leader.is_some_and(|leader| {
             leader.server == peer || (leader.sequence >= target && self.follows(own, leader))
         });
-        let (state, lacks) = match hole {
+        let (state, missing) = match gap {
             _ if fault == Some(ReplicaFault::Stopped) => (ReplicaState::Stopped, 0),
             _ if fault.is_some() => (ReplicaState::WriteFailed, 0),
             _ if is_replicated && !own.has_raft_node => (ReplicaState::NoRaftNode, 0),
@@ -295,7 +295,7 @@ impl<'a> Evidence<'a> {
                 let stored = self.asset.replicas.iter().map(|replica| replica.messages).max().unwrap_or(0);
                 (ReplicaState::Behind, (target - own.sequence).min(stored))
             }
-            Some(lacks) => (ReplicaState::Holes, lacks),
+            Some(missing) => (ReplicaState::Holes, missing),
             None if leader.is_none() => (ReplicaState::Leaderless, 0),
             None if keeps_up => (ReplicaState::InSync, 0),
             None => (ReplicaState::Lagging, 0),
@@ -306,7 +306,7 @@ impl<'a> Evidence<'a> {
         JudgedReplica {
             state: if is_full { ReplicaState::Full } else { state },
             sequence: own.sequence,
-            lacks,
+            missing,
             keeps_up: keeps_up && !self.is_full(peer),
             is_observer: observed.is_some_and(|(groups, name)| groups.contains(name)),
         }
@@ -381,7 +381,7 @@ fn hears_a_follower(leader: &Replica) -> bool {
 }
 
 /// Whether an asset has no leader, other than in the seconds in which its replicas still wait for a dead one.
-fn lacks_leader(asset: &Asset, snapshot: &AssetSnapshot, is_replicated: bool) -> bool {
+fn is_leaderless(asset: &Asset, snapshot: &AssetSnapshot, is_replicated: bool) -> bool {
     let waits = |own: &Replica| own.leader.is_some_and(|leader| !snapshot.servers.contains_key(&leader));
     leader_of(asset, is_replicated).is_none() && !asset.replicas.iter().all(waits)
 }

@@ -19,13 +19,13 @@ mod membership;
 mod mesh;
 mod meta_health;
 mod notes;
+mod observation;
 mod opinions;
 mod peer;
 mod remarks;
 mod reply_index;
 mod restarts;
 mod settled;
-mod sighting;
 mod stores;
 mod streak;
 mod total_outages;
@@ -63,34 +63,34 @@ pub use types::{
 const NAMED_MAX: usize = 32;
 
 /// Merges what an epoch gathered with what is remembered from earlier epochs.
-pub fn merge(gathered: &EpochData, history: &mut History, rules: &Rules) -> ClusterView {
-    merge_with_remarks(gathered, history, rules).0
+pub fn merge(epoch: &EpochData, history: &mut History, rules: &Rules) -> ClusterView {
+    merge_with_remarks(epoch, history, rules).0
 }
 
 /// Returns the view, and its remarks with what each is about.
 pub(crate) fn merge_with_remarks(
-    gathered: &EpochData,
+    epoch: &EpochData,
     history: &mut History,
     rules: &Rules,
 ) -> (ClusterView, Remarks) {
-    let gathered = &*history.follow_domains(gathered);
+    let epoch = &*history.follow_domains(epoch);
     let mut remarks = Remarks::default();
-    inconsistencies::conflicts(gathered, &mut remarks);
-    history.restore_missing_groups(gathered);
-    history.begin(gathered, rules);
-    let links = grouping::link(gathered, history, &mut remarks);
-    let (groups, superseded) = group::merge_all(gathered, links, history, rules, &mut remarks);
-    history.end(gathered);
+    inconsistencies::conflicts(epoch, &mut remarks);
+    history.restore_missing_groups(epoch);
+    history.begin(epoch, rules);
+    let replies_by_group = grouping::group_replies(epoch, history, &mut remarks);
+    let (groups, superseded) = group::merge_all(epoch, replies_by_group, history, rules, &mut remarks);
+    history.end(epoch);
     groups.iter().for_each(|group| inconsistencies::sizes(group, &mut remarks));
-    inconsistencies::strange_elections(gathered, &groups, &mut remarks);
-    inconsistencies::flaws(gathered, &mut remarks);
-    notes::of_epoch(gathered, &groups, rules, &mut remarks);
+    inconsistencies::unknown_leader_elections(epoch, &groups, &mut remarks);
+    inconsistencies::flaws(epoch, &mut remarks);
+    notes::of_epoch(epoch, &groups, rules, &mut remarks);
     for (key, text) in history.notes_on_domains() {
         remarks.add(RemarkKind::Caveat, RemarkScope::Group(key.clone()), text);
     }
-    let (servers, smallest_run) = servers(gathered);
+    let (servers, smallest_run) = servers(epoch);
     let mut view = ClusterView {
-        epoch: facts(gathered, history),
+        epoch: facts(epoch, history),
         answering_groups: groups.iter().filter(|group| group.answering > 0).count(),
         groups,
         superseded,
@@ -107,34 +107,34 @@ pub(crate) fn merge_with_remarks(
 }
 
 /// Returns the facts and numbers of an epoch.
-pub(crate) fn facts(gathered: &EpochData, history: &History) -> EpochFacts {
-    let missing = gathered.missing().take(NAMED_MAX).map(|missing| {
+pub(crate) fn facts(epoch: &EpochData, history: &History) -> EpochFacts {
+    let missing = epoch.missing().take(NAMED_MAX).map(|missing| {
         let name = missing.name.as_ref().or_else(|| history.name_of(&missing.key));
         name.cloned().unwrap_or_else(|| Name::new(&label(None, missing.key.peer)))
     });
-    let rejects = gathered.rejects.iter().take(NAMED_MAX).map(|reject| {
+    let rejects = epoch.rejects.iter().take(NAMED_MAX).map(|reject| {
         let sender =
             reject.server.as_ref().map_or("unknown server".to_owned(), |server| server.name.to_string());
         (reject.reason, format!("{sender}: {}", reject.detail))
     });
     EpochFacts {
-        number: gathered.number,
-        opened: gathered.opened,
-        closed: gathered.closed,
-        ended: gathered.ended,
-        expected: gathered.respondents.len(),
-        heard: gathered.heard,
+        number: epoch.number,
+        opened: epoch.opened,
+        closed: epoch.closed,
+        ended: epoch.ended,
+        expected: epoch.respondents.len(),
+        heard: epoch.heard,
         missing: missing.collect(),
-        counts: gathered.counts,
+        counts: epoch.counts,
         rejects: rejects.collect(),
-        slowest: gathered.delays().max().unwrap_or_default(),
-        informative: !gathered.replies.is_empty(),
+        slowest: epoch.delays().max().unwrap_or_default(),
+        informative: !epoch.replies.is_empty(),
     }
 }
 
 /// Returns the servers that answered, and the smallest id of their runs.
-fn servers(gathered: &EpochData) -> (Vec<ServerView>, Option<Name>) {
-    let mut servers: Vec<_> = gathered
+fn servers(epoch: &EpochData) -> (Vec<ServerView>, Option<Name>) {
+    let mut servers: Vec<_> = epoch
         .replies
         .iter()
         .map(|reply| ServerView {

@@ -29,7 +29,7 @@ pub use statsz::{RouteTo, Statsz};
 pub use template::{Changes, Template, Templates};
 pub use version::{Version, decides_alone, version};
 pub(crate) use version::{
-    answers_in_lame_duck_mode, has_raftz, has_rescue, healthz_can_deadlock, hides_write_error_from_healthz,
+    has_raftz, has_rescue, healthz_can_deadlock, hides_write_error_from_healthz, responds_in_lame_duck_mode,
 };
 
 use serde::{Deserialize, Serialize};
@@ -223,7 +223,7 @@ impl Meta {
 
     /// Whether the reply contains no information about the group. Even a member that knows no leader reports
     /// the size.
-    fn tells_nothing(&self) -> bool {
+    fn is_uninformative(&self) -> bool {
         self.size <= 0 && self.leader_id.is_none() && self.rows.is_empty() && self.unreadable_rows == 0
     }
 }
@@ -263,7 +263,7 @@ impl Usage {
     #[inline]
     fn set(&mut self, field: UsageField, number: i64) -> bool {
         let most = if field == UsageField::Snapshot { SNAPSHOT_NS_MAX } else { AMOUNT_MAX };
-        let believed = Some(number).filter(|number| (0..=most).contains(number)).map(i64::unsigned_abs);
+        let valid = Some(number).filter(|number| (0..=most).contains(number)).map(i64::unsigned_abs);
         let place = match field {
             UsageField::Streams => &mut self.streams.number,
             UsageField::Consumers => &mut self.consumers.number,
@@ -275,9 +275,9 @@ impl Usage {
             UsageField::SnapshotTime => &mut self.snapshot_time.number,
             UsageField::Extra(index) => self.slot(index),
         };
-        *place = believed.and_then(|number| Reading::from(number).number);
+        *place = valid.and_then(|number| Reading::from(number).number);
         // A server without a limit sends a negative number. It counts as absent and is not an error.
-        believed.is_some() || (number < 0 && field.is_limit())
+        valid.is_some() || (number < 0 && field.is_limit())
     }
 }
 

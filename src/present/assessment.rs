@@ -116,7 +116,7 @@ impl<'a> Assessment<'a> {
             // If the list lacks a row, the missing peer may be offline.
             let is_listed = group.authority.as_ref().is_some_and(|authority| authority.complete);
             let is_known = view.epoch.informative && is_listed && !found.is_empty();
-            let status = least(warned.contains(&group.key), is_known);
+            let status = baseline_status(warned.contains(&group.key), is_known);
             let group = GroupAssessment {
                 view: group,
                 epoch: &view.epoch,
@@ -130,7 +130,8 @@ impl<'a> Assessment<'a> {
             }
         });
         let mut groups: Vec<GroupAssessment<'a>> = groups.collect();
-        let status = least(!view.warnings.is_empty(), view.epoch.ended_normally() && !groups.is_empty());
+        let status =
+            baseline_status(!view.warnings.is_empty(), view.epoch.ended_normally() && !groups.is_empty());
         let mut status = groups.iter().map(|group| group.status).fold(status, Ord::max);
         // An alert counts even if this epoch does not show its subject.
         for alert in &incidents {
@@ -223,9 +224,9 @@ impl<'a> Assessment<'a> {
             let fails = |assessed: AssessedFinding<'_>| {
                 assessed.status == group.status && assessed.is_about_the_group()
             };
-            let margin =
+            let urgency =
                 || (!group.assessed_findings().any(fails), group.impact().failures_left.unwrap_or(i64::MAX));
-            (Reverse(group.status), (group.status != Status::Ok).then(margin))
+            (Reverse(group.status), (group.status != Status::Ok).then(urgency))
         });
         ranked
     }
@@ -247,7 +248,7 @@ impl<'a> Assessment<'a> {
 }
 
 /// Returns the status before any finding is looked at.
-fn least(is_warned: bool, is_known: bool) -> Status {
+fn baseline_status(is_warned: bool, is_known: bool) -> Status {
     match (is_warned, is_known) {
         (true, _) => Status::Warning,
         (false, false) => Status::Unknown,

@@ -53,13 +53,14 @@ impl AssetOverview {
 
     /// Takes the reports about the groups of this view. `local` has the groups whose impact may be only local.
     pub(crate) fn new(reports: &AssetReports, view: &ClusterView, local: &BTreeSet<Name>) -> Self {
-        let progress = |numbers: &CatchUp| Progress { numbers: numbers.clone(), summary: numbers.words() };
+        let progress =
+            |numbers: &CatchUp| Progress { numbers: numbers.clone(), summary: numbers.description() };
         let shown = reports.iter().filter(|(key, _)| view.group(key).is_some());
         let assets = shown.map(|(key, report)| GroupAssets {
             group: key.clone(),
             summary: report
                 .impact
-                .words()
+                .description()
                 .map(|words| if local.contains(key) { format!("from here, {words}") } else { words }),
             local: local.contains(key),
             impact: report.impact.clone(),

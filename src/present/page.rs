@@ -4,7 +4,7 @@
 //! terminal and reloads itself.
 
 use crate::base::rejection::Rejection;
-use crate::present::report::words::{CAUSES, VERDICTS, WITHOUT_LEADER, WITNESSES};
+use crate::present::report::words::{CAUSE_LABELS, EVIDENCE_LABELS, VERDICT_LABELS, WITHOUT_LEADER};
 use crate::present::screen::{Size, Viewer};
 use crate::present::status::SystemStatus;
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ pub fn document(status: Option<&SystemStatus>) -> String {
 
 /// Returns the current page.
 pub fn page(status: Option<&Arc<SystemStatus>>, version: &str, now_ns: i64) -> String {
-    around(&document(status.map(AsRef::as_ref)), &text(status, None, now_ns), None, version)
+    render_html(&document(status.map(AsRef::as_ref)), &text(status, None, now_ns), None, version)
 }
 
 /// Returns what the page shows without scripts.
@@ -48,25 +48,25 @@ pub(super) fn text(status: Option<&Arc<SystemStatus>>, rejection: Option<Rejecti
 }
 
 /// Returns the page around a document and its text.
-pub(super) fn around(document: &str, text: &str, rejection: Option<Rejection>, version: &str) -> String {
+pub(super) fn render_html(document: &str, text: &str, rejection: Option<Rejection>, version: &str) -> String {
     let parts = [
         ("rejection", rejection.map_or("", Rejection::as_str).to_owned()),
         ("advice", if rejection.is_none() { ALL_DOWN } else { "" }.to_owned()),
         ("style", STYLE.to_owned()),
-        ("text", escaped(text)),
-        ("version", escaped(version)),
-        ("status", in_script(document)),
-        ("words", in_script(&words())),
+        ("text", escape_html(text)),
+        ("version", escape_html(version)),
+        ("status", escape_for_script(document)),
+        ("words", escape_for_script(&display_labels())),
         ("script", SCRIPT.to_owned()),
     ];
-    filled(PAGE, &parts)
+    fill_template(PAGE, &parts)
 }
 
 /// Returns what people read for the words of the document, so that the page says what a terminal says.
-fn words() -> String {
-    let verdicts = BTreeMap::from(VERDICTS.map(|(verdict, text)| (verdict.to_string(), text)));
-    let witnesses = BTreeMap::from(WITNESSES.map(|(witness, text)| (witness.to_string(), text)));
-    let causes = BTreeMap::from(CAUSES.map(|(cause, text)| (cause.to_string(), text)));
+fn display_labels() -> String {
+    let verdicts = BTreeMap::from(VERDICT_LABELS.map(|(verdict, text)| (verdict.to_string(), text)));
+    let witnesses = BTreeMap::from(EVIDENCE_LABELS.map(|(witness, text)| (witness.to_string(), text)));
+    let causes = BTreeMap::from(CAUSE_LABELS.map(|(cause, text)| (cause.to_string(), text)));
     let rejections = Rejection::ALL.map(|it| (it.as_str(), (it.headline("metawatch"), it.advice())));
     serde_json::json!({
         "verdicts": verdicts, "witnesses": witnesses, "withoutLeader": WITHOUT_LEADER,
@@ -76,7 +76,7 @@ fn words() -> String {
 }
 
 /// Inserts each part into its place in one pass, so that placeholders inside a part are not replaced.
-fn filled(template: &str, parts: &[(&str, String)]) -> String {
+fn fill_template(template: &str, parts: &[(&str, String)]) -> String {
     let mut page =
         String::with_capacity(template.len() + parts.iter().map(|(_, text)| text.len()).sum::<usize>());
     let mut rest = template;
@@ -92,7 +92,7 @@ fn filled(template: &str, parts: &[(&str, String)]) -> String {
 }
 
 /// Escapes `text` for HTML.
-fn escaped(text: &str) -> String {
+fn escape_html(text: &str) -> String {
     text.replace('&', "&amp;")
         .replace('<', "&lt;")
         .replace('>', "&gt;")
@@ -101,7 +101,7 @@ fn escaped(text: &str) -> String {
 }
 
 /// Escapes JSON for use in a script, so that nothing in it ends the script or starts a comment.
-fn in_script(json: &str) -> String {
+fn escape_for_script(json: &str) -> String {
     let mut text = String::with_capacity(json.len());
     for character in json.chars() {
         match character {
@@ -119,26 +119,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn json_in_a_script_ends_nothing_and_means_the_same() {
-        let said = "</script><!--<script>\u{2028}&amp;\u{2029}";
-        let json = in_script(&serde_json::to_string(said).expect("JSON"));
+    fn script_json_escaping_round_trips() {
+        let input = "</script><!--<script>\u{2028}&amp;\u{2029}";
+        let json = escape_for_script(&serde_json::to_string(input).expect("JSON"));
         assert!(!json.contains(['<', '>', '&', '\u{2028}', '\u{2029}']), "{json}");
-        assert_eq!(serde_json::from_str::<String>(&json).expect("JSON"), said);
+        assert_eq!(serde_json::from_str::<String>(&json).expect("JSON"), input);
     }
 
     #[test]
-    fn a_part_that_looks_like_a_place_is_left_alone() {
+    fn placeholders_in_values_not_expanded() {
         let parts = [("a", "{{b}}".to_owned()), ("b", "x".to_owned())];
-        assert_eq!(filled("{{a}}-{{b}}-{{c}}.", &parts), "{{b}}-x-.");
+        assert_eq!(fill_template("{{a}}-{{b}}-{{c}}.", &parts), "{{b}}-x-.");
     }
 
     #[test]
-    fn the_page_waits_for_the_first_epoch_and_loads_nothing_from_elsewhere() {
+    fn initial_page_is_self_contained() {
         let page = page(None, "1.0", 0);
         assert!(page.contains(r#"<script type="application/json" id="status">null</script>"#));
         assert!(page.contains("waiting for the first poll"));
-        let places = ["{{style}}", "{{text}}", "{{status}}", "{{words}}", "{{script}}", "{{version}}"];
-        assert!(places.iter().all(|place| !page.contains(place)));
+        let placeholders = ["{{style}}", "{{text}}", "{{status}}", "{{words}}", "{{script}}", "{{version}}"];
+        assert!(placeholders.iter().all(|placeholder| !page.contains(placeholder)));
         let own = page.replace("http://www.w3.org/2000/svg", "");
         assert!(!own.contains("http://") && !own.contains("https://") && !own.contains("//cdn"));
         assert!(!SCRIPT.contains("innerHTML") && !SCRIPT.contains("insertAdjacentHTML"));

@@ -3,9 +3,11 @@
 use crate::base::name::{ShortNames, printable};
 use crate::decide::check::Verdict;
 use crate::present::report::style::{Tone, width};
-use crate::present::report::words::{VERDICTS, WITHOUT_LEADER, WITNESSES, cause_label, for_people};
+use crate::present::report::words::{
+    EVIDENCE_LABELS, VERDICT_LABELS, WITHOUT_LEADER, cause_label, display_text,
+};
 use crate::present::status::PeerStatus;
-use crate::present::text::line::{Line, Span, filled};
+use crate::present::text::line::{Line, Span, hard_wrapped};
 
 /// The space between two columns.
 const GAP: usize = 2;
@@ -14,13 +16,13 @@ const CELL_MAX: usize = 34;
 /// The width below which a name is not elided, even if the status then has to be cut.
 const NAME_MIN: usize = 12;
 /// What stands before the evidence, in the lines below a peer.
-const BELOW: &str = "    ";
+const EVIDENCE_INDENT: &str = "    ";
 
 /// A column.
 struct Column {
     head: &'static str,
     /// Its turn to be dropped if there is no room, the highest first; 0 is never dropped.
-    goes: u8,
+    drop_order: u8,
     kind: ColumnKind,
     cell: fn(&PeerStatus) -> String,
 }
@@ -31,17 +33,22 @@ enum ColumnKind {
     /// It has the colour of the verdict.
     Coloured,
     /// It is left out on a screen.
-    Printed,
+    NotOnScreen,
 }
 
 const COLUMNS: [Column; 7] = [
-    Column { head: "PEER", goes: 0, kind: ColumnKind::Coloured, cell: PeerStatus::label },
-    Column { head: "ID", goes: 0, kind: ColumnKind::Printed, cell: |peer| peer.id.clone() },
-    Column { head: "CLUSTER", goes: 3, kind: ColumnKind::Plain, cell: |peer| or_dash(peer.cluster.as_ref()) },
-    Column { head: "STATE", goes: 1, kind: ColumnKind::Plain, cell: |peer| peer.state.clone() },
-    Column { head: "LAST SEEN", goes: 2, kind: ColumnKind::Plain, cell: |peer| peer.contact.clone() },
-    Column { head: "LAG", goes: 4, kind: ColumnKind::Plain, cell: |peer| or_dash(peer.lag) },
-    Column { head: "STATUS", goes: 0, kind: ColumnKind::Coloured, cell: verdict },
+    Column { head: "PEER", drop_order: 0, kind: ColumnKind::Coloured, cell: PeerStatus::label },
+    Column { head: "ID", drop_order: 0, kind: ColumnKind::NotOnScreen, cell: |peer| peer.id.clone() },
+    Column {
+        head: "CLUSTER",
+        drop_order: 3,
+        kind: ColumnKind::Plain,
+        cell: |peer| or_dash(peer.cluster.as_ref()),
+    },
+    Column { head: "STATE", drop_order: 1, kind: ColumnKind::Plain, cell: |peer| peer.state.clone() },
+    Column { head: "LAST SEEN", drop_order: 2, kind: ColumnKind::Plain, cell: |peer| peer.contact.clone() },
+    Column { head: "LAG", drop_order: 4, kind: ColumnKind::Plain, cell: |peer| or_dash(peer.lag) },
+    Column { head: "STATUS", drop_order: 0, kind: ColumnKind::Coloured, cell: verdict },
 ];
 
 fn or_dash(value: Option<impl ToString>) -> String {
@@ -54,7 +61,7 @@ fn verdict(peer: &PeerStatus) -> String {
     }
     let cause =
         peer.cause.map_or_else(String::new, |cause| format!(" ({})", cause_label(&cause.to_string())));
-    format!("{}{cause}", for_people(&VERDICTS, &peer.verdict.to_string()))
+    format!("{}{cause}", display_text(&VERDICT_LABELS, &peer.verdict.to_string()))
 }
 
 /// Returns the `listed` peers of a group, with names that leave room for their status on a screen of this width.
@@ -96,11 +103,11 @@ pub(super) fn table(peers: &[PeerStatus], screen: Option<usize>, with_evidence: 
         cells.max().unwrap_or(0).max(column.head.len())
     };
     let mut shown: Vec<(&Column, usize)> = COLUMNS.iter().map(|column| (column, widest(column))).collect();
-    shown.retain(|(column, _)| screen.is_none() || column.kind != ColumnKind::Printed);
+    shown.retain(|(column, _)| screen.is_none() || column.kind != ColumnKind::NotOnScreen);
     let total = |shown: &[(&Column, usize)]| shown.iter().map(|(_, wide)| wide + GAP).sum::<usize>();
     while total(&shown) > columns {
-        let first = shown.iter().enumerate().filter(|(_, (column, _))| column.goes > 0);
-        let Some((index, _)) = first.max_by_key(|(_, (column, _))| column.goes) else { break };
+        let first = shown.iter().enumerate().filter(|(_, (column, _))| column.drop_order > 0);
+        let Some((index, _)) = first.max_by_key(|(_, (column, _))| column.drop_order) else { break };
         shown.remove(index);
     }
     let mut heads = Line::default();
@@ -118,9 +125,10 @@ pub(super) fn table(peers: &[PeerStatus], screen: Option<usize>, with_evidence: 
             line.push(None, &" ".repeat(wide - width(&text)));
         }
         lines.push(trimmed(line.cut(columns)));
-        let evidence = filled(&printable(&evidence(peer)), columns.saturating_sub(BELOW.len()));
+        let evidence =
+            hard_wrapped(&printable(&evidence(peer)), columns.saturating_sub(EVIDENCE_INDENT.len()));
         for piece in evidence.iter().filter(|piece| with_evidence && !piece.is_empty()) {
-            let mut below = Line::plain(BELOW);
+            let mut below = Line::plain(EVIDENCE_INDENT);
             below.push(Some(Tone::Faint), piece);
             lines.push(below);
         }
@@ -130,7 +138,7 @@ pub(super) fn table(peers: &[PeerStatus], screen: Option<usize>, with_evidence: 
 
 /// Returns the witnesses against a peer, and what the other servers say if they disagree.
 fn evidence(peer: &PeerStatus) -> String {
-    let witnesses = peer.witnesses.iter().map(|witness| for_people(&WITNESSES, witness));
+    let witnesses = peer.witnesses.iter().map(|witness| display_text(&EVIDENCE_LABELS, witness));
     witnesses.chain([peer.says.as_str()]).filter(|part| !part.is_empty()).collect::<Vec<_>>().join("; ")
 }
 

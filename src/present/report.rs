@@ -76,7 +76,7 @@ pub struct CheckReport {
 
 impl CheckReport {
     /// Creates the report for the last of `epochs` epochs.
-    pub(crate) fn whole(assessment: &Assessment<'_>, epochs: u64) -> Self {
+    pub(crate) fn full(assessment: &Assessment<'_>, epochs: u64) -> Self {
         let chosen = &assessment.step.checks;
         let checks = assessment.groups.iter().flat_map(|group| CheckNumbers::of_group(group, chosen));
         Self { checks: checks.collect(), ..Self::from_status(Status::Ok, assessment, epochs) }
@@ -88,13 +88,13 @@ impl CheckReport {
     }
 
     /// Creates the report with the findings that are at least this bad.
-    pub(super) fn from_status(least: Status, assessment: &Assessment<'_>, epochs: u64) -> Self {
+    pub(super) fn from_status(min_status: Status, assessment: &Assessment<'_>, epochs: u64) -> Self {
         let Assessment { step, status, .. } = *assessment;
         let view = &step.view;
         let mut findings = Vec::new();
-        for group in assessment.ranked().into_iter().filter(|group| group.status >= least) {
+        for group in assessment.ranked().into_iter().filter(|group| group.status >= min_status) {
             let mut own: Vec<_> =
-                group.assessed_findings().filter(|assessed| assessed.status >= least).collect();
+                group.assessed_findings().filter(|assessed| assessed.status >= min_status).collect();
             // A lost quorum comes before the peers that are missing. There can be too many to list them all.
             own.sort_by_cached_key(|assessed| {
                 let name = assessed.finding.peer.map(|id| group.view.label_of(id));
@@ -107,13 +107,13 @@ impl CheckReport {
         }
         findings.sort_by_key(|finding| Reverse(finding.status()));
         let (summary, numbers) = summary::of_system(assessment, &findings);
-        let unshown = assessment.incidents.iter().filter(|alert| assessment.of_alert(alert).is_none());
-        let unshown = unshown.take(FINDINGS_MAX).map(|alert| reasons::unshown(alert));
+        let unconfirmed = assessment.incidents.iter().filter(|alert| assessment.of_alert(alert).is_none());
+        let last_known_state = unconfirmed.take(FINDINGS_MAX).map(|alert| reasons::last_known_state(alert));
         Self {
             status,
             code: status.code(),
             summary,
-            unknown: assessment.unknown.iter().cloned().chain(unshown).collect(),
+            unknown: assessment.unknown.iter().cloned().chain(last_known_state).collect(),
             findings,
             groups: assessment.groups.iter().map(GroupNumbers::new).collect(),
             warnings: view.warnings.clone(),

@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn every_check_has_one_entry_and_a_row_in_the_table() {
+    fn every_check_has_entry_and_table_row() {
         for code in CHECKS.iter().map(|check| check.code).chain(["MetawatchQuiet"]) {
             assert_eq!(entries().filter(|entry| entry.code == code).count(), 1, "{code}");
         }
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn every_alert_has_the_same_parts_with_the_action_on_the_first_screen() {
+    fn alert_entries_start_with_action() {
         for entry in entries_in(ALERTS) {
             let general = entry.body.split("\n### ").next().unwrap();
             assert_eq!(labels(general), PARTS[..3], "{}", entry.code);
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn every_procedure_has_consecutively_numbered_steps() {
+    fn procedure_steps_numbered_consecutively() {
         for entry in entries_in(PROCEDURES) {
             assert!([&PARTS[3..4], &PARTS[3..]].contains(&&labels(entry.body)[..]), "{}", entry.code);
             let steps = part(entry.body, "Steps").unwrap().lines();
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn every_entry_fits_80_columns_without_markup() {
+    fn entries_fit_80_columns_without_markup() {
         for (_, text) in entries().flat_map(printed) {
             assert!(
                 !["**", "](", "```", "\n  |"].iter().any(|mark| text.contains(mark)),
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_becomes_an_explain_command_or_a_title_in_the_manual() {
+    fn links_become_commands_or_manual_titles() {
         for (target, expected) in [
             ("procedures.md#restart-what-a-restart-can-cost", "this (`metawatch explain restart`)"),
             ("#meta_103-a-crash-loop", "this (`metawatch explain META_103`)"),
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_says_whether_its_check_is_optional() {
+    fn entries_mark_optional_checks() {
         for check in CHECKS {
             let entry = entries().find(|entry| entry.code == check.code).unwrap();
             assert_eq!(entry.body.contains(" is optional"), !check.usual, "{}", check.code);

@@ -18,7 +18,7 @@ use crate::present::report::Status;
 use crate::present::report::style::{Tone, ago};
 use crate::present::status::SystemStatus;
 
-use super::text::line::filled;
+use super::text::line::hard_wrapped;
 pub use super::text::line::{Line, Span};
 pub use keys::{Controls, Key, Reaction, Sort};
 
@@ -109,7 +109,7 @@ impl Viewer {
         let (shown, total) = (body.len().min(from + room), body.len());
         lines.extend(body.into_iter().skip(from).take(room));
         lines.resize(size.rows - 1, Line::default());
-        lines.push(layout::foot(&self.controls, (from, shown, total), size.columns));
+        lines.push(layout::footer(&self.controls, (from, shown, total), size.columns));
         lines
     }
 
@@ -180,7 +180,7 @@ fn title(mut line: Line, summary: &str, size: Size) -> Vec<Line> {
     line.push(None, "  ");
     let (indent, summary) = (line.width(), printable(summary));
     let (room, most) = (size.columns.saturating_sub(indent), (size.rows / ROWS_PER_TITLE_LINE).max(1));
-    let mut pieces = filled(&summary, room);
+    let mut pieces = hard_wrapped(&summary, room);
     if pieces.len() > most {
         let rest = pieces.split_off(most - 1).join(" ");
         pieces.push(rest);

@@ -110,7 +110,7 @@ impl StatusDocument {
 
     pub(crate) fn page(&self, now_ns: i64) -> String {
         let rejection = self.extra_fields.credentials_rejected;
-        page::around(&self.document(), &self.text(now_ns), rejection, env!("CARGO_PKG_VERSION"))
+        page::render_html(&self.document(), &self.text(now_ns), rejection, env!("CARGO_PKG_VERSION"))
     }
 
     /// Returns the own page for reserves; `None` without a status.

@@ -11,7 +11,7 @@ use super::text::names;
 use super::text::style::{Cell, Style, Tone, ago, columns, folded};
 use crate::base::name::{ShortNames, join_some, printable, thousands};
 pub use crate::compat::present::table_report as report;
-use crate::decide::asset_words::counted;
+use crate::decide::asset_text::counted;
 use crate::decide::check::Finding;
 use crate::observe::view::{ClusterView, GroupView, Part};
 use crate::publish::event::snapshot::part;
@@ -93,8 +93,11 @@ pub(crate) fn render(
     };
     let (status, summary) = (style.paint(report.status, report.status.as_str()), printable(&report.summary));
     let head = names.apply(&format!("{summary}\n{}", assessment.assets.lines()));
-    let text =
-        format!("{status}  {head}\n{body}{}{}", outsiders(view, style), trouble(view, report, style, &names));
+    let text = format!(
+        "{status}  {head}\n{body}{}{}",
+        outsiders(view, style),
+        epoch_summary(view, report, style, &names)
+    );
     screen.map_or_else(|| text.clone(), |columns| folded(&text, columns))
 }
 
@@ -137,12 +140,12 @@ fn overview(
     style: Style,
     short: &ShortNames,
 ) -> String {
-    let well = assessment.groups.iter().filter(|group| group.status == Status::Ok).count();
+    let healthy = assessment.groups.iter().filter(|group| group.status == Status::Ok).count();
     let head = style.paint(
         Tone::Strong,
         &format!(
             "{} of {} meta groups are healthy",
-            thousands(well as u64),
+            thousands(healthy as u64),
             thousands(assessment.groups.len() as u64)
         ),
     );
@@ -150,10 +153,10 @@ fn overview(
     let mut rows = vec![heads.map(|head| Cell::toned(Tone::Faint, head)).to_vec()];
     for group in groups {
         let (view, impact) = (group.view, group.impact());
-        let unwell = || group.assessed_findings().filter(|assessed| assessed.status != Status::Ok);
-        let verdict = unwell().map(|assessed| assessed.verdict).max();
+        let unhealthy = || group.assessed_findings().filter(|assessed| assessed.status != Status::Ok);
+        let verdict = unhealthy().map(|assessed| assessed.verdict).max();
         let worst =
-            unwell().filter(|assessed| Some(assessed.verdict) == verdict).map(|assessed| assessed.finding);
+            unhealthy().filter(|assessed| Some(assessed.verdict) == verdict).map(|assessed| assessed.finding);
         let names = join_some(
             worst.map(|finding| finding.peer.map_or(finding.check.to_owned(), |id| view.label_of(id))),
         );
@@ -162,8 +165,12 @@ fn overview(
             .authority
             .as_ref()
             .map_or_else(|| "–".to_owned(), |leader| short.apply(&leader.name.to_string()));
-        let numbers =
-            [known(view.size), known(impact.online), known(impact.failures_left), view.answering.to_string()];
+        let numbers = [
+            or_unknown(view.size),
+            or_unknown(impact.online),
+            or_unknown(impact.failures_left),
+            view.answering.to_string(),
+        ];
         let cells = [view.key.to_string(), leader].into_iter().chain(numbers).map(Cell::plain);
         rows.push(
             cells.chain([Cell::toned(group.status, format!("{}{names}", group.status.as_str()))]).collect(),
@@ -173,7 +180,7 @@ fn overview(
     format!("{head}\n{}{hint}\n\n", columns(&rows, "  ", style))
 }
 
-fn known(number: Option<impl ToString>) -> String {
+fn or_unknown(number: Option<impl ToString>) -> String {
     number.map_or_else(|| "?".to_owned(), |number| number.to_string())
 }
 
@@ -203,14 +210,14 @@ fn heading(group: &GroupView) -> String {
 }
 
 fn numbers(group: &GroupAssessment<'_>) -> String {
-    let all_polled = !group.view.peers.iter().any(|peer| reasons::was_not_asked(group.epoch, peer));
+    let all_polled = !group.view.peers.iter().any(|peer| reasons::was_not_polled(group.epoch, peer));
     let (impact, group) = (group.impact(), group.view);
     let complete = match &group.authority {
         Some(authority) if !authority.complete => ", the leader's peer list is incomplete",
         _ => "",
     };
     let rescue = if group.rescue { ", quorum lowered by an operator (rescue)" } else { "" };
-    let [size, quorum] = [group.size, group.quorum].map(known);
+    let [size, quorum] = [group.size, group.quorum].map(or_unknown);
     let mut counts = Vec::new();
     counts.extend(impact.online.map(|online| format!("{online} of {size} online")));
     if all_polled && impact.online != Some(group.answering) {
@@ -245,7 +252,7 @@ fn outsiders(view: &ClusterView, style: Style) -> String {
 }
 
 /// Returns the numbers of the epoch, and everything that went wrong in it.
-fn trouble(view: &ClusterView, report: &CheckReport, style: Style, short: &ShortNames) -> String {
+fn epoch_summary(view: &ClusterView, report: &CheckReport, style: Style, short: &ShortNames) -> String {
     let epoch = &view.epoch;
     let took = epoch.closed.since(epoch.opened);
     let line = if report.counts_all_servers() {

@@ -19,7 +19,7 @@ use crate::observe::view::{RemarkKind, RemarkScope};
 use crate::pipeline::{EpochResult, Pipeline, Settings};
 use crate::publish::event::Monitor;
 
-const HURT: &str = "1 stream unavailable";
+const IMPACT: &str = "1 stream unavailable";
 
 /// Returns the state after `s3` has been dead for this long. It held the only replica of a stream.
 fn outage(lasts: Duration) -> (Pipeline, EpochResult) {
@@ -51,11 +51,11 @@ fn status(pipeline: &Pipeline, assessment: &Assessment<'_>, chosen: &ChosenGroup
 }
 
 #[test]
-fn every_output_has_the_impact_right_after_its_verdict() {
+fn every_format_includes_impact() {
     let (pipeline, result) = outage(Duration::from_secs(10));
     let (assets, plain) = (&AssetOverview::of(&result), Style::new(false));
     let assessment = Assessment::new(&result, pipeline.alert_table()).with_assets(assets);
-    let report = Report { check: &CheckReport::whole(&assessment, 1), assets };
+    let report = Report { check: &CheckReport::full(&assessment, 1), assets };
     for page in [
         nagios::render(report),
         text::render(report, plain),
@@ -63,18 +63,18 @@ fn every_output_has_the_impact_right_after_its_verdict() {
     ] {
         let lines: Vec<&str> = page.lines().collect();
         assert!(lines[0].starts_with("CRITICAL") && lines[2].starts_with("  down    APP/R1"), "{page}");
-        assert_eq!(lines[1], format!("  impact  {HURT}"));
+        assert_eq!(lines[1], format!("  impact  {IMPACT}"));
     }
     let series = "\nmetawatch_streams_unavailable{domain=\"\",group=\"default\"} 1\n";
     assert!(prometheus::render(report).contains(series));
     let json = serde_json::json!(report);
-    assert_eq!((&json["status"], &json["assets"][0]["summary"]), (&"CRITICAL".into(), &HURT.into()));
+    assert_eq!((&json["status"], &json["assets"][0]["summary"]), (&"CRITICAL".into(), &IMPACT.into()));
     let status = status(&pipeline, &assessment, &ChosenGroups::default());
     assert_eq!(status.summary, "c: s3 is offline (stopped). Down: R1. 2 of 3 peers online.");
 }
 
 #[test]
-fn the_screen_selects_remarks_by_their_group_whatever_they_say() {
+fn remarks_filtered_by_group_not_text() {
     let (pipeline, mut result) = outage(Duration::ZERO);
     for (group, says) in [("default", "meta group other"), ("other", "s1 of meta group default")] {
         result.remarks.add(RemarkKind::Note, RemarkScope::Group(Name::new(group)), says.to_owned());
@@ -87,7 +87,7 @@ fn the_screen_selects_remarks_by_their_group_whatever_they_say() {
 }
 
 #[test]
-fn no_end_of_an_alert_says_again_twice() {
+fn recovery_texts_omit_word_again() {
     // The event adds the word.
     assert!(crate::decide::check::CHECKS.iter().all(|check| !check.well.contains("again")));
 }

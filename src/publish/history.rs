@@ -79,13 +79,13 @@ pub(crate) fn ago_ns(duration: Duration, now: Stamp) -> i64 {
 
 impl IncidentLog {
     /// Adds an event. Returns whether it was news.
-    pub(crate) fn take(&mut self, outgoing: &Outgoing) -> bool {
+    pub(crate) fn record(&mut self, outgoing: &Outgoing) -> bool {
         let known = self.incidents.get(&outgoing.event.incident);
-        let is_news = known.is_none_or(|known| known.seq < outgoing.event.seq);
-        if is_news {
+        let is_new = known.is_none_or(|known| known.seq < outgoing.event.seq);
+        if is_new {
             self.add(IncidentRecord::of(outgoing));
         }
-        is_news
+        is_new
     }
 
     /// Adds what another watcher, or an earlier run, knows.
@@ -102,15 +102,15 @@ impl IncidentLog {
     }
 
     /// Adds the open incidents that it lacks, because its file was lost. Returns whether there were any.
-    pub(crate) fn complete(&mut self, alerts: &AlertTable, now: Stamp) -> bool {
+    pub(crate) fn add_missing_open(&mut self, alerts: &AlertTable, now: Stamp) -> bool {
         let mut changed = false;
         for alert in alerts.active() {
             let known = self.incidents.get(&alert.incident);
             // In a full history, it may have been dropped on purpose.
-            let is_lacking = known.map_or(self.incidents.len() < RECORDS_MAX, |known| {
+            let is_missing = known.map_or(self.incidents.len() < RECORDS_MAX, |known| {
                 known.ended.is_some() && known.seq < alert.open_sequence()
             });
-            if is_lacking {
+            if is_missing {
                 self.add(IncidentRecord::of_alert(alert, alerts.announced_cause(&alert.identity), now));
                 changed = true;
             }
@@ -120,7 +120,7 @@ impl IncidentLog {
 
     /// Marks incidents that have no end and are not `open` either, because a state was lost. Returns whether
     /// that has changed anything.
-    pub(crate) fn compare(&mut self, open: &BTreeSet<&str>) -> bool {
+    pub(crate) fn mark_untracked(&mut self, open: &BTreeSet<&str>) -> bool {
         let mut changed = false;
         for record in self.incidents.values_mut().filter(|record| record.ended.is_none()) {
             let is_lost = !open.contains(record.incident.as_str());
@@ -131,12 +131,12 @@ impl IncidentLog {
 
     /// Drops incidents that have become part of another one, and everything beyond the limits.
     pub(crate) fn prune(&mut self, now: Stamp) {
-        let wholes = self.worst_first().into_iter().filter(|record| !record.merged.is_empty());
+        let parents = self.worst_first().into_iter().filter(|record| !record.merged.is_empty());
         let mut parts = BTreeSet::new();
-        for whole in wholes {
+        for parent in parents {
             // Two incidents may name each other.
-            if !parts.contains(&whole.incident) {
-                parts.extend(whole.merged.iter().filter(|part| **part != whole.incident).cloned());
+            if !parts.contains(&parent.incident) {
+                parts.extend(parent.merged.iter().filter(|part| **part != parent.incident).cloned());
             }
         }
         self.incidents.retain(|id, record| !parts.contains(id) && record.lasted_until(ago_ns(KEPT_FOR, now)));

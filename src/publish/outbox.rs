@@ -67,7 +67,7 @@ struct Entry {
     /// How often it was not accepted.
     failures: u32,
     /// Whether a stream has refused it. Then a newer event of its incident replaces it.
-    refused: bool,
+    rejected: bool,
 }
 
 /// The events that are decided but have not arrived.
@@ -263,14 +263,14 @@ impl Outbox {
     }
 
     /// Records that no stream has acknowledged an event, which is tried again at `until`. If a stream has
-    /// `refused` the event, a newer one of its incident replaces it.
-    pub fn park(&mut self, place: u64, until: Stamp, refused: bool) {
-        if refused && self.superseded.contains(&place) {
+    /// `rejected` the event, a newer one of its incident replaces it.
+    pub fn park(&mut self, place: u64, until: Stamp, rejected: bool) {
+        if rejected && self.superseded.contains(&place) {
             return self.drop_one(place, Loss::Superseded);
         }
         if let Some(entry) = self.entries.get_mut(&place) {
             entry.failures = entry.failures.saturating_add(1);
-            entry.refused = refused;
+            entry.rejected = rejected;
             self.set_stage(place, Stage::Parked { until });
         }
     }
@@ -374,11 +374,11 @@ impl Outbox {
         self.incidents.entry(outgoing.event.incident.clone()).or_default().insert(place);
         self.by_drop_priority.insert((DropPriority::of(&outgoing, true), place));
         self.by_id.insert(outgoing.event.id.clone(), place);
-        let entry = Entry { outgoing, stage, repeat_at, failures: 0, refused: false };
+        let entry = Entry { outgoing, stage, repeat_at, failures: 0, rejected: false };
         self.entries.insert(place, entry);
         self.set_stage(place, stage);
         if self.entries.len() > self.limit
-            && let Some(place) = self.most_dispensable()
+            && let Some(place) = self.next_to_evict()
         {
             if self.stages.repeats.contains(&place) {
                 self.remove(place);
@@ -396,7 +396,7 @@ impl Outbox {
             Stage::Repeat { .. } => {
                 self.remove(place);
             }
-            Stage::Parked { .. } if entry.refused => self.drop_one(place, Loss::Superseded),
+            Stage::Parked { .. } if entry.rejected => self.drop_one(place, Loss::Superseded),
             Stage::Held | Stage::Queued | Stage::InFlight { .. } | Stage::Parked { .. } => {
                 self.superseded.insert(place);
                 self.by_drop_priority.remove(&(DropPriority::of(&entry.outgoing, true), place));
@@ -405,7 +405,7 @@ impl Outbox {
         }
     }
 
-    fn most_dispensable(&self) -> Option<u64> {
+    fn next_to_evict(&self) -> Option<u64> {
         self.stages.repeats.first().or_else(|| self.by_drop_priority.first().map(|(_, place)| place)).copied()
     }
 

@@ -174,7 +174,7 @@ impl SavedEvent {
         let safe = |token: &&str| {
             !token.is_empty() && subject_token(&token.replace('%', "")) == token.replace('%', "")
         };
-        let sound = kind == "alert"
+        let valid = kind == "alert"
             && check == subject_token(&event.check)
             && state == event.state.as_str()
             && (1..=SEQ_MAX).contains(&event.seq)
@@ -182,7 +182,7 @@ impl SavedEvent {
             && event.id == format!("{}.{}", event.incident, event.seq)
             && self.subject.len() <= SUBJECT_MAX
             && tokens.iter().all(safe);
-        sound.then(|| Outgoing::new(format!("{prefix}.{}", self.subject), event, details))
+        valid.then(|| Outgoing::new(format!("{prefix}.{}", self.subject), event, details))
     }
 }
 

@@ -26,9 +26,9 @@ use crate::observe::view::ClusterView;
 /// The longest id, in bytes.
 pub const SYSTEM_MAX: usize = 64;
 /// The length of a generated id.
-const MADE_UP_LETTERS: usize = 16;
+const GENERATED_ID_LEN: usize = 16;
 /// A system without a name is known again by the ids of this many runs, if one of them outlives all state files.
-const RUNS_TOLD: usize = 3;
+const RUN_ALIASES_MAX: usize = 3;
 /// How many former ids are remembered ...
 const FORMER_MAX: usize = 4;
 /// ... and for how long they are told. By then every receiver knows, and another system may get such an id.
@@ -47,8 +47,8 @@ impl SystemId {
     /// Parses an id that was given by the user or another watcher.
     pub fn parse(text: &str) -> Result<Self, NoSystemId> {
         let fits = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
-        let sound = (1..=SYSTEM_MAX).contains(&text.len()) && text.bytes().all(fits);
-        sound.then(|| Self(text.to_owned())).ok_or(NoSystemId)
+        let valid = (1..=SYSTEM_MAX).contains(&text.len()) && text.bytes().all(fits);
+        valid.then(|| Self(text.to_owned())).ok_or(NoSystemId)
     }
 
     /// Generates an id for the system of this view; `None` if nothing was seen of it.
@@ -67,7 +67,7 @@ impl SystemId {
 
     fn of_run(run: &Name) -> Self {
         let hash = Sha256::new().chain_update("system\0").chain_update(run.as_str());
-        Self(base62(&hash.finalize()).take(MADE_UP_LETTERS).map(char::from).collect())
+        Self(base62(&hash.finalize()).take(GENERATED_ID_LEN).map(char::from).collect())
     }
 
     /// Returns the id as text.
@@ -84,7 +84,7 @@ impl fmt::Display for SystemId {
 
 /// Whether an id has the form of a generated one, which means nothing to people.
 pub(crate) fn looks_generated(id: &str) -> bool {
-    id.len() == MADE_UP_LETTERS
+    id.len() == GENERATED_ID_LEN
         && id.bytes().all(|byte| byte.is_ascii_alphanumeric())
         && id.bytes().any(|byte| byte.is_ascii_uppercase())
 }
@@ -164,7 +164,7 @@ impl KnownSystem {
         let mut aliases: BTreeSet<SystemId> = former.cloned().chain(SystemId::of_view(view)).collect();
         if self.name().is_none() && !view.groups.is_empty() {
             let runs = view.servers.iter().map(|server| &server.id).filter(|run| !run.is_empty());
-            aliases.extend(BTreeSet::from_iter(runs).into_iter().take(RUNS_TOLD).map(SystemId::of_run));
+            aliases.extend(BTreeSet::from_iter(runs).into_iter().take(RUN_ALIASES_MAX).map(SystemId::of_run));
         }
         aliases.iter().filter(|id| self.id.as_ref() != Some(id)).map(ToString::to_string).collect()
     }

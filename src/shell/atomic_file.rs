@@ -33,7 +33,7 @@ pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> io::Result<File> {
     builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(mode));
     #[cfg(not(unix))]
     let _ = mode;
-    let mut temporary = builder.tempfile_in(folder_of(path))?;
+    let mut temporary = builder.tempfile_in(parent_dir(path))?;
     temporary.write_all(bytes)?;
     temporary.persist(path).map_err(|failed| failed.error)
 }
@@ -42,7 +42,7 @@ pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> io::Result<File> {
 /// file now.
 pub fn remove_leftovers(path: &Path) -> io::Result<()> {
     let prefix = temporary_prefix(path);
-    for entry in std::fs::read_dir(folder_of(path))? {
+    for entry in std::fs::read_dir(parent_dir(path))? {
         let entry = entry?;
         let name = entry.file_name();
         let name = name.to_string_lossy();
@@ -62,8 +62,8 @@ fn temporary_prefix(path: &Path) -> std::ffi::OsString {
     prefix
 }
 
-fn folder_of(path: &Path) -> &Path {
-    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
+fn parent_dir(path: &Path) -> &Path {
+    path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 /// Opens a regular file with `options`, and nothing else. Does not follow a link, and does not wait for the
@@ -96,60 +96,59 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_regular_file_or_none_can_be_replaced() {
-        let folder = tempfile::tempdir().unwrap();
-        let at = |name: &str| folder.path().join(name);
+    fn rejects_directories_and_empty_paths() {
+        let dir = tempfile::tempdir().unwrap();
+        let at = |name: &str| dir.path().join(name);
         std::fs::write(at("file"), "").unwrap();
         for free in ["file", "none yet", "no folder/file"] {
             assert_eq!(file_at(&at(free)).unwrap().file_name(), at(free).file_name());
         }
-        let refused = [
-            (folder.path().to_owned(), "it is a directory"),
+        let rejected = [
+            (dir.path().to_owned(), "it is a directory"),
             (at(""), "it is a directory"),
             ("".into(), "the path has no file name"),
             (at(".."), "the path has no file name"),
         ];
-        for (path, why) in refused {
+        for (path, why) in rejected {
             assert_eq!(file_at(&path), Err(why), "{}", path.display());
         }
     }
 
     #[cfg(unix)]
     #[test]
-    fn a_device_is_no_file_and_a_link_stays_one() {
+    fn rejects_devices_and_follows_symlinks() {
         assert_eq!(file_at(Path::new("/dev/null")), Err("it is not a regular file"));
-        let folder = tempfile::tempdir().unwrap();
-        let (file, link) = (folder.path().join("file"), folder.path().join("link"));
+        let dir = tempfile::tempdir().unwrap();
+        let (file, link) = (dir.path().join("file"), dir.path().join("link"));
         std::fs::write(&file, "").unwrap();
         std::os::unix::fs::symlink(&file, &link).unwrap();
         assert_eq!(file_at(&link), Ok(file.canonicalize().unwrap()));
     }
 
     #[test]
-    fn a_file_is_replaced_as_a_whole_and_nothing_is_left_beside_it() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("file");
+    fn replaces_file_and_removes_temp_files() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("file");
         for text in ["one", "two"] {
             replace(&path, text.as_bytes(), 0o600).unwrap();
             assert_eq!(std::fs::read_to_string(&path).unwrap(), text);
         }
-        std::fs::write(folder.path().join(".file.crashed.new"), "half").unwrap();
+        std::fs::write(dir.path().join(".file.crashed.new"), "half").unwrap();
         for other in ["other", ".file.eu.begun.new"] {
-            std::fs::write(folder.path().join(other), "").unwrap();
+            std::fs::write(dir.path().join(other), "").unwrap();
         }
         remove_leftovers(&path).unwrap();
         let mut left: Vec<_> =
-            std::fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+            std::fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
         left.sort();
         assert_eq!(left, [".file.eu.begun.new", "file", "other"]);
     }
 
     #[cfg(unix)]
     #[test]
-    fn nothing_but_a_regular_file_is_ever_opened_and_no_pipe_is_waited_for() {
-        let folder = tempfile::tempdir().unwrap();
-        let (file, link, pipe) =
-            (folder.path().join("file"), folder.path().join("link"), folder.path().join("pipe"));
+    fn open_rejects_symlinks_pipes_and_dirs() {
+        let dir = tempfile::tempdir().unwrap();
+        let (file, link, pipe) = (dir.path().join("file"), dir.path().join("link"), dir.path().join("pipe"));
         std::fs::write(&file, "").unwrap();
         std::os::unix::fs::symlink(&file, &link).unwrap();
         let made = std::process::Command::new("mkfifo").arg(&pipe).status().unwrap();
@@ -162,7 +161,7 @@ mod tests {
             assert_eq!(open(&file, write), Ok(()));
             assert_eq!(open(&link, write), Err("it is a symbolic link".to_owned()));
             assert_eq!(open(&pipe, write), Err("it is not a regular file".to_owned()));
-            assert_eq!(open(folder.path(), write), Err("it is not a regular file".to_owned()));
+            assert_eq!(open(dir.path(), write), Err("it is not a regular file".to_owned()));
         }
     }
 }

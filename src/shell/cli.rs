@@ -318,7 +318,7 @@ const OFFLINE: [&str; 8] =
     ["demo", "replay", "schema", "completions", "man", "install-docs", "example", "explain"];
 
 /// The commands whose exit code is a verdict, so that a failure is [`UNKNOWN`].
-const JUDGING: [&str; 2] = ["check", "ok-to-stop"];
+const VERDICT_COMMANDS: [&str; 2] = ["check", "ok-to-stop"];
 
 /// The exit code of a check without a verdict.
 pub(super) const UNKNOWN: u8 = 3;
@@ -360,9 +360,9 @@ pub(crate) fn read<T: FromArgMatches>(
     words: &[OsString],
     rules: impl FnOnce(&mut T) -> Option<&mut RuleFlags>,
 ) -> Result<T, Refused> {
-    let refuse = |error| refuse(error, command, words);
-    let matches = variables::parse(command, words).map_err(refuse)?;
-    let mut line = T::from_arg_matches(&matches).map_err(refuse)?;
+    let with_exit_code = |error| with_exit_code(error, command, words);
+    let matches = variables::parse(command, words).map_err(with_exit_code)?;
+    let mut line = T::from_arg_matches(&matches).map_err(with_exit_code)?;
     let Some((rules, (_, flags))) = rules(&mut line).zip(matches.subcommand()) else { return Ok(line) };
     let is_given = |id| flags.value_source(id) > Some(clap::parser::ValueSource::DefaultValue);
     if is_given("lost_contact") && !is_given("lost_contact_silent") {
@@ -370,16 +370,20 @@ pub(crate) fn read<T: FromArgMatches>(
     }
     match rules.limits.conflict() {
         Some(conflict) => {
-            Err(refuse(command.clone().error(clap::error::ErrorKind::ValueValidation, conflict)))
+            Err(with_exit_code(command.clone().error(clap::error::ErrorKind::ValueValidation, conflict)))
         }
         None => Ok(line),
     }
 }
 
 /// Adds the exit code to an error: 0 for help, 3 where a verdict is expected, otherwise 1.
-fn refuse(mut error: clap::Error, command: &clap::Command, words: &[OsString]) -> Refused {
+fn with_exit_code(mut error: clap::Error, command: &clap::Command, words: &[OsString]) -> Refused {
     hide_stray_value(&mut error, words);
-    let wrong = if called(command, words).is_some_and(|name| JUDGING.contains(&name)) { UNKNOWN } else { 1 };
+    let wrong = if intended_subcommand(command, words).is_some_and(|name| VERDICT_COMMANDS.contains(&name)) {
+        UNKNOWN
+    } else {
+        1
+    };
     Refused { code: if error.use_stderr() { wrong } else { 0 }, error: Box::new(error) }
 }
 
@@ -430,6 +434,6 @@ fn secret_flag_before<'a>(stray: &str, words: &'a [OsString]) -> Option<&'a str>
 }
 
 /// Returns the command that a line which cannot be parsed was meant for.
-fn called<'a>(command: &clap::Command, words: &'a [OsString]) -> Option<&'a str> {
+fn intended_subcommand<'a>(command: &clap::Command, words: &'a [OsString]) -> Option<&'a str> {
     words.iter().skip(1).filter_map(|word| word.to_str()).find(|word| command.find_subcommand(word).is_some())
 }

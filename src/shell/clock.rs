@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn the_time_that_the_host_sleeps_passes_for_leases_and_not_for_timers() {
+    async fn host_suspend_counts_as_elapsed_time() {
         let hour = Duration::from_secs(3_600);
         let mut clock = Clock::new();
         let before = clock.now();
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_stamp_becomes_the_instant_it_was_read_at() {
+    async fn stamp_converts_to_instant() {
         let clock = Clock::new();
         let before = clock.now();
         tokio::time::sleep(Duration::from_millis(1500)).await;

@@ -46,7 +46,7 @@ use crate::watcher::daemon::{
 };
 use aux_state_files::AuxStateFiles;
 use epochs::{EpochReport, EpochTask};
-use page::{StatusPage, TURN_MAX};
+use page::{LOOP_WAIT_MAX, StatusPage};
 
 /// How long it may take to close the recording and the connection at the end, and to offer the micro service
 /// on one connection.
@@ -112,26 +112,28 @@ pub(crate) async fn watch(
     let mut page = StatusPage::start(page)?;
     let interval = settings.rules.interval;
     let mut recorder = record.map(|path| Recorder::rotating(&path, interval, run.rotation)).transpose()?;
-    let answers = recorder.as_mut().map(|recorder| recorder.answer_log(clock));
+    let answers = recorder.as_mut().map(|recorder| recorder.reply_log(clock));
     let (state, held) = StateFile::open(&state)?.unzip();
     let state_path = state.as_ref().map(|state| state.path().to_owned());
-    let config = &config.watching_every(interval).beside_state(state_path.as_deref());
-    let alerts = alerts.map(|alerts| alerts.beside_state(state_path.as_deref()));
+    let config = &config.watching_every(interval).with_state_file(state_path.as_deref());
+    let alerts = alerts.map(|alerts| alerts.with_state_file(state_path.as_deref()));
     let (saved, saves) = mpsc::channel(REPORTS_MAX);
     let writer = state.map(|state| writer_of(state, saved)).transpose()?;
-    let Some(link) = first_link(config, shutdown.as_mut(), &mut service_manager, &page, clock).await? else {
+    let Some(connection) =
+        first_connection(config, shutdown.as_mut(), &mut service_manager, &page, clock).await?
+    else {
         tracing::info!("stopped before connecting");
         return Ok(());
     };
     let options = CollectorOptions { events: true, raw: recorder.is_some(), again: true };
-    page.advise_through(config, link.failover_handle());
-    let inventory = InventoryTasks::start(config, link.failover_handle(), clock, &settings.prefix);
-    let rounds = Rounds::start(config, link.failover_handle(), clock, &settings.prefix, run.inventory);
-    link.spawn(crate::shell::nats::failover::return_home);
-    let follow_ups = FollowUpTask::on(link.failover_handle()).recorded_in(answers);
-    let rejection = link.failover_handle().rejection();
-    let poller = Poller::new(link, config, clock, options).await;
-    say_what_begins(&settings, &poller.collector.server_name());
+    page.set_connection(config, connection.failover_handle());
+    let inventory = InventoryTasks::start(config, connection.failover_handle(), clock, &settings.prefix);
+    let rounds = Rounds::start(config, connection.failover_handle(), clock, &settings.prefix, run.inventory);
+    connection.spawn(crate::shell::nats::failover::fail_back);
+    let follow_ups = FollowUpTask::on(connection.failover_handle()).recorded_in(answers);
+    let rejection = connection.failover_handle().rejection();
+    let poller = Poller::new(connection, config, clock, options).await;
+    log_startup(&settings, &poller.collector.server_name());
     let (shared, persistent) = (alerts.is_none(), writer.is_some());
     let (prefix, instance) = (settings.prefix.clone(), settings.monitor.instance.clone());
     let client = poller.collector.client().clone();
@@ -140,12 +142,12 @@ pub(crate) async fn watch(
     let watcher = Config { options, planned_grace: run.planned_grace, inventory: run.inventory };
     let (aux_state_files, aux_states) = AuxStateFiles::open(state_path.as_deref());
     let daemon = Daemon::start(watcher, held.flatten(), aux_states, clock.now());
-    let connection = connection_of(alerts, &client, interval, &poller);
+    let alert_connection = connection_of(alerts, &client, interval, &poller);
     let (published, publications) = mpsc::channel(REPORTS_MAX);
     let inbox_prefix = config.inbox_prefix.clone();
     let (task, plans, epochs) = EpochTask { poller, recorder, clock, inbox_prefix }.start();
     let mut driver = Driver {
-        publisher: Publisher::start(connection, clock, &prefix, published),
+        publisher: Publisher::start(alert_connection, clock, &prefix, published),
         peers: PeerChannel::start(client.clone(), clock, &prefix, &instance).await,
         follow_ups,
         gate_reports: GateReports::subscribe(&client, &prefix).await,
@@ -165,7 +167,7 @@ pub(crate) async fn watch(
         prefix,
         page,
         instance,
-        undone: VecDeque::new(),
+        pending_inputs: VecDeque::new(),
         service_manager,
         rejection,
     };
@@ -190,7 +192,7 @@ async fn run_and_stop(
 }
 
 /// Connects for the first time. Returns `None` if `shutdown` is ready before that.
-async fn first_link(
+async fn first_connection(
     config: &ConnectConfig,
     mut shutdown: std::pin::Pin<&mut impl Future<Output = ()>>,
     service_manager: &mut ServiceManager,
@@ -205,7 +207,7 @@ async fn first_link(
     tokio::select! {
         biased;
         () = &mut shutdown => Ok(None),
-        link = connect_reporting(config, Retry::Forever, show) => link.map(Some),
+        connection = connect_reporting(config, Retry::Forever, show) => connection.map(Some),
         never = service_manager.wait(clock) => match never {},
     }
 }
@@ -218,7 +220,9 @@ fn connection_of(
     poller: &Poller,
 ) -> AlertConnection {
     match own {
-        Some(config) => AlertConnection::among(config.watching_every(interval), poller.majority()),
+        Some(config) => {
+            AlertConnection::following_majority(config.watching_every(interval), poller.majority())
+        }
         None => AlertConnection::Shared(shared.clone()),
     }
 }
@@ -252,7 +256,7 @@ fn writer_of(
     })
 }
 
-fn say_what_begins(settings: &Settings, server: &str) {
+fn log_startup(settings: &Settings, server: &str) {
     let Settings { rules, monitor, prefix, .. } = settings;
     tracing::info!(
         server,
@@ -290,7 +294,7 @@ struct Driver {
     /// The id of this run of the watcher, for the log.
     instance: String,
     /// The inputs that the daemon takes next, in this order.
-    undone: VecDeque<Input>,
+    pending_inputs: VecDeque<Input>,
     service_manager: ServiceManager,
     rejection: watch::Receiver<Option<Rejection>>,
 }
@@ -310,52 +314,52 @@ impl Driver {
         &mut self,
         mut shutdown: std::pin::Pin<&mut impl Future<Output = ()>>,
     ) -> Result<(), Failure> {
-        let mut leaving = false;
+        let mut shutting_down = false;
         let mut input = Some(Input::Wake(Wake::Time));
         loop {
-            if let Some(input) = input.take().or_else(|| self.undone.pop_front())
+            if let Some(input) = input.take().or_else(|| self.pending_inputs.pop_front())
                 && self.process(input)
             {
                 return Ok(());
             }
             let now = self.clock.now();
-            self.service_manager.tell(|| self.daemon.progress(now), now);
-            let (next, latest) = (self.daemon.next_wake(now), now.plus(TURN_MAX));
+            self.service_manager.notify(|| self.daemon.progress(now), now);
+            let (next, latest) = (self.daemon.next_wake(now), now.plus(LOOP_WAIT_MAX));
             let next = if next.has_reached(latest) { latest } else { next };
             let until = self.clock.instant(self.service_manager.wake_by(next));
             let next = tokio::select! {
                 biased;
-                () = &mut shutdown, if !leaving => {
-                    leaving = true;
+                () = &mut shutdown, if !shutting_down => {
+                    shutting_down = true;
                     LoopEvent::Wake(Wake::Shutdown)
                 }
                 () = sleep_until(until) => LoopEvent::Wake(Wake::Time),
-                () = std::future::ready(()), if !self.undone.is_empty() => continue,
+                () = std::future::ready(()), if !self.pending_inputs.is_empty() => continue,
                 Ok(()) = self.rejection.changed() => LoopEvent::Input(Input::CredentialsRejected(*self.rejection.borrow())),
-                report = self.epochs.recv() => LoopEvent::Epoch(report.ok_or_else(|| ended("polls the servers"))?),
+                report = self.epochs.recv() => LoopEvent::Epoch(report.ok_or_else(|| task_failure("polls the servers"))?),
                 report = self.publications.recv() => {
-                    LoopEvent::Publication(report.ok_or_else(|| ended("publishes alerts"))?)
+                    LoopEvent::Publication(report.ok_or_else(|| task_failure("publishes alerts"))?)
                 }
                 Some(saved) = self.saves.recv() => LoopEvent::Wake(Wake::Saved(saved)),
                 wake = self.peers.next() => LoopEvent::Wake(wake),
                 answered = self.follow_ups.answered() => LoopEvent::Wake(Wake::Answered(Box::new(answered))),
-                input = self.inventory.next() => LoopEvent::Input(input.ok_or_else(|| ended("lists the streams"))?),
+                input = self.inventory.next() => LoopEvent::Input(input.ok_or_else(|| task_failure("lists the streams"))?),
                 Some(saved) = self.aux_state_files.saved() => LoopEvent::Input(saved),
                 request = self.requests.next() => LoopEvent::Request(request),
                 Some(()) = self.rounds.epoch_wanted() => LoopEvent::Wake(Wake::CheckWanted),
                 Some(report) = self.gate_reports.next() => LoopEvent::Input(Input::GateReported(report)),
             };
-            self.offer();
+            self.update_service();
             input = match next {
                 LoopEvent::Wake(wake) => Some(Input::Wake(wake)),
                 LoopEvent::Input(input) => Some(input),
                 LoopEvent::Epoch(report) => {
-                    self.take_epoch(report);
+                    self.handle_epoch_report(report);
                     None
                 }
-                LoopEvent::Publication(report) => self.take_publication(report).map(Input::Wake),
+                LoopEvent::Publication(report) => self.handle_publisher_report(report).map(Input::Wake),
                 LoopEvent::Request(request) => {
-                    let Some(request) = self.requests.tell_history(request, &self.daemon) else { continue };
+                    let Some(request) = self.requests.serve_history(request, &self.daemon) else { continue };
                     let last = self.daemon.current_result(self.clock.now());
                     let alerts = self.daemon.pipeline().alert_table();
                     let waits = self.requests.receive(request, last, self.daemon.epochs(), alerts);
@@ -397,7 +401,7 @@ impl Driver {
                 Output::CheckHealth(round) => self.inventory.check_health(round),
                 Output::ServeInventories(inventories) => self.inventory.serve(inventories),
                 Output::SaveAuxState(aux_state, content) => {
-                    self.undone.extend(self.aux_state_files.save(aux_state, content))
+                    self.pending_inputs.extend(self.aux_state_files.save(aux_state, content))
                 }
             }
         }
@@ -426,7 +430,7 @@ impl Driver {
             Effect::SubscribeToAllPeers(all) => self.peers.receive_all(all),
             Effect::Deliver(order) => {
                 let failed = self.publisher.order_with(order, self.daemon.list_details());
-                self.undone.extend(failed.map(Wake::Delivery).map(Input::Wake));
+                self.pending_inputs.extend(failed.map(Wake::Delivery).map(Input::Wake));
             }
             Effect::Ask(follow_up) => self.follow_ups.ask(follow_up),
             Effect::Announce(event) => announce(&event),
@@ -437,31 +441,31 @@ impl Driver {
     }
 
     fn wake_next(&mut self, wake: Wake) {
-        self.undone.push_back(Input::Wake(wake));
+        self.pending_inputs.push_back(Input::Wake(wake));
     }
 
-    fn take_epoch(&mut self, report: EpochReport) {
+    fn handle_epoch_report(&mut self, report: EpochReport) {
         match report {
             EpochReport::Urgent => self.wake_next(Wake::Urgent),
             EpochReport::Connected(news) => {
-                let news = self.take_news(&news);
+                let news = self.handle_connection_events(&news);
                 self.wake_next(Wake::Connected(news));
             }
             EpochReport::Ended { mut end, news, lost } => {
-                end.news = self.take_news(&news);
+                end.news = self.handle_connection_events(&news);
                 self.wake_next(Wake::Lost(self.lost(lost)));
-                self.undone.push_back(Input::MalformedRequests(self.requests.malformed()));
+                self.pending_inputs.push_back(Input::MalformedRequests(self.requests.malformed()));
                 self.wake_next(Wake::EpochEnded(end));
             }
         }
     }
 
     /// Handles events of the observing connection. Returns those that the daemon needs.
-    fn take_news(&mut self, news: &[LinkEvent]) -> Vec<LinkNews> {
+    fn handle_connection_events(&mut self, news: &[LinkEvent]) -> Vec<LinkNews> {
         for news in news {
             self.requests.receive_link_news(news, "the polling connection", &self.prefix);
         }
-        news.iter().filter_map(link_news).collect()
+        news.iter().filter_map(to_daemon_event).collect()
     }
 
     /// Returns what all parts have lost since the start, as one total for each kind. `in_epochs` is what the
@@ -482,7 +486,7 @@ impl Driver {
         totals.into_iter().collect()
     }
 
-    fn take_publication(&mut self, report: PublisherReport) -> Option<Wake> {
+    fn handle_publisher_report(&mut self, report: PublisherReport) -> Option<Wake> {
         match report {
             PublisherReport::Delivery(report) => return Some(Wake::Delivery(report)),
             PublisherReport::Client(client) => {
@@ -492,7 +496,7 @@ impl Driver {
             }
             PublisherReport::News(news) => {
                 self.requests.receive_link_news(&news, "the alert connection", &self.prefix);
-                let refused = link_news(&news);
+                let refused = to_daemon_event(&news);
                 if let Some(LinkNews::Refused { subject, publish: false }) = refused
                     && subject == format!("{}.heartbeat", self.prefix)
                 {
@@ -504,7 +508,7 @@ impl Driver {
     }
 
     /// Offers the micro service while this watcher sees the servers, and withdraws it otherwise.
-    fn offer(&mut self) {
+    fn update_service(&mut self) {
         let answers = self.daemon.answers_requests(self.clock.now());
         self.requests.stand_by(!answers);
         if !answers {
@@ -519,13 +523,13 @@ impl Driver {
 
 /// The failure for a task that ended early. The rest of the process would watch nothing without it, so the
 /// process ends and can be started again.
-fn ended(part: &str) -> Failure {
+fn task_failure(part: &str) -> Failure {
     let message = format!("the task that {part} has stopped unexpectedly");
     let hint = "restart metawatch. This is a bug, so please report it with the log lines above";
     Failure::new(FailureKind::Io, message, hint)
 }
 
-fn link_news(event: &LinkEvent) -> Option<LinkNews> {
+fn to_daemon_event(event: &LinkEvent) -> Option<LinkNews> {
     match event {
         LinkEvent::Connected => Some(LinkNews::Connected),
         LinkEvent::PermissionDenied { operation, subject } => {

@@ -52,16 +52,20 @@ pub async fn show(keep: bool, out: &mut Out) -> Result<(), Failure> {
         return demo.keep_running(style).await;
     }
     let this = this_program();
-    demo.say(0, &format!("\n{}", style.paint(Tone::Strong, "Next steps")))?;
-    for (words, does) in [
+    demo.print_wrapped(0, &format!("\n{}", style.paint(Tone::Strong, "Next steps")))?;
+    for (words, description) in [
         ("demo --keep", "keep the cluster running to experiment"),
         ("check -h", "check your own NATS system"),
     ] {
-        let line = format!("  {this} {words:<12}  {does}");
+        let line = format!("  {this} {words:<12}  {description}");
         let fits = width(&line) <= WIDTH;
-        demo.tell(&if fits { format!("{line}\n") } else { format!("  {this} {words}\n      {does}\n") })?;
+        demo.print(&if fits {
+            format!("{line}\n")
+        } else {
+            format!("  {this} {words}\n      {description}\n")
+        })?;
     }
-    demo.tell("  To set up alerts for your own cluster, see \"Quick start\" in the manual.\n")
+    demo.print("  To set up alerts for your own cluster, see \"Quick start\" in the manual.\n")
 }
 
 /// Returns how to call this program from the current folder.
@@ -70,7 +74,7 @@ fn this_program() -> String {
     let here = std::env::current_dir().ok();
     let below = here.as_deref().and_then(|here| exe.strip_prefix(here).ok());
     let on_path = std::env::var_os("PATH")
-        .is_some_and(|path| std::env::split_paths(&path).any(|folder| folder.join("metawatch") == exe));
+        .is_some_and(|path| std::env::split_paths(&path).any(|dir| dir.join("metawatch") == exe));
     if on_path { "metawatch".to_owned() } else { below.unwrap_or(&exe).display().to_string() }
 }
 
@@ -101,7 +105,7 @@ struct Demo<'a> {
     /// The leader according to the last heartbeat.
     leader: String,
     /// The state, the cause and the number of unavailable assets in the last event that was printed.
-    last_news: Option<(State, Option<CauseKind>, usize)>,
+    last_printed: Option<(State, Option<CauseKind>, usize)>,
 }
 
 impl<'a> Demo<'a> {
@@ -120,13 +124,20 @@ impl<'a> Demo<'a> {
         let urls = cluster.urls();
         let (client, messages) = subscribe(&urls, &mut cluster).await?;
         cluster.watch().map_err(failed)?;
-        let mut demo =
-            Self { out, cluster, clock, _client: client, messages, leader: String::new(), last_news: None };
-        let heartbeat = demo.well().await?;
-        demo.say(2, &format!("{}  {}", style.paint(Tone::Good, "OK"), summary_of(&heartbeat)))?;
+        let mut demo = Self {
+            out,
+            cluster,
+            clock,
+            _client: client,
+            messages,
+            leader: String::new(),
+            last_printed: None,
+        };
+        let heartbeat = demo.wait_until_healthy().await?;
+        demo.print_wrapped(2, &format!("{}  {}", style.paint(Tone::Good, "OK"), summary_of(&heartbeat)))?;
         let created = timeout(WAIT_MAX, streams::create(&urls)).await;
-        created.map_err(|_| silent(&demo.cluster))?;
-        demo.say(2, streams::DESCRIPTION)?;
+        created.map_err(|_| timeout_failure(&demo.cluster))?;
+        demo.print_wrapped(2, streams::DESCRIPTION)?;
         Ok(demo)
     }
 
@@ -134,52 +145,55 @@ impl<'a> Demo<'a> {
     async fn stop_and_start(&mut self, style: Style) -> Result<(), Failure> {
         let leader = self.leader.clone();
         let Some(name) = self.cluster.others(&[&leader]).next() else { return Ok(()) };
-        self.listen_without(name).await?;
+        self.subscribe_avoiding(name).await?;
         let title = format!(
             "1. Stopping {name} with SIGTERM. It sends a shutdown event, so the alert fires \
                 immediately."
         );
-        self.say(
+        self.print_wrapped(
             0,
             &format!("\nIs it safe to stop {name}? `metawatch ok-to-stop {name} --wait 1m` says:\n"),
         )?;
-        self.quote(&["ok-to-stop", name, "--wait", "1m"], &leader)?;
+        self.run_and_print(&["ok-to-stop", name, "--wait", "1m"], &leader)?;
         // The watcher learns of new streams with its next inventory.
         tokio::time::sleep(2 * POLL_INTERVAL).await;
-        self.say(0, &format!("\n{}", style.paint(Tone::Strong, &title)))?;
+        self.print_wrapped(0, &format!("\n{}", style.paint(Tone::Strong, &title)))?;
         let begun = self.clock.now();
         self.cluster.signal(name, "TERM").map_err(failed)?;
-        self.until(name, State::Firing, begun, style).await?;
-        self.say(
+        self.print_events_until(name, State::Firing, begun, style).await?;
+        self.print_wrapped(
             0,
             &format!("\nIs it safe to stop {leader} as well? `metawatch ok-to-stop {leader}` says:\n"),
         )?;
-        self.quote(&["ok-to-stop", &leader], &leader)?;
+        self.run_and_print(&["ok-to-stop", &leader], &leader)?;
         self.start_again(name, begun, style).await
     }
 
     /// Kills the leader. Nothing announces that.
     async fn kill_the_leader(&mut self, style: Style) -> Result<(), Failure> {
         let name = self.leader.clone();
-        self.listen_without(&name).await?;
+        self.subscribe_avoiding(&name).await?;
         let title = format!(
             "2. Killing the leader, {name}, with SIGKILL. NATS itself takes 2 to 4 minutes to mark it offline."
         );
-        self.say(0, &format!("\n{}", style.paint(Tone::Strong, &title)))?;
+        self.print_wrapped(0, &format!("\n{}", style.paint(Tone::Strong, &title)))?;
         let begun = self.clock.now();
         self.cluster.signal(&name, "KILL").map_err(failed)?;
-        self.until(&name, State::Firing, begun, style).await?;
-        self.say(0, "\nRunning `metawatch check`, which takes a few seconds to confirm the crash:\n")?;
+        self.print_events_until(&name, State::Firing, begun, style).await?;
+        self.print_wrapped(
+            0,
+            "\nRunning `metawatch check`, which takes a few seconds to confirm the crash:\n",
+        )?;
         let through = self.cluster.others(&[&name]).next().unwrap_or_default();
-        self.quote(&["check"], through)?;
+        self.run_and_print(&["check"], through)?;
         self.start_again(&name, begun, style).await
     }
 
     /// Runs a command of metawatch through this server, and prints its output.
-    fn quote(&mut self, words: &[&str], through: &str) -> Result<(), Failure> {
-        let output = self.cluster.ask(words, through).map_err(failed)?;
+    fn run_and_print(&mut self, words: &[&str], through: &str) -> Result<(), Failure> {
+        let output = self.cluster.run_command(words, through).map_err(failed)?;
         for line in folded(&output, WIDTH - 3).lines() {
-            self.tell(&format!("{}\n", format!("   {line}").trim_end()))?;
+            self.print(&format!("{}\n", format!("   {line}").trim_end()))?;
         }
         Ok(())
     }
@@ -189,25 +203,33 @@ impl<'a> Demo<'a> {
         let now_ns = self.clock.now().wall_ns();
         loop {
             match self.next().await? {
-                Message::Alert(event) if is_about(&event, name) => self.print_news(&event, stopped, style)?,
+                Message::Alert(event) if is_about(&event, name) => {
+                    self.print_event(&event, stopped, style)?
+                }
                 Message::Heartbeat(heartbeat) if parse_wall_ns(&heartbeat.timestamp) >= Some(now_ns) => break,
                 Message::Alert(_) | Message::Heartbeat(_) => {}
             }
         }
-        self.say(0, &format!("\n   Starting {name} again …\n"))?;
+        self.print_wrapped(0, &format!("\n   Starting {name} again …\n"))?;
         let begun = self.clock.now();
         self.cluster.boot(name).map_err(failed)?;
-        self.until(name, State::Resolved, begun, style).await?;
-        self.well().await.map(drop)
+        self.print_events_until(name, State::Resolved, begun, style).await?;
+        self.wait_until_healthy().await.map(drop)
     }
 
     /// Prints the events about a peer until its alert is in this state.
-    async fn until(&mut self, name: &str, wanted: State, begun: Stamp, style: Style) -> Result<(), Failure> {
+    async fn print_events_until(
+        &mut self,
+        name: &str,
+        wanted: State,
+        begun: Stamp,
+        style: Style,
+    ) -> Result<(), Failure> {
         loop {
             let Message::Alert(event) = self.next().await? else { continue };
             let is_of_this_step = (event.state == State::Resolved) == (wanted == State::Resolved);
             if is_about(&event, name) && is_of_this_step {
-                self.print_news(&event, begun, style)?;
+                self.print_event(&event, begun, style)?;
                 if event.state == wanted {
                     return Ok(());
                 }
@@ -216,9 +238,9 @@ impl<'a> Demo<'a> {
     }
 
     /// Prints an event, unless it only adds details to the last one.
-    fn print_news(&mut self, event: &Event, begun: Stamp, style: Style) -> Result<(), Failure> {
-        let news = (event.state, event.cause.as_ref().map(|cause| cause.kind), event.unavailable().count());
-        if self.last_news.replace(news) == Some(news) {
+    fn print_event(&mut self, event: &Event, begun: Stamp, style: Style) -> Result<(), Failure> {
+        let key = (event.state, event.cause.as_ref().map(|cause| cause.kind), event.unavailable().count());
+        if self.last_printed.replace(key) == Some(key) {
             return Ok(());
         }
         let status = report::Status::of_event(event.reason, event.state, event.severity);
@@ -227,20 +249,20 @@ impl<'a> Demo<'a> {
             format!("   {after:>4.1} s  {}  ", style.paint(status, &format!("{:<8}", status.as_str())));
         let words = wrapped(&printable(&event.summary), WIDTH - 21);
         let mut lines = words.iter();
-        self.tell(&format!("{head}{}\n", lines.next().map_or("", String::as_str)))?;
+        self.print(&format!("{head}{}\n", lines.next().map_or("", String::as_str)))?;
         for line in lines {
-            self.tell(&format!("{}{line}\n", " ".repeat(21)))?;
+            self.print(&format!("{}{line}\n", " ".repeat(21)))?;
         }
         Ok(())
     }
 
     /// Waits until all is well. Returns the heartbeat that says so.
-    async fn well(&mut self) -> Result<Heartbeat, Failure> {
+    async fn wait_until_healthy(&mut self) -> Result<Heartbeat, Failure> {
         loop {
             let Message::Heartbeat(heartbeat) = self.next().await? else { continue };
             let group = heartbeat.groups.first();
-            let whole = group.is_some_and(|group| group.online == Some(3));
-            if heartbeat.status == Status::Ok && whole {
+            let all_online = group.is_some_and(|group| group.online == Some(3));
+            if heartbeat.status == Status::Ok && all_online {
                 self.leader = group.and_then(|group| group.leader.clone()).unwrap_or_default();
                 return Ok(*heartbeat);
             }
@@ -256,19 +278,19 @@ impl<'a> Demo<'a> {
                 let heartbeat = (&*message.subject == "metawatch.heartbeat")
                     .then(|| serde_json::from_slice(&message.payload).ok())
                     .flatten();
-                if let Some(heard) = alert.map(Message::Alert).or(heartbeat.map(Message::Heartbeat)) {
-                    return Ok(heard);
+                if let Some(received) = alert.map(Message::Alert).or(heartbeat.map(Message::Heartbeat)) {
+                    return Ok(received);
                 }
             }
-            if let Some((name, last)) = self.cluster.broken() {
-                return Err(ended(&name, &last));
+            if let Some((name, last)) = self.cluster.exited_process() {
+                return Err(exit_failure(&name, &last));
             }
         }
-        Err(silent(&self.cluster))
+        Err(timeout_failure(&self.cluster))
     }
 
     /// Connects the subscriber to the other servers, so that it stays connected when this one stops.
-    async fn listen_without(&mut self, name: &str) -> Result<(), Failure> {
+    async fn subscribe_avoiding(&mut self, name: &str) -> Result<(), Failure> {
         let others: Vec<&str> = self.cluster.others(&[name]).collect();
         let urls: Vec<String> = others.into_iter().filter_map(|other| self.cluster.url(other)).collect();
         let urls = urls.join(",");
@@ -277,10 +299,10 @@ impl<'a> Demo<'a> {
     }
 
     async fn keep_running(&mut self, style: Style) -> Result<(), Failure> {
-        let folder = self.cluster.folder().display().to_string();
-        self.tell(&format!(
+        let dir = self.cluster.dir().display().to_string();
+        self.print(&format!(
             "\n{}\nIn another terminal:\n\n  \
-               . {folder}/env\n  \
+               . {dir}/env\n  \
                metawatch view                      the state of each peer\n  \
                metawatch check                     check once, and set the exit code\n  \
                metawatch impact                    the streams and consumers that are affected\n  \
@@ -293,19 +315,19 @@ impl<'a> Demo<'a> {
         ))?;
         let mut lines = BufReader::new(tokio::io::stdin()).lines();
         while let Ok(Some(_)) = lines.next_line().await {
-            let started = self.cluster.boot_what_ended().map_err(failed)?;
+            let started = self.cluster.restart_exited().map_err(failed)?;
             let text = if started.is_empty() {
                 "all three servers are running".to_owned()
             } else {
                 format!("started {}", started.join(", "))
             };
-            self.say(0, &text)?;
+            self.print_wrapped(0, &text)?;
         }
         std::future::pending().await
     }
 
     /// Prints a paragraph.
-    fn say(&mut self, indent: usize, text: &str) -> Result<(), Failure> {
+    fn print_wrapped(&mut self, indent: usize, text: &str) -> Result<(), Failure> {
         let blank = " ".repeat(indent);
         for (place, paragraph) in text.split('\n').enumerate() {
             if paragraph.is_empty() && place > 0 {
@@ -320,7 +342,7 @@ impl<'a> Demo<'a> {
         self.out.flush()
     }
 
-    fn tell(&mut self, text: &str) -> Result<(), Failure> {
+    fn print(&mut self, text: &str) -> Result<(), Failure> {
         self.out.write(text)?;
         self.out.flush()
     }
@@ -349,24 +371,24 @@ async fn subscribe(urls: &str, cluster: &mut Cluster) -> Result<(Client, Subscri
         {
             return Ok((client, messages));
         }
-        if let Some((name, last)) = cluster.broken() {
-            return Err(ended(&name, &last));
+        if let Some((name, last)) = cluster.exited_process() {
+            return Err(exit_failure(&name, &last));
         }
         tokio::time::sleep(POLL_INTERVAL / 4).await;
     }
-    Err(silent(cluster))
+    Err(timeout_failure(cluster))
 }
 
-fn ended(name: &str, last: &str) -> Failure {
+fn exit_failure(name: &str, last: &str) -> Failure {
     let message = format!("{name} stopped unexpectedly; the last line of its log: {}", printable(last));
     let hint = "if the version of nats-server is the cause, set NATS_SERVER to the path of another one";
     Failure::new(FailureKind::Io, message, hint)
 }
 
-fn silent(cluster: &Cluster) -> Failure {
+fn timeout_failure(cluster: &Cluster) -> Failure {
     let message = format!(
         "no message received from the cluster in {} for {} s",
-        cluster.folder().display(),
+        cluster.dir().display(),
         WAIT_MAX.as_secs()
     );
     Failure::new(FailureKind::NoReply, message, "try again when this machine is less busy")

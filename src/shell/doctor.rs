@@ -32,14 +32,14 @@ use crate::tools::doctor::text::with_short_names;
 use crate::tools::doctor::user_info::{USER_INFO, UserInfo};
 use crate::tools::doctor::{Connection, Grant, Item, Operation, Outcome};
 use crate::tools::doctor::{expiry, layout};
-use probe::{Answers, ExpectedReplies, Probe};
+use probe::{ExpectedReplies, Probe, Responses};
 use watcher_subscriptions::WatcherSubscriptions;
 
 const STREAM_NAMES: &str = "$JS.API.STREAM.NAMES";
 /// How often to ask for the user's data. The connected server answers at least one of so many requests.
 const USER_INFO_TRIES: usize = 20;
 /// How long to listen even if an active watcher has been heard. A second one may be farther away.
-const LISTEN_ALWAYS: Duration = Duration::from_millis(1_500);
+const LISTEN_MIN: Duration = Duration::from_millis(1_500);
 /// How long to wait for an active watcher, at least and at most.
 const LISTEN: [Duration; 2] = [Duration::from_millis(2_500), Duration::from_secs(10)];
 
@@ -58,15 +58,15 @@ pub(crate) struct ExaminationResult {
 pub(crate) async fn examine_users(
     config: &ConnectConfig,
     options: &RunOptions,
-    tell: &mut dyn FnMut(Item),
+    emit: &mut dyn FnMut(Item),
 ) -> Result<ExaminationResult, Failure> {
-    let link = connect(&config.watching_every(options.settings.rules.interval), Retry::Once).await?;
-    let mut examination = Examination { options, config, tell, view: None };
-    examination.connected(Connection::Watching, config, &link).await;
+    let nats = connect(&config.watching_every(options.settings.rules.interval), Retry::Once).await?;
+    let mut examination = Examination { options, config, emit, view: None };
+    examination.connected(Connection::Watching, config, &nats).await;
     let clock = Clock::new();
     let prefix = &options.settings.prefix;
-    let mut subscriptions = WatcherSubscriptions::listen(&link.client, prefix).await;
-    let mut watching = Probe::new(link, clock).await;
+    let mut subscriptions = WatcherSubscriptions::listen(&nats.client, prefix).await;
+    let mut watching = Probe::new(nats, clock).await;
     let info = user_info(&mut watching).await;
     let visibility = examination.watching(&mut watching, info.as_ref(), clock).await;
     let mut users = UserInfos::from_iter(info.clone().map(|info| (Connection::Watching, info)));
@@ -77,12 +77,12 @@ pub(crate) async fn examine_users(
         Some(own) => match connect(own, Retry::Once).await {
             Err(failure) => {
                 let text = format!("for alerts: {failure}");
-                (examination.tell)(Item::new("connection", Outcome::Failed, text).next(failure.hint()));
+                (examination.emit)(Item::new("connection", Outcome::Failed, text).next(failure.hint()));
             }
-            Ok(link) => {
-                examination.connected(Connection::Alerts, own, &link).await;
-                subscriptions.listen_beside(&link.client, prefix).await;
-                let mut probe = Probe::new(link, clock).await;
+            Ok(nats) => {
+                examination.connected(Connection::Alerts, own, &nats).await;
+                subscriptions.subscribe_to_heartbeats(&nats.client, prefix).await;
+                let mut probe = Probe::new(nats, clock).await;
                 let info = user_info(&mut probe).await;
                 examination.alerts(Connection::Alerts, &mut probe, info.as_ref()).await;
                 users.extend(info.map(|info| (Connection::Alerts, info)));
@@ -90,32 +90,34 @@ pub(crate) async fn examine_users(
         },
     }
     if visibility == Visibility::WrongAccount {
-        (examination.tell)(forwarders::outside("with these credentials, forward would run"));
+        (examination.emit)(forwarders::outside("with these credentials, forward would run"));
     } else if let Some(item) = forwarders(&mut watching, info.as_ref(), prefix).await {
-        (examination.tell)(item);
+        (examination.emit)(item);
     }
-    (examination.tell)(state::item(&options.state).await);
+    (examination.emit)(state::item(&options.state).await);
     if visibility == Visibility::WrongAccount {
         return Ok(ExaminationResult { users, system: None });
     }
-    let timeout = (options.settings.rules.interval * 2 + QUIET).clamp(LISTEN[0], LISTEN[1]);
-    tokio::time::sleep_until(clock.instant(Stamp::new(0, 0).plus(LISTEN_ALWAYS))).await;
-    subscriptions.hear_until(clock.instant(Stamp::new(0, 0).plus(timeout))).await;
-    if let Some(unheard) = examination.view.as_ref().and_then(|view| subscriptions.report.unheard_in(view)) {
-        let item = Item::new("group", Outcome::Warning, unheard.words());
-        (examination.tell)(
+    let timeout = (options.settings.rules.interval * 2 + HEARTBEAT_DELAY_MAX).clamp(LISTEN[0], LISTEN[1]);
+    tokio::time::sleep_until(clock.instant(Stamp::new(0, 0).plus(LISTEN_MIN))).await;
+    subscriptions.receive_until(clock.instant(Stamp::new(0, 0).plus(timeout))).await;
+    if let Some(unreachable) =
+        examination.view.as_ref().and_then(|view| subscriptions.report.unreachable_in(view))
+    {
+        let item = Item::new("group", Outcome::Warning, unreachable.description());
+        (examination.emit)(
             item.next("check the leaf node connections and gateways between this server and that group"),
         );
     }
     let watchers =
         subscriptions.watchers.judge(visibility == Visibility::WithOthers, env!("CARGO_PKG_VERSION"));
     let names = examination.view.as_ref().map(ClusterView::short_names).unwrap_or_default();
-    (examination.tell)(with_short_names(watchers, &names));
+    (examination.emit)(with_short_names(watchers, &names));
     Ok(ExaminationResult { users, system: subscriptions.system })
 }
 
 /// How long a heartbeat may take to arrive.
-const QUIET: Duration = Duration::from_millis(500);
+const HEARTBEAT_DELAY_MAX: Duration = Duration::from_millis(500);
 
 /// What the watching connection can see.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -132,8 +134,8 @@ async fn user_info(probe: &mut Probe) -> Option<UserInfo> {
     let server_id = probe.client().server_info().server_id;
     // Only the first reply arrives, and up to 2.10 it may come from any server.
     for _ in 0..USER_INFO_TRIES {
-        let answers = probe.ask(USER_INFO, "", ExpectedReplies::One).await;
-        let (payload, _) = answers.came.first()?;
+        let responses = probe.request(USER_INFO, "", ExpectedReplies::One).await;
+        let (payload, _) = responses.replies.first()?;
         if let Some(info) = UserInfo::decode(payload, &server_id) {
             return Some(info);
         }
@@ -148,8 +150,8 @@ async fn forwarders(probe: &mut Probe, info: Option<&UserInfo>, prefix: &str) ->
         return None;
     }
     let mut subscribers = async |subject: &str| {
-        let answers = probe.ask(PING_SUBSZ, &forwarders::request(subject), ExpectedReplies::All).await;
-        Subscribers::of(subject, answers.came.iter().map(|(payload, _)| payload.as_slice()))
+        let responses = probe.request(PING_SUBSZ, &forwarders::request(subject), ExpectedReplies::All).await;
+        Subscribers::of(subject, responses.replies.iter().map(|(payload, _)| payload.as_slice()))
     };
     forwarders::judge(&subscribers(&forwarders::marker(prefix)).await, &subscribers(PING_SUBSZ).await)
 }
@@ -158,28 +160,28 @@ async fn forwarders(probe: &mut Probe, info: Option<&UserInfo>, prefix: &str) ->
 struct Examination<'a> {
     options: &'a RunOptions,
     config: &'a ConnectConfig,
-    tell: &'a mut dyn FnMut(Item),
+    emit: &'a mut dyn FnMut(Item),
     /// What the servers have answered, if any has.
     view: Option<ClusterView>,
 }
 
 impl Examination<'_> {
-    async fn connected(&mut self, connection: Connection, config: &ConnectConfig, link: &Link) {
-        let info = link.client.server_info();
-        let address = link.failover_handle().address();
+    async fn connected(&mut self, connection: Connection, config: &ConnectConfig, nats: &Link) {
+        let info = nats.client.server_info();
+        let address = nats.failover_handle().address();
         let address = address.as_ref().map_or("", ServerAddr::as_url_str);
         let tls =
             config.tls.required() || info.tls_required || config.servers.iter().any(ServerAddr::tls_required);
         let item = judge::connected(connection, &info.server_name, address, &info.version, tls);
-        (self.tell)(item);
+        (self.emit)(item);
         if let Some(expiry) = jwt_expiry(&config.auth).await {
-            (self.tell)(expiry::judge(connection, expiry, Clock::new().now()));
+            (self.emit)(expiry::judge(connection, expiry, Clock::new().now()));
         }
-        for item in listed_servers::items(connection, config, link, tls).await {
-            (self.tell)(item);
+        for item in listed_servers::items(connection, config, nats, tls).await {
+            (self.emit)(item);
         }
-        if let Some(item) = link.failover_handle().failover().await {
-            (self.tell)(item);
+        if let Some(item) = nats.failover_handle().failover().await {
+            (self.emit)(item);
         }
     }
 
@@ -188,38 +190,40 @@ impl Examination<'_> {
         let prefix = &self.options.settings.prefix;
         let server_id = probe.client().server_info().server_id;
         let rights = rights::of_watching(self.config.inbox(), prefix, &server_id);
-        let asked = try_requests(probe, &rights, &server_id).await;
-        let none = Answers::default();
-        let jsz = asked.get(PING_JSZ).unwrap_or(&none);
+        let by_subject = try_requests(probe, &rights, &server_id).await;
+        let none = Responses::default();
+        let jsz = by_subject.get(PING_JSZ).unwrap_or(&none);
         let step = evaluate(self.options, jsz, clock);
-        let to_one = asked.iter().filter(|(subject, _)| !subject.contains(".PING."));
+        let to_one = by_subject.iter().filter(|(subject, _)| !subject.contains(".PING."));
         let facts = AccountFacts {
             name: info.map(|info| info.account.as_str()).filter(|name| !name.is_empty()),
             heard: step.view.servers.len(),
-            nobody_answers: jsz.nobody,
+            nobody_answers: jsz.no_responders,
             // In the system account, our own server listens to each request that names it.
-            imported: to_one.clone().any(|(_, answers)| answers.nobody),
+            imported: to_one.clone().any(|(_, responses)| responses.no_responders),
         };
         let mut account = judge::account(&facts);
         if facts.nobody_answers && !probe.client().server_info().auth_required {
-            account = account.next(judge::FIRST_SYSTEM_LOGIN);
+            account = account.next(judge::FIRST_SYSTEM_USER_HINT);
         }
-        (self.tell)(account);
+        (self.emit)(account);
         if facts.nobody_answers {
             return Visibility::WrongAccount;
         }
         if let Some(item) = judge::leaf(&server_id, &step.view.servers) {
-            (self.tell)(item);
+            (self.emit)(item);
         }
-        let refused = self.try_subscriptions(probe, &rights).await;
-        for right in &rights {
-            let tried = match right.trial {
-                Trial::Subscribe if refused.contains(&right.tried) => Tried::Refused,
+        let denied = self.try_subscriptions(probe, &rights).await;
+        for permission in &rights {
+            let tried = match permission.trial {
+                Trial::Subscribe if denied.contains(&permission.tried) => Tried::Refused,
                 Trial::Subscribe => Tried::Granted,
-                Trial::Request => asked.get(right.tried.as_str()).map_or(Tried::Silence, Answers::tried),
-                Trial::Undelivered => probe.publish_undelivered(&right.tried, prefix, info).await.0,
+                Trial::Request => {
+                    by_subject.get(permission.tried.as_str()).map_or(Tried::Silence, Responses::tried)
+                }
+                Trial::Undelivered => probe.publish_trace_only(&permission.tried, prefix, info).await.0,
             };
-            (self.tell)(probe.judge(right, &tried));
+            (self.emit)(probe.judge(permission, &tried));
         }
         if facts.heard > 0 {
             let readings: Vec<ClockReading> = readings(jsz);
@@ -228,11 +232,11 @@ impl Examination<'_> {
             let items = items.chain(judge::groups(&step)).chain(layout::notes(&step.view.groups));
             let names = step.view.short_names();
             for item in items.chain(judge::clocks(&readings)) {
-                (self.tell)(with_short_names(item, &names));
+                (self.emit)(with_short_names(item, &names));
             }
         }
         self.view = (facts.heard > 0).then_some(step.view);
-        if refused.contains(&format!("{prefix}.watcher.*")) {
+        if denied.contains(&format!("{prefix}.watcher.*")) {
             Visibility::WithoutOthers
         } else {
             Visibility::WithOthers
@@ -244,38 +248,38 @@ impl Examination<'_> {
         let prefix = self.options.settings.prefix.as_str();
         let inbox = self.options.alerts.as_ref().unwrap_or(self.config).inbox();
         let rights = rights::of_alerts(connection, inbox, prefix, self.options.mode == Mode::Core);
-        let refused = self.try_subscriptions(probe, &rights).await;
+        let denied = self.try_subscriptions(probe, &rights).await;
         let sample = rights::sample_alert(prefix);
         let mut reach = Reach::Unknown("not tested");
-        for right in &rights {
-            let tried = match right.trial {
-                Trial::Subscribe if refused.contains(&right.tried) => Tried::Refused,
+        for permission in &rights {
+            let tried = match permission.trial {
+                Trial::Subscribe if denied.contains(&permission.tried) => Tried::Refused,
                 Trial::Subscribe => Tried::Granted,
-                Trial::Request => probe.ask(&right.tried, "", ExpectedReplies::One).await.tried(),
+                Trial::Request => probe.request(&permission.tried, "", ExpectedReplies::One).await.tried(),
                 Trial::Undelivered => {
-                    let (tried, reached) = probe.publish_undelivered(&right.tried, prefix, info).await;
-                    if right.tried == sample {
+                    let (tried, reached) = probe.publish_trace_only(&permission.tried, prefix, info).await;
+                    if permission.tried == sample {
                         reach = reached;
                     }
                     tried
                 }
             };
-            (self.tell)(probe.judge(right, &tried));
+            (self.emit)(probe.judge(permission, &tried));
         }
         if let Some(item) = info.and_then(rights::replies) {
-            (self.tell)(item);
+            (self.emit)(item);
         }
         let account = info.map(|info| info.account.as_str()).filter(|account| !account.is_empty());
-        (self.tell)(judge::arrival(&reach, prefix, account));
+        (self.emit)(judge::arrival(&reach, prefix, account));
         if self.options.mode == Mode::JetStream {
             let item = stream(connection, probe, prefix, &reach).await;
-            (self.tell)(item);
+            (self.emit)(item);
         }
     }
 
     async fn try_subscriptions(&mut self, probe: &mut Probe, rights: &[Right]) -> BTreeSet<String> {
-        let tried = rights.iter().filter(|right| right.trial == Trial::Subscribe);
-        probe.subscribe(tried.map(|right| right.tried.clone())).await
+        let tried = rights.iter().filter(|permission| permission.trial == Trial::Subscribe);
+        probe.subscribe(tried.map(|permission| permission.tried.clone())).await
     }
 }
 
@@ -284,54 +288,54 @@ async fn try_requests<'a>(
     probe: &mut Probe,
     rights: &'a [Right],
     server_id: &str,
-) -> BTreeMap<&'a str, Answers> {
-    let requests = rights.iter().filter(|right| right.trial == Trial::Request);
-    let mut subjects: Vec<&str> = requests.map(|right| right.tried.as_str()).collect();
+) -> BTreeMap<&'a str, Responses> {
+    let requests = rights.iter().filter(|permission| permission.trial == Trial::Request);
+    let mut subjects: Vec<&str> = requests.map(|permission| permission.tried.as_str()).collect();
     // The poll needs our server's count of the others, and shows how many replies the rest can expect.
     let own_statsz = format!("$SYS.REQ.SERVER.{server_id}.STATSZ");
     subjects.sort_by_key(|subject| (*subject != own_statsz, *subject != PING_JSZ));
-    let mut asked: BTreeMap<&str, Answers> = BTreeMap::new();
+    let mut by_subject: BTreeMap<&str, Responses> = BTreeMap::new();
     for subject in subjects {
         let payload = match subject.rsplit('.').next() {
             Some("RAFTZ") => Question::Raft.payload(),
             Some("HEALTHZ") => HEALTH_ENABLED,
             _ => "",
         };
-        let answers = match subject {
-            PING_JSZ => probe.poll(asked.get(own_statsz.as_str())).await,
-            _ if subject.contains(".PING.") => probe.ask(subject, payload, ExpectedReplies::All).await,
-            _ => probe.ask(subject, payload, ExpectedReplies::One).await,
+        let responses = match subject {
+            PING_JSZ => probe.poll(by_subject.get(own_statsz.as_str())).await,
+            _ if subject.contains(".PING.") => probe.request(subject, payload, ExpectedReplies::All).await,
+            _ => probe.request(subject, payload, ExpectedReplies::One).await,
         };
-        asked.insert(subject, answers);
+        by_subject.insert(subject, responses);
     }
-    asked
+    by_subject
 }
 
 /// Evaluates the replies of the servers as one epoch.
-fn evaluate(options: &RunOptions, answers: &Answers, clock: Clock) -> Step {
+fn evaluate(options: &RunOptions, responses: &Responses, clock: Clock) -> Step {
     let mut pipeline = Pipeline::new(options.settings.clone());
-    let opened = answers.asked.unwrap_or_else(|| clock.now());
+    let opened = responses.sent_at.unwrap_or_else(|| clock.now());
     let plan = pipeline.plan(1, opened, Duration::from_secs(5));
     let mut epoch = Epoch::open(plan, opened);
-    for (payload, at) in &answers.came {
+    for (payload, at) in &responses.replies {
         epoch.receive(*at, EpochInput::Jsz { epoch: 1, payload });
     }
-    let ended = if answers.nobody { Ended::NoResponders } else { Ended::Quiet };
-    let closed = answers.came.last().map_or(opened, |(_, at)| *at);
+    let ended = if responses.no_responders { Ended::NoResponders } else { Ended::Quiet };
+    let closed = responses.replies.last().map_or(opened, |(_, at)| *at);
     pipeline.step(&epoch.close(closed, ended))
 }
 
-fn readings(answers: &Answers) -> Vec<ClockReading> {
-    let Some(asked) = answers.asked else { return Vec::new() };
-    let read = |(payload, at): &(Vec<u8>, Stamp)| ClockReading::of(payload, asked.wall_ns(), at.wall_ns());
-    answers.came.iter().filter_map(read).collect()
+fn readings(responses: &Responses) -> Vec<ClockReading> {
+    let Some(sent_at) = responses.sent_at else { return Vec::new() };
+    let read = |(payload, at): &(Vec<u8>, Stamp)| ClockReading::of(payload, sent_at.wall_ns(), at.wall_ns());
+    responses.replies.iter().filter_map(read).collect()
 }
 
 /// Checks the stream that would acknowledge alerts.
 async fn stream(connection: Connection, probe: &mut Probe, prefix: &str, reach: &Reach) -> Item {
     let request = serde_json::json!({ "subject": rights::sample_alert(prefix) }).to_string();
-    let answers = probe.ask(STREAM_NAMES, &request, ExpectedReplies::One).await;
-    let payload = answers.came.first().map(|(payload, _)| payload.as_slice());
+    let responses = probe.request(STREAM_NAMES, &request, ExpectedReplies::One).await;
+    let payload = responses.replies.first().map(|(payload, _)| payload.as_slice());
     let grant = Grant { connection, operation: Operation::Publish, subject: STREAM_NAMES.to_owned() };
-    judge::stream(payload, answers.refused, reach, grant, prefix)
+    judge::stream(payload, responses.denied, reach, grant, prefix)
 }

@@ -27,11 +27,11 @@ use crate::shell::failure::Failure;
 use crate::shell::files::state_file::StateLocation;
 use crate::shell::nats::config::{ConnectConfig, Env, Secret};
 use crate::shell::nats::connect::{FailoverHandle, Retry, connect_subscriber};
-use crate::shell::nats::listen::overdue;
+use crate::shell::nats::listen::wait_until;
 use crate::shell::service_manager::StatusLine;
 use crate::tools::doctor::forwarders;
 use crate::tools::forward::answer::{Answer, Meaning};
-use crate::tools::forward::{Forward, ForwardRules, LinkState, ReceiverKind};
+use crate::tools::forward::{ConnectionStatus, Forward, ForwardRules, ReceiverKind};
 use ping::{PingService, Pinger};
 use receiver::{HttpReceiver, PostResult};
 use saver::Saver;
@@ -39,9 +39,9 @@ use setup::receivers;
 use subscriptions::Subscriptions;
 
 /// How long it may take to post what is left after the command was stopped.
-const LEAVE_MAX: Duration = Duration::from_secs(3);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long it may then take to write the state file.
-const SAVE_MAX: Duration = Duration::from_secs(3);
+const SAVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Where alerts are posted to, and how.
 #[derive(Clone, Debug)]
@@ -106,33 +106,35 @@ pub(crate) async fn run(
     let (options, receivers) = (&config.options, receivers(config, env)?);
     let ping_service = PingService::from_config(config, env)?;
     let clock = Clock::new();
-    let usual = || saver::usual_location(env, connection, &options.prefix, &names(&receivers));
-    let (saver, held) = Saver::open(&options.state.clone().unwrap_or_else(usual))?;
-    let connection = &connection.beside_state(saver.path.as_deref());
+    let usual = || saver::default_location(env, connection, &options.prefix, &names(&receivers));
+    let (saver, restored) = Saver::open(&options.state.clone().unwrap_or_else(usual))?;
+    let connection = &connection.with_state_file(saver.path.as_deref());
     let status = StatusLine::of(env);
     let mut forward = forwarder(&receivers, config, clock.now());
-    if let Some(held) = held {
-        forward.restore(held, clock.now()).iter().for_each(log);
+    if let Some(restored) = restored {
+        forward.restore(restored, clock.now()).iter().for_each(log);
         forward.hold_restored_pages(clock.now());
     }
-    forward.set_link(LinkState::NotAdmitted, clock.now());
+    forward.set_connection_status(ConnectionStatus::NeverConnected, clock.now());
     let receivers = receivers.into_iter().map(Arc::new).collect();
     let pinger = ping_service.map(|service| Pinger::new(service, clock.now()));
     let mut driver = Driver { forward, receivers, clock, saver, posts: JoinSet::new(), pinger };
-    let (link_state, link_states) = watch::channel(LinkState::NotAdmitted);
+    let (connection_status, status_updates) = watch::channel(ConnectionStatus::NeverConnected);
     let show = |failure: &Failure| {
         status.show_failure(failure);
-        link_state.send_replace(failure.rejection.map_or(LinkState::NotAdmitted, LinkState::Rejected));
+        connection_status.send_replace(
+            failure.rejection.map_or(ConnectionStatus::NeverConnected, ConnectionStatus::Rejected),
+        );
     };
     // Even without a connection, receivers must learn that no heartbeat arrives.
     let link = tokio::select! {
         biased;
         () = &mut shutdown => {
-            driver.leave().await;
+            driver.shut_down().await;
             return Ok(());
         }
         link = connect_subscriber(connection, Retry::Forever, &options.prefix, show) => link?,
-        never = driver.forever(link_states) => match never {},
+        never = driver.run_while_connecting(status_updates) => match never {},
     };
     let (alerts_on, _) = subscriptions::subjects(&options.prefix);
     let server = link.client.server_info().server_name;
@@ -154,7 +156,7 @@ pub(crate) async fn run(
             subscriptions.handle(input, &mut driver.forward, clock).await?;
         }
     }
-    driver.leave().await;
+    driver.shut_down().await;
     Ok(())
 }
 
@@ -187,17 +189,17 @@ pub(crate) async fn test(
     while let Some(post) = forward.poll_post(now) {
         let Some(receiver) = receivers.get(post.receiver) else { continue };
         let result = receiver.post(&post, forward.is_already_over(post.receiver), now).await;
-        let answer = if result.answer.meaning() == Meaning::Taken && !result.was_answered() {
+        let answer = if result.answer.meaning() == Meaning::Taken && !result.has_response() {
             Answer::None("its template renders nothing for a test alert".to_owned())
         } else {
             result.answer.clone()
         };
-        let says = if answer.meaning() == Meaning::Taken {
+        let explanation = if answer.meaning() == Meaning::Taken {
             String::new()
         } else {
             receiver.explanation(result).await
         };
-        answers.push((receiver.name.clone(), answer, says));
+        answers.push((receiver.name.clone(), answer, explanation));
     }
     Ok(answers)
 }
@@ -222,7 +224,7 @@ fn forwarder(receivers: &[HttpReceiver], config: &ForwardConfig, now: Stamp) -> 
         forward.set_only_critical();
     }
     for (number, receiver) in receivers.iter().enumerate() {
-        forward.identify(number, &receiver.fingerprint());
+        forward.set_fingerprint(number, &receiver.fingerprint());
         forward.set_audience(number, receiver.format.audience());
     }
     forward
@@ -243,20 +245,22 @@ enum Never {}
 
 impl Driver {
     /// Returns the line for the service manager.
-    fn status(&self, link: LinkState) -> String {
+    fn status(&self, link: ConnectionStatus) -> String {
         let names = self.receivers.iter().map(|receiver| receiver.name.clone());
         match link {
-            LinkState::Up => format!("forwarding to {}", join_some(names)),
-            LinkState::Lost | LinkState::NotAdmitted => "connection lost, reconnecting".to_owned(),
-            LinkState::Rejected(rejection) => rejection.headline("the forwarder"),
+            ConnectionStatus::Up => format!("forwarding to {}", join_some(names)),
+            ConnectionStatus::Lost | ConnectionStatus::NeverConnected => {
+                "connection lost, reconnecting".to_owned()
+            }
+            ConnectionStatus::Rejected(rejection) => rejection.headline("the forwarder"),
         }
     }
 
     /// Does what is due, again and again, while the first connection is being made.
-    async fn forever(&mut self, mut link_states: watch::Receiver<LinkState>) -> Never {
+    async fn run_while_connecting(&mut self, mut status_updates: watch::Receiver<ConnectionStatus>) -> Never {
         loop {
-            if self.step(link_states.changed()).await.is_some() {
-                self.forward.set_link(*link_states.borrow(), self.clock.now());
+            if self.step(status_updates.changed()).await.is_some() {
+                self.forward.set_connection_status(*status_updates.borrow(), self.clock.now());
             }
         }
     }
@@ -280,9 +284,9 @@ impl Driver {
             Some(done) = self.posts.join_next() => {
                 if let Ok((receiver, result)) = done {
                     let now = self.clock.now();
-                    let mut lines = self.forward.handle_answer(receiver, &result.answer, now);
+                    let mut lines = self.forward.handle_response(receiver, &result.answer, now);
                     // If a template renders nothing, the post counts as accepted, but nothing was delivered.
-                    lines.retain(|line| result.was_answered() || line.level > Level::Info);
+                    lines.retain(|line| result.has_response() || line.level > Level::Info);
                     lines.iter().for_each(log);
                     if let Some(clock_ns) = result.clock_ns {
                         self.forward.set_clock(receiver, clock_ns, now);
@@ -293,7 +297,7 @@ impl Driver {
             Some(()) = async { self.pinger.as_mut()?.join().await } => None,
             next = next => Some(next),
             // This comes last: a heartbeat that is waiting to be read is not missing.
-            () = overdue(until) => {
+            () = wait_until(until) => {
                 self.forward.handle_timeout(self.clock.now()).iter().for_each(log);
                 None
             }
@@ -301,17 +305,17 @@ impl Driver {
     }
 
     /// Posts what is left, as far as time allows, and writes the state file.
-    async fn leave(mut self) {
+    async fn shut_down(mut self) {
         self.pinger = None;
         let posting = async {
             while !self.forward.is_idle(self.clock.now()) {
                 self.step(std::future::pending::<()>()).await;
             }
         };
-        if timeout(LEAVE_MAX, posting).await.is_err() {
+        if timeout(DRAIN_TIMEOUT, posting).await.is_err() {
             tracing::warn!(waiting = self.forward.waiting(), "stopped before all alerts were delivered");
         }
-        if timeout(SAVE_MAX, self.saver.finish(&self.forward, &self.clock)).await.is_err() {
+        if timeout(SAVE_TIMEOUT, self.saver.finish(&self.forward, &self.clock)).await.is_err() {
             tracing::error!("stopped before the state file was written");
         }
     }

@@ -5,9 +5,9 @@
 //! watcher. It answers `GET` and `HEAD`, changes nothing, and has a limit for everything: connections,
 //! headers, the time to send a request and the time to accept an answer.
 
-mod answer;
 mod body;
 mod connections;
+mod routes;
 mod stream;
 
 use std::net::{SocketAddr, TcpListener};
@@ -30,9 +30,9 @@ use crate::present::status::vitals::Vitals;
 use crate::present::status_document::StatusDocument;
 use crate::shell::clock::Clock;
 use crate::shell::failure::{Failure, FailureKind};
-use answer::Site;
 use body::{ResponseBody, StatusSnapshot};
 use connections::{Connections, IsLive};
+use routes::Site;
 use stream::WriteTimeoutStream;
 
 /// How long a client may take to send a request, or the next one on the same connection.
@@ -156,11 +156,11 @@ async fn serve(listener: TcpListener, site: Arc<Site>) {
     };
     let mut connections = Connections::default();
     loop {
-        let taken = tokio::select! {
-            () = site.is_over() => return,
-            taken = listener.accept() => taken,
+        let accepted = tokio::select! {
+            () = site.closed() => return,
+            accepted = listener.accept() => accepted,
         };
-        let Ok((stream, _)) = taken else {
+        let Ok((stream, _)) = accepted else {
             sleep(ACCEPT_AGAIN).await;
             continue;
         };
@@ -174,9 +174,9 @@ async fn serve(listener: TcpListener, site: Arc<Site>) {
 async fn connection(stream: TcpStream, site: Arc<Site>, live: IsLive) {
     let io = TokioIo::new(WriteTimeoutStream::new(stream, WRITE_TIME));
     let service = service_fn(|request| {
-        let answer = site.answer(&request);
-        live.fetch_or(matches!(answer.body(), ResponseBody::Events(_)), Ordering::Relaxed);
-        async move { Ok::<_, std::convert::Infallible>(answer) }
+        let response = site.response(&request);
+        live.fetch_or(matches!(response.body(), ResponseBody::Events(_)), Ordering::Relaxed);
+        async move { Ok::<_, std::convert::Infallible>(response) }
     });
     let served = http1::Builder::new()
         .timer(TokioTimer::new())

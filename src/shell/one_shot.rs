@@ -24,7 +24,7 @@ use crate::shell::nats::follow_up::FollowUpTask;
 use crate::shell::nats::poller::{PollResult, Poller};
 
 /// The time between two epochs.
-const STEP: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The shortest time between two pings, however short the timeout is.
 const PING_INTERVAL_MIN: Duration = Duration::from_millis(10);
 /// How many rounds of further questions are sent to the servers.
@@ -68,7 +68,7 @@ pub(crate) struct ObservationResult {
     /// For further questions, through the server that the observation ended at.
     pub(crate) connection: ConnectConfig,
     /// The connection of the observation, which is still open.
-    pub(crate) link: Option<FailoverHandle>,
+    pub(crate) nats: Option<FailoverHandle>,
 }
 
 /// Connects, looks at the cluster, and disconnects; after `deadline`, with what it has seen so far. Fails if
@@ -84,12 +84,12 @@ pub(crate) async fn observe_within(
     let watcher_prefix = watcher_prefix.map(str::to_owned);
     let mut observer =
         OneShotObserver { watcher_prefix, ..OneShotObserver::new(config, settings, how, deadline) };
-    let done = tokio::time::timeout(observer.deadline, observer.take(|_, _| false)).await;
-    let observation = observer.end(done.ok())?;
+    let done = tokio::time::timeout(observer.deadline, observer.run(|_, _| false)).await;
+    let observation = observer.finish(done.ok())?;
     Ok(ObservationResult {
         observation,
         pipeline: observer.pipeline,
-        link: observer.link,
+        nats: observer.nats,
         connection: ConnectConfig {
             preferred: observer.server,
             is_admin: observer.config.is_admin,
@@ -110,7 +110,7 @@ pub(crate) struct OneShotObserver<'a> {
     last: Option<EpochResult>,
     /// The address that it used.
     server: Option<ServerAddr>,
-    link: Option<FailoverHandle>,
+    nats: Option<FailoverHandle>,
     epochs: u32,
     /// Where to ask a watcher about a group without a leader, until that is done.
     watcher_prefix: Option<String>,
@@ -137,28 +137,29 @@ impl<'a> OneShotObserver<'a> {
             pipeline: Pipeline::new(settings),
             last: None,
             server: None,
-            link: None,
+            nats: None,
             epochs: 0,
             watcher_prefix: None,
         }
     }
 
     /// Connects and looks. `is_enough` may end the observation before the first epoch is judged.
-    pub(crate) async fn take(
+    pub(crate) async fn run(
         &mut self,
         is_enough: impl FnMut(&EpochData, &Settings) -> bool,
     ) -> Result<(), Failure> {
-        let link = connect(&self.config, Retry::Once).await?;
-        self.link = Some(link.failover_handle());
-        let mut poller = Poller::new(link, &self.config, self.clock, CollectorOptions::default()).await;
+        let nats = connect(&self.config, Retry::Once).await?;
+        self.nats = Some(nats.failover_handle());
+        let mut poller = Poller::new(nats, &self.config, self.clock, CollectorOptions::default()).await;
         self.settle(&mut poller, is_enough).await?;
-        if matches!(self.how, ObserveUntil::UntilSettled { .. }) && self.ask(poller.collector.client()).await
+        if matches!(self.how, ObserveUntil::UntilSettled { .. })
+            && self.send_follow_ups(poller.collector.client()).await
         {
             let polled = self.poll(&mut poller).await;
             if polled.trouble.is_none() {
-                self.judge(&polled.gathered);
+                self.evaluate(&polled.gathered);
                 // The new epoch may have opened a further question.
-                self.ask(poller.collector.client()).await;
+                self.send_follow_ups(poller.collector.client()).await;
             }
         }
         let has_advice = self.last.iter().flat_map(|last| &last.step.findings).any(|it| it.verdict.is_bad());
@@ -169,22 +170,21 @@ impl<'a> OneShotObserver<'a> {
     }
 
     async fn poll<P: Transport>(&mut self, poller: &mut Poller<P>) -> PollResult {
-        let polled = poller
-            .next(|number, now, timeout| self.pipeline.plan(number, now, timeout).for_one_answer())
-            .await;
+        let polled =
+            poller.next(|number, now, timeout| self.pipeline.plan(number, now, timeout).for_one_shot()).await;
         if polled.trouble.is_none() {
             self.server = poller.address();
         }
         polled
     }
 
-    fn judge(&mut self, gathered: &EpochData) {
+    fn evaluate(&mut self, gathered: &EpochData) {
         self.last = Some(self.pipeline.run_epoch(gathered));
         self.epochs += 1;
     }
 
     /// Returns what was seen. `done` is `None` if the deadline ended the look.
-    pub(crate) fn end(&mut self, done: Option<Result<(), Failure>>) -> Result<FullObservation, Failure> {
+    pub(crate) fn finish(&mut self, done: Option<Result<(), Failure>>) -> Result<FullObservation, Failure> {
         let is_cut_short = done.transpose()?.is_none();
         let deadline = humantime::format_duration(self.deadline);
         let mut result = self.last.take().ok_or_else(|| {
@@ -201,7 +201,7 @@ impl<'a> OneShotObserver<'a> {
 
     /// Asks the servers for the reasons of open problems. A missing answer does not make the verdict worse.
     /// Returns whether the answers may change the result of another epoch.
-    async fn ask(&mut self, client: &Client) -> bool {
+    async fn send_follow_ups(&mut self, client: &Client) -> bool {
         let Some(EpochResult { step, .. }) = &self.last else { return false };
         let mut follow_ups = FollowUpTask::new(client.clone());
         let mut learned = false;
@@ -226,7 +226,7 @@ impl<'a> OneShotObserver<'a> {
         let timeout = self.config.timeout;
         loop {
             let polled = self.poll(poller).await;
-            if poller.has_moved(&polled).await {
+            if poller.wait_for_failover(&polled).await {
                 continue;
             }
             let PollResult { gathered, trouble } = polled;
@@ -240,34 +240,34 @@ impl<'a> OneShotObserver<'a> {
                 }
                 Some(trouble) => return Err(poller.failure(trouble)),
                 None if gathered.number == 1 && is_enough(&gathered, self.pipeline.settings()) => break,
-                None => self.judge(&gathered),
+                None => self.evaluate(&gathered),
             }
-            let mut has_health_news = false;
+            let mut has_health_update = false;
             let (Some(EpochResult { step, .. }), ObserveUntil::UntilSettled { progress }) =
                 (&self.last, &mut self.how)
             else {
                 break;
             };
-            if let Some((link, follow_up)) = self.link.clone().zip(self.pipeline.health_questions(step)) {
-                let mut task = FollowUpTask::on(link);
+            if let Some((nats, follow_up)) = self.nats.clone().zip(self.pipeline.health_requests(step)) {
+                let mut task = FollowUpTask::on(nats);
                 task.ask(follow_up);
                 let (follow_up, replies) = task.answered().await;
                 self.pipeline.answer(&follow_up, &replies, step, self.clock.now());
-                has_health_news = self.pipeline.has_learned();
+                has_health_update = self.pipeline.has_learned();
             }
             let checks_routes = self.epochs == 1 && self.pipeline.check_routes_next();
             let more = settled.wants_more(step, gathered.opened, gathered.closed, self.epochs);
             if let Some(prefix) = self.watcher_prefix.take_if(|_| more == More::ForALeader)
-                && let Some(link) = &self.link
-                && let Ok(alerts) = open_alerts(link, &prefix).await
+                && let Some(nats) = &self.nats
+                && let Ok(alerts) = open_alerts(nats, &prefix).await
                 && is_explained(step, &alerts)
             {
-                self.pipeline.hear_watcher(alerts);
+                self.pipeline.record_watcher_alerts(alerts);
                 continue;
             }
             match more {
                 More::ForALeader if is_explained(step, &self.pipeline.watcher_alerts) => break,
-                More::No if checks_routes || has_health_news => continue,
+                More::No if checks_routes || has_health_update => continue,
                 More::No => break,
                 more @ (More::ForALeader | More::ForCertainty) if !reported => {
                     reported = true;
@@ -278,7 +278,7 @@ impl<'a> OneShotObserver<'a> {
                 }
                 More::Yes | More::ForALeader | More::ForCertainty => {}
             }
-            poller.collector.idle_until(gathered.opened.plus(STEP)).await;
+            poller.collector.idle_until(gathered.opened.plus(POLL_INTERVAL)).await;
         }
         Ok(())
     }

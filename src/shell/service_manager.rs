@@ -84,7 +84,7 @@ impl ServiceManager {
     }
 
     /// Sends what is due now.
-    pub(super) fn tell(&mut self, progress: impl FnOnce() -> Progress, now: Stamp) {
+    pub(super) fn notify(&mut self, progress: impl FnOnce() -> Progress, now: Stamp) {
         if let Some((channel, supervision)) = &mut self.channel {
             supervision.tell(&progress(), now, |message| channel.send(message));
         }
@@ -100,7 +100,7 @@ impl ServiceManager {
     pub(super) async fn wait(&mut self, clock: Clock) -> Infallible {
         loop {
             let now = clock.now();
-            self.tell(Progress::connecting, now);
+            self.notify(Progress::connecting, now);
             tokio::time::sleep_until(clock.instant(self.wake_by(now.plus(Duration::from_secs(60))))).await;
         }
     }
@@ -193,7 +193,7 @@ mod tests {
     use crate::shell::failure::FailureKind;
 
     #[test]
-    fn a_status_names_variables_and_keeps_its_hint_behind_any_number_of_servers() {
+    fn truncated_status_keeps_env_var_hint() {
         let message = "nats://ä:4222 rejected the user name or password; ".repeat(40);
         let failure =
             Failure::new(FailureKind::Credentials, message, "check --user and --inbox-prefix, or so");
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_manager_is_known_by_its_variables_and_its_watchdog_by_our_own_number() {
+    fn reads_socket_and_watchdog_from_env() {
         let own = std::process::id().to_string();
         for (variables, watchdog) in [
             (vec![], None),

@@ -7,9 +7,9 @@ use std::path::Path;
 /// The largest login, context or PEM file. A bundle of all public CA certificates has about 250 kB.
 const MIB_MAX: u64 = 4;
 /// The length of the longest byte order mark.
-const MARK: usize = 3;
+const BOM_LEN_MAX: usize = 3;
 /// How many bytes of UTF-16 are decoded at once.
-const PART: u64 = 1 << 16;
+const CHUNK_BYTES: u64 = 1 << 16;
 
 /// Returns the content of a small file. UTF-16 is converted to UTF-8, and other bytes stay as they are.
 pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
@@ -45,8 +45,8 @@ pub(crate) async fn in_background<T: Send + 'static>(
 
 /// Returns `text` as UTF-8, without a byte order mark. PowerShell writes UTF-16 when output goes into a file.
 pub(crate) fn as_utf8(mut text: Box<dyn Read>) -> io::Result<Box<dyn Read>> {
-    let mut head = Vec::with_capacity(MARK);
-    text.by_ref().take(MARK as u64).read_to_end(&mut head)?;
+    let mut head = Vec::with_capacity(BOM_LEN_MAX);
+    text.by_ref().take(BOM_LEN_MAX as u64).read_to_end(&mut head)?;
     // What can be read begins with an ASCII character, so the zero beside it shows the order of the bytes.
     let unit: Option<fn([u8; 2]) -> u16> = match head[..] {
         [0xff, 0xfe, ..] | [1..=0xff, 0, ..] => Some(u16::from_le_bytes),
@@ -76,7 +76,7 @@ struct Utf16<R> {
 impl<R: Read> Utf16<R> {
     /// Decodes the next part. Returns false at the end.
     fn decode(&mut self) -> io::Result<bool> {
-        let read = self.source.by_ref().take(PART).read_to_end(&mut self.rest)?;
+        let read = self.source.by_ref().take(CHUNK_BYTES).read_to_end(&mut self.rest)?;
         let mut units: Vec<u16> =
             self.rest.chunks_exact(2).map(|pair| (self.unit)([pair[0], pair[1]])).collect();
         // The first half of a character waits for the second one.

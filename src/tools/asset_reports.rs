@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use crate::base::name::{Name, printable};
 use crate::base::stamp::human_duration;
-use crate::decide::asset_words::unchecked_in_words;
+use crate::decide::asset_text::describe_unchecked;
 use crate::decide::impact::{
     AffectedAsset, AssetFilter, AssetImpact, AssetReport, AssetReports, Availability, CatchUp,
 };
@@ -61,7 +61,7 @@ impl ImpactList {
         for (key, report) in reports {
             list.add(key, report);
             let label = |(peer, why)| Some((view.group(key)?.label_of(peer), why));
-            list.unchecked.extend(unchecked_in_words(report.health_unchecked().filter_map(label)));
+            list.unchecked.extend(describe_unchecked(report.health_unchecked().filter_map(label)));
             let peers = view.group(key).into_iter().flat_map(|group| &group.peers);
             list.offline.extend(peers.filter(|peer| !report.online.contains(&peer.id)).map(PeerView::label));
         }
@@ -104,9 +104,9 @@ impl ImpactList {
             }
         }
         self.offline.sort();
-        let unheard = watcher.unheard_in(view);
-        self.sums.complete &= unheard.is_none();
-        self.unchecked.extend(unheard.map(|it| it.words()));
+        let not_reached = watcher.unreachable_in(view);
+        self.sums.complete &= not_reached.is_none();
+        self.unchecked.extend(not_reached.map(|it| it.description()));
         self
     }
 
@@ -131,7 +131,7 @@ impl ImpactList {
     pub(crate) fn text(&self) -> String {
         let nothing =
             || format!("no unavailable or degraded streams or durable consumers found\n{WHAT_IS_CHECKED}");
-        let mut lines = vec![self.sums.words().unwrap_or_else(nothing)];
+        let mut lines = vec![self.sums.description().unwrap_or_else(nothing)];
         // The servers of a lost site may still be running.
         let (down, up) = if self.lost_sites.is_empty() {
             ("offline", "online")
@@ -157,7 +157,7 @@ impl ImpactList {
         lines.extend(self.unchecked.iter().cloned());
         // Each peer of a stream has its loss, which the list at the end names once.
         let behind = self.catch_up.iter().filter(|it| !it.is_only_a_loss());
-        lines.extend(behind.map(|it| CatchUp { lost_messages: false, ..it.clone() }.words()));
+        lines.extend(behind.map(|it| CatchUp { lost_messages: false, ..it.clone() }.description()));
         for (title, assets) in [("Unavailable", &self.unavailable), ("Degraded", &self.no_margin)] {
             lines.extend((!assets.is_empty()).then(|| format!("\n{title}:")));
             lines.extend(assets.iter().map(|ImpactRow { asset, group }| {

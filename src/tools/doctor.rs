@@ -5,11 +5,11 @@
 //! never counts as health: what could not be checked is [`Outcome::Unknown`], and then the overall result is
 //! not good.
 
+pub(crate) mod authentication;
 pub(crate) mod expiry;
 pub(crate) mod forwarders;
 pub mod judge;
 pub(crate) mod layout;
-pub(crate) mod logins;
 pub(crate) mod permission_fix;
 pub mod rights;
 pub(crate) mod test_alert;
@@ -162,8 +162,8 @@ pub struct DoctorReport {
 impl DoctorReport {
     /// Creates the report from these items.
     pub fn new(items: Vec<Item>) -> Self {
-        let well = items.iter().all(|item| item.outcome.is_well());
-        Self { v: 1, code: u8::from(!well), summary: summary(&items), items }
+        let all_ok = items.iter().all(|item| item.outcome.is_well());
+        Self { v: 1, code: u8::from(!all_ok), summary: summary(&items), items }
     }
 }
 
@@ -176,7 +176,7 @@ fn summary(items: &[Item]) -> String {
     let problems = problems
         .into_iter()
         .filter(|(outcome, _)| count(*outcome) > 0)
-        .map(|(outcome, words)| format!("{} {words}", count(outcome)))
+        .map(|(outcome, text)| format!("{} {text}", count(outcome)))
         .reduce(|all, part| all + ", " + &part);
     let limits = [
         (has("connection", Outcome::Note), "a configured server is unreachable"),
@@ -192,8 +192,8 @@ fn summary(items: &[Item]) -> String {
         ),
     ];
     let limits = limits.into_iter().filter(|(applies, _)| *applies);
-    limits.fold(problems.unwrap_or_else(|| "the configuration is valid".to_owned()), |all, (_, words)| {
-        all + "; " + words
+    limits.fold(problems.unwrap_or_else(|| "the configuration is valid".to_owned()), |all, (_, text)| {
+        all + "; " + text
     })
 }
 

@@ -1,28 +1,28 @@
 //! Forwards alerts to receivers that notify people: decides what to post where and when.
 //!
 //! This is a pure state machine. `shell::forward` receives the alerts and heartbeats, posts what
-//! `poll_post` returns, and reports the answer to `handle_answer`. It follows state: it knows which
+//! `poll_post` returns, and reports the answer to `handle_response`. It follows state: it knows which
 //! alerts are open and what each receiver has accepted, and posts the difference. Events make that quick, and
 //! heartbeats make it right (`reconcile`).
 //!
-//! An event becomes a `Notice`, which passes these stages in order. A notice made from heartbeats begins at the
+//! An event becomes a `Notification`, which passes these stages in order. A notice made from heartbeats begins at the
 //! second one, and a notice about missing heartbeats at the third.
 //!
 //! | stage | module | its job |
 //! |---|---|---|
 //! | `deduplicate` | this one | drops an event that is known already |
 //! | `hold_if_late` | `held` | lets news that may be outdated wait for its end |
-//! | `defer_end` | `ends` | keeps a page open until the pages that take its place are |
+//! | `defer_resolution` | `resolutions` | keeps a page open until the pages that take its place are |
 //! | `fan_out` | this one | updates the open alerts, which Alertmanagers get, and goes to each other receiver |
 //! | `enqueue_if_wanted` | `audience` | queues the notice if the people behind a receiver want it |
 //! | `poll_post` | `receiver` | picks the next post, but no end that the heartbeats contradict (`evidence`) |
-//! | `handle_answer` | `receiver` | records an accepted post, or plans the next attempt |
+//! | `handle_response` | `receiver` | records an accepted post, or plans the next attempt |
 //!
 //! It keeps three promises, the most important first: while an outage lasts, a page about it is
-//! open (`ends`, `evidence`); every page ends (`orphans`, `give_up`); an outage pages once (`held`, `audience`).
+//! open (`resolutions`, `evidence`); every page ends (`orphans`, `expiry`); an outage pages once (`held`, `audience`).
 //!
 //! Four rules let its mistakes heal. What is open is said again (`reconcile`, `silence`, `pacing`). Every wait has a
-//! limit, and concerns only its own group (`ends`, `evidence`). A blind watcher is no watcher (`blind`). A
+//! limit, and concerns only its own group (`resolutions`, `evidence`). A blind watcher is no watcher (`blind`). A
 //! forwarder that starts pages only what is still true (`held`).
 //!
 //! If it cannot page at all, it stops calling an outside service, which then pages instead (`ping`).
@@ -40,18 +40,18 @@ mod audience;
 mod blind;
 mod chat;
 mod delivery_log;
-mod ends;
-mod give_up;
+mod expiry;
 mod held;
 mod identity;
 pub(crate) mod message;
 mod missed_events;
-mod notice;
+mod notification;
 mod orphans;
 mod pacing;
 pub(crate) mod ping;
 mod receiver;
 mod reconcile;
+mod resolutions;
 mod saved;
 mod silence;
 mod silence_cause;
@@ -72,15 +72,15 @@ use crate::publish::event::{AlertEvent, Details, Heartbeat};
 use crate::watcher::daemon::Line;
 use answer::Answer;
 use audience::Relevance;
-use ends::DeferredEnd;
-use held::{Arrival, HeldNotices};
+use held::{Arrival, HeldNotifications};
 use identity::AlertIdentity;
 use missed_events::HistoryCursor;
-use notice::{Annotations, Notice};
+use notification::{Annotations, Notification};
 pub(crate) use receiver::ReceiverAudience;
 use receiver::{Receiver, ReceiverBacklog};
+use resolutions::DeferredResolution;
 pub use saved::SavedForward;
-pub(crate) use silence_cause::LinkState;
+pub(crate) use silence_cause::ConnectionStatus;
 use systems::evidence::AlertSubject;
 use systems::{SystemState, Systems};
 
@@ -88,7 +88,7 @@ use systems::{SystemState, Systems};
 const ALERTS_MAX: usize = 1_000;
 /// How often an open page is triggered at PagerDuty. It drops events during a maintenance window, and another
 /// forwarder can resolve a page by mistake.
-const TRIGGER_AGAIN: Duration = Duration::from_secs(60);
+const RETRIGGER_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The kind of a receiver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -127,7 +127,7 @@ struct AlertmanagerAlert {
     since: Stamp,
     /// The number of its last change.
     state: u64,
-    ended: Option<Stamp>,
+    resolved_at: Option<Stamp>,
     /// The open incidents behind this alert.
     incidents: BTreeSet<String>,
     /// Whether only another forwarder may have opened it. Its end is then posted once.
@@ -176,14 +176,14 @@ pub struct Forward {
     history_cursor: HistoryCursor,
     /// The name of the host that this runs on; empty if it is not known.
     host: String,
-    link: LinkState,
-    link_changed_at: Stamp,
+    connection: ConnectionStatus,
+    connection_changed_at: Stamp,
     /// How many watchers the last heartbeat counted.
     watchers: u64,
     /// Late news, by incident.
-    held: BTreeMap<String, HeldNotices>,
+    held: BTreeMap<String, HeldNotifications>,
     /// The ends that wait for the pages that take their place, by incident.
-    ending: BTreeMap<String, DeferredEnd>,
+    deferred_resolutions: BTreeMap<String, DeferredResolution>,
     changes: u64,
     /// Grows with every change that is worth saving.
     revision: u64,
@@ -205,11 +205,11 @@ impl Forward {
             systems: Systems::default(),
             history_cursor: HistoryCursor::default(),
             host: String::new(),
-            link: LinkState::default(),
-            link_changed_at: now,
+            connection: ConnectionStatus::default(),
+            connection_changed_at: now,
             watchers: 0,
             held: BTreeMap::new(),
-            ending: BTreeMap::new(),
+            deferred_resolutions: BTreeMap::new(),
             changes: 0,
             revision: 0,
             logged_full: false,
@@ -241,7 +241,7 @@ impl Forward {
             return Vec::new();
         }
         let mut lines = self.deduplicate(event, raw, self.arrival_of(event, now), now);
-        lines.extend(self.release_ends(None, now));
+        lines.extend(self.send_due_resolutions(None, now));
         lines
     }
 
@@ -249,7 +249,7 @@ impl Forward {
         let AlertEvent { system, monitor, timestamp, .. } = event;
         if self.incidents.is_late(system, &monitor.instance, timestamp, now.since(self.started)) {
             Arrival::Late
-        } else if self.incidents.lacks_beginning_of(event) {
+        } else if self.incidents.missed_start_of(event) {
             Arrival::AfterGap
         } else {
             Arrival::InTime
@@ -265,18 +265,18 @@ impl Forward {
                 return vec![Line::warn(text).hint("check who else publishes on these subjects")];
             }
         };
-        let mut notice = Notice::of_event(event, raw, now);
+        let mut notification = Notification::of_event(event, raw, now);
         if arrival != Arrival::InTime {
-            notice.written_ns = parse_wall_ns(&event.timestamp).unwrap_or(i64::MIN);
+            notification.written_ns = parse_wall_ns(&event.timestamp).unwrap_or(i64::MIN);
         } else if event.state == State::Resolved {
-            self.systems.take_end(&AlertSubject::of(&notice.identity), now);
+            self.systems.record_resolution(&AlertSubject::of(&notification.identity), now);
         }
-        self.hold_if_late(notice, before, arrival, now)
+        self.hold_if_late(notification, before, arrival, now)
     }
 
     /// Reports a test alert to all receivers.
     pub fn test(&mut self, now: Stamp) -> Vec<Line> {
-        self.defer_end(Notice::of_test(now), None, now)
+        self.defer_resolution(Notification::of_test(now), None, now)
     }
 
     /// Handles a received heartbeat.
@@ -296,10 +296,10 @@ impl Forward {
             (it.incidents.expected(), it.systems.get(&heartbeat.system).map(SystemState::had_meta_group))
         };
         let before = saved(self);
-        let lines = if self.take_if_blind(heartbeat, details.credentials_rejected, now) {
+        let lines = if self.handle_if_blind(heartbeat, details.credentials_rejected, now) {
             Vec::new()
         } else {
-            self.learn_from(heartbeat, details, now)
+            self.apply_heartbeat(heartbeat, details, now)
         };
         self.revision += u64::from(saved(self) != before);
         self.forget_evidence(now);
@@ -307,11 +307,11 @@ impl Forward {
     }
 
     /// Handles the heartbeat of a watcher that is not blind.
-    fn learn_from(&mut self, heartbeat: &Heartbeat, details: &ListDetails, now: Stamp) -> Vec<Line> {
+    fn apply_heartbeat(&mut self, heartbeat: &Heartbeat, details: &ListDetails, now: Stamp) -> Vec<Line> {
         let learned = self.incidents.heartbeat(heartbeat, now.since(self.started));
         let mut answering = heartbeat.groups.iter().filter_map(|group| group.answering.zip(group.size));
         if answering.any(|(answering, size)| answering < size) {
-            self.stop_repeating_ends();
+            self.stop_repeating_resolutions();
         }
         // Whoever lists an incident answers for it now.
         for incident in &heartbeat.active {
@@ -319,19 +319,19 @@ impl Forward {
                 open_incident.system.clone_from(&heartbeat.system);
             }
         }
-        let mut lines = self.hear_system(heartbeat, &learned, now);
+        let mut lines = self.record_system_watched(heartbeat, &learned, now);
         // The last heartbeat under a former id must not hold up the ends that this one allows.
         self.forget_evidence(now);
         for Missed { incident, before } in learned.missed {
-            let notice = Notice::of_incident(&incident, heartbeat, details, now);
+            let notification = Notification::of_incident(&incident, heartbeat, details, now);
             // One seq can stand for several ends and beginnings, so receivers may know this id already.
             let may_be_known = before == Some(State::Resolved) || incident.state == State::Resolved;
-            let notice = if may_be_known { notice.revised(now) } else { notice };
-            lines.extend(self.hold_if_late(notice, before, Arrival::AfterGap, now));
+            let notification = if may_be_known { notification.with_unique_id(now) } else { notification };
+            lines.extend(self.hold_if_late(notification, before, Arrival::AfterGap, now));
         }
         let Heartbeat { system, monitor, timestamp, .. } = heartbeat;
         if !self.incidents.is_late(system, &monitor.instance, timestamp, now.since(self.started)) {
-            let watched = self.systems.take_heartbeat(heartbeat, now);
+            let watched = self.systems.record_heartbeat(heartbeat, now);
             self.count_wait(heartbeat, watched, now);
             lines.extend(self.reconcile(heartbeat, details, now));
         }
@@ -341,13 +341,13 @@ impl Forward {
     /// Handles the passing of time. Everything that has arrived by now must have been handled before.
     pub(crate) fn handle_timeout(&mut self, now: Stamp) -> Vec<Line> {
         let expected = self.incidents.expected();
-        let mut lines = self.miss_heartbeats(now);
+        let mut lines = self.report_missing_heartbeats(now);
         self.revision += u64::from(self.incidents.expected() != expected);
         lines.extend(self.release_overdue(now));
-        lines.extend(self.give_up(now));
+        lines.extend(self.expire_alerts(now));
         self.forget_evidence(now);
-        lines.extend(self.release_unwatched_ends(now));
-        self.forget(now);
+        lines.extend(self.send_unwatched_resolutions(now));
+        self.forget_resolved_alerts(now);
         lines
     }
 
@@ -366,14 +366,14 @@ impl Forward {
     }
 
     /// Handles the answer to the current post of this receiver.
-    pub(crate) fn handle_answer(&mut self, receiver: usize, answer: &Answer, now: Stamp) -> Vec<Line> {
-        let Some(receiver) = self.receivers.get_mut(receiver).filter(|receiver| receiver.on_the_way) else {
+    pub(crate) fn handle_response(&mut self, receiver: usize, answer: &Answer, now: Stamp) -> Vec<Line> {
+        let Some(receiver) = self.receivers.get_mut(receiver).filter(|receiver| receiver.in_flight) else {
             return Vec::new();
         };
-        receiver.on_the_way = false;
+        receiver.in_flight = false;
         self.revision += 1;
-        let lines = receiver.handle_answer(answer, now);
-        self.forget(now);
+        let lines = receiver.handle_response(answer, now);
+        self.forget_resolved_alerts(now);
         lines
     }
 
@@ -393,25 +393,30 @@ impl Forward {
 
     /// When there is something to do if nothing is received before.
     pub fn next_wake(&self, now: Stamp) -> Option<Stamp> {
-        let restated = self.systems.iter().filter_map(|(_, system)| self.restate_at(system, now));
-        let quiet = self.quiet_at().into_iter().chain(restated);
+        let resends = self.systems.iter().filter_map(|(_, system)| self.resend_at(system, now));
+        let quiet = self.quiet_at().into_iter().chain(resends);
         let kept = self
             .systems
             .silences()
             .map(|silence| silence.since.plus(self.rules.keep))
             .filter(|at| !now.has_reached(*at));
-        let unheard = self.systems.has_unheard().then(|| self.started.plus(self.rules.keep));
-        let posts = self.receivers.iter().filter(|receiver| !receiver.on_the_way).filter_map(|receiver| {
+        let unmonitored = self.systems.has_unmonitored().then(|| self.started.plus(self.rules.keep));
+        let posts = self.receivers.iter().filter(|receiver| !receiver.in_flight).filter_map(|receiver| {
             let next = receiver.next_at(&self.alerts, &self.systems, now)?;
-            receiver.again_at.into_iter().chain([next]).max_by_key(|at| at.steady_ns())
+            receiver.retry_at.into_iter().chain([next]).max_by_key(|at| at.steady_ns())
         });
-        quiet.chain(kept).chain(unheard).chain(self.held_until()).chain(posts).min_by_key(|at| at.steady_ns())
+        quiet
+            .chain(kept)
+            .chain(unmonitored)
+            .chain(self.held_until())
+            .chain(posts)
+            .min_by_key(|at| at.steady_ns())
     }
 
     /// Whether every receiver has everything.
     pub fn is_idle(&self, now: Stamp) -> bool {
         self.receivers.iter().all(|receiver| {
-            !receiver.on_the_way
+            !receiver.in_flight
                 && match &receiver.backlog {
                     ReceiverBacklog::States(posted) => {
                         posted.next_at(&self.alerts, &self.systems, now).is_none_or(|at| !now.has_reached(at))
@@ -433,60 +438,72 @@ impl Forward {
 
     /// Applies a notice to the open alerts, and offers it to every receiver. `before` is the previous state of its
     /// incident.
-    fn fan_out(&mut self, notice: Notice, before: Option<State>, now: Stamp) -> Vec<Line> {
+    fn fan_out(&mut self, notification: Notification, before: Option<State>, now: Stamp) -> Vec<Line> {
         self.revision += 1;
-        if notice.state == State::Firing
-            && notice.identity.is_critical()
-            && !notice.is_known_down
-            && !self.is_page(&notice.incident)
+        if notification.state == State::Firing
+            && notification.identity.is_critical()
+            && !notification.is_known_down
+            && !self.is_page(&notification.incident)
         {
-            self.systems.entry(&notice.system).orphans.may_have_been_cut = true;
+            self.systems.entry(&notification.system).orphans.possible_partition = true;
         }
-        let relevance = self.relevance(&notice, before);
-        let notice = Notice { identity: self.identity_for(&notice), ..notice };
-        self.receivers.iter_mut().for_each(|receiver| receiver.enqueue_if_wanted(&notice, relevance, now));
-        match notice.state {
-            State::Resolved => self.close(notice, now),
-            State::Firing | State::Suspected if relevance.is_wanted => return self.upsert_alert(notice, now),
+        let relevance = self.relevance(&notification, before);
+        let notification = Notification { identity: self.identity_for(&notification), ..notification };
+        self.receivers
+            .iter_mut()
+            .for_each(|receiver| receiver.enqueue_if_wanted(&notification, relevance, now));
+        match notification.state {
+            State::Resolved => self.close(notification, now),
+            State::Firing | State::Suspected if relevance.is_wanted => {
+                return self.upsert_alert(notification, now);
+            }
             State::Firing | State::Suspected => {}
         }
         Vec::new()
     }
 
-    fn relevance(&self, notice: &Notice, before: Option<State>) -> Relevance {
-        let (is_end, open) = (notice.state == State::Resolved, self.open_incidents.get(&notice.incident));
+    fn relevance(&self, notification: &Notification, before: Option<State>) -> Relevance {
+        let (is_resolution, open) =
+            (notification.state == State::Resolved, self.open_incidents.get(&notification.incident));
         // A firing alert whose end was missed can be suspected again. It stays open until the next end. The news of
         // a catch-up follows only an alert that has fired.
-        let has_fired = before == Some(State::Firing) || open.is_some() || notice.is_catch_up;
-        let is_confirmed = notice.state == State::Firing || (is_end && has_fired);
+        let has_fired = before == Some(State::Firing) || open.is_some() || notification.is_catch_up;
+        let is_confirmed = notification.state == State::Firing || (is_resolution && has_fired);
         // An end that only heartbeats show does not name the lost quorum.
-        let is_part =
-            notice.identity.is_folded() || (is_end && open.is_some_and(|open| open.identity.is_folded()));
-        let ends_again = is_end && (notice.is_catch_up || before == Some(State::Resolved));
+        let is_part = notification.identity.is_folded()
+            || (is_resolution && open.is_some_and(|open| open.identity.is_folded()));
+        let is_second_resolution =
+            is_resolution && (notification.is_catch_up || before == Some(State::Resolved));
         Relevance {
             is_wanted: is_confirmed || !self.rules.only_firing,
             is_part_of_lost_quorum: is_part,
-            is_about_a_page: notice.identity.is_critical() && !is_part && !ends_again,
+            is_about_a_page: notification.identity.is_critical() && !is_part && !is_second_resolution,
         }
     }
 
     /// Removes an incident that is over from the open alerts.
-    fn close(&mut self, end: Notice, now: Stamp) {
-        let was_page = self.is_page(&end.incident);
-        self.leave(&end.incident, now);
-        if end.identity.is_quorum() && was_page && !self.has_quorum_page(&end.identity.quorum_key()) {
-            let shared = end.under(end.identity.quorum_key());
+    fn close(&mut self, resolution: Notification, now: Stamp) {
+        let was_page = self.is_page(&resolution.incident);
+        self.remove_incident(&resolution.incident, now);
+        if resolution.identity.is_quorum()
+            && was_page
+            && !self.has_quorum_page(&resolution.identity.quorum_key())
+        {
+            let shared = resolution.with_incident(resolution.identity.quorum_key());
             self.enqueue_at_pagers(&shared, now);
         }
-        if !end.identity.is_page() || end.is_catch_up {
+        if !resolution.identity.is_page() || resolution.is_catch_up {
             return;
         }
         // While the outage goes on, a forwarder behind a cut may open this page again. And one that we never had open
         // may be open through another forwarder.
         if !was_page || self.lasting_pages().next().is_some() {
-            self.systems.entry(&end.system).orphans.note_end(end);
+            self.systems.entry(&resolution.system).orphans.record_resolution(resolution);
         } else {
-            self.systems.entry(&end.system).orphans.note_outage(end.identity.group.as_deref());
+            self.systems
+                .entry(&resolution.system)
+                .orphans
+                .record_outage(resolution.identity.group.as_deref());
         }
     }
 }

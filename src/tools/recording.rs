@@ -110,7 +110,7 @@ pub struct RecordedEvent<'a> {
 
 impl RecordedEvent<'_> {
     /// Whether it is the reply to a follow-up question.
-    fn is_answer(&self) -> bool {
+    fn is_follow_up_reply(&self) -> bool {
         self.subject.starts_with("$SYS.REQ.")
     }
 }
@@ -177,7 +177,7 @@ impl RecordedEpoch<'_> {
         let number = plan.number;
         let mut epoch = Epoch::open(plan, opened);
         epoch.receive(opened, EpochInput::ConnectedTo(self.connected_to.as_deref().unwrap_or_default()));
-        for event in self.events.iter().filter(|event| !event.is_answer()) {
+        for event in self.events.iter().filter(|event| !event.is_follow_up_reply()) {
             let at = parse_wall_ns(&event.at).map_or(closed, |wall_ns| Stamp::at_wall(wall_ns, opened));
             let payload = event.payload.get().as_bytes();
             epoch.receive(closed, EpochInput::Event { at, subject: &event.subject, payload });
@@ -188,7 +188,7 @@ impl RecordedEpoch<'_> {
         for reply in self.statsz.iter().flatten().chain(&self.own_statsz) {
             epoch.receive(closed, EpochInput::Statsz { epoch: number, payload: reply.get().as_bytes() });
         }
-        let ended = self.ended.unwrap_or_else(|| epoch.ended_of_a_recording());
+        let ended = self.ended.unwrap_or_else(|| epoch.infer_end_reason());
         epoch.close(closed, ended)
     }
 }

@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use super::asset_reports::labelled;
 use crate::base::name::{join_some, printable, thousands};
-use crate::decide::asset_words::{assets_in_words, counted};
+use crate::decide::asset_text::{counted, describe_asset_counts};
 use crate::decide::stop_gate::{
     AssetQuorum, DivergedStream, EvidenceKind, GateDecision, RemainingQuorum, Safety, StopRequest,
 };
@@ -85,15 +85,14 @@ impl<'a> StopReport<'a> {
         } = self.decision;
         let mut lines = vec![self.summary.clone()];
         lines.extend(unknown.iter().skip(1).map(|why| format!("  {why}")));
-        lines.extend(
-            meta.iter()
-                .map(|quorum| format!("  meta group {}: {}", quorum.group, left(quorum, "current peer"))),
-        );
+        lines.extend(meta.iter().map(|quorum| {
+            format!("  meta group {}: {}", quorum.group, describe_remaining(quorum, "current peer"))
+        }));
         lines.extend(
             broken_routes
                 .iter()
                 .take(NAMED_MAX)
-                .map(|route| format!("  routes in {}: {}", route.group, route.words())),
+                .map(|route| format!("  routes in {}: {}", route.group, route.description())),
         );
         lines.extend(
             alerts.iter().map(|alert| format!("  alert {}: {}", printable(&alert.check), alert.summary())),
@@ -210,7 +209,7 @@ impl<'a> StopReport<'a> {
             2 if quorum.because.is_empty() && !quorum.holds() => {
                 format!("{name}: it needs both of its replicas{loss}")
             }
-            _ => format!("{name}: {}{loss}", left(quorum, "current replica")),
+            _ => format!("{name}: {}{loss}", describe_remaining(quorum, "current replica")),
         }
     }
 }
@@ -230,7 +229,7 @@ fn refusal_reasons(decision: &GateDecision) -> Vec<String> {
     let with_quorum =
         |has_gap: bool| count(blocking().filter(|it| it.quorum.holds() && it.has_gap == has_gap));
     let reasons = [
-        decision.broken_routes.first().map(|route| route.words()),
+        decision.broken_routes.first().map(|route| route.description()),
         no_quorum.map(|groups| groups + " would have no quorum"),
         count(single).map(|assets| assets + " would be unavailable"),
         with_quorum(true).map(|assets| assets + " could elect a leader that is missing messages"),
@@ -262,7 +261,10 @@ fn topic(kind: EvidenceKind) -> &'static str {
     }
 }
 
-fn left(RemainingQuorum { in_sync, needed, because, .. }: &RemainingQuorum, noun: &str) -> String {
+fn describe_remaining(
+    RemainingQuorum { in_sync, needed, because, .. }: &RemainingQuorum,
+    noun: &str,
+) -> String {
     let because = if because.is_empty() { String::new() } else { format!(" ({})", because.join("; ")) };
     format!("{} would remain, quorum is {needed}{because}", counted(*in_sync as u64, noun))
 }
@@ -280,7 +282,7 @@ fn losses<'a>(assets: impl IntoIterator<Item = &'a AssetQuorum>, would: &str) ->
 fn count<'a>(assets: impl IntoIterator<Item = &'a AssetQuorum>) -> Option<String> {
     let (streams, consumers): (Vec<_>, Vec<_>) =
         assets.into_iter().partition(|it| it.asset.consumer.is_none());
-    assets_in_words(streams.len() as u64, consumers.len() as u64)
+    describe_asset_counts(streams.len() as u64, consumers.len() as u64)
 }
 
 #[cfg(test)]
@@ -289,7 +291,7 @@ mod tests {
     use crate::base::name::{Name, ShortNames};
 
     #[test]
-    fn long_names_in_terminal() {
+    fn long_names_shortened_in_terminal() {
         let names = [0, 1, 2].map(|number| format!("nats-{number}.nats.prod.svc.cluster.local"));
         let because = vec![format!("{} is in lame duck mode", names[1])];
         let decision = GateDecision {

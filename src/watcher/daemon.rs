@@ -59,13 +59,13 @@ pub(crate) const EPOCHS_APART_MIN: Duration = Duration::from_millis(100);
 const CHECKS_APART_MIN: Duration = Duration::from_millis(250);
 /// An epoch that exceeds its timeout by this much means that this process did not run for a while (the host
 /// slept, or the process was stopped). Replies may be lost, so silence in that epoch proves nothing.
-const OVERSLEPT: Duration = Duration::from_secs(1);
+const SUSPENSION_MIN: Duration = Duration::from_secs(1);
 /// An epoch that has not ended this long after its timeout never will: this watcher sees nothing.
-const STUCK: Duration = Duration::from_secs(2);
+const STUCK_AFTER: Duration = Duration::from_secs(2);
 /// Subscribers believe a longer interval than that of the last active watcher only when it is repeated.
 const SECOND_HEARTBEAT_WITHIN: Duration = Duration::from_secs(2);
 /// The longest time for a shutdown, including the last events and the last state.
-const GOODBYE_MAX: Duration = Duration::from_millis(1_500);
+const SHUTDOWN_MAX: Duration = Duration::from_millis(1_500);
 /// The part of that time reserved for the last events.
 const LAST_EVENTS_MAX: Duration = Duration::from_secs(1);
 
@@ -103,9 +103,9 @@ enum Phase {
     /// For the end of the epoch that opened at this time and has this timeout.
     Gathering(Stamp, Duration),
     /// For the next epoch, which is due at this time.
-    Resting(Stamp),
+    Idle(Stamp),
     /// For the end of the shutdown, at this time at the latest.
-    Leaving(Stamp),
+    ShuttingDown(Stamp),
 }
 
 /// The state and the decisions of one watcher.
@@ -123,7 +123,7 @@ pub struct Daemon {
     number: u64,
     /// The result of the last epoch, needed to judge the answers to follow-up questions.
     last: Option<Box<EpochResult>>,
-    asking: bool,
+    follow_up_pending: bool,
     /// Whether this watcher was active at the end of the last epoch.
     was_active: bool,
     status: Option<Status>,
@@ -136,9 +136,9 @@ pub struct Daemon {
     /// its own.
     subscribes_to_all: bool,
     /// Whether the last message to the other watchers was sent.
-    farewell: bool,
+    farewell_sent: bool,
     /// What is remembered for the status page and the metrics.
-    shown: StatusHistory,
+    status_history: StatusHistory,
     incident_log: IncidentLog,
     kept_runs: KeptRuns,
     summaries: ListedSummaries,
@@ -177,19 +177,19 @@ impl Daemon {
             persistence: Persistence::new(persistent),
             aux_state_writes: AuxStateWrites::default(),
             timeout,
-            phase: Phase::Resting(now),
+            phase: Phase::Idle(now),
             opened: now,
             number: 0,
             last: None,
-            asking: false,
+            follow_up_pending: false,
             was_active: false,
             status: None,
             loss_counters: LossCounters::default(),
             changed: false,
             peer_limit,
             subscribes_to_all: false,
-            farewell: false,
-            shown: StatusHistory::new(now),
+            farewell_sent: false,
+            status_history: StatusHistory::new(now),
             incident_log: IncidentLog::default(),
             kept_runs: KeptRuns::default(),
             summaries: ListedSummaries::default(),
@@ -246,7 +246,7 @@ impl Daemon {
 
     /// Whether this watcher may publish: it is the active one and has not sent its last message.
     pub fn is_active(&self, now: Stamp) -> bool {
-        self.coordinator.is_active(now) && !self.farewell
+        self.coordinator.is_active(now) && !self.farewell_sent
     }
 
     /// Whether this watcher answers service requests. It does when it collects epochs itself.
@@ -282,10 +282,10 @@ impl Daemon {
     pub(crate) fn process(&mut self, input: Input, now: Stamp) -> Vec<Output> {
         let mut effects = Vec::new();
         match input {
-            Input::Wake(wake) => self.take(wake, now, &mut effects),
-            Input::AssetsRefreshed(result) => self.take_refresh(result, now),
-            Input::HealthChecked(answers) => self.take_health(answers, now),
-            Input::GateReported(report) => self.pipeline.gate_reports.take(report, now),
+            Input::Wake(wake) => self.handle_wake(wake, now, &mut effects),
+            Input::AssetsRefreshed(result) => self.handle_refresh(result, now),
+            Input::HealthChecked(answers) => self.handle_health_checks(answers, now),
+            Input::GateReported(report) => self.pipeline.gate_reports.record(report, now),
             Input::CredentialsRejected(rejection) => self.rejection = rejection,
             Input::MalformedRequests(total) => self.loss_counters.malformed_requests = total,
             Input::AuxStateSaved(aux_state, result) => self.aux_state_saved(aux_state, result, now),
@@ -301,9 +301,9 @@ impl Daemon {
     /// When to call the daemon again if nothing else happens.
     pub fn next_wake(&self, now: Stamp) -> Stamp {
         let phase = match self.phase {
-            Phase::Gathering(opened, reply_timeout) => opened.plus(reply_timeout).plus(STUCK),
-            Phase::Resting(due) => due,
-            Phase::Leaving(until) => until,
+            Phase::Gathering(opened, reply_timeout) => opened.plus(reply_timeout).plus(STUCK_AFTER),
+            Phase::Idle(due) => due,
+            Phase::ShuttingDown(until) => until,
         };
         let tick = self.coordinator.next_tick(now);
         let times = [self.persistence.next_due(), self.dispatcher.next_due(now)].into_iter().flatten();
@@ -314,7 +314,7 @@ impl Daemon {
         if self.is_due(now) { now } else { next }
     }
 
-    fn take(&mut self, wake: Wake, now: Stamp, effects: &mut Vec<Effect>) {
+    fn handle_wake(&mut self, wake: Wake, now: Stamp, effects: &mut Vec<Effect>) {
         match wake {
             Wake::Time => {}
             Wake::EpochEnded(end) => self.process_epoch(*end, now, effects),
@@ -329,10 +329,10 @@ impl Daemon {
             Wake::OtherVersion(name) => self.coordinator.receive_other_version(&name, &mut self.lines),
             Wake::CheckWanted => self.bring_forward(self.opened.plus(CHECKS_APART_MIN), now),
             Wake::Peers(messages) => self.receive(messages, now),
-            Wake::Answered(answered) => self.take_answers(&answered.0, &answered.1, now, effects),
+            Wake::Answered(answered) => self.handle_follow_up_replies(&answered.0, &answered.1, now, effects),
             Wake::Delivery(report) => {
                 if let DeliveryReport::Link(link) = &report {
-                    self.coordinator.set_alert_link(link.up, now);
+                    self.coordinator.set_alert_connection(link.up, now);
                 }
                 self.dispatcher.receive(report, now, &mut self.lines);
             }
@@ -342,8 +342,8 @@ impl Daemon {
                 totals.into_iter().for_each(|(kind, total)| self.loss_counters.raise(kind, total));
             }
             Wake::Shutdown => {
-                if !matches!(self.phase, Phase::Leaving(_)) {
-                    self.phase = Phase::Leaving(now.plus(GOODBYE_MAX));
+                if !matches!(self.phase, Phase::ShuttingDown(_)) {
+                    self.phase = Phase::ShuttingDown(now.plus(SHUTDOWN_MAX));
                     self.changed = true;
                 }
             }
@@ -352,7 +352,7 @@ impl Daemon {
 
     /// Moves the next epoch to this time, unless it is due earlier.
     fn bring_forward(&mut self, at: Stamp, now: Stamp) {
-        if let Phase::Resting(due) = &mut self.phase {
+        if let Phase::Idle(due) = &mut self.phase {
             let at = if now.has_reached(at) { now } else { at };
             if due.has_reached(at) {
                 *due = at;
@@ -375,9 +375,9 @@ impl Daemon {
         let EpochEnd { mut gathered, generation, max_payload, news } = end;
         let reply_timeout = match self.phase {
             Phase::Gathering(_, reply_timeout) => reply_timeout,
-            Phase::Resting(_) | Phase::Leaving(_) => self.timeout,
+            Phase::Idle(_) | Phase::ShuttingDown(_) => self.timeout,
         };
-        if gathered.closed.since(gathered.opened) > reply_timeout + OVERSLEPT {
+        if gathered.closed.since(gathered.opened) > reply_timeout + SUSPENSION_MIN {
             gathered.counts.dropped += 1;
             self.lines.push(Line::warn(
                 "this watcher was suspended for a while, so missing replies from that time are ignored",
@@ -403,7 +403,7 @@ impl Daemon {
         let step = &mut result.step;
         self.log_status(step);
         self.count_losses(&gathered);
-        self.shown.take(&step.view);
+        self.status_history.record(&step.view);
         let events = std::mem::take(&mut step.events);
         self.enqueue(events, now, effects);
         self.changed = true;
@@ -413,10 +413,10 @@ impl Daemon {
         if is_active {
             effects.extend(self.heartbeat(step, now));
         }
-        if !self.asking
-            && let Some(follow_up) = self.pipeline.next_questions(step)
+        if !self.follow_up_pending
+            && let Some(follow_up) = self.pipeline.next_requests(step)
         {
-            self.asking = true;
+            self.follow_up_pending = true;
             effects.push(Effect::Ask(follow_up));
         }
         // If the next epoch was due while this one ran, it opens now, and the interval counts from there.
@@ -424,7 +424,7 @@ impl Daemon {
         let due = self.opened.plus(step.next_in.min(longest));
         self.last = Some(Box::new(result));
         if matches!(self.phase, Phase::Gathering(..)) {
-            self.phase = Phase::Resting(if now.has_reached(due) { now } else { due });
+            self.phase = Phase::Idle(if now.has_reached(due) { now } else { due });
         }
     }
 
@@ -446,14 +446,14 @@ impl Daemon {
     }
 
     /// Evaluates the answers to follow-up questions and puts the resulting events into the outbox.
-    fn take_answers(
+    fn handle_follow_up_replies(
         &mut self,
         follow_up: &FollowUp,
         replies: &Replies,
         now: Stamp,
         effects: &mut Vec<Effect>,
     ) {
-        self.asking = false;
+        self.follow_up_pending = false;
         let Some(last) = &self.last else { return };
         let events = self.pipeline.answer(follow_up, replies, &last.step, now);
         self.loss_counters.add(LossKind::FollowUps, replies.rejected);
@@ -464,7 +464,7 @@ impl Daemon {
     /// Puts new events into the outbox.
     fn enqueue(&mut self, events: Vec<Outgoing>, now: Stamp, effects: &mut Vec<Effect>) {
         for outgoing in events {
-            self.shown.recent.take(&outgoing.event);
+            self.status_history.recent.take(&outgoing.event);
             effects.push(Effect::Announce(Box::new(outgoing.event.clone())));
             self.dispatcher.enqueue(outgoing, now);
         }
@@ -472,7 +472,7 @@ impl Daemon {
 
     /// Decides again whether this watcher is active. If it has just become active, it opens an epoch at once.
     fn tick(&mut self, now: Stamp) {
-        self.coordinator.take_fitness(!self.persistence.is_failing() && !self.dispatcher.is_refused(now));
+        self.coordinator.set_fit(!self.persistence.is_failing() && !self.dispatcher.is_refused(now));
         let outbox = &mut self.dispatcher.outbox;
         if self.coordinator.tick(&mut self.pipeline, outbox, now, &mut self.lines) {
             self.changed = true;
@@ -484,12 +484,12 @@ impl Daemon {
 
     /// Whether to open an epoch now. A reserve opens none.
     fn is_due(&self, now: Stamp) -> bool {
-        matches!(self.phase, Phase::Resting(due) if now.has_reached(due)) && self.coordinator.collects(now)
+        matches!(self.phase, Phase::Idle(due) if now.has_reached(due)) && self.coordinator.collects(now)
     }
 
     /// Whether the current epoch should have ended long ago.
     fn is_stuck(&self, now: Stamp) -> bool {
-        matches!(self.phase, Phase::Gathering(opened, reply_timeout) if now.since(opened) > reply_timeout + STUCK)
+        matches!(self.phase, Phase::Gathering(opened, reply_timeout) if now.since(opened) > reply_timeout + STUCK_AFTER)
     }
 
     /// Does everything that is due now, whatever woke the daemon.
@@ -503,27 +503,27 @@ impl Daemon {
             if let Some((history, at)) = self.coordinator.take_inherited(now) {
                 self.pipeline.inherit(history, at);
             }
-            self.recall_runs(now);
+            self.restore_runs(now);
             let plan = self.pipeline.plan(self.number, now, self.timeout);
             self.phase = Phase::Gathering(now, plan.patience);
             effects.push(Effect::OpenEpoch(plan));
         }
         self.keep(now, effects);
-        if !self.farewell {
+        if !self.farewell_sent {
             self.send_to_peers(now, effects);
         }
         if self.is_active(now) {
             // An event may go out once the state file and the other watchers have a state that contains it.
             // It need not be the latest one, which in a mass failure changes faster than it is written.
             let end = self.dispatcher.outbox.next_place();
-            let known = self.persistence.safe_until(end).min(self.coordinator.told_until(end, now));
+            let known = self.persistence.safe_until(end).min(self.coordinator.replicated_until(end, now));
             self.dispatcher.outbox.release(known);
             self.dispatcher.advance(now, effects);
         }
         self.dispatcher.log_losses(&mut self.lines);
         self.loss_counters.log(now, &mut self.lines);
-        if let Phase::Leaving(until) = self.phase {
-            self.leave(until, now, effects);
+        if let Phase::ShuttingDown(until) = self.phase {
+            self.advance_shutdown(until, now, effects);
         }
     }
 
@@ -561,11 +561,11 @@ impl Daemon {
     }
 
     /// Stops once the last events, the last files and the last message are out, or when the time is up.
-    fn leave(&mut self, until: Stamp, now: Stamp, effects: &mut Vec<Effect>) {
-        let late = now.plus(GOODBYE_MAX.saturating_sub(LAST_EVENTS_MAX)).has_reached(until);
+    fn advance_shutdown(&mut self, until: Stamp, now: Stamp, effects: &mut Vec<Effect>) {
+        let late = now.plus(SHUTDOWN_MAX.saturating_sub(LAST_EVENTS_MAX)).has_reached(until);
         let settled = self.dispatcher.is_settled() && !self.dispatcher.outbox.has_held();
-        if !self.farewell && (settled || late || !self.is_active(now)) {
-            self.farewell = true;
+        if !self.farewell_sent && (settled || late || !self.is_active(now)) {
+            self.farewell_sent = true;
             self.changed = true;
             self.keep(now, effects);
             effects.push(Effect::SendToPeers(vec![self.coordinator.farewell(now)]));
@@ -573,7 +573,7 @@ impl Daemon {
         }
         let saved =
             self.persistence.is_failing() || (self.persistence.is_safe() && self.has_saved_aux_states(now));
-        let done = self.farewell && self.coordinator.is_quiet() && saved;
+        let done = self.farewell_sent && self.coordinator.is_idle() && saved;
         if done || now.has_reached(until) {
             let waiting = self.dispatcher.outbox.waiting();
             if waiting > 0 {

@@ -33,7 +33,7 @@
 //! seconds. If two watchers are active, the one with the higher term stays active, as in Raft, and merges
 //! what the other announced. There is no vote: it would need a majority, and the few watchers on the small
 //! side of a partition would be silent. Here, duplicate alerts are better than none. JetStream is not used.
-//! `election::rivals` covers watchers that hear each other only in part.
+//! `election::competing` covers watchers that hear each other only in part.
 //!
 //! The membership protocol SWIM was considered. It finds the members at a constant cost per member, but not
 //! the leader. So terms, leases and states would still be needed, and every member would have to send, while
@@ -46,11 +46,11 @@ mod aux_state;
 mod candidacy;
 mod chunk;
 mod claims;
+mod competing;
 mod message;
 mod other_watchers;
 mod receive;
 mod replication;
-mod rivals;
 mod send;
 mod timing;
 
@@ -68,10 +68,10 @@ use crate::publish::replicated_state::{NAME_MAX, ReplicatedState, StateVersion};
 pub(crate) use aux_state::{AUX_STATE_BYTES_MAX, AuxState, AuxStates};
 pub use chunk::{Chunk, TooLarge};
 use claims::Claims;
+use competing::CompetingWatchers;
 pub use message::{Audience, MESSAGE_VERSION, PeerMessage, StateRequest};
 use other_watchers::OtherWatchers;
 use replication::Replication;
-use rivals::Rivals;
 use timing::{ISOLATED_UNITS, SeededRng, Timing};
 
 /// How many standbys an active watcher names.
@@ -184,7 +184,7 @@ pub struct Election {
     /// The highest term heard of so far.
     term: u64,
     claims: Claims,
-    rivals: Rivals,
+    competing: CompetingWatchers,
     candidates: BTreeMap<String, (PeerMessage, Stamp)>,
     others: OtherWatchers,
     standbys: Vec<String>,
@@ -225,7 +225,7 @@ impl Election {
             watchers: 1,
             term,
             claims: Claims::default(),
-            rivals: Rivals::default(),
+            competing: CompetingWatchers::default(),
             candidates: BTreeMap::new(),
             others: OtherWatchers::default(),
             standbys: Vec::new(),
@@ -356,8 +356,8 @@ impl Election {
     /// Stores the current state. Returns true if it has changed; then it must be saved and replicated before
     /// anything is published.
     pub fn keep(&mut self, state: ReplicatedState, now: Stamp) -> bool {
-        let rest = self.interval * HISTORY_INTERVALS;
-        self.replication.keep(state, self.role == Role::Active, rest, now)
+        let cooldown = self.interval * HISTORY_INTERVALS;
+        self.replication.keep(state, self.role == Role::Active, cooldown, now)
     }
 
     /// Stores an auxiliary state, and has it sent to the others if this watcher is active.
@@ -417,14 +417,14 @@ impl Election {
             self.rejoin();
         }
         if self.role != Role::Active
-            && let Some(name) = self.claims.judge(self.timing, self.interval, now)
+            && let Some(name) = self.claims.check_heartbeats(self.timing, self.interval, now)
         {
             self.notices.push(Notice::WithoutHeartbeats(name));
             self.start_takeover_timer(now);
         }
         match self.claims.leader(self.timing, self.interval, now).map(|claim| claim.message.clone()) {
             Some(leader) if self.role == Role::Active => {
-                if leader.active_rank() > (self.term_of_own(), self.own_rank()) {
+                if leader.active_rank() > (self.own_term(), self.own_rank()) {
                     self.follow(&leader, now);
                 } else {
                     self.lead(now);
@@ -441,7 +441,7 @@ impl Election {
         self.role
     }
 
-    fn term_of_own(&self) -> u64 {
+    fn own_term(&self) -> u64 {
         self.replication.version().map_or(0, |version| version.term)
     }
 
@@ -470,7 +470,7 @@ impl Election {
     fn restart_takeover_timer(&mut self, now: Stamp) {
         let timing = self.claims.timing(self.timing);
         let wait = match self.standby_index() {
-            Some(standby) => timing.silence() + timing.turn_of(standby),
+            Some(standby) => timing.silence() + timing.takeover_delay(standby),
             None => timing.unit * 3 + self.rng.part_of(timing.spread(self.watchers)),
         };
         self.takeover_due = Some(now.plus(wait));

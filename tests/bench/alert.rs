@@ -11,7 +11,7 @@ use metawatch::event::heartbeat::Status;
 
 use crate::cluster::watch::Watching;
 use crate::cluster::{Cluster, LONG, Layout};
-use crate::figures::{Samples, ms, progress, say};
+use crate::figures::{Samples, ms, print_line, progress};
 
 const STOPS: usize = 10;
 
@@ -43,15 +43,15 @@ pub(crate) async fn run() -> io::Result<()> {
         watch.expect_peer(follower, State::Firing).await;
         cluster.boot(follower)?;
         watch.expect_peer(follower, State::Resolved).await;
-        cluster.wait_until_well().await?;
+        cluster.wait_until_healthy().await?;
     }
     watch.stop().await;
-    say(&format!(
+    print_line(&format!(
         "orderly stop of a follower: announcement to critical alert, at one subscriber ({STOPS} stops)"
     ))?;
-    say(&format!("  median {}  max {}", ms(samples.median()), ms(samples.max())))?;
-    say("verdict (the event's timestamp, in whole milliseconds) to the subscriber")?;
-    say(&format!("  median {}  max {}", ms(deliveries.median()), ms(deliveries.max())))
+    print_line(&format!("  median {}  max {}", ms(samples.median()), ms(samples.max())))?;
+    print_line("verdict (the event's timestamp, in whole milliseconds) to the subscriber")?;
+    print_line(&format!("  median {}  max {}", ms(deliveries.median()), ms(deliveries.max())))
 }
 
 /// Returns the time between the two messages, and the time from the verdict to the second one.

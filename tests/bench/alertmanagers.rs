@@ -12,7 +12,7 @@ use std::path::Path;
 
 use futures_util::future::join_all;
 
-use crate::figures::say;
+use crate::figures::print_line;
 use crate::support::Random;
 use judge::Tally;
 use site::{SETUPS, Site};
@@ -36,12 +36,12 @@ pub(crate) async fn run(deploy: &Path, only: &str, seed: u64) -> io::Result<()> 
             }
         }
     }
-    say(
+    print_line(
         "| crash | Alertmanagers | crashes | latest page | latest end | paged again | paged by the rules | wrong |",
     )?;
-    say("|---|---|---|---|---|---|---|---|")?;
+    print_line("|---|---|---|---|---|---|---|---|")?;
     for ((crash, setup), tally) in &tallies {
-        say(&format!("| {crash} | {setup} | {tally} |"))?;
+        print_line(&format!("| {crash} | {setup} | {tally} |"))?;
     }
     match tallies.values().map(|tally| tally.wrong).sum() {
         0_usize => Ok(()),

@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use crate::cluster::application::{Application, assets, names};
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::{Cluster, LONG, Layout};
-use crate::figures::{progress, say};
+use crate::figures::{print_line, progress};
 use crate::tools;
 
 pub(crate) const VERSIONS: [&str; 2] = ["2.10.25", "2.15.1"];
@@ -35,12 +35,12 @@ pub(crate) async fn client_of(cluster: &Cluster, server: &str, user: &str) -> io
 }
 
 /// Runs a command of metawatch, and returns its JSON.
-pub(crate) async fn ask(servers: &str, words: &str) -> io::Result<Value> {
-    ask_program(&tools::metawatch()?, servers, words).await
+pub(crate) async fn run_json(servers: &str, words: &str) -> io::Result<Value> {
+    run_program_json(&tools::metawatch()?, servers, words).await
 }
 
 /// Does the same with this build of metawatch.
-pub(crate) async fn ask_program(program: &Path, servers: &str, words: &str) -> io::Result<Value> {
+pub(crate) async fn run_program_json(program: &Path, servers: &str, words: &str) -> io::Result<Value> {
     let words =
         format!("{words} --server {servers} --user admin --password admin --no-context --format json");
     let mut command = tokio::process::Command::new(program);
@@ -50,9 +50,9 @@ pub(crate) async fn ask_program(program: &Path, servers: &str, words: &str) -> i
 
 /// Waits until a server may stop.
 pub(crate) async fn gate(cluster: &Cluster, server: &str) -> io::Result<()> {
-    let answer = ask(&cluster.urls(), &format!("ok-to-stop {server} --wait 2m")).await?;
-    let closed = || io::Error::other(format!("{} {}", answer["summary"], answer["blocking"][0]));
-    if answer["code"] == 0 { Ok(()) } else { Err(closed()) }
+    let result = run_json(&cluster.urls(), &format!("ok-to-stop {server} --wait 2m")).await?;
+    let closed = || io::Error::other(format!("{} {}", result["summary"], result["blocking"][0]));
+    if result["code"] == 0 { Ok(()) } else { Err(closed()) }
 }
 
 pub(crate) async fn until<T>(what: &str, mut found: impl FnMut() -> Option<T>) -> io::Result<T> {
@@ -74,7 +74,7 @@ pub(crate) async fn sidecars(cluster: &Cluster, record: Option<&Path>) -> io::Re
         let mut flags = vec!["--interval", "2s"];
         flags.extend(file.iter().flat_map(|file| ["--record", file.as_str()]));
         sidecars.push(Sidecar::start(cluster, &tools::metawatch()?, &name, &cluster.url(&name), &flags)?);
-        let copy = cluster.folder().join(format!("{name}.state.inventory"));
+        let copy = cluster.dir().join(format!("{name}.state.inventory"));
         until("an inventory", || copy.exists().then_some(())).await?;
     }
     Ok(sidecars)
@@ -82,36 +82,36 @@ pub(crate) async fn sidecars(cluster: &Cluster, record: Option<&Path>) -> io::Re
 
 /// The events that arrive at any server, each once.
 pub(crate) struct Events {
-    heard: Arc<Mutex<Vec<(Instant, Value)>>>,
+    received: Arc<Mutex<Vec<(Instant, Value)>>>,
     _tasks: JoinSet<()>,
 }
 
 impl Events {
     /// Hears those of META_001.
-    pub(crate) async fn hear(cluster: &Cluster) -> io::Result<Self> {
-        Self::hear_on(cluster, "metawatch.alert.META_001.>").await
+    pub(crate) async fn subscribe(cluster: &Cluster) -> io::Result<Self> {
+        Self::subscribe_to(cluster, "metawatch.alert.META_001.>").await
     }
 
-    pub(crate) async fn hear_on(cluster: &Cluster, subject: &'static str) -> io::Result<Self> {
-        let (heard, mut tasks) = (Arc::<Mutex<Vec<(Instant, Value)>>>::default(), JoinSet::new());
+    pub(crate) async fn subscribe_to(cluster: &Cluster, subject: &'static str) -> io::Result<Self> {
+        let (received, mut tasks) = (Arc::<Mutex<Vec<(Instant, Value)>>>::default(), JoinSet::new());
         for name in cluster.names() {
-            let (client, heard) = (client_of(cluster, &name, "admin").await?, heard.clone());
+            let (client, received) = (client_of(cluster, &name, "admin").await?, received.clone());
             let mut messages = client.subscribe(subject).await.map_err(io::Error::other)?;
             tasks.spawn(async move {
                 while let Some(message) = messages.next().await {
                     let event: Value = serde_json::from_slice(&message.payload).unwrap_or_default();
-                    let mut heard = heard.lock().expect("nobody panics here");
-                    if heard.iter().all(|(_, known)| known["id"] != event["id"]) {
-                        heard.push((Instant::now(), event));
+                    let mut received = received.lock().expect("nobody panics here");
+                    if received.iter().all(|(_, known)| known["id"] != event["id"]) {
+                        received.push((Instant::now(), event));
                     }
                 }
             });
         }
-        Ok(Self { heard, _tasks: tasks })
+        Ok(Self { received, _tasks: tasks })
     }
 
     pub(crate) fn since(&self, begun: Instant) -> Vec<(Instant, Value)> {
-        self.heard
+        self.received
             .lock()
             .expect("nobody panics here")
             .iter()
@@ -130,10 +130,10 @@ impl Events {
 
 /// Kills two of five servers with their sidecars: first that of the active watcher.
 pub(crate) async fn impact(versions: &[&str], percent: usize) -> io::Result<()> {
-    say(
+    print_line(
         "| server | assets | dead | critical after | unavailable in that event | listed by `impact` | found by the application | differences |",
     )?;
-    say("|---|---|---|---|---|---|---|---|")?;
+    print_line("|---|---|---|---|---|---|---|---|")?;
     let all = assets(
         &[(1, 250), (2, 20), (3, 60), (5, 10)].map(|(replicas, count)| (replicas, count * percent / 100)),
     );
@@ -144,19 +144,19 @@ pub(crate) async fn impact(versions: &[&str], percent: usize) -> io::Result<()> 
         app.create(&all, "file").await?;
         app.fill(&all, 5).await?;
         gate(&cluster, "s1").await?;
-        let (mut sidecars, events) = (sidecars(&cluster, None).await?, Events::hear(&cluster).await?);
+        let (mut sidecars, events) = (sidecars(&cluster, None).await?, Events::subscribe(&cluster).await?);
         for (index, name, dead) in [(0, "s1", "one, with the active watcher"), (3, "s4", "two")] {
             let begun = Instant::now();
             sidecars[index].kill()?;
             cluster.kill(name)?;
             let (after, event) = events.first(name, "firing", begun).await?;
-            let listed = names(&ask(&cluster.url("s5"), "impact").await?["unavailable"]);
+            let listed = names(&run_json(&cluster.url("s5"), "impact").await?["unavailable"]);
             // By then elections are over, and leaders without a quorum have given up.
             sleep(Duration::from_secs(23).saturating_sub(begun.elapsed())).await;
             let found = app.unavailable(&all).await;
             let [streams, consumers] =
                 ["streams", "consumers"].map(|kind| &event["impact"][kind]["unavailable"]);
-            say(&format!(
+            print_line(&format!(
                 "| {version} | {} | {dead} | {after:.1} s | {streams} + {consumers} | {} | {} | {:?} |",
                 all.len(),
                 listed.len(),

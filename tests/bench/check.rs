@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Instant;
 
 use crate::cluster::{Cluster, Layout};
-use crate::figures::{Samples, ms, progress, say};
+use crate::figures::{Samples, ms, print_line, progress};
 use crate::tools::{self, Tool};
 
 const RUNS: usize = 20;
@@ -17,7 +17,7 @@ pub(crate) async fn run(nats: Option<&Path>) -> io::Result<()> {
     progress("check: starting three servers …");
     // Use new servers, because killed ones are still counted for minutes.
     let cluster = Cluster::start(Layout::cluster(SERVERS)).await?;
-    let home = cluster.folder();
+    let home = cluster.dir();
     let url = cluster.url("s1");
     let login = ["--user", "admin", "--password", "admin", "--server", &url];
     let mut tools = vec![
@@ -45,7 +45,7 @@ pub(crate) async fn run(nats: Option<&Path>) -> io::Result<()> {
         }
     }
     progress(&format!("check: {RUNS} runs of each for the CPU time …"));
-    say(&format!(
+    print_line(&format!(
         "one check of 3 healthy servers, whole process ({RUNS} runs each, in turn; CPU is user + system)"
     ))?;
     let (mut bare_cpu, bare_wall) = (None, walls[0].median());
@@ -53,7 +53,7 @@ pub(crate) async fn run(nats: Option<&Path>) -> io::Result<()> {
         let cpu = tools::cpu_of_runs(tool, &home, RUNS).await?;
         let base = *bare_cpu.get_or_insert(cpu);
         let (median, max) = (wall.median(), wall.max());
-        say(&format!(
+        print_line(&format!(
             "  {:<28}  wall median {:>9} ({:.2} × bare), max {:>9}   CPU mean {:>9} ({:.2} × bare)",
             tool.label,
             ms(median),

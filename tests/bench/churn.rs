@@ -12,13 +12,13 @@ use metawatch::event::heartbeat::Status;
 
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::{Seen, Watch, Watching};
-use crate::figures::{progress, say};
+use crate::figures::{print_line, progress};
+use crate::observer::{Observer, Truth};
 use crate::stress::{Scene, Stress};
 use crate::tools;
-use crate::witness::{Truth, Witness};
 
 /// How often the progress is reported.
-const TOLD_EVERY: Duration = Duration::from_secs(300);
+const PROGRESS_EVERY: Duration = Duration::from_secs(300);
 /// How long it takes at most until all is well after the stress ends.
 const CALM: Duration = Duration::from_secs(90);
 
@@ -39,7 +39,10 @@ pub(crate) struct Churn {
 pub(crate) async fn run(churn: &Churn) -> io::Result<()> {
     let metawatch = tools::metawatch()?;
     let Some(mut scene) = Scene::start(churn.stress, churn.seed).await? else {
-        return say(&format!("{}: left out; it takes root, loop devices and fsfreeze", churn.stress.label()));
+        return print_line(&format!(
+            "{}: left out; it takes root, loop devices and fsfreeze",
+            churn.stress.label()
+        ));
     };
     let mut watch = scene.cluster.observe(Watching::default()).await?;
     create_streams(&scene, churn.streams).await?;
@@ -49,16 +52,16 @@ pub(crate) async fn run(churn: &Churn) -> io::Result<()> {
     let version = scene.version().await?;
     progress(&format!("churn: {} for {:?} on nats-server {version}", churn.stress.label(), churn.length));
     scene.begin().await?;
-    let witness = Witness::start(&scene.cluster).await?;
+    let observer = Observer::start(&scene.cluster).await?;
     let first = epoch_of(&mut watch).await;
     let begun = Instant::now();
     let mut reported = begun;
     while begun.elapsed() < churn.length {
         scene.round().await?;
         watch.seen();
-        if reported.elapsed() >= TOLD_EVERY {
+        if reported.elapsed() >= PROGRESS_EVERY {
             reported = Instant::now();
-            let tally = Tally::new(watch.seen(), &witness.truth().with(&scene.away));
+            let tally = Tally::new(watch.seen(), &observer.truth().with(&scene.away));
             progress(&format!("  {:.0} minutes: {}", begun.elapsed().as_secs_f64() / 60.0, tally.summary()));
         }
     }
@@ -68,9 +71,9 @@ pub(crate) async fn run(churn: &Churn) -> io::Result<()> {
     }
     let last = epoch_of(&mut watch).await;
     let calm = tokio::time::timeout(CALM, watch.expect_status(Status::Ok)).await.is_ok();
-    let truth = witness.truth().with(&scene.away);
+    let truth = observer.truth().with(&scene.away);
     let tally = Tally::new(watch.seen(), &truth);
-    say(&format!(
+    print_line(&format!(
         "{:.0} minutes of {} on 3 servers {version}, {} lasting streams, {} watchers: {}",
         begun.elapsed().as_secs_f64() / 60.0,
         churn.stress.label(),
@@ -81,13 +84,17 @@ pub(crate) async fn run(churn: &Churn) -> io::Result<()> {
     // Each watcher counts its own epochs.
     let epochs =
         if churn.sidecars == 1 { format!("{} epochs; ", last.saturating_sub(first)) } else { String::new() };
-    say(&format!("  {epochs}{}; resolved twice {}", tally.summary(), resolved_twice(watch.seen())))?;
-    say(&format!("  {}; all is well at the end: {}", truth.summary(), if calm { "yes" } else { "NO" }))?;
+    print_line(&format!("  {epochs}{}; resolved twice {}", tally.summary(), resolved_twice(watch.seen())))?;
+    print_line(&format!(
+        "  {}; all is well at the end: {}",
+        truth.summary(),
+        if calm { "yes" } else { "NO" }
+    ))?;
     if churn.stress == Stress::None {
-        say(&format!("  restarts not reported: {}", tally.untold(watch.seen(), &scene)))?;
+        print_line(&format!("  restarts not reported: {}", tally.unreported(watch.seen(), &scene)))?;
     }
-    for line in &tally.falsely {
-        say(&format!("  FALSE: {line}"))?;
+    for line in &tally.false_alerts {
+        print_line(&format!("  FALSE: {line}"))?;
     }
     drop(sidecars);
     Ok(())
@@ -143,7 +150,7 @@ struct Tally {
     withdrawn: usize,
     critical: usize,
     by_check: BTreeMap<String, usize>,
-    falsely: Vec<String>,
+    false_alerts: Vec<String>,
 }
 
 impl Tally {
@@ -163,7 +170,7 @@ impl Tally {
             withdrawn: suspected.difference(&fired).count(),
             critical: 0,
             by_check: BTreeMap::new(),
-            falsely: Vec::new(),
+            false_alerts: Vec::new(),
         };
         for seen in seen {
             // An incident that is over may fire again.
@@ -174,7 +181,7 @@ impl Tally {
                 let about = seen.event.peer.as_ref().and_then(|peer| peer.name.as_deref());
                 if !truth.explains(about, seen.at) {
                     let line = format!("{} {} {}", seen.event.timestamp, seen.subject, seen.summary);
-                    tally.falsely.push(line);
+                    tally.false_alerts.push(line);
                 }
             }
         }
@@ -192,12 +199,12 @@ impl Tally {
             self.suspected,
             self.withdrawn,
             self.critical,
-            self.falsely.len()
+            self.false_alerts.len()
         )
     }
 
     /// Returns how many orderly stops were not reported.
-    fn untold(&self, seen: &[Seen], scene: &Scene) -> usize {
+    fn unreported(&self, seen: &[Seen], scene: &Scene) -> usize {
         let reported = |name: &str, from: Instant, until: Instant| {
             seen.iter().any(|seen| {
                 let about = seen.event.peer.as_ref().and_then(|peer| peer.name.as_deref());

@@ -15,7 +15,7 @@ use metawatch::event::heartbeat::Status;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::{Watch, Watching};
 use crate::cluster::{Cluster, Layout};
-use crate::figures::{Samples, progress, say};
+use crate::figures::{Samples, print_line, progress};
 use crate::tools;
 
 /// How often a watcher is killed, at random moments.
@@ -34,9 +34,9 @@ pub(crate) async fn run() -> io::Result<()> {
 }
 
 /// Moments that look random but are the same in every run.
-pub(crate) struct Moments(u64);
+pub(crate) struct RandomDurations(u64);
 
-impl Moments {
+impl RandomDurations {
     pub(crate) fn new(seed: u64) -> Self {
         Self(seed)
     }
@@ -59,7 +59,7 @@ pub(crate) struct Tally {
 
 impl Tally {
     /// Returns the ids of the events that report this state for the first time.
-    fn untold(&self, watch: &mut Watch, state: State) -> BTreeSet<String> {
+    fn unreported(&self, watch: &mut Watch, state: State) -> BTreeSet<String> {
         let tells = |event: &AlertEvent| {
             let step = !matches!(event.reason, Reason::Updated | Reason::Diagnosed | Reason::Reminder);
             step && event.state == state && event.check == "META_001" && !self.ids.contains(&event.id)
@@ -71,7 +71,7 @@ impl Tally {
     /// Counts the events after a fault has begun or ended. Exactly one new event must report it. Returns
     /// whether there is any.
     pub(crate) fn count(&mut self, watch: &mut Watch, state: State) -> bool {
-        let new = self.untold(watch, state);
+        let new = self.unreported(watch, state);
         let reported = !new.is_empty();
         self.faults += 1;
         self.lost += usize::from(!reported);
@@ -95,7 +95,7 @@ async fn kills(metawatch: &Path) -> io::Result<()> {
     let mut watch = cluster.observe(Watching::default()).await?;
     let mut sidecar = Sidecar::start(&cluster, metawatch, "killed", &cluster.urls(), &[])?;
     watch.expect_status(Status::Ok).await;
-    let (mut moments, mut tally, mut killed) = (Moments::new(1), Tally::default(), 0);
+    let (mut moments, mut tally, mut killed) = (RandomDurations::new(1), Tally::default(), 0);
     let follower = cluster.follower("").await?;
     while killed < KILLS {
         for (state, stop) in [(State::Firing, true), (State::Resolved, false)] {
@@ -107,7 +107,7 @@ async fn kills(metawatch: &Path) -> io::Result<()> {
             // At any moment from before the transition until its event is decided, published and confirmed.
             for _ in 0..3 {
                 tokio::time::sleep(moments.between(0, 2_500)).await;
-                sidecar.again()?;
+                sidecar.restart()?;
                 killed += 1;
             }
             tell(&mut watch, &tally, state).await;
@@ -122,16 +122,16 @@ async fn kills(metawatch: &Path) -> io::Result<()> {
                 ));
             }
         }
-        cluster.wait_until_well().await?;
+        cluster.wait_until_healthy().await?;
     }
-    say(&format!("{killed} kills of metawatch at random moments: {}", tally.verdict()))
+    print_line(&format!("{killed} kills of metawatch at random moments: {}", tally.verdict()))
 }
 
 /// Waits until a new event reports this state, with a timeout.
 pub(crate) async fn tell(watch: &mut Watch, tally: &Tally, state: State) {
     let deadline = Instant::now() + Duration::from_secs(20);
     while Instant::now() < deadline {
-        if !tally.untold(watch, state).is_empty() {
+        if !tally.unreported(watch, state).is_empty() {
             return;
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -151,7 +151,8 @@ async fn changes(metawatch: &Path) -> io::Result<()> {
         sidecars.insert(name.to_owned(), Sidecar::start(&cluster, metawatch, name, &cluster.urls(), &[])?);
     }
     let follower = cluster.follower("").await?;
-    let (mut moments, mut tally, mut takeovers) = (Moments::new(2), Tally::default(), Samples::default());
+    let (mut moments, mut tally, mut takeovers) =
+        (RandomDurations::new(2), Tally::default(), Samples::default());
     for round in 0..CHANGES {
         let all = watch.expect_heartbeat("three watchers", |beat| beat.watchers == 3).await;
         let (stop, state) = if round % 2 == 0 { (true, State::Firing) } else { (false, State::Resolved) };
@@ -177,15 +178,15 @@ async fn changes(metawatch: &Path) -> io::Result<()> {
         if freeze {
             active.signal("CONT")?;
         } else {
-            active.again()?;
+            active.restart()?;
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
         tally.count(&mut watch, state);
         if !stop {
-            cluster.wait_until_well().await?;
+            cluster.wait_until_healthy().await?;
         }
     }
-    say(&format!(
+    print_line(&format!(
         "{CHANGES} changes of the active one of three watchers: {}; takeover after {:.1} s (median), \
          {:.1} s (worst), at an interval of 1 s",
         tally.verdict(),
@@ -211,7 +212,7 @@ async fn losses(metawatch: &Path) -> io::Result<()> {
     let _sidecar = Sidecar::start(&cluster, metawatch, "alone", &cluster.urls(), &more)?;
     tokio::time::sleep(Duration::from_secs(4)).await;
     let follower = cluster.follower("").await?;
-    let (mut moments, mut expected) = (Moments::new(3), 0);
+    let (mut moments, mut expected) = (RandomDurations::new(3), 0);
     for round in 0..LOSSES {
         if round % 2 == 0 {
             cluster.stop(&follower).await?;
@@ -228,7 +229,7 @@ async fn losses(metawatch: &Path) -> io::Result<()> {
     tokio::time::sleep(Duration::from_secs(30)).await;
     let (mut reported, mut ids, mut twice) = (0, BTreeSet::new(), 0);
     let mut last: BTreeMap<String, u64> = BTreeMap::new();
-    let mut holes = 0;
+    let mut gaps = 0;
     for seq in 1.. {
         let asked = format!(r#"{{"seq":{seq}}}"#);
         let message = ask(&place, "$JS.API.STREAM.MSG.GET.ALERTS", &asked).await?;
@@ -236,13 +237,13 @@ async fn losses(metawatch: &Path) -> io::Result<()> {
         let event: AlertEvent = serde_json::from_slice(&STANDARD.decode(data).map_err(io::Error::other)?)?;
         twice += usize::from(!ids.insert(event.id.clone()));
         let before = last.insert(event.incident.clone(), event.seq).unwrap_or(0);
-        holes += usize::from(event.seq != before + 1);
+        gaps += usize::from(event.seq != before + 1);
         let step = !matches!(event.reason, Reason::Updated | Reason::Diagnosed | Reason::Reminder);
         reported += usize::from(step && event.check == "META_001" && event.state != State::Suspected);
     }
-    say(&format!(
+    print_line(&format!(
         "{LOSSES} losses of the server that stores the alerts: {expected} transitions, {reported} reported; the stream holds \
-         {} events, {twice} twice, {holes} out of order or missing",
+         {} events, {twice} twice, {gaps} out of order or missing",
         ids.len()
     ))
 }

@@ -15,7 +15,7 @@ use crate::cluster::disk::Disk;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
 use crate::cluster::{Cluster, Layout};
-use crate::figures::say;
+use crate::figures::print_line;
 use crate::pager::Pager;
 use crate::tools::{self, Tool};
 
@@ -41,7 +41,7 @@ const FAULTS: [(Fault, &str); 4] = [
 
 /// Measures the faults whose name holds `only`.
 pub(crate) async fn run(version: Option<&str>, only: &str) -> io::Result<()> {
-    say("| fault | nats-server | server | seconds | critical pages |\n|---|---|---|---|---|")?;
+    print_line("| fault | nats-server | server | seconds | critical pages |\n|---|---|---|---|---|")?;
     for (fault, name) in FAULTS.into_iter().filter(|(_, name)| name.contains(only)) {
         let versions = version.map_or(VERSIONS.to_vec(), |version| vec![version]);
         let cases = versions.into_iter().flat_map(|version| [(version, "follower"), (version, "leader")]);
@@ -49,7 +49,7 @@ pub(crate) async fn run(version: Option<&str>, only: &str) -> io::Result<()> {
             let pages = measure(fault, version, role == "leader").await?;
             io::Result::Ok(format!("| {name} | {version} | {role} | {pages} |"))
         });
-        try_join_all(rows).await?.iter().try_for_each(|row| say(row))?;
+        try_join_all(rows).await?.iter().try_for_each(|row| print_line(row))?;
     }
     Ok(())
 }
@@ -58,13 +58,13 @@ pub(crate) async fn run(version: Option<&str>, only: &str) -> io::Result<()> {
 /// faulty server X, and the one that a one-way cut keeps from hearing it Y.
 async fn measure(fault: Fault, version: &str, leads: bool) -> io::Result<String> {
     // The disk must outlive the server that uses it.
-    let folder = tempfile::tempdir()?;
+    let dir = tempfile::tempdir()?;
     let disk =
-        Disk::new(folder.path()).ok_or_else(|| io::Error::other("cannot mount a disk: this needs root"))?;
+        Disk::new(dir.path()).ok_or_else(|| io::Error::other("cannot mount a disk: this needs root"))?;
     let mut cluster = Cluster::start(Layout::cluster(3).version(Some(version)).proxied()).await?;
     let app = Application(cluster.client("app").await?);
-    app.insist("$JS.API.STREAM.CREATE.LOGS", &json!({"name": "LOGS"})).await?;
-    let victim = cluster.names().into_iter().find(|name| cluster.stream_folder(name, "LOGS").exists());
+    app.request_with_retry("$JS.API.STREAM.CREATE.LOGS", &json!({"name": "LOGS"})).await?;
+    let victim = cluster.names().into_iter().find(|name| cluster.stream_dir(name, "LOGS").exists());
     let victim = victim.ok_or_else(|| io::Error::other("no server has the stream"))?;
     move_store(&mut cluster, &victim, &disk).await?;
     let leader = loop {
@@ -72,16 +72,16 @@ async fn measure(fault: Fault, version: &str, leads: bool) -> io::Result<String>
             leader if (leader == victim) == leads => break leader,
             _ => cluster.step_down().await?,
         }
-        cluster.wait_until_well().await?;
+        cluster.wait_until_healthy().await?;
     };
     let other = if leads { cluster.follower("").await? } else { leader };
     let third =
         cluster.names().into_iter().find(|name| *name != victim && *name != other).unwrap_or_default();
 
     let (pager, program, url) =
-        (Pager::start(&cluster.folder()).await?, tools::metawatch()?, cluster.url(&third));
+        (Pager::start(&cluster.dir()).await?, tools::metawatch()?, cluster.url(&third));
     let flags = ["forward", "--user=admin", "--password=admin", "--server", &url, "--alertmanager"];
-    let mut forward = Tool::new("forward", &program, &flags).command(&cluster.folder());
+    let mut forward = Tool::new("forward", &program, &flags).command(&cluster.dir());
     let _forward = forward.arg(format!("http://{}", pager.addresses[0])).spawn()?;
     let _run = Sidecar::start(&cluster, &program, "run", &url, &["--interval", "2s", "--system", "prod"])?;
     let mut watch = cluster.observe(Watching::default()).await?;
@@ -90,10 +90,10 @@ async fn measure(fault: Fault, version: &str, leads: bool) -> io::Result<String>
     }
 
     match fault {
-        Fault::ReadOnly => succeeds(Command::new("mount").args(["-o", "remount,abort"]).arg(disk.folder()))?,
+        Fault::ReadOnly => succeeds(Command::new("mount").args(["-o", "remount,abort"]).arg(disk.dir()))?,
         Fault::WriteError => cluster.fail_writes(&victim).await?,
         Fault::Full => {
-            let mut file = fs::File::create(disk.folder().join("ballast"))?;
+            let mut file = fs::File::create(disk.dir().join("ballast"))?;
             while file.write_all(&[1; 1_024]).is_ok() {}
         }
         Fault::OneWay => cluster.hold_messages(&victim, &other),
@@ -114,11 +114,11 @@ async fn measure(fault: Fault, version: &str, leads: bool) -> io::Result<String>
 /// Restarts a server with its store on this disk.
 async fn move_store(cluster: &mut Cluster, server: &str, disk: &Disk) -> io::Result<()> {
     cluster.stop(server).await?;
-    let store = cluster.folder().join(server).join("js");
-    succeeds(Command::new("mv").arg(&store).arg(disk.folder()))?;
-    os::unix::fs::symlink(disk.folder().join("js"), store)?;
+    let store = cluster.dir().join(server).join("js");
+    succeeds(Command::new("mv").arg(&store).arg(disk.dir()))?;
+    os::unix::fs::symlink(disk.dir().join("js"), store)?;
     cluster.boot(server)?;
-    cluster.wait_until_well().await
+    cluster.wait_until_healthy().await
 }
 
 fn succeeds(command: &mut Command) -> io::Result<()> {

@@ -5,7 +5,7 @@ use std::io;
 
 use metawatch::election::Role;
 
-use crate::figures::{progress, say};
+use crate::figures::{print_line, progress};
 use crate::fleet::{Fleet, INTERVAL};
 
 /// The result for one number of watchers.
@@ -23,22 +23,22 @@ struct Outcome {
 
 /// Runs this many seeds for each of these numbers of watchers.
 pub(crate) fn run(counts: &[usize], seeds: u64) -> io::Result<()> {
-    say(&format!(
+    print_line(&format!(
         "elections in virtual time, interval {} s, {seeds} seeds each; {} s without trouble are counted in each",
         INTERVAL / 1_000,
         HEALTHY / 1_000
     ))?;
-    say(
+    print_line(
         "| watchers | messages/s of all servers | JSZ an interval a server | active watchers | takeovers by a standby, the slowest | by a reserve, the slowest | partitions healed |",
     )?;
-    say("|---|---|---|---|---|---|---|")?;
+    print_line("|---|---|---|---|---|---|---|")?;
     for count in counts {
         let mut outcome = Outcome::default();
         for seed in 0..seeds {
             progress(&format!("elections: {count} watchers, seed {seed}"));
             one(seed, *count, &mut outcome);
         }
-        say(&format!(
+        print_line(&format!(
             "| {count} | {} | {:.1} | {} | {}, {:.1} s | {}, {:.1} s | {} |",
             outcome.messages,
             outcome.asked,

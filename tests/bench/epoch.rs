@@ -10,7 +10,7 @@ use metawatch::shell::connect::{Retry, connect};
 
 use crate::cluster::watch::{Watching, settings};
 use crate::cluster::{Cluster, Layout};
-use crate::figures::{Samples, ms, progress, say};
+use crate::figures::{Samples, ms, print_line, progress};
 
 const EPOCHS: u64 = 300;
 /// The first epochs, in which the collector learns who answers, and how fast.
@@ -41,9 +41,9 @@ pub(crate) async fn run() -> io::Result<()> {
         tokio::time::sleep(PAUSE).await;
     }
     collector.close().await;
-    say(&format!("epochs of 3 healthy servers ({} of them)", waits.count()))?;
-    say(&format!("  request to last reply       median {}", ms(answers.median())))?;
-    say(&format!(
+    print_line(&format!("epochs of 3 healthy servers ({} of them)", waits.count()))?;
+    print_line(&format!("  request to last reply       median {}", ms(answers.median())))?;
+    print_line(&format!(
         "  last reply to end of epoch  median {}  p99 {}  max {}",
         ms(waits.median()),
         ms(waits.quantile(0.99)),

@@ -12,7 +12,7 @@ use crate::cluster::sidecar::Sidecar;
 use crate::cluster::tiny_disk::can_mount;
 use crate::cluster::watch::{Seen, Watch, Watching};
 use crate::cluster::{Cluster, LONG, Layout, Mode, User, binary};
-use crate::figures::{Samples, progress, say};
+use crate::figures::{Samples, print_line, progress};
 use crate::tools;
 
 /// How often the nats CLI runs its check.
@@ -39,7 +39,7 @@ enum Fault {
     FreezeFollower,
     FreezeLeader,
     FreezeOwn,
-    CutOffFollower,
+    PartitionFollower,
     SwitchOff,
     FillDisk,
     RenameAll,
@@ -54,7 +54,7 @@ impl Fault {
         Self::FreezeFollower,
         Self::FreezeLeader,
         Self::FreezeOwn,
-        Self::CutOffFollower,
+        Self::PartitionFollower,
         Self::SwitchOff,
         Self::FillDisk,
         Self::RenameAll,
@@ -69,7 +69,7 @@ impl Fault {
             Self::FreezeFollower => "frozen follower (SIGSTOP)",
             Self::FreezeLeader => "frozen leader (SIGSTOP)",
             Self::FreezeOwn => "the frozen server is the one we talk to",
-            Self::CutOffFollower => "partition of a follower",
+            Self::PartitionFollower => "partition of a follower",
             Self::SwitchOff => "JetStream of a follower switched off by a reload",
             Self::FillDisk => "full disk of a follower, which switches JetStream off (2.10.25)",
             Self::RenameAll => "all servers renamed at once",
@@ -82,7 +82,9 @@ impl Fault {
         match self {
             Self::StopFollower => "< 0.6",
             Self::KillFollower | Self::KillLeader | Self::KillSeenByJszAlone => "142–239",
-            Self::FreezeFollower | Self::FreezeLeader | Self::FreezeOwn | Self::CutOffFollower => "140–240",
+            Self::FreezeFollower | Self::FreezeLeader | Self::FreezeOwn | Self::PartitionFollower => {
+                "140–240"
+            }
             Self::SwitchOff | Self::FillDisk => "never: the server answers",
             // There is no longer a leader whose list would count.
             Self::RenameAll => "—",
@@ -98,7 +100,7 @@ impl Fault {
     fn layout(self) -> Layout {
         let layout = Layout::cluster(3);
         match self {
-            Self::CutOffFollower => layout.proxied(),
+            Self::PartitionFollower => layout.proxied(),
             Self::KillSeenByJszAlone => layout.user(jsz_alone()),
             Self::FillDisk => {
                 let mut layout = layout.version(Some(FILLED_VERSION));
@@ -127,7 +129,7 @@ impl Fault {
             Self::StopFollower => cluster.stop(victim).await,
             Self::KillFollower | Self::KillLeader | Self::KillSeenByJszAlone => cluster.kill(victim),
             Self::FreezeFollower | Self::FreezeLeader | Self::FreezeOwn => cluster.freeze(victim),
-            Self::CutOffFollower => {
+            Self::PartitionFollower => {
                 cluster.routes(victim, Mode::Hold);
                 Ok(())
             }
@@ -136,7 +138,7 @@ impl Fault {
         .map(|()| None)
     }
 
-    fn mend(self, cluster: &mut Cluster, victim: &str) -> io::Result<()> {
+    fn repair(self, cluster: &mut Cluster, victim: &str) -> io::Result<()> {
         match self {
             // The server gets a new disk with its next start.
             Self::FillDisk | Self::SwitchOff => {
@@ -148,7 +150,7 @@ impl Fault {
                 cluster.boot(victim)
             }
             Self::FreezeFollower | Self::FreezeLeader | Self::FreezeOwn => cluster.thaw(victim),
-            Self::CutOffFollower => {
+            Self::PartitionFollower => {
                 cluster.routes(victim, Mode::Pass);
                 Ok(())
             }
@@ -201,9 +203,9 @@ fn rename_all(cluster: &mut Cluster, new: impl Fn(&str) -> String) -> io::Result
     for name in &names {
         cluster.kill(name)?;
     }
-    let folder = cluster.folder();
+    let dir = cluster.dir();
     for name in &names {
-        std::fs::rename(folder.join(name), folder.join(new(name)))?;
+        std::fs::rename(dir.join(name), dir.join(new(name)))?;
         cluster.rename(name, &new(name))?;
     }
     Ok(())
@@ -221,11 +223,11 @@ struct Row {
     critical: Samples,
     nats: Samples,
     /// The output of the nats CLI when it first reported a critical state, in the last round.
-    nats_said: String,
+    nats_output: String,
 }
 
 /// An output of the nats CLI.
-struct Said {
+struct CliOutput {
     at: Instant,
     line: String,
 }
@@ -243,13 +245,13 @@ pub(crate) async fn run(rounds: usize, only: &str, nats: Option<&Path>) -> io::R
         }
         rows.push((fault, measure(fault, rounds, nats).await?));
     }
-    say(&format!(
+    print_line(&format!(
         "seconds from a fault to … (3 servers; median, and max in brackets, of {rounds} rounds)\n"
     ))?;
-    say(
+    print_line(
         "| fault | metawatch: suspected | metawatch: critical | `nats server check meta` ¹: critical | the servers' `offline` flag ² |",
     )?;
-    say("|---|---|---|---|---|")?;
+    print_line("|---|---|---|---|---|")?;
     for (fault, row) in &rows {
         let cell = |samples: &Samples| match samples.count() {
             0 => "—".to_owned(),
@@ -258,7 +260,7 @@ pub(crate) async fn run(rounds: usize, only: &str, nats: Option<&Path>) -> io::R
             }
             _ => format!("{:.1} ({:.1})", samples.median(), samples.max()),
         };
-        say(&format!(
+        print_line(&format!(
             "| {} | {} | {} | {} | {} |",
             fault.label(),
             cell(&row.suspected),
@@ -267,14 +269,14 @@ pub(crate) async fn run(rounds: usize, only: &str, nats: Option<&Path>) -> io::R
             fault.flagged_after()
         ))?;
     }
-    say("\nThe times of metawatch are taken at a subscriber of its alerts.")?;
-    say(
+    print_line("\nThe times of metawatch are taken at a subscriber of its alerts.")?;
+    print_line(
         "¹ `--expect 3 --lag-critical 10 --seen-critical 10s`, asked twice a second through a server that stays.",
     )?;
-    say("² not measured in this run: a constant, measured on nats-server 2.10 to 2.15.")?;
-    let asked = rows.iter().filter(|(_, row)| !row.nats_said.is_empty());
+    print_line("² not measured in this run: a constant, measured on nats-server 2.10 to 2.15.")?;
+    let asked = rows.iter().filter(|(_, row)| !row.nats_output.is_empty());
     for (fault, row) in asked {
-        say(&format!("  {}: the nats CLI first said «{}»", fault.label(), row.nats_said))?;
+        print_line(&format!("  {}: the nats CLI first said «{}»", fault.label(), row.nats_output))?;
     }
     Ok(())
 }
@@ -296,7 +298,7 @@ async fn measure(fault: Fault, rounds: usize, nats: Option<&Path>) -> io::Result
             stays = cluster.names().into_iter().find(|name| *name != victim).unwrap_or_default();
         }
         if let Some(nats) = nats {
-            nats_says(nats, &cluster, &stays, 0).await?;
+            wait_for_nats_code(nats, &cluster, &stays, 0).await?;
         }
         watch.expect_status(Status::Ok).await;
         // The faults are spread over the time between two epochs.
@@ -306,7 +308,7 @@ async fn measure(fault: Fault, rounds: usize, nats: Option<&Path>) -> io::Result
         let (firing, nats_critical) = {
             let asked = async {
                 match nats {
-                    Some(nats) => nats_says(nats, &cluster, &stays, 2).await.map(Some),
+                    Some(nats) => wait_for_nats_code(nats, &cluster, &stays, 2).await.map(Some),
                     None => Ok(None),
                 }
             };
@@ -325,12 +327,12 @@ async fn measure(fault: Fault, rounds: usize, nats: Option<&Path>) -> io::Result
             round + 1,
             after(suspected),
             after(Some(firing.at)),
-            after(nats_critical.as_ref().map(|said| said.at))
+            after(nats_critical.as_ref().map(|printed| printed.at))
         ));
-        row.take(begun, suspected, firing.at, nats_critical);
-        fault.mend(&mut cluster, &victim)?;
+        row.record(begun, suspected, firing.at, nats_critical);
+        fault.repair(&mut cluster, &victim)?;
         expect(fault, &mut watch, &victim, State::Resolved).await;
-        cluster.wait_until_well().await?;
+        cluster.wait_until_healthy().await?;
         if matches!(fault, Fault::FreezeFollower | Fault::FreezeLeader | Fault::FreezeOwn) {
             tokio::time::sleep(CALM_AFTER_FREEZE).await;
         }
@@ -367,14 +369,20 @@ fn suspected(watch: &mut Watch, begun: Instant, firing: &Seen) -> Option<Instant
 }
 
 impl Row {
-    fn take(&mut self, begun: Instant, suspected: Option<Instant>, firing: Instant, nats: Option<Said>) {
+    fn record(
+        &mut self,
+        begun: Instant,
+        suspected: Option<Instant>,
+        firing: Instant,
+        nats: Option<CliOutput>,
+    ) {
         if let Some(suspected) = suspected {
             self.suspected.push(suspected.saturating_duration_since(begun));
         }
         self.critical.push(firing.saturating_duration_since(begun));
-        if let Some(said) = nats {
-            self.nats.push(said.at.saturating_duration_since(begun));
-            self.nats_said = said.line;
+        if let Some(printed) = nats {
+            self.nats.push(printed.at.saturating_duration_since(begun));
+            self.nats_output = printed.line;
         }
     }
 }
@@ -395,7 +403,7 @@ async fn victim(fault: Fault, cluster: &Cluster, stays: &str) -> io::Result<Stri
         | Fault::KillSeenByJszAlone
         | Fault::FreezeFollower
         | Fault::SwitchOff
-        | Fault::CutOffFollower
+        | Fault::PartitionFollower
         | Fault::RenameAll => cluster.follower(stays).await,
     }
 }
@@ -414,8 +422,13 @@ async fn led_by_another(cluster: &Cluster, server: &str) -> io::Result<String> {
 }
 
 /// Returns when the nats CLI first ended with this code, and its output.
-async fn nats_says(nats: &Path, cluster: &Cluster, through: &str, code: i32) -> io::Result<Said> {
-    let (tool, home) = (tools::check_meta(nats, &cluster.url(through)), cluster.folder());
+async fn wait_for_nats_code(
+    nats: &Path,
+    cluster: &Cluster,
+    through: &str,
+    code: i32,
+) -> io::Result<CliOutput> {
+    let (tool, home) = (tools::check_meta(nats, &cluster.url(through)), cluster.dir());
     let deadline = Instant::now() + LONG;
     let mut polls = tokio::time::interval(POLL);
     while Instant::now() < deadline {
@@ -425,7 +438,7 @@ async fn nats_says(nats: &Path, cluster: &Cluster, through: &str, code: i32) -> 
             let text = String::from_utf8_lossy(&output.stdout);
             let verdict = text.split('|').next().unwrap_or_default();
             let line = verdict.split_whitespace().collect::<Vec<_>>().join(" ");
-            return Ok(Said { at: Instant::now(), line });
+            return Ok(CliOutput { at: Instant::now(), line });
         }
     }
     Err(io::Error::other(format!("{} does not end with {code} within {LONG:?}", tool.label)))

@@ -45,7 +45,7 @@ pub(crate) fn ms(seconds: f64) -> String {
 }
 
 /// Prints a line of results.
-pub(crate) fn say(text: &str) -> io::Result<()> {
+pub(crate) fn print_line(text: &str) -> io::Result<()> {
     let mut out = io::stdout().lock();
     writeln!(out, "{text}")?;
     out.flush()

@@ -13,7 +13,7 @@ use metawatch::rules::Rules;
 use metawatch::stamp::Stamp;
 use metawatch::status::{Limits, RecentEvents, StatusContext, SystemStatus, Totals, page};
 
-use crate::figures::{Samples, ms, say};
+use crate::figures::{Samples, ms, print_line};
 use crate::system::{Shape, servers};
 
 const FIRING: &str = include_str!("../data/events/v1/meta_001-firing-reported.json");
@@ -34,7 +34,12 @@ fn row(name: &str, work: impl Fn(usize) -> Duration) -> io::Result<()> {
         took.iter_mut().zip(SIZES).for_each(|(took, size)| took.push(work(size)));
     }
     let [small, large] = took.map(|took| took.median());
-    say(&format!("{name}: 1,000 in {}, 10,000 in {}, ratio {:.1}", ms(small), ms(large), large / small))
+    print_line(&format!(
+        "{name}: 1,000 in {}, 10,000 in {}, ratio {:.1}",
+        ms(small),
+        ms(large),
+        large / small
+    ))
 }
 
 /// Fills an outbox with open incidents, replaces the event of each twice, and delivers them one by one.

@@ -13,8 +13,8 @@ use crate::cluster::disk::Disk;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::{Watch, Watching};
 use crate::cluster::{Cluster, Layout};
-use crate::delivery::{Moments, Tally, tell};
-use crate::figures::{progress, say};
+use crate::delivery::{RandomDurations, Tally, tell};
+use crate::figures::{print_line, progress};
 use crate::tools;
 
 /// How many faults, each with its end, are caused in each part.
@@ -38,7 +38,7 @@ struct Scene {
     watch: Watch,
     sidecar: Sidecar,
     follower: String,
-    moments: Moments,
+    moments: RandomDurations,
     tally: Tally,
 }
 
@@ -48,7 +48,7 @@ impl Scene {
         let sidecar = Sidecar::start(&cluster, metawatch, "alone", &cluster.urls(), more)?;
         watch.expect_status(Status::Ok).await;
         let follower = cluster.follower("").await?;
-        let (moments, tally) = (Moments::new(7), Tally::default());
+        let (moments, tally) = (RandomDurations::new(7), Tally::default());
         Ok(Self { cluster, watch, sidecar, follower, moments, tally })
     }
 
@@ -65,7 +65,7 @@ impl Scene {
         tell(&mut self.watch, &self.tally, state).await;
         tokio::time::sleep(Duration::from_millis(500)).await;
         self.tally.count(&mut self.watch, state);
-        if state == State::Resolved { self.cluster.wait_until_well().await } else { Ok(()) }
+        if state == State::Resolved { self.cluster.wait_until_healthy().await } else { Ok(()) }
     }
 }
 
@@ -85,7 +85,10 @@ async fn stalls(metawatch: &Path) -> io::Result<()> {
         }
     }
     let verdict = scene.tally.verdict();
-    say(&format!("{} stalls of 3 s (SIGSTOP) around a change, at --interval 500ms: {verdict}", 2 * FAULTS))
+    print_line(&format!(
+        "{} stalls of 3 s (SIGSTOP) around a change, at --interval 500ms: {verdict}",
+        2 * FAULTS
+    ))
 }
 
 /// Sends messages of strangers on every subject that metawatch subscribes to.
@@ -122,7 +125,7 @@ async fn floods(metawatch: &Path) -> io::Result<()> {
         .resident()
         .map_or("?".to_owned(), |bytes| format!("{:.1}", bytes as f64 / f64::from(1 << 20)));
     flood.shutdown().await;
-    say(&format!(
+    print_line(&format!(
         "{} changes in a flood of {FLOOD} requests and foreign messages a second for {} s: {}; longest time without a \
          heartbeat {:.1} s, at an interval of 1 s; refused {}; memory {memory} MiB",
         2 * FAULTS,
@@ -140,10 +143,10 @@ async fn disk(metawatch: &Path) -> io::Result<()> {
         FAULTS * 10 / 60
     ));
     let cluster = Cluster::start(Layout::cluster(3)).await?;
-    let Some(mut disk) = Disk::new(&cluster.folder()) else {
-        return say("a hanging disk: left out; it takes root, loop devices and fsfreeze");
+    let Some(mut disk) = Disk::new(&cluster.dir()) else {
+        return print_line("a hanging disk: left out; it takes root, loop devices and fsfreeze");
     };
-    let state = disk.folder().join("watcher.state");
+    let state = disk.dir().join("watcher.state");
     let mut scene = Scene::new(cluster, metawatch, &["--state", &state.to_string_lossy()]).await?;
     if !disk.set_frozen(true) {
         return Err(io::Error::other("the disk cannot be frozen"));
@@ -160,7 +163,7 @@ async fn disk(metawatch: &Path) -> io::Result<()> {
     scene.watch.expect_heartbeat("one that tells that all is saved", |beat| !beat.unsaved).await;
     scene.sidecar.signal("TERM")?;
     scene.sidecar.wait()?;
-    say(&format!(
+    print_line(&format!(
         "{} changes while the disk of the state file hangs: {}; longest time without a heartbeat {longest:.1} s, at an \
          interval of 1 s",
         2 * FAULTS,

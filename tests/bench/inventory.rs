@@ -10,11 +10,11 @@ use metawatch::name::PeerId;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::assets::{Events, ask, ask_program, client_of, gate, sidecars, start, until};
+use crate::assets::{Events, client_of, gate, run_json, run_program_json, sidecars, start, until};
 use crate::cluster::application::{Application, assets};
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::{Cluster, Layout};
-use crate::figures::{Samples, progress, say};
+use crate::figures::{Samples, print_line, progress};
 use crate::stops::busy::clients;
 use crate::support::Random;
 use crate::tools;
@@ -30,26 +30,26 @@ const TURNS: u32 = 30;
 const SERVERS: [&str; 3] = ["s1", "s2", "s3"];
 
 pub(crate) async fn run(versions: &[&str], percent: usize) -> io::Result<()> {
-    say(
+    print_line(
         "| server | assets | epochs of three sidecars | one inventory | both, of a core | peak memory of a watcher | `ok-to-stop`, slowest of 3 | kill -9 to critical |",
     )?;
-    say("|---|---|---|---|---|---|---|---|")?;
+    print_line("|---|---|---|---|---|---|---|---|")?;
     for version in versions {
         progress(&format!("inventory: {version} …"));
-        say(&real(version, percent).await?)?;
+        print_line(&real(version, percent).await?)?;
     }
-    say(
+    print_line(
         "\n| simulated assets, all R3 | CPU of `impact` | `ok-to-stop` | peak memory of a watcher |\n|---|---|---|---|",
     )?;
     for count in [100 * percent, 1_000 * percent] {
-        say(&simulated(count).await?)?;
+        print_line(&simulated(count).await?)?;
     }
     Ok(())
 }
 
 /// Measures another build and this one on the same servers, in alternating turns.
 pub(crate) async fn compare(versions: &[&str], percent: usize, other: &Path) -> io::Result<()> {
-    say("| server | program | what | a server's CPU | time |\n|---|---|---|---|---|")?;
+    print_line("| server | program | what | a server's CPU | time |\n|---|---|---|---|---|")?;
     let programs = [other, &tools::metawatch()?];
     for version in versions {
         progress(&format!("inventory: {version} …"));
@@ -75,12 +75,15 @@ pub(crate) async fn compare(versions: &[&str], percent: usize, other: &Path) -> 
         commands.sort_by_key(|(index, words, ..)| (*words, *index));
         for (index, words, sum, times) in commands {
             let (program, used) = (programs[index].display(), (sum / TURNS).as_millis());
-            say(&format!("| {version} | {program} | `{words}` | {used} ms | {:.3} s |", times.median()))?;
+            print_line(&format!(
+                "| {version} | {program} | `{words}` | {used} ms | {:.3} s |",
+                times.median()
+            ))?;
         }
         for (turn, index) in [0, 1, 1, 0].into_iter().enumerate() {
             let share = watched_by(&mut cluster, programs[index], turn).await? * 100.0;
             let program = programs[index].display();
-            say(&format!("| {version} | {program} | three sidecars | {share:.2} % | |"))?;
+            print_line(&format!("| {version} | {program} | three sidecars | {share:.2} % | |"))?;
         }
     }
     Ok(())
@@ -94,10 +97,10 @@ async fn cost(
     idle: f64,
 ) -> io::Result<(Duration, Duration)> {
     let (before, begun) = (cpu(cluster)?, Instant::now());
-    let answer = ask_program(program, &cluster.urls(), words).await?;
+    let result = run_program_json(program, &cluster.urls(), words).await?;
     let took = begun.elapsed();
-    if answer["code"].as_u64().is_some_and(|code| code != 0) {
-        progress(&format!("{} {words}: {}", program.display(), answer["summary"]));
+    if result["code"].as_u64().is_some_and(|code| code != 0) {
+        progress(&format!("{} {words}: {}", program.display(), result["summary"]));
     }
     Ok((cpu(cluster)?.saturating_sub(before).saturating_sub(took.mul_f64(idle)), took))
 }
@@ -108,7 +111,7 @@ async fn watched_by(cluster: &mut Cluster, program: &Path, number: usize) -> io:
     for server in SERVERS {
         let name = format!("{server}-{number}");
         sidecars.push(Sidecar::start(cluster, program, &name, &cluster.url(server), &["--interval", "2s"])?);
-        let copy = cluster.folder().join(format!("{name}.state.inventory"));
+        let copy = cluster.dir().join(format!("{name}.state.inventory"));
         until("an inventory", || copy.exists().then_some(())).await?;
     }
     let (before, begun) = (cpu(cluster)?, Instant::now());
@@ -167,11 +170,11 @@ async fn real(version: &str, percent: usize) -> io::Result<String> {
         gates.push(begun.elapsed());
     }
     let idle = load(&mut cluster).await?;
-    let (sidecars, events) = (sidecars(&cluster, None).await?, Events::hear(&cluster).await?);
+    let (sidecars, events) = (sidecars(&cluster, None).await?, Events::subscribe(&cluster).await?);
     let watched = load(&mut cluster).await?;
     let (before, begun) = (cpu(&mut cluster)?, Instant::now());
     for _ in 0..5 {
-        ask(&cluster.urls(), "impact").await?;
+        run_json(&cluster.urls(), "impact").await?;
     }
     let used = cpu(&mut cluster)?.saturating_sub(before).as_secs_f64();
     let inventory = (used - watched * begun.elapsed().as_secs_f64()) / 5.0;
@@ -234,17 +237,17 @@ async fn simulated(count: usize) -> io::Result<String> {
             }
         });
     }
-    let (binary, url, login) =
+    let (binary, url, credentials) =
         (tools::metawatch()?, cluster.url("s1"), ["--user", "app", "--password", "app"]);
-    let watcher = Sidecar::start(&cluster, &binary, "w", &url, &login)?;
-    let saved = || fs::read_to_string(cluster.folder().join("w.state.inventory")).ok();
+    let watcher = Sidecar::start(&cluster, &binary, "w", &url, &credentials)?;
+    let saved = || fs::read_to_string(cluster.dir().join("w.state.inventory")).ok();
     until("an inventory", || saved().filter(|text| text.matches("listed_ns").count() == 3)).await?;
     let tool = |words: &[&str]| {
-        tools::Tool::new("metawatch", &binary, &[words, &login, &["--server", &url]].concat())
+        tools::Tool::new("metawatch", &binary, &[words, &credentials, &["--server", &url]].concat())
     };
-    let impact = tools::cpu_of_runs(&tool(&["impact"]), &cluster.folder(), 3).await?;
+    let impact = tools::cpu_of_runs(&tool(&["impact"]), &cluster.dir(), 3).await?;
     let begun = Instant::now();
-    let status = tool(&["ok-to-stop", "s2"]).command(&cluster.folder()).status().await?;
+    let status = tool(&["ok-to-stop", "s2"]).command(&cluster.dir()).status().await?;
     Ok(format!(
         "| {count} | {impact:.2} s | {:.1?} ({status}) | {:.1} MB |",
         begun.elapsed(),

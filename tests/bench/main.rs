@@ -33,6 +33,7 @@ mod hardship;
 mod inventory;
 mod memory;
 mod network;
+mod observer;
 mod pager;
 mod pages;
 mod prometheus;
@@ -48,7 +49,6 @@ mod system;
 mod tools;
 mod upgrade;
 mod watchers;
-mod witness;
 
 use std::io::{self, Write};
 use std::path::PathBuf;

@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use crate::cluster::{Cluster, Layout};
-use crate::figures::{progress, say};
+use crate::figures::{print_line, progress};
 use crate::tools::{self, Tool};
 
 /// After this time the first epochs are over.
@@ -20,7 +20,7 @@ pub(crate) async fn run() -> io::Result<()> {
     let urls = cluster.urls();
     let arguments = ["run", "--interval", "1s", "--user", "admin", "--password", "admin", "--server", &urls];
     let tool = Tool::new("metawatch run", &metawatch, &arguments);
-    let mut running = tool.command(&cluster.folder()).spawn()?;
+    let mut running = tool.command(&cluster.dir()).spawn()?;
     progress(&format!("memory: metawatch runs for {} s …", LASTS.as_secs()));
     tokio::time::sleep(START).await;
     let begin = tools::memory_kib(&running, RESIDENT)?;
@@ -28,8 +28,8 @@ pub(crate) async fn run() -> io::Result<()> {
     let end = tools::memory_kib(&running, RESIDENT)?;
     running.kill().await?;
     let mib = |kib: u64| format!("{:.1} MiB", kib as f64 / 1024.0);
-    say("`metawatch run --interval 1s` on 3 healthy servers")?;
-    say(&format!(
+    print_line("`metawatch run --interval 1s` on 3 healthy servers")?;
+    print_line(&format!(
         "  resident memory  {} after {} s, {} after {} s",
         mib(begin),
         START.as_secs(),
@@ -37,5 +37,5 @@ pub(crate) async fn run() -> io::Result<()> {
         LASTS.as_secs()
     ))?;
     let size = std::fs::metadata(&metawatch)?.len();
-    say(&format!("  the program      {:.1} MiB on disk", size as f64 / 1024.0 / 1024.0))
+    print_line(&format!("  the program      {:.1} MiB on disk", size as f64 / 1024.0 / 1024.0))
 }

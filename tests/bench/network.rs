@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
 
-use crate::figures::{Samples, progress, say};
+use crate::figures::{Samples, print_line, progress};
 use crate::support::Random;
 use hosts::{OUTSIDE, Rule};
 use receivers::{PAGERS, Page};
@@ -39,35 +39,35 @@ const PAGES_MAX: usize = 2;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Fault {
-    CutOff,
-    CutOffFromPagerToo,
+    Partitioned,
+    PartitionedFromPagerToo,
     Dead,
     ReceivesNothing,
     SendsNothing,
-    FullSplit,
+    FullPartition,
     TwoFollowers,
     LeaderAndFollower,
     Blip,
     Loss,
     DeadWhilePagersAreAway,
-    CutOffTwice,
-    CutOffAndReplaced,
+    PartitionedTwice,
+    PartitionedAndReplaced,
 }
 
 const FAULTS: [(Fault, &str); 13] = [
-    (Fault::CutOff, "lost host: cut off, reaches the pager"),
-    (Fault::CutOffFromPagerToo, "lost host: cut off from the pager too"),
+    (Fault::Partitioned, "lost host: cut off, reaches the pager"),
+    (Fault::PartitionedFromPagerToo, "lost host: cut off from the pager too"),
     (Fault::Dead, "lost host: dead"),
     (Fault::ReceivesNothing, "lost host: receives nothing"),
     (Fault::SendsNothing, "lost host: sends nothing"),
-    (Fault::FullSplit, "full split"),
+    (Fault::FullPartition, "full split"),
     (Fault::TwoFollowers, "pair: two followers"),
     (Fault::LeaderAndFollower, "pair: the leader and a follower"),
     (Fault::Blip, "harmless: a blip of 1 s"),
     (Fault::Loss, "harmless: 25 % loss"),
     (Fault::DeadWhilePagersAreAway, "overlap: a host dies while the pagers are away; from their return"),
-    (Fault::CutOffTwice, "overlap: a host returns, and is cut off again"),
-    (Fault::CutOffAndReplaced, "overlap: a host is cut off, and replaced without its state"),
+    (Fault::PartitionedTwice, "overlap: a host returns, and is cut off again"),
+    (Fault::PartitionedAndReplaced, "overlap: a host is cut off, and replaced without its state"),
 ];
 
 /// What a fault must be reported as.
@@ -138,10 +138,10 @@ pub(crate) async fn run(plan: &Plan<'_>) -> io::Result<()> {
         }
         lost_tries.append(&mut site.lost_tries);
     }
-    say(
+    print_line(
         "| fault | trials | median | longest | most pages | missed | healthy called offline | after the heal | left open |",
     )?;
-    say("|---|---|---|---|---|---|---|---|---|")?;
+    print_line("|---|---|---|---|---|---|---|---|---|")?;
     for (kind, tally) in &tallies {
         let Tally { trials, seconds, most_pages, missed, wrong, after_heal, left_open, .. } = tally;
         let times = match seconds.count() {
@@ -149,13 +149,13 @@ pub(crate) async fn run(plan: &Plan<'_>) -> io::Result<()> {
             _ => format!("{:.1} s | {:.1} s", seconds.median(), seconds.max()),
         };
         let name = FAULTS[*kind].1;
-        say(&format!(
+        print_line(&format!(
             "| {name} | {trials} | {times} | {most_pages} | {missed} | {wrong} | {after_heal} | {left_open} |"
         ))?;
     }
     let [all, first, every] =
         [0, 1, TRIES].map(|least| lost_tries.iter().filter(|lost| **lost >= least).count());
-    say(&format!(
+    print_line(&format!(
         "Of {all} requests on the healthy side, {first} lost their first try, and {every} all {TRIES}."
     ))?;
     match tallies.values().map(Tally::failures).sum() {
@@ -171,7 +171,10 @@ fn choose(fault: Fault, size: usize, leader: usize, random: &mut Random) -> (Vec
     // The side that is cut off can page only if it has a forwarder.
     let has_forwarder = matches!(
         fault,
-        Fault::CutOff | Fault::CutOffFromPagerToo | Fault::CutOffTwice | Fault::CutOffAndReplaced
+        Fault::Partitioned
+            | Fault::PartitionedFromPagerToo
+            | Fault::PartitionedTwice
+            | Fault::PartitionedAndReplaced
     );
     let host = 1 + random.below(if has_forwarder { FORWARDERS } else { size });
     let others = move |host| (1..=size).filter(move |other| *other != host);
@@ -179,14 +182,18 @@ fn choose(fault: Fault, size: usize, leader: usize, random: &mut Random) -> (Vec
     let around = || others(host).flat_map(|other| both_ways(host, other));
     let lost = Expected::Offline(host);
     match fault {
-        Fault::CutOff | Fault::CutOffTwice | Fault::CutOffAndReplaced => (around().collect(), lost),
+        Fault::Partitioned | Fault::PartitionedTwice | Fault::PartitionedAndReplaced => {
+            (around().collect(), lost)
+        }
         Fault::DeadWhilePagersAreAway => {
             (around().chain((1..=size).map(|host| Rule::all(host, OUTSIDE))).collect(), lost)
         }
-        Fault::CutOffFromPagerToo | Fault::Dead => (around().chain(both_ways(host, OUTSIDE)).collect(), lost),
+        Fault::PartitionedFromPagerToo | Fault::Dead => {
+            (around().chain(both_ways(host, OUTSIDE)).collect(), lost)
+        }
         Fault::ReceivesNothing => (others(host).map(|other| Rule::all(other, host)).collect(), lost),
         Fault::SendsNothing => (others(host).map(|other| Rule::all(host, other)).collect(), lost),
-        Fault::FullSplit => {
+        Fault::FullPartition => {
             let rules = (1..=size).flat_map(|from| others(from).map(move |to| Rule::all(from, to)));
             (rules.collect(), Expected::QuorumLost)
         }
@@ -229,7 +236,7 @@ async fn trial(
     dead.into_iter().for_each(|host| site.kill(host));
     // Our own requests come from where the pagers are.
     match lost.filter(|_| fault != Fault::DeadWhilePagersAreAway) {
-        Some(host) => site.ask_for(lasts, host % site.size() + 1).await?,
+        Some(host) => site.send_requests_for(lasts, host % site.size() + 1).await?,
         None => sleep(lasts).await,
     }
     if fault == Fault::DeadWhilePagersAreAway {
@@ -237,14 +244,14 @@ async fn trial(
         site.hosts.drop_packets(&between_hosts).await?;
         began = Instant::now();
         sleep(OPENS_WITHIN).await;
-    } else if fault == Fault::CutOffTwice {
+    } else if fault == Fault::PartitionedTwice {
         site.hosts.drop_packets(&[]).await?;
         sleep(BACK_FOR).await;
         site.hosts.drop_packets(&rules).await?;
         sleep(lasts).await;
     }
     let (healed, is_paged) = (Instant::now(), site.receivers.all_have_an_open_page());
-    if let Some(host) = lost.filter(|_| fault == Fault::CutOffAndReplaced) {
+    if let Some(host) = lost.filter(|_| fault == Fault::PartitionedAndReplaced) {
         site.replace(host)?;
         dead = Some(host);
     }
@@ -253,7 +260,7 @@ async fn trial(
     dead.into_iter().try_for_each(|host| site.boot(host))?;
     site.wait_until_calm().await?;
     progress(&title);
-    let outages = 1 + usize::from(fault == Fault::CutOffTwice);
+    let outages = 1 + usize::from(fault == Fault::PartitionedTwice);
     judge(site, &expected, [began, healed], is_paged, outages, tally);
     sleep(REST).await;
     tally.too_many += usize::from(site.receivers.take().0.iter().any(|page| page.is_critical));

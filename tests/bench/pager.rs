@@ -62,30 +62,26 @@ pub(crate) struct Pager {
 
 impl Pager {
     /// Starts one Alertmanager and the receiver, with their files in this folder.
-    pub(crate) async fn start(folder: &Path) -> io::Result<Self> {
-        Self::start_cluster(folder, 1, CONFIGURATION).await
+    pub(crate) async fn start(dir: &Path) -> io::Result<Self> {
+        Self::start_cluster(dir, 1, CONFIGURATION).await
     }
 
     /// Does the same for a cluster. Its members notify only after their gossip has settled.
-    pub(crate) async fn start_cluster(
-        folder: &Path,
-        members: usize,
-        configuration: &str,
-    ) -> io::Result<Self> {
+    pub(crate) async fn start_cluster(dir: &Path, instances: usize, configuration: &str) -> io::Result<Self> {
         let program = on_path("prometheus-alertmanager").or_else(|| on_path("alertmanager"));
         let program = program.ok_or_else(|| io::Error::other("there is no Alertmanager on PATH"))?;
         let listener = TcpListener::bind("127.0.0.1:0").await?;
-        let file = folder.join("alertmanager.yml");
+        let file = dir.join("alertmanager.yml");
         std::fs::write(&file, configuration.replace(SHIPPED_RECEIVER, &listener.local_addr()?.to_string()))?;
         let free_address = || free_port().map(|port| format!("127.0.0.1:{port}"));
-        let gossip_address = |_| if members > 1 { free_address() } else { Ok(String::new()) };
-        let gossips = (0..members).map(gossip_address).collect::<io::Result<Vec<String>>>()?;
+        let gossip_address = |_| if instances > 1 { free_address() } else { Ok(String::new()) };
+        let gossips = (0..instances).map(gossip_address).collect::<io::Result<Vec<String>>>()?;
         let (mut addresses, mut alertmanagers) = (Vec::new(), Vec::new());
-        for (member, gossip) in gossips.iter().enumerate() {
+        for (instance, gossip) in gossips.iter().enumerate() {
             let address = free_address()?;
             let arguments = ["--web.listen-address", &address, &format!("--cluster.listen-address={gossip}")];
-            let mut command = Tool::new("Alertmanager", &program, &arguments).command(folder);
-            command.arg("--storage.path").arg(folder.join(format!("alertmanager-{member}")));
+            let mut command = Tool::new("Alertmanager", &program, &arguments).command(dir);
+            command.arg("--storage.path").arg(dir.join(format!("alertmanager-{instance}")));
             let peers = gossips.iter().filter(|peer| *peer != gossip);
             command.arg("--config.file").arg(&file).args(peers.map(|peer| format!("--cluster.peer={peer}")));
             alertmanagers.push(Alertmanager::start(address.clone(), command).await?);
@@ -102,7 +98,7 @@ impl Pager {
     }
 
     /// Stops the Alertmanager that has run longest with SIGTERM, and starts it again with its files.
-    pub(crate) async fn restart_oldest_member(&mut self) -> io::Result<()> {
+    pub(crate) async fn restart_oldest(&mut self) -> io::Result<()> {
         let Alertmanager { address, command, mut process } = self.alertmanagers.remove(0);
         let id = process.id().ok_or_else(|| io::Error::other("an Alertmanager has ended"))?;
         Command::new("kill").arg(id.to_string()).status().await?;
@@ -113,10 +109,10 @@ impl Pager {
 
     /// Returns all pages so far.
     pub(crate) fn pages(&self) -> Vec<Page> {
-        self.pages_and_ends().into_iter().filter(|page| page.is_firing).collect()
+        self.notifications().into_iter().filter(|page| page.is_firing).collect()
     }
 
-    pub(crate) fn pages_and_ends(&self) -> Vec<Page> {
+    pub(crate) fn notifications(&self) -> Vec<Page> {
         self.pages.borrow().clone()
     }
 

@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
 use crate::cluster::{Cluster, LONG, Layout};
-use crate::figures::{Samples, progress, say};
+use crate::figures::{Samples, print_line, progress};
 use crate::pager::Pager;
 use crate::tools::{self, Tool};
 
@@ -49,7 +49,7 @@ const SITUATIONS: [(Situation, &str); 9] = [
 
 /// Measures the situations whose name holds `only`. In every other round the victim leads the meta group.
 pub(crate) async fn run(rounds: usize, only: &str) -> io::Result<()> {
-    say("| kill -9 of | median | longest | rounds |\n|---|---|---|---|")?;
+    print_line("| kill -9 of | median | longest | rounds |\n|---|---|---|---|")?;
     for (situation, name) in SITUATIONS.into_iter().filter(|(_, name)| name.contains(only)) {
         let mut samples = Samples::default();
         for leads in [false, true].into_iter().cycle().take(rounds) {
@@ -61,19 +61,19 @@ pub(crate) async fn run(rounds: usize, only: &str) -> io::Result<()> {
             progress(&format!("  {name}, {}: {took:.1?}", if leads { "leader" } else { "follower" }));
             samples.push(took);
         }
-        say(&format!("| {name} | {:.1} s | {:.1} s | {rounds} |", samples.median(), samples.max()))?;
+        print_line(&format!("| {name} | {:.1} s | {:.1} s | {rounds} |", samples.median(), samples.max()))?;
     }
     Ok(())
 }
 
 async fn measure(situation: Situation, leads: bool) -> io::Result<Duration> {
     let mut site = Site::prepare(situation).await?;
-    let mut pager = Pager::start(&site.cluster.folder()).await?;
+    let mut pager = Pager::start(&site.cluster.dir()).await?;
     let names = site.cluster.names();
     let (early, late) = names.split_at(if situation == Situation::LateJoiner { 1 } else { names.len() });
     early.iter().try_for_each(|name| site.cluster.boot(name))?;
     if late.is_empty() {
-        site.cluster.wait_until_well().await?;
+        site.cluster.wait_until_healthy().await?;
     }
     let _run = site.start("run", include_str!("../../examples/deploy/metawatch.service"), &pager).await?;
     let _forward = site
@@ -81,7 +81,7 @@ async fn measure(situation: Situation, leads: bool) -> io::Result<Duration> {
         .await?;
     let cluster = &mut site.cluster;
     late.iter().try_for_each(|name| cluster.boot(name))?;
-    cluster.wait_until_well().await?;
+    cluster.wait_until_healthy().await?;
     let own = cluster.server_of("run").await?;
     let victims = match situation {
         Situation::Another => &names[1..2],
@@ -100,7 +100,7 @@ async fn measure(situation: Situation, leads: bool) -> io::Result<Duration> {
     };
     while !fits(cluster.leader().await?) {
         cluster.step_down().await?;
-        cluster.wait_until_well().await?;
+        cluster.wait_until_healthy().await?;
     }
     // Right after a heartbeat, the next poll is furthest away.
     watch.expect_status(Status::Ok).await;
@@ -126,10 +126,10 @@ async fn measure(situation: Situation, leads: bool) -> io::Result<Duration> {
 /// together with the sidecar of that host.
 async fn freeze_host(leads: bool) -> io::Result<Duration> {
     let mut site = Site::prepare(Situation::FrozenHost).await?;
-    let mut pager = Pager::start(&site.cluster.folder()).await?;
+    let mut pager = Pager::start(&site.cluster.dir()).await?;
     let names = site.cluster.names();
     names.iter().try_for_each(|name| site.cluster.boot(name))?;
-    site.cluster.wait_until_well().await?;
+    site.cluster.wait_until_healthy().await?;
     let mut sidecars = BTreeMap::new();
     for name in &names {
         let flags = ["--interval", "2s", "--planned-grace", "5m"];
@@ -146,14 +146,14 @@ async fn freeze_host(leads: bool) -> io::Result<Duration> {
         cluster.stop(name).await?;
         sleep(Duration::from_secs(2)).await;
         cluster.boot(name)?;
-        cluster.wait_until_well().await?;
+        cluster.wait_until_healthy().await?;
     }
     sleep(SETTLE).await;
     let mut watch = cluster.observe(Watching::default()).await?;
     let host = cluster.server_of(&watch.expect_status(Status::Ok).await.speaker).await?;
     while (cluster.leader().await? == host) != leads {
         cluster.step_down().await?;
-        cluster.wait_until_well().await?;
+        cluster.wait_until_healthy().await?;
     }
     watch.expect_status(Status::Ok).await;
     let frozen = Instant::now();
@@ -161,7 +161,7 @@ async fn freeze_host(leads: bool) -> io::Result<Duration> {
     sidecars[&host].signal("STOP")?;
     let took = pager.paged(&host, frozen).await;
     for page in pager.pages().iter().filter(|page| page.labels["peer"] != host.as_str()) {
-        say(&format!("FALSE page: {}", page.labels))?;
+        print_line(&format!("FALSE page: {}", page.labels))?;
     }
     took
 }
@@ -188,7 +188,7 @@ impl Site {
         if situation == Situation::Tls {
             let named =
                 rcgen::generate_simple_self_signed(["localhost".to_owned()]).map_err(io::Error::other)?;
-            let [cert, key] = ["cert.pem", "key.pem"].map(|name| cluster.folder().join(name));
+            let [cert, key] = ["cert.pem", "key.pem"].map(|name| cluster.dir().join(name));
             fs::write(&cert, named.cert.pem())?;
             fs::write(&key, named.signing_key.serialize_pem())?;
             // Only the harness goes without TLS.
@@ -208,8 +208,8 @@ impl Site {
                 own = format!("client_advertise: \"{}\"\n", listener.local_addr()?);
                 unreachable.push(listener);
             }
-            fs::create_dir(cluster.folder().join(&name))?;
-            fs::write(cluster.folder().join(name).join("own.conf"), &own)?;
+            fs::create_dir(cluster.dir().join(&name))?;
+            fs::write(cluster.dir().join(name).join("own.conf"), &own)?;
         }
         flags.push(format!("--server={url}"));
         Ok(Self { cluster, flags, _balancer: balancer, _unreachable: unreachable })
@@ -217,12 +217,13 @@ impl Site {
 
     /// Starts a command with the variables of its unit, and waits until it is connected.
     async fn start(&self, name: &'static str, unit: &str, pager: &Pager) -> io::Result<Child> {
-        let login = [name, "--user=metawatch", "--password=METAWATCH_PASSWORD", "--connection-name", name];
-        let folder = self.cluster.folder();
-        let mut command = Tool::new(name, &tools::metawatch()?, &login).command(&folder);
+        let credentials =
+            [name, "--user=metawatch", "--password=METAWATCH_PASSWORD", "--connection-name", name];
+        let dir = self.cluster.dir();
+        let mut command = Tool::new(name, &tools::metawatch()?, &credentials).command(&dir);
         command.envs(unit.lines().filter_map(|line| line.strip_prefix("Environment=")?.split_once('=')));
         command.env("METAWATCH_ALERTMANAGER", format!("http://{}", pager.addresses[0]));
-        let child = command.args(&self.flags).stderr(fs::File::create(folder.join(name))?).spawn()?;
+        let child = command.args(&self.flags).stderr(fs::File::create(dir.join(name))?).spawn()?;
         let connected = async {
             while self.cluster.server_of(name).await.is_err() {
                 sleep(Duration::from_millis(100)).await;
@@ -232,7 +233,7 @@ impl Site {
     }
 
     fn log(&self, name: &str) -> String {
-        fs::read_to_string(self.cluster.folder().join(name)).unwrap_or_default()
+        fs::read_to_string(self.cluster.dir().join(name)).unwrap_or_default()
     }
 }
 

@@ -24,9 +24,9 @@ pub(crate) struct Prometheus {
 }
 
 impl Prometheus {
-    /// Starts it in `folder`, with the files in `deploy`.
+    /// Starts it in `dir`, with the files in `deploy`.
     pub(crate) fn start(
-        folder: &Path,
+        dir: &Path,
         deploy: &Path,
         sources: Sources,
         watchers: &[String],
@@ -41,13 +41,12 @@ impl Prometheus {
             .split_inclusive('\n')
             .filter(|line| sources == Sources::Forwarders || !line.contains("action: drop"))
             .collect();
-        fs::write(folder.join("prometheus.yml"), configuration)?;
-        fs::copy(deploy.join("metawatch.rules.yml"), folder.join("metawatch.rules.yml"))?;
+        fs::write(dir.join("prometheus.yml"), configuration)?;
+        fs::copy(deploy.join("metawatch.rules.yml"), dir.join("metawatch.rules.yml"))?;
         let address = format!("127.0.0.1:{}", free_port()?);
         let arguments =
             ["--config.file=prometheus.yml", "--storage.tsdb.path=tsdb", "--web.listen-address", &address];
-        let process =
-            Tool::new("Prometheus", &program, &arguments).command(folder).current_dir(folder).spawn()?;
+        let process = Tool::new("Prometheus", &program, &arguments).command(dir).current_dir(dir).spawn()?;
         Ok(Self { address, _process: process })
     }
 }

@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use crate::assets::{Events, client_of, gate, sidecars, start};
 use crate::cluster::Cluster;
 use crate::cluster::application::{Application, Asset, assets};
-use crate::figures::{progress, say};
+use crate::figures::{print_line, progress};
 
 /// The time between two messages to each stream.
 const PUBLISH_EVERY: Duration = Duration::from_millis(250);
@@ -28,17 +28,17 @@ pub(crate) async fn run(
     percent: usize,
     record: Option<&Path>,
 ) -> io::Result<()> {
-    say(
+    print_line(
         "| server | storage | s3 when `resolved` | gate open after | acknowledged messages lost | longest without an ack | running server suspected | `resolved` twice | critical after the return |",
     )?;
-    say("|---|---|---|---|---|---|---|---|---|")?;
+    print_line("|---|---|---|---|---|---|---|---|---|")?;
     for (version, round) in versions.iter().flat_map(|version| (0..rounds).map(move |round| (version, round)))
     {
         let storage = ["memory", "file"][round % 2];
         progress(&format!("rolls: {version} {storage} …"));
-        let stem = record.map(|folder| folder.join(format!("{version}-{storage}-{round}")));
+        let stem = record.map(|dir| dir.join(format!("{version}-{storage}-{round}")));
         let row = roll(version, storage, 10_000 * percent, stem.as_deref()).await;
-        say(&format!(
+        print_line(&format!(
             "| {version} | {storage} | {} |",
             row.unwrap_or_else(|error| format!("FAILED: {error}"))
         ))?;
@@ -51,7 +51,7 @@ async fn roll(version: &str, storage: &str, backlog: usize, record: Option<&Path
     let (app, all) = (Application(client_of(&cluster, "s1", "app").await?), assets(&[(3, 24)]));
     app.create(&all, storage).await?;
     let streams: Vec<Asset> = all.into_iter().filter(|(name, _)| !name.contains('/')).collect();
-    let (_sidecars, events) = (sidecars(&cluster, record).await?, Events::hear(&cluster).await?);
+    let (_sidecars, events) = (sidecars(&cluster, record).await?, Events::subscribe(&cluster).await?);
     let begun = Instant::now();
     cluster.kill("s3")?;
     gate(&cluster, "s3").await?;
@@ -88,7 +88,7 @@ async fn restart_all(cluster: &mut Cluster, killed: Instant) -> io::Result<(Outa
         gate(cluster, name).await?;
         let stopped = Instant::now();
         cluster.lame_duck(name)?;
-        cluster.wait_for_end(name).await?;
+        cluster.wait_for_exit(name).await?;
         cluster.boot(name)?;
         outages.insert(name, (stopped, Instant::now()));
     }
@@ -105,23 +105,23 @@ async fn publish(
     stopped: watch::Receiver<bool>,
 ) -> io::Result<(u64, Duration)> {
     let sequence = |ack: &Value| ack["seq"].as_u64().unwrap_or(0);
-    let mut acked = vec![(sequence(&app.insist(&stream, &json!(0)).await?), Instant::now())];
+    let mut acked = vec![(sequence(&app.request_with_retry(&stream, &json!(0)).await?), Instant::now())];
     let mut sent = JoinSet::new();
     while !*stopped.borrow() {
         let (app, stream) = (app.clone(), stream.clone());
         sent.spawn(async move {
-            (app.ask(&stream, "x".to_owned(), Duration::from_secs(5)).await, Instant::now())
+            (app.request(&stream, "x".to_owned(), Duration::from_secs(5)).await, Instant::now())
         });
         sleep(PUBLISH_EVERY).await;
     }
-    acked.push((sequence(&app.insist(&stream, &json!(0)).await?), Instant::now()));
+    acked.push((sequence(&app.request_with_retry(&stream, &json!(0)).await?), Instant::now()));
     acked.extend(sent.join_all().await.into_iter().filter_map(|(ack, at)| Some((sequence(&ack.ok()?), at))));
     acked.sort_by_key(|(_, at)| *at);
     let longest = acked.windows(2).map(|pair| pair[1].1 - pair[0].1).max().unwrap_or_default();
     acked.sort_unstable();
     // A sequence that was given out twice has lost its first message.
     let reused = acked.windows(2).filter(|pair| pair[0].0 == pair[1].0).count() as u64;
-    let info = app.insist(&format!("$JS.API.STREAM.INFO.{stream}"), &json!({})).await?;
+    let info = app.request_with_retry(&format!("$JS.API.STREAM.INFO.{stream}"), &json!({})).await?;
     let (highest, stored) = (acked[acked.len() - 1].0, info["state"]["messages"].as_u64().unwrap_or(0));
     Ok((highest.saturating_sub(stored) + reused, longest))
 }

@@ -2,10 +2,10 @@
 //!
 //! A seed fixes the choices of the benchmark, but not those of the servers, such as where a replica goes.
 
+mod ack_log;
 pub(crate) mod busy;
 mod faults;
 mod health;
-mod ledger;
 mod pulls;
 mod system;
 mod trial;
@@ -20,7 +20,7 @@ use futures_util::future::join_all;
 use serde_json::Value;
 
 use crate::cluster::Cluster;
-use crate::figures::{Samples, progress, say};
+use crate::figures::{Samples, print_line, progress};
 use crate::support::Random;
 use crate::tools;
 use faults::Fault;
@@ -108,9 +108,9 @@ impl Tally {
         self.log(&format!("{finding:?}! {text}"));
         self.findings.push((finding, format!("{}, stop {}: {text}", self.version, self.stops)));
         let Some(record) = self.record.as_ref().filter(|_| finding != Finding::LostByFault) else { return };
-        let folder = record.join(format!("{}-{}-{finding:?}", self.version, self.stops));
-        if let Err(error) = save(&folder, evidence, cluster) {
-            self.log(&format!("cannot write to {}: {error}", folder.display()));
+        let dir = record.join(format!("{}-{}-{finding:?}", self.version, self.stops));
+        if let Err(error) = save(&dir, evidence, cluster) {
+            self.log(&format!("cannot write to {}: {error}", dir.display()));
         }
     }
 
@@ -139,13 +139,13 @@ impl Tally {
     }
 }
 
-fn save(folder: &Path, evidence: &Value, cluster: &Cluster) -> io::Result<()> {
-    fs::create_dir_all(folder)?;
-    fs::write(folder.join("evidence.json"), format!("{evidence:#}"))?;
+fn save(dir: &Path, evidence: &Value, cluster: &Cluster) -> io::Result<()> {
+    fs::create_dir_all(dir)?;
+    fs::write(dir.join("evidence.json"), format!("{evidence:#}"))?;
     for name in cluster.names() {
-        fs::copy(cluster.folder().join(&name).join("log"), folder.join(format!("{name}.log")))?;
+        fs::copy(cluster.dir().join(&name).join("log"), dir.join(format!("{name}.log")))?;
     }
-    fs::copy(cluster.folder().join("watcher.log"), folder.join("watcher.log")).map(drop)
+    fs::copy(cluster.dir().join("watcher.log"), dir.join("watcher.log")).map(drop)
 }
 
 /// Runs the versions side by side.
@@ -159,16 +159,16 @@ pub(crate) async fn run(versions: &[&str], plan: &Plan<'_>) -> io::Result<()> {
     let has_flags = String::from_utf8_lossy(&help.stdout).contains("--keep-messages");
     let mut tallies: Vec<Tally> = versions.iter().map(|it| Tally::new(it, has_flags, plan.record)).collect();
     let ends = join_all(tallies.iter_mut().map(|tally| run_version(tally, &deck, plan))).await;
-    say(
+    print_line(
         "| server | allowed stops | refused for 12 s | messages lost after a stop | lost by a fault alone | streams that lost their quorum | other gaps above 3 s | longest without an ack | gate open once healthy, slowest | `impact` right |",
     )?;
-    say("|---|---|---|---|---|---|---|---|---|---|")?;
-    tallies.iter().try_for_each(|tally| say(&tally.row()))?;
+    print_line("|---|---|---|---|---|---|---|---|---|---|")?;
+    tallies.iter().try_for_each(|tally| print_line(&tally.row()))?;
     let covered: BTreeSet<_> = tallies.iter().flat_map(|tally| &tally.covered).collect();
-    say(&format!("\n{} combinations of kind, storage and replicas met a stop.\n", covered.len()))?;
+    print_line(&format!("\n{} combinations of kind, storage and replicas met a stop.\n", covered.len()))?;
     let mut findings: Vec<_> = tallies.iter().flat_map(|tally| &tally.findings).collect();
     findings.sort_by_key(|(finding, _)| *finding);
-    findings.iter().try_for_each(|(finding, text)| say(&format!("- {finding:?}: {text}")))?;
+    findings.iter().try_for_each(|(finding, text)| print_line(&format!("- {finding:?}: {text}")))?;
     ends.into_iter().collect()
 }
 

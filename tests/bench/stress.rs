@@ -10,8 +10,8 @@ use tempfile::TempDir;
 
 use crate::cluster::disk::Disk;
 use crate::cluster::{Cluster, Layout, Mode};
-use crate::delivery::Moments;
-use crate::witness::{AWAY, Away};
+use crate::delivery::RandomDurations;
+use crate::observer::{AWAY, Away};
 
 /// The number of processes that use the CPU without pause.
 const BUSY: usize = 16;
@@ -22,7 +22,7 @@ const FLAP_MAX: u64 = 500;
 /// After this time the servers have decided which routes they keep.
 const SETTLED: Duration = Duration::from_secs(10);
 /// A request without an answer is dropped after this time. The next round asks again.
-const PATIENCE: Duration = Duration::from_secs(10);
+const WAIT_LIMIT: Duration = Duration::from_secs(10);
 
 /// The kind of stress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,7 +75,7 @@ impl Stress {
 /// A cluster under stress.
 pub(crate) struct Scene {
     stress: Stress,
-    moments: Moments,
+    durations: RandomDurations,
     round: usize,
     counts: Counts,
     /// Which servers were away, and when.
@@ -87,7 +87,7 @@ pub(crate) struct Scene {
     busy: Busy,
     // Declared after the cluster, because the servers must end before their disks.
     disks: Vec<(String, Option<Disk>)>,
-    _folder: TempDir,
+    _dir: TempDir,
 }
 
 #[derive(Debug, Default)]
@@ -102,24 +102,24 @@ struct Counts {
 impl Scene {
     /// Starts the cluster; `None` if this user lacks the permissions that the stress needs.
     pub(crate) async fn start(stress: Stress, seed: u64) -> io::Result<Option<Self>> {
-        let folder = tempfile::Builder::new().prefix("metawatch-disks-").tempdir()?;
+        let dir = tempfile::Builder::new().prefix("metawatch-disks-").tempdir()?;
         let mut disks = Vec::new();
         let cluster = match stress {
             Stress::Disk => {
                 let mut cluster = Cluster::prepare(Layout::cluster(3)).await?;
                 for name in cluster.names() {
-                    let place = folder.path().join(&name);
+                    let place = dir.path().join(&name);
                     std::fs::create_dir(&place)?;
                     let Some(disk) = Disk::new(&place) else { return Ok(None) };
-                    let home = cluster.folder().join(&name);
+                    let home = cluster.dir().join(&name);
                     std::fs::create_dir_all(&home)?;
-                    symlink(disk.folder(), home.join("js"))?;
+                    symlink(disk.dir(), home.join("js"))?;
                     disks.push((name, Some(disk)));
                 }
                 for name in cluster.names() {
                     cluster.boot(&name)?;
                 }
-                cluster.wait_until_well().await?;
+                cluster.wait_until_healthy().await?;
                 cluster
             }
             Stress::Wan | Stress::Flaps => Cluster::start(Layout::cluster(3).proxied()).await?,
@@ -128,7 +128,7 @@ impl Scene {
         let app = cluster.client("app").await?;
         Ok(Some(Self {
             stress,
-            moments: Moments::new(seed),
+            durations: RandomDurations::new(seed),
             round: 0,
             counts: Counts::default(),
             away: Vec::new(),
@@ -137,7 +137,7 @@ impl Scene {
             cluster,
             busy: Busy::default(),
             disks,
-            _folder: folder,
+            _dir: dir,
         }))
     }
 
@@ -169,7 +169,7 @@ impl Scene {
             Stress::Pauses => self.pause().await?,
             Stress::Flaps => self.flap().await,
             Stress::Disk => self.hang().await?,
-            Stress::Load | Stress::Wan => tokio::time::sleep(self.moments.between(3_000, 6_000)).await,
+            Stress::Load | Stress::Wan => tokio::time::sleep(self.durations.between(3_000, 6_000)).await,
         }
         if self.stress != Stress::None {
             if self.round.is_multiple_of(3) {
@@ -186,7 +186,7 @@ impl Scene {
         if self.stress == Stress::Wan {
             self.cluster.names().iter().for_each(|name| self.cluster.routes(name, Mode::Pass));
         }
-        self.cluster.wait_until_well().await
+        self.cluster.wait_until_healthy().await
     }
 
     pub(crate) fn done(&self) -> String {
@@ -219,7 +219,7 @@ impl Scene {
             }
             _ => self.elect().await,
         }
-        self.cluster.wait_until_well().await?;
+        self.cluster.wait_until_healthy().await?;
         if kind != 3 {
             self.away.push(Away { name, from, until: Instant::now(), announced: kind != 1 });
         }
@@ -233,13 +233,13 @@ impl Scene {
     /// Freezes one server, or two, or one while the leader hands over and takes the lead again.
     async fn pause(&mut self) -> io::Result<()> {
         let names = self.cluster.names();
-        let mut one = || self.moments.between(0, names.len() as u64).as_millis() as usize;
+        let mut one = || self.durations.between(0, names.len() as u64).as_millis() as usize;
         let first = one();
         let second = (first + 1 + one() % (names.len() - 1)) % names.len();
         let two = self.round.is_multiple_of(5);
         let mut paused = vec![names[first].clone()];
         paused.extend(two.then(|| names[second].clone()));
-        let length = self.moments.between(200, PAUSE_MAX);
+        let length = self.durations.between(200, PAUSE_MAX);
         let from = Instant::now();
         for name in &paused {
             self.cluster.freeze(name)?;
@@ -253,25 +253,25 @@ impl Scene {
             self.cluster.thaw(name)?;
         }
         self.note(&paused, from);
-        tokio::time::sleep(self.moments.between(500, 8_000)).await;
+        tokio::time::sleep(self.durations.between(500, 8_000)).await;
         Ok(())
     }
 
     /// Resets the routes of one server. If the watcher is connected to it, that looks like a lost majority.
     async fn flap(&mut self) {
         let names = self.cluster.names();
-        let name = &names[self.moments.between(0, names.len() as u64).as_millis() as usize];
+        let name = &names[self.durations.between(0, names.len() as u64).as_millis() as usize];
         self.cluster.routes(name, Mode::Reset);
-        tokio::time::sleep(self.moments.between(50, FLAP_MAX)).await;
+        tokio::time::sleep(self.durations.between(50, FLAP_MAX)).await;
         self.cluster.routes(name, Mode::Pass);
         self.counts.pauses += 1;
-        tokio::time::sleep(self.moments.between(4_000, 9_000)).await;
+        tokio::time::sleep(self.durations.between(4_000, 9_000)).await;
     }
 
     /// Makes the disk of a server hang.
     async fn hang(&mut self) -> io::Result<()> {
-        let which = self.moments.between(0, self.disks.len() as u64).as_millis() as usize;
-        let length = self.moments.between(500, PAUSE_MAX);
+        let which = self.durations.between(0, self.disks.len() as u64).as_millis() as usize;
+        let length = self.durations.between(500, PAUSE_MAX);
         let from = Instant::now();
         self.set_frozen(which, true).await?;
         self.create_streams(5).await;
@@ -279,7 +279,7 @@ impl Scene {
         self.set_frozen(which, false).await?;
         let paused = [self.disks[which].0.clone()];
         self.note(&paused, from);
-        tokio::time::sleep(self.moments.between(1_000, 6_000)).await;
+        tokio::time::sleep(self.durations.between(1_000, 6_000)).await;
         Ok(())
     }
 
@@ -306,7 +306,7 @@ impl Scene {
         let limit = match self.stress {
             // The pause continues in the meantime and must end in time.
             Stress::Pauses => Duration::from_millis(500),
-            Stress::None | Stress::Flaps | Stress::Load | Stress::Wan | Stress::Disk => PATIENCE,
+            Stress::None | Stress::Flaps | Stress::Load | Stress::Wan | Stress::Disk => WAIT_LIMIT,
         };
         let asked = tokio::time::timeout(limit, self.cluster.step_down()).await;
         self.counts.elections += usize::from(matches!(asked, Ok(Ok(()))));

@@ -10,7 +10,7 @@ use tokio::process::{Child, Command};
 /// Returns the first program with this name on `PATH`.
 pub(crate) fn on_path(program: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH")?;
-    std::env::split_paths(&path).map(|folder| folder.join(program)).find(|file| file.is_file())
+    std::env::split_paths(&path).map(|dir| dir.join(program)).find(|file| file.is_file())
 }
 
 /// Returns `$BENCH_METAWATCH`, or else the metawatch that cargo has built with this benchmark.
@@ -84,11 +84,11 @@ pub(crate) async fn cpu_of_runs(tool: &Tool, home: &Path, runs: usize) -> io::Re
     command.args(["-c", &script, "bash"]).arg(&tool.program).args(&tool.arguments);
     prepare(&mut command, home);
     let output = command.stderr(Stdio::piped()).output().await?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    let times: Option<Vec<f64>> = said.split_whitespace().map(|word| word.parse().ok()).collect();
+    let printed = String::from_utf8_lossy(&output.stderr);
+    let times: Option<Vec<f64>> = printed.split_whitespace().map(|word| word.parse().ok()).collect();
     match times.as_deref() {
         Some([user, system]) => Ok((user + system) / runs as f64),
-        _ => Err(io::Error::other(format!("bash does not tell the times, but {said:?}"))),
+        _ => Err(io::Error::other(format!("bash does not tell the times, but {printed:?}"))),
     }
 }
 

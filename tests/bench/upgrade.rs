@@ -18,7 +18,7 @@ use tokio::time::sleep;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::{Watch, Watching};
 use crate::cluster::{Cluster, Layout};
-use crate::figures::{progress, say};
+use crate::figures::{print_line, progress};
 use crate::pager::Pager;
 use crate::prometheus::{Prometheus, Sources};
 use crate::tools::{self, Tool};
@@ -78,10 +78,10 @@ impl Site {
             addresses.insert(name, format!("127.0.0.1:{}", free_port()?));
         }
         let watch = cluster.observe(Watching::default()).await?;
-        let (folder, watchers) = (cluster.folder(), Vec::from_iter(addresses.values().cloned()));
-        let pager = Pager::start(&folder).await?;
+        let (dir, watchers) = (cluster.dir(), Vec::from_iter(addresses.values().cloned()));
+        let pager = Pager::start(&dir).await?;
         let prometheus = Prometheus::start(
-            &folder,
+            &dir,
             tools::deploy(),
             Sources::ForwardersAndRules,
             &watchers,
@@ -103,7 +103,7 @@ impl Site {
 
     fn start_sidecar(&mut self, name: &str) -> io::Result<()> {
         self.starts += 1;
-        let state = self.cluster.folder().join(format!("{}.state", self.starts)).display().to_string();
+        let state = self.cluster.dir().join(format!("{}.state", self.starts)).display().to_string();
         let grace = humantime::format_duration(self.grace).to_string();
         let mut variables: Vec<(&str, &str)> = unit_variables().collect();
         variables.push((GRACE, &grace));
@@ -119,7 +119,7 @@ impl Site {
 
     fn metawatch(&self, arguments: &[&str]) -> io::Result<Command> {
         let mut command =
-            Tool::new("metawatch", &tools::metawatch()?, arguments).command(&self.cluster.folder());
+            Tool::new("metawatch", &tools::metawatch()?, arguments).command(&self.cluster.dir());
         command.args(LOGIN).args(["--server", &self.cluster.urls()]).envs(unit_variables());
         Ok(command)
     }
@@ -138,7 +138,7 @@ impl Site {
 
     /// Waits until all servers are back, and a heartbeat after that says so.
     async fn well(&mut self) -> io::Result<()> {
-        self.cluster.wait_until_well().await?;
+        self.cluster.wait_until_healthy().await?;
         let mut fresh = self.cluster.observe(Watching::default()).await?;
         fresh.expect_heartbeat("all is well", |beat| beat.status == Status::Ok && beat.watchers >= 5).await;
         Ok(())
@@ -152,7 +152,7 @@ impl Site {
 
     async fn restart(&mut self, name: &str) -> io::Result<()> {
         if self.cluster.runs(name) {
-            self.cluster.wait_for_end(name).await?;
+            self.cluster.wait_for_exit(name).await?;
         }
         self.sidecars.remove(name);
         self.cluster.set_version(name, VERSIONS[1]);
@@ -170,7 +170,7 @@ impl Site {
             self.announce_stop(&name)?;
             sleep(SETTLE).await;
             self.restart(&name).await?;
-            self.cluster.wait_until_well().await?;
+            self.cluster.wait_until_healthy().await?;
         }
         sleep(SETTLE).await;
         let pages: BTreeSet<String> = self.pager.pages().iter().map(|page| page.labels.to_string()).collect();
@@ -179,8 +179,8 @@ impl Site {
         }
         let seen = self.labels("max_over_time(metawatch_meta_peer_offline[1h]) == 1", "peer").await?.len();
         let fired = self.labels(r#"last_over_time(ALERTS{alertstate="firing"}[1h])"#, "alertname").await?;
-        say(&format!("rolling upgrade {}: {} pages", VERSIONS.join(" to "), pages.len()))?;
-        say(&format!("  Prometheus saw {seen} peers offline; rules that fired: {fired:?}"))
+        print_line(&format!("rolling upgrade {}: {} pages", VERSIONS.join(" to "), pages.len()))?;
+        print_line(&format!("  Prometheus saw {seen} peers offline; rules that fired: {fired:?}"))
     }
 
     async fn idle(&self) -> io::Result<()> {
@@ -190,7 +190,7 @@ impl Site {
         let used = cpu()?.iter().zip(before).map(|(after, before)| after - before).fold(0.0, f64::max);
         let resident = self.sidecars.values().filter_map(Sidecar::resident).max().unwrap_or(0);
         let (share, megabytes) = (100.0 * used / IDLE.as_secs_f64(), resident as f64 / 1e6);
-        say(&format!("idle, the dearest sidecar: {share:.2} % of a core, {megabytes:.1} MB"))
+        print_line(&format!("idle, the dearest sidecar: {share:.2} % of a core, {megabytes:.1} MB"))
     }
 
     async fn crash(&mut self) -> io::Result<()> {
@@ -201,7 +201,9 @@ impl Site {
         self.sidecars.remove(&victim);
         self.cluster.kill(&victim)?;
         let took = self.pager.paged(&victim, killed).await?;
-        say(&format!("kill -9 of the active watcher and its server during a stop: paged after {took:.1?}"))?;
+        print_line(&format!(
+            "kill -9 of the active watcher and its server during a stop: paged after {took:.1?}"
+        ))?;
         self.restart(&victim).await?;
         self.restart("s1").await?;
         self.well().await?;
@@ -214,13 +216,13 @@ impl Site {
         let stopped = Instant::now();
         self.announce_stop(&name)?;
         sleep(self.grace + SETTLE + GROUP_INTERVAL).await;
-        say(&format!("a server that stays away, with a grace of {:?}:", self.grace))?;
+        print_line(&format!("a server that stays away, with a grace of {:?}:", self.grace))?;
         for (source, label) in [("forward", "peer"), ("Prometheus", "name")] {
             let mut pages = self.pager.pages().into_iter();
             let page = pages.find(|page| page.at > stopped && page.labels[label] == name);
             let when =
                 page.map_or_else(|| "never".to_owned(), |page| format!("after {:.1?}", page.at - stopped));
-            say(&format!("  paged by {source} {when}"))?;
+            print_line(&format!("  paged by {source} {when}"))?;
         }
         self.restart(&name).await?;
         self.well().await
@@ -242,7 +244,7 @@ impl Site {
             events.filter(|event| event.state == State::Firing).map(|event| &event.incident).collect();
         let is_once = |id: &String| listed.iter().filter(|one| one["incident"] == *id).count() == 1;
         let once = fired.iter().filter(|id| is_once(id)).count();
-        say(&format!(
+        print_line(&format!(
             "history after every watcher was killed: {once} of the {} incidents that a subscriber saw are \
              listed once, {} in all",
             fired.len(),

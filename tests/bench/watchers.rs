@@ -14,7 +14,7 @@ use tokio::time::timeout_at;
 
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::{Cluster, Layout};
-use crate::figures::{progress, say};
+use crate::figures::{print_line, progress};
 use crate::tools;
 
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -27,17 +27,17 @@ const PING_STATSZ: &str = "$SYS.REQ.SERVER.PING.STATSZ";
 /// Measures each of these numbers of watchers, one after the other.
 pub(crate) async fn run(counts: &[usize]) -> io::Result<()> {
     let metawatch = tools::metawatch()?;
-    say(&format!(
+    print_line(&format!(
         "watchers on three servers, --interval {} s, for {} s each",
         INTERVAL.as_secs(),
         LASTS.as_secs()
     ))?;
-    say(
+    print_line(
         "| watchers | messages/s of all servers | JSZ requests an interval | CPU of a server | CPU of a watcher | active watchers | heartbeats an interval | counted | incidents of one kill -9 |",
     )?;
-    say("|---|---|---|---|---|---|---|---|---|")?;
+    print_line("|---|---|---|---|---|---|---|---|---|")?;
     for count in counts {
-        say(&measure(&metawatch, *count).await?)?;
+        print_line(&measure(&metawatch, *count).await?)?;
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 //! `tests/data/cases/README.md` explains the files. `CASE=name cargo test --test metawatch cases` runs only the
 //! cases whose names contain `name`, and shows their events.
 
-mod answers;
+mod expectations;
 
 use std::path::Path;
 use std::sync::{LazyLock, OnceLock};
@@ -15,15 +15,15 @@ use serde_json::Value;
 
 use crate::cli::run;
 use crate::core::scenarios::Played;
-use crate::support::{files, one_in, path, say};
-use answers::{Answer, ReportedEvent};
+use crate::support::{files, one_in, path, print_line};
+use expectations::{Expectation, ReportedEvent};
 
-pub(crate) use answers::Observation;
+pub(crate) use expectations::Observation;
 
 /// A case, and the events that metawatch publishes for it.
 pub(crate) struct Case {
     pub(crate) name: String,
-    answer: Answer,
+    expectation: Expectation,
     /// The input of `check --from`.
     pub(crate) input: String,
     pub(crate) reported: Vec<ReportedEvent>,
@@ -47,16 +47,16 @@ pub(crate) fn all() -> &'static [Case] {
 fn play_all() -> Vec<Case> {
     let table = std::fs::read_to_string(path("cases/answers.txt")).expect("the table of answers");
     let only = std::env::var("CASE").unwrap_or_default();
-    let table = answers::table(&table).into_iter().filter(|(file, _)| file.contains(&only));
+    let table = expectations::table(&table).into_iter().filter(|(file, _)| file.contains(&only));
     let scenarios = files("cases", ".scenario");
     let scenarios = scenarios.iter().filter(|file| file.to_string_lossy().contains(&only));
     let step = if only.is_empty() { 10 } else { 1 };
-    let of_recordings = one_in(step, table).map(|(file, answer)| recorded(file, answer));
+    let of_recordings = one_in(step, table).map(|(file, expectation)| recorded(file, expectation));
     of_recordings.chain(one_in(step, scenarios).map(|file| scenario(file))).collect()
 }
 
 /// Returns the case of a recording, or of replies without a recording.
-fn recorded(name: String, answer: Answer) -> Case {
+fn recorded(name: String, expectation: Expectation) -> Case {
     let file = path(&format!("cases/{name}"));
     let input = if name.ends_with(".gz") {
         String::from_utf8(crate::core::recordings::read(&file)).expect("UTF-8")
@@ -64,7 +64,7 @@ fn recorded(name: String, answer: Answer) -> Case {
         std::fs::read_to_string(&file).expect("replies")
     };
     let reported = reported(&input);
-    Case { name, answer, input, reported, observation: OnceLock::new() }
+    Case { name, expectation, input, reported, observation: OnceLock::new() }
 }
 
 /// Returns the events that `replay` publishes for a recording. Replies without a recording have none.
@@ -78,8 +78,12 @@ fn reported(input: &str) -> Vec<ReportedEvent> {
         let event: AlertEvent = serde_json::from_value(line["event"].clone()).expect("an event");
         let at = parse_wall_ns(&event.timestamp).expect("a time");
         let begin = *first.get_or_insert(begin.unwrap_or(at));
-        let in_full = crate::support::in_full(&line["event"]);
-        ReportedEvent::new(Duration::from_nanos(u64::try_from(at - begin).unwrap_or(0)), event, in_full)
+        let with_full_summary = crate::support::with_full_summary(&line["event"]);
+        ReportedEvent::new(
+            Duration::from_nanos(u64::try_from(at - begin).unwrap_or(0)),
+            event,
+            with_full_summary,
+        )
     };
     events.out.lines().map(reported).collect()
 }
@@ -91,38 +95,39 @@ fn scenario(file: &Path) -> Case {
     let begin = crate::core::scenarios::BEGIN_NS;
     let reported = |outgoing: metawatch::event::Outgoing| {
         let at = parse_wall_ns(&outgoing.event.timestamp).expect("a time");
-        let in_full = crate::support::in_full(outgoing.document());
+        let with_full_summary = crate::support::with_full_summary(outgoing.document());
         ReportedEvent::new(
             Duration::from_nanos(u64::try_from(at - begin).unwrap_or(0)),
             outgoing.event,
-            in_full,
+            with_full_summary,
         )
     };
     let name = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
-    let answer = answers::of_scenario(&text);
+    let expectation = expectations::of_scenario(&text);
     let reported = events.into_iter().map(reported).collect();
-    Case { name, answer, input: recording, reported, observation: OnceLock::new() }
+    Case { name, expectation, input: recording, reported, observation: OnceLock::new() }
 }
 
 #[test]
-fn every_case_gets_the_answer_of_an_expert() {
+fn all_cases_match_expected_results() {
     let show = std::env::var_os("CASE").is_some();
     let nothing = Observation::default();
     let mut wrong = Vec::new();
     for case in all() {
-        let observation = if show || case.answer.looks() { case.observation() } else { &nothing };
+        let observation =
+            if show || case.expectation.needs_reports() { case.observation() } else { &nothing };
         if show {
             let reported = case
                 .reported
                 .iter()
                 .map(|reported| format!("{:6.1} s  {}\n", reported.at.as_secs_f64(), reported.text));
             let reported: String = reported.collect();
-            say(&format!(
+            print_line(&format!(
                 "{}\n{reported}check: {}\nview: {}",
                 case.name, observation.check, observation.view
             ));
         }
-        let failed = case.answer.wrong(&case.reported, observation);
+        let failed = case.expectation.wrong(&case.reported, observation);
         if !failed.is_empty() {
             wrong.push(format!("{}\n    {}", case.name, failed.join("\n    ")));
         }

@@ -50,7 +50,7 @@ fn closed_port() -> String {
 }
 
 #[test]
-fn metawatch_accepts_the_commands_that_it_suggests() {
+fn suggested_metawatch_commands_parse() {
     let (commands, server) = (suggested(), closed_port());
     assert!(
         commands.contains("metawatch ok-to-stop --any") && commands.contains("metawatch explain restart")
@@ -64,14 +64,15 @@ fn metawatch_accepts_the_commands_that_it_suggests() {
             &["--server", &server, "--prefix", "p", "--inbox-prefix", "_I"]
         };
         let output = metawatch(&words).args(flags).output().unwrap();
-        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        let has_run = if is_offline { output.status.success() } else { said.contains("connection refused") };
-        assert!(has_run, "metawatch {command}: {said}");
+        let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        let has_run =
+            if is_offline { output.status.success() } else { printed.contains("connection refused") };
+        assert!(has_run, "metawatch {command}: {printed}");
     }
 }
 
 #[test]
-fn the_nats_cli_accepts_the_commands_that_metawatch_suggests() {
+fn suggested_nats_commands_parse() {
     if Command::new("nats").arg("--version").output().is_err() {
         return skipped("the suggested commands, because the nats CLI is not installed");
     }
@@ -80,7 +81,7 @@ fn the_nats_cli_accepts_the_commands_that_metawatch_suggests() {
     for command in commands.iter().filter_map(|command| command.strip_prefix("nats ")) {
         let mut shell = Command::new("sh");
         shell.args(["-c", &format!("nats --server {server} {command}")]).env("XDG_CONFIG_HOME", home.path());
-        let said = String::from_utf8_lossy(&shell.output().unwrap().stderr).into_owned();
-        assert!(said.contains("no servers available"), "nats {command}: {said}");
+        let printed = String::from_utf8_lossy(&shell.output().unwrap().stderr).into_owned();
+        assert!(printed.contains("no servers available"), "nats {command}: {printed}");
     }
 }

@@ -1,10 +1,10 @@
 //! Searches all output for statements that cannot both be true: events and reports of `check` and `view`, for
 //! all scenarios, recordings and cases.
 
-mod answer;
 mod everywhere;
 mod rules;
 mod samples;
+mod statement;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,14 +12,14 @@ use metawatch::event::AlertEvent;
 use metawatch::stamp::parse_wall_ns;
 use serde_json::Value;
 
-use answer::Answer;
+use statement::Statement;
 
 /// The true state in the epoch that an answer is about, taken from the replies themselves. Answers can also
 /// be checked without it, but then fewer contradictions are found.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Truth {
     /// The enabled members that answered, by domain and name.
-    answered: BTreeSet<(String, String)>,
+    responded: BTreeSet<(String, String)>,
     /// The cluster of each server that has answered so far.
     clusters: BTreeMap<(String, String), String>,
     /// Periods (from, to) of more than 3 intervals in which no server answered.
@@ -28,14 +28,15 @@ pub(crate) struct Truth {
 
 /// Returns how an event contradicts itself or the truth; empty if it does not.
 pub(crate) fn contradictions(event: &AlertEvent, truth: Option<&Truth>) -> Vec<String> {
-    rules::all(&Answer::of_event(event), truth)
+    rules::all(&Statement::of_event(event), truth)
 }
 
 /// Does the same for a report of `check --format json`, for each finding and for all of them together.
 pub(crate) fn contradictions_of_report(report: &Value, truth: Option<&Truth>) -> Vec<String> {
-    let answers = Answer::of_report(report);
-    let mut found: Vec<String> = answers.iter().flat_map(|answer| rules::all(answer, truth)).collect();
-    found.extend(rules::together(report, &answers));
+    let statements = Statement::of_report(report);
+    let mut found: Vec<String> =
+        statements.iter().flat_map(|statement| rules::all(statement, truth)).collect();
+    found.extend(rules::across_findings(report, &statements));
     found
 }
 
@@ -49,13 +50,13 @@ fn truths(recording: &str) -> Vec<(i64, Truth)> {
     for epoch in &epochs {
         let Some(opened) = epoch["opened"].as_str().and_then(parse_wall_ns) else { continue };
         let replies: Vec<&Value> = epoch["replies"].as_array().into_iter().flatten().collect();
-        truth.answered.clear();
+        truth.responded.clear();
         for reply in &replies {
             let text = |key: &str| reply["server"][key].as_str().unwrap_or_default().to_owned();
             let key = (text("domain"), text("name"));
             // A server outside the groups may have the same name as a member.
             if reply["data"]["meta_cluster"].is_object() {
-                truth.answered.insert(key.clone());
+                truth.responded.insert(key.clone());
                 truth.clusters.insert(key, text("cluster"));
             } else {
                 truth.clusters.entry(key).or_insert_with(|| text("cluster"));

@@ -9,7 +9,7 @@ use metawatch::shell::demo::binary::nats_server;
 use regex::Regex;
 
 use crate::cluster::tested_version;
-use crate::support::{say, skipped};
+use crate::support::{print_line, skipped};
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -36,9 +36,9 @@ fn metawatch(arguments: &[&str]) -> String {
 }
 
 /// Returns all files in a folder and its subfolders.
-fn files(folder: &Path) -> Vec<PathBuf> {
+fn files(dir: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
-    for entry in fs::read_dir(folder).unwrap() {
+    for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() { found.extend(files(&path)) } else { found.push(path) }
     }
@@ -46,7 +46,7 @@ fn files(folder: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
-fn every_variable_in_a_shipped_file_is_one_that_metawatch_reads() {
+fn shipped_env_variables_exist() {
     let help: String = [["run", "--help"], ["check", "--help"], ["forward", "--help"], ["-q", "--help"]]
         .iter()
         .map(|words| metawatch(words))
@@ -74,7 +74,7 @@ fn subjects(text: &str, from: &str, to: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn the_rights_are_the_same_for_servers_charts_and_nsc() {
+fn permissions_match_in_conf_helm_and_nsc() {
     let conf = shipped("user.conf");
     let publish = subjects(&conf, "publish: [", "]");
     let subscribe = subjects(&conf, "subscribe: [", "]");
@@ -88,7 +88,7 @@ fn the_rights_are_the_same_for_servers_charts_and_nsc() {
 }
 
 #[test]
-fn pager_user_has_the_same_permissions_in_the_server_config_and_in_nsc() {
+fn pager_permissions_match_in_conf_and_nsc() {
     let guide = shipped("../../docs/consumers.md");
     let publish = subjects(&guide, "publish: [", "]");
     assert!(publish.contains("metawatch.alerts"));
@@ -97,7 +97,7 @@ fn pager_user_has_the_same_permissions_in_the_server_config_and_in_nsc() {
 }
 
 #[test]
-fn the_units_are_hardened_and_run_what_the_install_command_puts_there() {
+fn systemd_units_valid_and_hardened() {
     let readme = shipped("../../docs/install.md");
     assert!(readme.contains(" /usr/local/bin/"), "the program is installed there");
     let hardening = |unit: &str| shipped(unit).split("# It needs the network").nth(1).map(str::to_owned);
@@ -122,37 +122,37 @@ fn the_units_are_hardened_and_run_what_the_install_command_puts_there() {
         let mut security = Command::new("systemd-analyze");
         security.args(["security", "--offline=yes"]).arg(&unit);
         if let Some(output) = output(&mut security, "how exposed the unit is") {
-            let said = String::from_utf8_lossy(&output.stdout);
+            let printed = String::from_utf8_lossy(&output.stdout);
             let level: f64 =
-                level.captures(&said).unwrap_or_else(|| panic!("{output:?}"))[1].parse().unwrap();
-            say(&format!("systemd-analyze security {name}: {level}"));
-            assert!(level <= 2.5, "{said}");
+                level.captures(&printed).unwrap_or_else(|| panic!("{output:?}"))[1].parse().unwrap();
+            print_line(&format!("systemd-analyze security {name}: {level}"));
+            assert!(level <= 2.5, "{printed}");
         }
         let mut verify = Command::new("systemd-analyze");
         verify.arg("verify").arg(&unit);
         if let Some(output) = output(&mut verify, "whether the unit is understood") {
-            let said = String::from_utf8_lossy(&output.stderr);
+            let printed = String::from_utf8_lossy(&output.stderr);
             let words = ["Unknown", "ignoring", "Failed to parse"];
             // The output also covers other units of this host.
-            let own: Vec<&str> = said.lines().filter(|line| line.contains(name)).collect();
-            assert!(!own.iter().any(|line| words.iter().any(|word| line.contains(word))), "{said}");
+            let own: Vec<&str> = printed.lines().filter(|line| line.contains(name)).collect();
+            assert!(!own.iter().any(|line| words.iter().any(|word| line.contains(word))), "{printed}");
         }
     }
 }
 
 #[test]
-fn the_files_for_compose_and_kubernetes_are_understood() {
+fn compose_and_kubernetes_files_valid() {
     let script = root().join("tests/cli/deploy/files.py");
     let mut python = Command::new("python3");
     python.arg(&script).arg(root().join("examples/deploy"));
     let output = output(&mut python, "the files for compose and Kubernetes");
     let output = output.expect("python3 is needed by other tests, too");
-    say(String::from_utf8_lossy(&output.stdout).trim_end());
+    print_line(String::from_utf8_lossy(&output.stdout).trim_end());
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
 #[test]
-fn the_files_beside_the_compose_file_are_understood_by_what_reads_them() {
+fn compose_service_configs_valid() {
     let compose = root().join("examples/deploy/compose");
     let mut server = Command::new(nats_server(tested_version().as_deref()).unwrap());
     server.arg("-t").arg("-c").arg(compose.join("nats.conf"));
@@ -174,7 +174,7 @@ fn the_files_beside_the_compose_file_are_understood_by_what_reads_them() {
 }
 
 #[test]
-fn the_crate_lists_its_lock_file_build_script_and_page() {
+fn crate_package_has_required_files() {
     let mut cargo = Command::new(env!("CARGO"));
     cargo.args(["package", "--list", "--locked", "--offline", "--allow-dirty"]).current_dir(root());
     let output = cargo.output().unwrap();
@@ -186,7 +186,7 @@ fn the_crate_lists_its_lock_file_build_script_and_page() {
 }
 
 #[test]
-fn the_values_only_add_to_a_release_of_the_chart() {
+fn helm_values_only_add_to_chart() {
     let Some(chart) = std::env::var_os("METAWATCH_NATS_CHART") else {
         return skipped("the NATS chart with the values, because METAWATCH_NATS_CHART names no chart");
     };
@@ -198,7 +198,7 @@ fn the_values_only_add_to_a_release_of_the_chart() {
 }
 
 #[test]
-fn the_route_pages_for_every_critical_alert_of_ours_and_for_nothing_else() {
+fn alertmanager_routes_to_right_receiver() {
     let rules = shipped("metawatch.rules.yml");
     let of_rules = rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: "));
     let checks = metawatch::check::CHECKS.iter();
@@ -225,7 +225,7 @@ fn the_route_pages_for_every_critical_alert_of_ours_and_for_nothing_else() {
 /// A member of a cluster notifies of the alerts as they were before its wait. If the first member has sent an end
 /// meanwhile, that is a new page. `bench alertmanagers` counts the pages of a real cluster.
 #[test]
-fn the_route_outwaits_the_third_alertmanager_of_a_cluster() {
+fn group_interval_exceeds_alertmanager_peer_wait() {
     let mut alertmanager = Command::new("prometheus-alertmanager");
     let Some(help) = output(alertmanager.arg("--help"), "the times of the route") else { return };
     let help = String::from_utf8([help.stdout, help.stderr].concat()).unwrap();
@@ -240,7 +240,7 @@ fn the_route_outwaits_the_third_alertmanager_of_a_cluster() {
 
 /// In the group of its first page, it would wait for `group_interval`, and ignore `group_wait`.
 #[test]
-fn the_route_gives_a_fault_that_returns_a_new_group() {
+fn alertmanager_groups_by_flap_count() {
     let route = shipped("alertmanager.yml");
     let (for_pager, _) = route.split_once("receiver: notice").unwrap();
     let groups: Vec<&str> = for_pager.lines().filter(|line| line.contains("group_by:")).collect();
@@ -249,7 +249,7 @@ fn the_route_gives_a_fault_that_returns_a_new_group() {
 
 /// Prometheus repeats an end for 15 minutes. In the same group, a forwarder's next page would wait behind it.
 #[test]
-fn the_route_keeps_forwarders_and_rules_in_separate_groups() {
+fn alertmanager_groups_by_alertname() {
     let route = shipped("alertmanager.yml");
     let (for_pager, _) = route.split_once("receiver: notice").unwrap();
     let groups: Vec<&str> = for_pager.lines().filter(|line| line.contains("group_by:")).collect();
@@ -258,7 +258,7 @@ fn the_route_keeps_forwarders_and_rules_in_separate_groups() {
 
 /// After a silenced end, the next crash pages only with the repetition.
 #[test]
-fn the_route_repeats_a_page_as_soon_as_the_manual_says() {
+fn repeat_interval_matches_manual() {
     let route = shipped("alertmanager.yml");
     let setting = Regex::new(r"repeat_interval: (\w+)").unwrap().captures(&route).unwrap();
     let minutes = humantime::parse_duration(&setting[1]).unwrap().as_secs() / 60;
@@ -269,7 +269,7 @@ fn the_route_repeats_a_page_as_soon_as_the_manual_says() {
 }
 
 #[test]
-fn compose_and_the_manual_drop_only_the_rules_that_repeat_a_forwarder() {
+fn relabel_drops_only_forwarded_alerts() {
     let prometheus = shipped("compose/prometheus.yml");
     let line = prometheus.lines().find(|line| line.contains("action: drop")).unwrap();
     let manual = shipped("../../docs/metrics.md");
@@ -290,7 +290,7 @@ fn compose_and_the_manual_drop_only_the_rules_that_repeat_a_forwarder() {
 
 /// A name that works unchanged would be shared by all systems, and each would end the pages of the others.
 #[test]
-fn the_kubernetes_files_ask_for_the_name_of_the_system() {
+fn kubernetes_files_require_system_name() {
     let variable = Regex::new(r#"METAWATCH_SYSTEM(?:, value)?: "(.*)""#).unwrap();
     let name = |file: &str| variable.captures(&shipped(file)).unwrap()[1].to_owned();
     assert_eq!(name("kubernetes/nats-values.yaml"), "");
@@ -299,11 +299,11 @@ fn the_kubernetes_files_ask_for_the_name_of_the_system() {
 }
 
 #[test]
-fn the_program_holds_every_shipped_file() {
+fn example_prints_every_shipped_file() {
     let list = metawatch(&["example"]);
-    for folder in ["examples/deploy", "examples/consumers"].map(|folder| root().join(folder)) {
-        for file in files(&folder) {
-            let name = file.strip_prefix(&folder).unwrap().to_str().unwrap();
+    for dir in ["examples/deploy", "examples/consumers"].map(|dir| root().join(dir)) {
+        for file in files(&dir) {
+            let name = file.strip_prefix(&dir).unwrap().to_str().unwrap();
             assert!(list.contains(&format!("{name} ")), "add {name} to src/shell/commands/example.rs");
             assert_eq!(metawatch(&["example", name]), fs::read_to_string(&file).unwrap());
         }
@@ -314,7 +314,7 @@ fn the_program_holds_every_shipped_file() {
 }
 
 #[test]
-fn nothing_that_the_program_prints_points_into_the_repository() {
+fn output_has_no_repository_paths() {
     let path = Regex::new(r"examples/\w|docs/[\w/-]+\.md|README").unwrap();
     let example = Regex::new(r"metawatch example ([\w/-]+\.[\w.]*\w)").unwrap();
     let read = |file: &PathBuf| fs::read_to_string(file).unwrap_or_default();

@@ -17,9 +17,9 @@ fn events(out: &str) -> Vec<Value> {
 }
 
 #[test]
-fn a_replay_prints_what_would_have_been_published() {
-    let said = check(&["replay", "-"], &timeline(), 0, &[], &["15 polls, 0 unreadable lines, 2 events"]);
-    let events = events(&said.out);
+fn replay_prints_events() {
+    let output = check(&["replay", "-"], &timeline(), 0, &[], &["15 polls, 0 unreadable lines, 2 events"]);
+    let events = events(&output.out);
     let subjects: Vec<&str> = events.iter().filter_map(|event| event["subject"].as_str()).collect();
     assert_eq!(
         subjects,
@@ -31,11 +31,11 @@ fn a_replay_prints_what_would_have_been_published() {
         assert_eq!(event["event"]["monitor"]["instance"], "replay");
     }
     let again = check(&["replay", "-"], &timeline(), 0, &[], &[]);
-    assert_eq!(said.out, again.out, "the same in, the same out");
+    assert_eq!(output.out, again.out, "the same in, the same out");
 }
 
 #[test]
-fn the_flags_of_run_change_a_replay() {
+fn replay_honors_run_flags() {
     let text = check(&["replay", "-", "--format", "text"], &timeline(), 0, &[], &[]);
     let words: Vec<Vec<&str>> =
         text.out.lines().map(|line| line.split_whitespace().take(6).collect()).collect();
@@ -53,13 +53,13 @@ fn the_flags_of_run_change_a_replay() {
             arguments.truncate(2);
         }
         arguments.extend(flags);
-        let said = check(&arguments, &timeline(), 0, &[words], &[]);
-        assert_eq!(said.out.lines().count(), count, "{flags:?}: {said:?}");
+        let output = check(&arguments, &timeline(), 0, &[words], &[]);
+        assert_eq!(output.out.lines().count(), count, "{flags:?}: {output:?}");
     }
 }
 
 #[test]
-fn lines_that_cannot_be_read_are_named_and_the_rest_goes_on() {
+fn unreadable_lines_reported_and_skipped() {
     let mut input = String::from("\n{\"v\":1,\"replies\":[\n\u{1b}[31mnonsense\n[]\n");
     input.push_str(&timeline());
     input.push_str("{\"v\":1,\"epoch\":99,\"opened\":\"2026-");
@@ -74,9 +74,9 @@ fn lines_that_cannot_be_read_are_named_and_the_rest_goes_on() {
     check(&["check", "--from", "-"], &input, 0, &["OK metawatch", "from line 20 on, is cut off"], &names);
     let flood = format!("{}{}", "nonsense\n".repeat(2_000), timeline());
     for arguments in [&["replay", "-"][..], &["check", "--from", "-"]] {
-        let said =
+        let output =
             check(arguments, &flood, 0, &[], &["line 1:", "stdin, 1995 more lines that cannot be read"]);
-        assert!(said.err.lines().count() < 10, "{said:?}");
+        assert!(output.err.lines().count() < 10, "{output:?}");
     }
     check(
         &["replay", "-"],
@@ -93,7 +93,7 @@ fn lines_that_cannot_be_read_are_named_and_the_rest_goes_on() {
 }
 
 /// Runs a command with input that need not be text.
-fn feed(arguments: &[&str], input: &[u8]) -> super::Said {
+fn feed(arguments: &[&str], input: &[u8]) -> super::CommandOutput {
     let home = tempfile::tempdir().expect("a directory");
     let path = home.path().join("input");
     std::fs::write(&path, input).expect("a file");
@@ -109,7 +109,7 @@ fn gzip(text: &str) -> Vec<u8> {
 }
 
 #[test]
-fn what_is_packed_with_gzip_is_read_as_it_is() {
+fn reads_gzip_input() {
     let home = tempfile::tempdir().expect("a directory");
     let path = home.path().join("recording.ndjson.gz");
     let timeline_text = timeline();
@@ -119,8 +119,8 @@ fn what_is_packed_with_gzip_is_read_as_it_is() {
     std::fs::write(&path, &packed).expect("a file");
     let path = path.to_str().expect("UTF-8");
     let plain = check(&["replay", "-"], &timeline(), 0, &[], &[]);
-    let said = check(&["replay", path], "", 0, &[], &["15 polls, 0 unreadable lines, 2 events"]);
-    assert_eq!(said.out, plain.out);
+    let output = check(&["replay", path], "", 0, &[], &["15 polls, 0 unreadable lines, 2 events"]);
+    assert_eq!(output.out, plain.out);
     for arguments in [["check", "--from"], ["view", "--from"]] {
         let [plain, named, piped] = [
             super::run(&[arguments[0], arguments[1], "-"], &timeline()),
@@ -130,12 +130,12 @@ fn what_is_packed_with_gzip_is_read_as_it_is() {
         assert_eq!((named.code, &named.out), (plain.code, &plain.out), "{arguments:?}: {named:?}");
         assert_eq!((piped.code, &piped.out), (plain.code, &plain.out), "{arguments:?}: {piped:?}");
     }
-    let said = feed(&["replay", "-"], &packed);
-    assert_eq!(said.out, plain.out, "{said:?}");
+    let output = feed(&["replay", "-"], &packed);
+    assert_eq!(output.out, plain.out, "{output:?}");
 }
 
 #[test]
-fn what_is_packed_otherwise_or_damaged_is_named_with_what_to_do() {
+fn unsupported_or_corrupt_compression() {
     let whole = gzip(&timeline());
     let damaged = [&whole[..10], &[0xff; 40][..]].concat();
     let cases: [(&[u8], &str, &str); 5] = [
@@ -147,23 +147,24 @@ fn what_is_packed_otherwise_or_damaged_is_named_with_what_to_do() {
     ];
     for (input, words, hint) in cases {
         for (arguments, code) in [(&["replay", "-"][..], 1), (&["check", "--from", "-"], 3)] {
-            let said = feed(arguments, input);
-            assert_eq!(said.code, Some(code), "{words}: {said:?}");
-            assert!(said.err.contains(words) && said.err.contains(hint), "{words}: {said:?}");
+            let output = feed(arguments, input);
+            assert_eq!(output.code, Some(code), "{words}: {output:?}");
+            assert!(output.err.contains(words) && output.err.contains(hint), "{words}: {output:?}");
         }
     }
 }
 
 #[test]
-fn each_kind_of_bad_line_is_told_a_handful_of_times() {
+fn bad_line_warnings_are_capped() {
     let long = "nonsense\n[1]\n".repeat(50);
-    let said = check(&["check", "--from", "-"], &(long + &timeline()), 0, &["OK metawatch"], &["more lines"]);
-    assert!((6..=12).contains(&said.err.lines().count()), "{said:?}");
+    let output =
+        check(&["check", "--from", "-"], &(long + &timeline()), 0, &["OK metawatch"], &["more lines"]);
+    assert!((6..=12).contains(&output.err.lines().count()), "{output:?}");
 }
 
 #[cfg(unix)]
 #[test]
-fn a_recording_is_its_owners_alone_and_never_written_through_a_link() {
+fn recording_is_private_and_rejects_symlinks() {
     use std::os::unix::fs::PermissionsExt;
     let home = tempfile::tempdir().expect("a directory");
     let at = |name: &str| home.path().join(name).to_str().expect("UTF-8").to_owned();
@@ -190,15 +191,15 @@ fn a_recording_is_its_owners_alone_and_never_written_through_a_link() {
 }
 
 #[test]
-fn bare_replies_are_one_epoch_however_they_are_written() {
+fn raw_replies_form_one_epoch() {
     let [first, rest @ ..] = &healthy()[..] else { panic!("three replies") };
     let pretty = serde_json::to_string_pretty(first).expect("JSON");
     let concatenated: String = rest.iter().map(Value::to_string).collect();
     for input in [lines(&healthy()), format!("{pretty}{concatenated}"), format!("{concatenated}\n\n{pretty}")]
     {
-        let said = check(&["view", "--from", "-"], &input, 0, &["3 of 3 servers responded"], &[]);
+        let output = check(&["view", "--from", "-"], &input, 0, &["3 of 3 servers responded"], &[]);
         // The replies' own times give the time of the epoch.
-        assert!(said.out.contains("at 2026-11-22T20:43:42.300Z"), "{said:?}");
+        assert!(output.out.contains("at 2026-11-22T20:43:42.300Z"), "{output:?}");
     }
 }
 
@@ -209,7 +210,7 @@ fn utf16(text: &str) -> Vec<u8> {
 }
 
 #[test]
-fn replies_are_read_as_people_save_them() {
+fn replies_in_other_encodings_and_layouts() {
     let replies = one_offline("s3");
     let plain = check(&["check", "--from", "-"], &lines(&replies), 2, &["s3 is offline"], &[]);
     let list = serde_json::to_string_pretty(&replies).expect("JSON");
@@ -227,13 +228,13 @@ fn replies_are_read_as_people_save_them() {
         logged.into_bytes(),
         replies.iter().map(traced).collect::<String>().into_bytes(),
     ] {
-        let said = feed(&["check", "--from", "-"], &input);
-        assert_eq!((said.code, &said.out, &said.err), (plain.code, &plain.out, &plain.err));
+        let output = feed(&["check", "--from", "-"], &input);
+        assert_eq!((output.code, &output.out, &output.err), (plain.code, &plain.out, &plain.err));
     }
 }
 
 #[test]
-fn a_recording_is_read_as_people_save_it() {
+fn recording_in_other_encodings_and_layouts() {
     let plain = check(&["replay", "-"], &timeline(), 0, &[], &[]);
     let epochs = events(&timeline());
     let pretty = |epoch: &Value| format!("{}\n", serde_json::to_string_pretty(epoch).expect("JSON"));
@@ -246,13 +247,13 @@ fn a_recording_is_read_as_people_save_it() {
         json!(epochs).to_string().into_bytes(),
         timeline().replace('\n', "").into_bytes(),
     ] {
-        let said = feed(&["replay", "-"], &input);
-        assert_eq!((said.code, &said.out, &said.err), (plain.code, &plain.out, &plain.err));
+        let output = feed(&["replay", "-"], &input);
+        assert_eq!((output.code, &output.out, &output.err), (plain.code, &plain.out, &plain.err));
     }
 }
 
 #[test]
-fn several_requests_in_one_file_are_several_epochs() {
+fn repeated_replies_split_into_epochs() {
     let later = |mut reply: Value| {
         reply["server"]["time"] = json!("2026-11-22T20:43:52.300Z");
         reply
@@ -266,7 +267,7 @@ fn several_requests_in_one_file_are_several_epochs() {
 }
 
 #[test]
-fn captures_and_files_are_read_too() {
+fn reads_capture_file() {
     let home = tempfile::tempdir().expect("a directory");
     let path = home.path().join("capture.json");
     let capture = json!({"scenario": "x", "connected_to": "s1", "replies": one_offline("s3")});
@@ -278,11 +279,11 @@ fn captures_and_files_are_read_too() {
 }
 
 #[test]
-fn a_directory_in_the_place_of_a_file_stays_where_it_is() {
+fn directory_as_output_path_is_rejected() {
     let home = tempfile::tempdir().expect("a directory");
-    let folder = home.path().join("folder");
-    std::fs::create_dir(&folder).expect("a directory");
-    let path = folder.to_str().expect("UTF-8");
+    let dir = home.path().join("folder");
+    std::fs::create_dir(&dir).expect("a directory");
+    let path = dir.to_str().expect("UTF-8");
     let run = ["run", "--server", "nats://127.0.0.1:1", "--state", path];
     check(&run, "", 1, &[], &[&format!("cannot use the state file {path}: it is a directory"), "hint: "]);
     let outfile = ["check", "--from", "-", "--outfile", path];
@@ -294,7 +295,7 @@ fn a_directory_in_the_place_of_a_file_stays_where_it_is() {
 }
 
 #[test]
-fn a_recording_says_how_far_apart_its_epochs_are_or_shows_it() {
+fn replay_reads_or_infers_interval() {
     // One epoch every 10 s. With the default interval of 2 s, each gap would be too long, and all time
     // measurements would start again.
     let silent = |second: u64| epoch(second, &healthy()[..2]);
@@ -307,21 +308,21 @@ fn a_recording_says_how_far_apart_its_epochs_are_or_shows_it() {
         &["s3 is unreachable from metawatch, but still in contact with the meta leader"],
         &[],
     );
-    let said = check(
+    let output = check(
         &["replay", "-", "--interval", "1s"],
         &slow,
         0,
         &[],
         &["6 polls, 0 unreadable lines, 0 events"],
     );
-    assert_eq!(said.out, "");
+    assert_eq!(output.out, "");
     let reported = slow.replacen("{", "{\"interval_ms\":1000,", 1);
     check(&["replay", "-"], &reported, 0, &[], &["6 polls, 0 unreadable lines, 0 events"]);
 }
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn a_reader_that_goes_away_ends_it_quietly() {
+fn closed_stdout_exits_quietly() {
     let home = tempfile::tempdir().expect("a directory");
     let path = home.path().join("long.ndjson");
     let long: String = (0..3_000)

@@ -4,16 +4,16 @@ mod agreement;
 
 use serde_json::{Value, json};
 
-use super::{check, healthy, lines, member, one_offline, row, server};
+use super::{check, healthy, lines, one_offline, peer_reply, row, server};
 
 fn json_of(text: &str) -> Value {
     serde_json::from_str(text).unwrap_or_else(|error| panic!("{error}: {text}"))
 }
 
 #[test]
-fn nagios_gives_one_line_with_performance_data_and_then_the_details() {
-    let said = check(&["check", "--from", "-"], &lines(&one_offline("s3")), 2, &[], &[]);
-    let first = said.out.lines().next().expect("a line");
+fn nagios_status_line_and_perfdata() {
+    let output = check(&["check", "--from", "-"], &lines(&one_offline("s3")), 2, &[], &[]);
+    let first = output.out.lines().next().expect("a line");
     let (words, data) = first.split_once(" | ").expect("performance data");
     assert!(
         words.ends_with("2 of 3 peers online, one more failure would take down the JetStream API"),
@@ -24,31 +24,31 @@ fn nagios_gives_one_line_with_performance_data_and_then_the_details() {
         "peers=3 online=2;;;0;3 quorum=2 failures_left=0 offline=1 suspected=0 silent=1 not_current=0 lag=0 servers=2;;;0;3 \
          elapsed=0.000s"
     );
-    assert_eq!(said.out.matches('|').count(), 1, "{said:?}");
-    assert!(said.out.contains("\n  because "), "{said:?}");
-    assert!(said.out.contains("nats server list\n"), "{said:?}");
+    assert_eq!(output.out.matches('|').count(), 1, "{output:?}");
+    assert!(output.out.contains("\n  because "), "{output:?}");
+    assert!(output.out.contains("nats server list\n"), "{output:?}");
 }
 
 #[test]
-fn performance_data_of_several_groups_carries_their_names() {
+fn nagios_perfdata_prefixed_by_group() {
     let mut replies = healthy();
     for mut reply in healthy() {
         reply["server"]["domain"] = json!("hub x");
         reply["server"]["id"] = json!(format!("H{}", reply["server"]["name"]));
         replies.push(reply);
     }
-    let said =
+    let output =
         check(&["check", "--from", "-"], &lines(&replies), 0, &["default: 3 of 3", "hub x: 3 of 3"], &[]);
     for label in [" default.peers=3 ", " hub_x.peers=3 "] {
-        assert!(said.out.contains(label), "{label:?}: {said:?}");
+        assert!(output.out.contains(label), "{label:?}: {output:?}");
     }
 }
 
 #[test]
-fn json_tells_the_verdict_its_reasons_and_the_numbers() {
+fn check_json_fields() {
     let arguments = ["check", "--from", "-", "--format", "json"];
-    let said = check(&arguments, &lines(&one_offline("s3")), 2, &[], &[]);
-    let reported = json_of(&said.out);
+    let output = check(&arguments, &lines(&one_offline("s3")), 2, &[], &[]);
+    let reported = json_of(&output.out);
     let expected = [
         ("/status", json!("CRITICAL")),
         ("/code", json!(2)),
@@ -71,21 +71,21 @@ fn json_tells_the_verdict_its_reasons_and_the_numbers() {
         reported["findings"][0]["cause"]["because"].is_array()
             && reported["findings"][0]["advice"].is_array()
     );
-    assert_eq!(said.out.lines().count(), 1, "one line where nobody watches");
+    assert_eq!(output.out.lines().count(), 1, "one line where nobody watches");
 }
 
 #[test]
-fn prometheus_keeps_its_series_and_never_repeats_one() {
+fn prometheus_series_stable_and_unique() {
     let arguments = ["check", "--from", "-", "--format", "prometheus"];
     let series = |replies: &[Value], code| {
-        let said = check(&arguments, &lines(replies), code, &[], &[]);
+        let output = check(&arguments, &lines(replies), code, &[], &[]);
         let samples: Vec<String> =
-            said.out.lines().filter(|line| !line.starts_with('#')).map(str::to_owned).collect();
+            output.out.lines().filter(|line| !line.starts_with('#')).map(str::to_owned).collect();
         for sample in &samples {
             let (name, value) = sample.rsplit_once(' ').expect("a value");
             assert!(value == "NaN" || value.parse::<f64>().is_ok(), "{sample}");
             let metric = name.split('{').next().expect("a name");
-            assert!(said.out.contains(&format!("# TYPE {metric} gauge\n")), "{sample}");
+            assert!(output.out.contains(&format!("# TYPE {metric} gauge\n")), "{sample}");
         }
         let names: Vec<String> = samples
             .iter()
@@ -96,46 +96,46 @@ fn prometheus_keeps_its_series_and_never_repeats_one() {
         unique.sort();
         unique.dedup();
         assert_eq!(unique.len(), names.len(), "{names:?}");
-        (said.out, names.into_iter().filter(|name| !name.contains("_info")).collect::<Vec<_>>())
+        (output.out, names.into_iter().filter(|name| !name.contains("_info")).collect::<Vec<_>>())
     };
-    let (well, names) = series(&healthy(), 0);
-    let (bad, same) = series(&one_offline("s3"), 2);
+    let (ok_text, names) = series(&healthy(), 0);
+    let (offline_text, same) = series(&one_offline("s3"), 2);
     assert_eq!(names, same);
     let peer = "metawatch_meta_peer_offline{domain=\"\",group=\"default\",peer=\"3ahZoO2Q\"}";
-    assert!(well.contains(&format!("{peer} 0\n")), "{well}");
-    assert!(bad.contains(&format!("{peer} 1\n")), "{bad}");
+    assert!(ok_text.contains(&format!("{peer} 0\n")), "{ok_text}");
+    assert!(offline_text.contains(&format!("{peer} 1\n")), "{offline_text}");
 }
 
 #[test]
-fn names_that_others_chose_do_nothing_to_a_terminal() {
+fn control_characters_in_names_are_escaped() {
     let hostile = "s3\u{1b}[31m\u{9b}31m\u{202e}|x\r\n\"=";
     let mut replies = one_offline(hostile);
     replies.push(json!({"server": server("lone\u{1b}]0;x\u{7}"), "data": {"config": {}}}));
     let input = lines(&replies);
     for format in ["nagios", "json", "prometheus", "text"] {
-        let said = check(&["check", "--from", "-", "--format", format], &input, 2, &[], &[]);
-        assert!(!said.out.contains('\u{202e}'), "{format}: {said:?}");
+        let output = check(&["check", "--from", "-", "--format", format], &input, 2, &[], &[]);
+        assert!(!output.out.contains('\u{202e}'), "{format}: {output:?}");
     }
     for format in ["table", "json"] {
-        let said = check(&["view", "--from", "-", "--format", format], &input, 0, &[], &[]);
-        assert!(!said.out.contains('\u{202e}'), "{format}: {said:?}");
+        let output = check(&["view", "--from", "-", "--format", format], &input, 0, &[], &[]);
+        assert!(!output.out.contains('\u{202e}'), "{format}: {output:?}");
         if format == "json" {
-            assert_eq!(json_of(&said.out)["groups"][0]["peers"][0]["name"], json!(hostile));
+            assert_eq!(json_of(&output.out)["groups"][0]["peers"][0]["name"], json!(hostile));
         }
     }
     let recording = super::epoch(0, &replies);
     for format in ["text", "json"] {
-        let said = check(&["replay", "-", "--format", format], &recording, 0, &["META_001"], &[]);
-        assert_eq!(said.out.lines().count(), 1, "{format}: {said:?}");
-        assert!(!said.out.contains('\u{202e}'), "{format}: {said:?}");
+        let output = check(&["replay", "-", "--format", format], &recording, 0, &["META_001"], &[]);
+        assert_eq!(output.out.lines().count(), 1, "{format}: {output:?}");
+        assert!(!output.out.contains('\u{202e}'), "{format}: {output:?}");
     }
 }
 
 #[test]
-fn the_table_shows_groups_peers_outsiders_and_trouble() {
+fn view_table_contents() {
     let disagreeing = row("s3", json!({"offline": true}));
     let mut replies = healthy();
-    replies[1] = member("s2", Some("s1"), 3, &[row("s1", json!({})), disagreeing]);
+    replies[1] = peer_reply("s2", Some("s1"), 3, &[row("s1", json!({})), disagreeing]);
     replies.push(json!({"server": server("lone"), "data": {"config": {}}}));
     replies.push(json!({"server": server("odd"), "error": {"code": 400, "description": "bad payload"}}));
     let words = [
@@ -152,9 +152,9 @@ fn the_table_shows_groups_peers_outsiders_and_trouble() {
 }
 
 #[test]
-fn the_view_as_json_is_the_documented_one() {
-    let said = check(&["view", "--from", "-", "--format", "json"], &lines(&one_offline("s3")), 0, &[], &[]);
-    let view = json_of(&said.out);
+fn view_json_fields() {
+    let output = check(&["view", "--from", "-", "--format", "json"], &lines(&one_offline("s3")), 0, &[], &[]);
+    let view = json_of(&output.out);
     let peers = view["groups"][0]["peers"].as_array().expect("peers");
     let s3 = peers.iter().find(|peer| peer["id"] == "3ahZoO2Q").expect("s3");
     for (key, value) in [
@@ -172,11 +172,11 @@ fn the_view_as_json_is_the_documented_one() {
 }
 
 #[test]
-fn colours_come_when_they_are_asked_for_and_never_into_a_pipe() {
+fn no_color_in_pipe_unless_forced() {
     let input = lines(&one_offline("s3"));
     check(&["check", "--from", "-", "--format", "text"], &input, 2, &["CRITICAL  s3 is offline"], &[]);
-    let said = super::run(&["check", "--from", "-", "--format", "text", "--color", "always"], &input);
-    assert!(said.out.starts_with("\u{1b}[1;31mCRITICAL\u{1b}[0m"), "{said:?}");
+    let output = super::run(&["check", "--from", "-", "--format", "text", "--color", "always"], &input);
+    assert!(output.out.starts_with("\u{1b}[1;31mCRITICAL\u{1b}[0m"), "{output:?}");
 }
 
 #[test]
@@ -185,9 +185,9 @@ fn pasted_report_has_no_response_counts() {
     for (command, format) in [("check", "text"), ("view", "table")] {
         let args = [command, "--format", format, "--from", "-"];
         check(&args, &lines(&healthy()), 0, &["3 of 3 servers responded"], &[]);
-        let said = check(&args, &paste, 0, &["3 of 3 peers online"], &[]);
+        let output = check(&args, &paste, 0, &["3 of 3 peers online"], &[]);
         for count in ["servers responded", "1 of 3", "no reply"] {
-            assert!(!said.out.contains(count), "{said:?}");
+            assert!(!output.out.contains(count), "{output:?}");
         }
     }
 }

@@ -10,7 +10,7 @@ use metawatch::report::{CheckReport, Status, nagios, prometheus, text};
 use metawatch::shell::one_shot::Observation;
 use serde_json::{Value, json};
 
-use super::{healthy, member, one_offline, row, run};
+use super::{healthy, one_offline, peer_reply, row, run};
 use crate::support::pipeline;
 
 /// Moves replies into a domain. The servers keep their names, as those of a Helm chart do.
@@ -31,7 +31,7 @@ fn recording(replies: &[Value], events: &[Value]) -> String {
 }
 
 /// Returns a recording of the healthy domain `a`, and of `b` with these replies and events.
-fn beside_a(replies: Vec<Value>, events: &[Value]) -> String {
+fn with_healthy_a(replies: Vec<Value>, events: &[Value]) -> String {
     recording(&[in_domain("a", healthy()), in_domain("b", replies)].concat(), events)
 }
 
@@ -41,13 +41,13 @@ fn advisory(subject: &str, payload: Value) -> Value {
 
 fn listing_itself() -> Vec<Value> {
     let mut replies = healthy();
-    replies[0] = member("s1", Some("s1"), 3, &["s1", "s2", "s3"].map(|name| row(name, json!({}))));
+    replies[0] = peer_reply("s1", Some("s1"), 3, &["s1", "s2", "s3"].map(|name| row(name, json!({}))));
     replies
 }
 
 /// A second server answers as `s2`.
-fn with_namesake() -> Vec<Value> {
-    let mut namesake = member("s2", Some("s1"), 3, &[]);
+fn with_duplicate_name() -> Vec<Value> {
+    let mut namesake = peer_reply("s2", Some("s1"), 3, &[]);
     namesake["server"]["id"] = json!("Nother");
     [healthy(), vec![namesake]].concat()
 }
@@ -57,35 +57,35 @@ fn remarks_about_b() -> Vec<(String, &'static str)> {
     let changed = |change: fn(&mut Vec<Value>)| {
         let mut replies = healthy();
         change(&mut replies);
-        beside_a(replies, &[])
+        with_healthy_a(replies, &[])
     };
     let full = json!({"type": "io.nats.jetstream.advisory.v1.server_out_of_space", "server": "s2", "server_id": "Ns2b", "domain": "b"});
     let elected = json!({"type": "io.nats.jetstream.advisory.v1.domain_leader_elected", "leader": PeerId::of_server("stranger").as_str(), "domain": "b"});
     vec![
-        (beside_a(listing_itself(), &[]), "lists itself"),
-        (beside_a(with_namesake(), &[]), "two servers are responding as s2"),
-        (changed(|all| all.push(member("s2", None, 3, &[]))), "sent two different responses"),
+        (with_healthy_a(listing_itself(), &[]), "lists itself"),
+        (with_healthy_a(with_duplicate_name(), &[]), "two servers are responding as s2"),
+        (changed(|all| all.push(peer_reply("s2", None, 3, &[]))), "sent two different responses"),
         (changed(|all| all[1]["data"]["meta_cluster"]["cluster_size"] = json!(5)), "different sizes"),
         (changed(|all| all[1]["data"]["meta_cluster"]["pending"] = json!("many")), "s2: "),
-        (beside_a(healthy(), &[advisory("SERVER.OUT_OF_STORAGE", full)]), "storage is full"),
-        (beside_a(healthy(), &[advisory("DOMAIN.LEADER_ELECTED", elected)]), "elections were reported"),
+        (with_healthy_a(healthy(), &[advisory("SERVER.OUT_OF_STORAGE", full)]), "storage is full"),
+        (with_healthy_a(healthy(), &[advisory("DOMAIN.LEADER_ELECTED", elected)]), "elections were reported"),
     ]
 }
 
 #[test]
-fn a_remark_is_shown_with_its_own_group_although_another_has_the_same_server_names() {
+fn remarks_scoped_despite_same_server_names() {
     for (recording, words) in remarks_about_b() {
-        let said = |command, format, group| {
+        let output = |command, format, group| {
             run(&[command, "--from", "-", "--format", format, "--group", group], &recording)
         };
         for format in ["table", "json"] {
-            let own = said("view", format, "b");
+            let own = output("view", format, "b");
             assert!(own.out.contains(words), "{words:?} is missing: {own:?}");
         }
         let formats =
             [("view", "table"), ("view", "json"), ("check", "text"), ("check", "nagios"), ("check", "json")];
         for (command, format) in formats {
-            let other = said(command, format, "a");
+            let other = output(command, format, "a");
             assert!(other.code == Some(0) && other.out.contains("OK"), "{words:?}: {other:?}");
             assert!(!other.out.contains(words), "{words:?} is about b: {other:?}");
         }
@@ -93,35 +93,36 @@ fn a_remark_is_shown_with_its_own_group_although_another_has_the_same_server_nam
 }
 
 #[test]
-fn a_warning_counts_for_its_own_group_alone() {
+fn warning_affects_only_own_group() {
     // Both groups have a run with this id, so not even the id in the warning tells them apart.
-    let mut replies = [in_domain("a", healthy()), in_domain("b", with_namesake())].concat();
+    let mut replies = [in_domain("a", healthy()), in_domain("b", with_duplicate_name())].concat();
     replies[1]["server"]["id"] = json!("Ns2b");
-    let said = run(&["view", "--from", "-", "--format", "json", "--problems"], &recording(&replies, &[]));
-    let view: Value = serde_json::from_str(&said.out).expect("JSON");
+    let output = run(&["view", "--from", "-", "--format", "json", "--problems"], &recording(&replies, &[]));
+    let view: Value = serde_json::from_str(&output.out).expect("JSON");
     let groups: Vec<&Value> =
         view["groups"].as_array().expect("groups").iter().map(|it| &it["group"]).collect();
-    assert_eq!((&view["status"], groups), (&json!("WARNING"), vec![&json!("b")]), "{said:?}");
+    assert_eq!((&view["status"], groups), (&json!("WARNING"), vec![&json!("b")]), "{output:?}");
 }
 
 #[test]
-fn the_warnings_of_many_groups_do_not_crowd_out_that_of_the_selected_one() {
-    let replies: Vec<Value> = (10..50).flat_map(|n| in_domain(&format!("d{n}"), with_namesake())).collect();
-    let said = run(&["check", "--from", "-", "--group", "d49"], &recording(&replies, &[]));
-    assert_eq!(said.code, Some(1), "{said:?}");
-    assert!(said.out.contains("Notherd49") && !said.out.contains("Notherd10"), "{said:?}");
+fn selected_warning_survives_truncation() {
+    let replies: Vec<Value> =
+        (10..50).flat_map(|n| in_domain(&format!("d{n}"), with_duplicate_name())).collect();
+    let output = run(&["check", "--from", "-", "--group", "d49"], &recording(&replies, &[]));
+    assert_eq!(output.code, Some(1), "{output:?}");
+    assert!(output.out.contains("Notherd49") && !output.out.contains("Notherd10"), "{output:?}");
 }
 
 #[test]
-fn a_warning_about_a_server_in_no_group_is_shown_with_every_selection() {
+fn ungrouped_warning_always_shown() {
     let alone =
         |config| json!({"server": super::server("s2"), "data": {"server_id": "Ns2", "config": config}});
     let mut disabled = alone(json!({}));
     disabled["data"]["disabled"] = json!(true);
     let mut replies = vec![alone(json!({"max_storage": 1})), disabled];
     replies.extend(in_domain("a", healthy()));
-    let said = run(&["check", "--from", "-", "--group", "a"], &recording(&replies, &[]));
-    assert!(said.code == Some(1) && said.out.contains("sent two different responses"), "{said:?}");
+    let output = run(&["check", "--from", "-", "--group", "a"], &recording(&replies, &[]));
+    assert!(output.code == Some(1) && output.out.contains("sent two different responses"), "{output:?}");
 }
 
 fn observe(recording: &str) -> Observation {
@@ -133,12 +134,12 @@ fn observe(recording: &str) -> Observation {
 }
 
 #[test]
-fn the_released_functions_write_what_the_commands_write() {
+fn library_output_matches_cli() {
     let plain = Style::new(false);
-    for replies in [healthy(), one_offline("s3"), with_namesake(), listing_itself()] {
-        let recording = beside_a(replies, &[]);
+    for replies in [healthy(), one_offline("s3"), with_duplicate_name(), listing_itself()] {
+        let recording = with_healthy_a(replies, &[]);
         for groups in [&[][..], &["b"]] {
-            let said = |command, format| {
+            let output = |command, format| {
                 let mut arguments = vec![command, "--from", "-", "--format", format];
                 arguments.extend(groups.iter().flat_map(|group| ["--group", group]));
                 run(&arguments, &recording).out
@@ -147,11 +148,11 @@ fn the_released_functions_write_what_the_commands_write() {
             only_groups(&mut step, &groups.iter().map(ToString::to_string).collect::<Vec<_>>()).expect("b");
             let (whole, brief) =
                 (CheckReport::new(&step, 1, &alerts), CheckReport::of_problems(&step, 1, &alerts));
-            assert_eq!(nagios::page(&brief), said("check", "nagios"));
-            assert_eq!(text::page(&brief, plain), said("check", "text"));
-            assert_eq!(table::report(&step, Shown::All, plain), said("view", "table"));
+            assert_eq!(nagios::page(&brief), output("check", "nagios"));
+            assert_eq!(text::page(&brief, plain), output("check", "text"));
+            assert_eq!(table::report(&step, Shown::All, plain), output("view", "table"));
             // Only the command has the series of streams and consumers.
-            let (page, printed) = (prometheus::page(&whole), said("check", "prometheus"));
+            let (page, printed) = (prometheus::page(&whole), output("check", "prometheus"));
             let rest = printed.strip_prefix(&page).expect("the same beginning");
             assert!(rest.starts_with("# HELP metawatch_streams_unavailable "), "{rest}");
         }
@@ -159,8 +160,8 @@ fn the_released_functions_write_what_the_commands_write() {
 }
 
 #[test]
-fn the_released_functions_find_the_group_of_a_warning_that_a_program_has_added() {
-    let Observation { mut step, alerts, .. } = observe(&beside_a(healthy(), &[]));
+fn library_finds_group_of_custom_warning() {
+    let Observation { mut step, alerts, .. } = observe(&with_healthy_a(healthy(), &[]));
     step.view.warnings.push("meta group b is being moved".to_owned());
     for (group, status) in [("a", Status::Ok), ("b", Status::Warning)] {
         let mut step = step.clone();

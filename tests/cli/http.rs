@@ -15,8 +15,8 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::core::metrics::Samples;
-use crate::core::status::{Looking, group, healthy};
-use crate::fixtures::http::{ask, read_to_end};
+use crate::core::status::{TestWatcher, group, healthy};
+use crate::fixtures::http::{read_to_end, send_raw};
 use crate::simulation::model::World;
 
 const LONG: Duration = Duration::from_secs(60);
@@ -27,52 +27,52 @@ fn serve(hosts: &[&str]) -> HttpServer {
     HttpServer::start(HttpOptions { listen, hosts }).unwrap()
 }
 
-fn looking(epochs: usize) -> Looking {
-    let mut looking = Looking::new(Limits::PAGE);
-    looking.watch(&healthy(), epochs);
-    looking
+fn test_watcher(epochs: usize) -> TestWatcher {
+    let mut test_watcher = TestWatcher::new(Limits::PAGE);
+    test_watcher.watch(&healthy(), epochs);
+    test_watcher
 }
 
 async fn get(address: SocketAddr, line: &str, more: &str) -> String {
     let request = format!("{line} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n{more}\r\n");
-    ask(address, request.as_bytes()).await
+    send_raw(address, request.as_bytes()).await
 }
 
 #[track_caller]
-fn has(answer: &str, status: u16, parts: &[&str]) {
-    assert!(answer.starts_with(&format!("HTTP/1.1 {status} ")), "{answer}");
+fn assert_response(response: &str, status: u16, parts: &[&str]) {
+    assert!(response.starts_with(&format!("HTTP/1.1 {status} ")), "{response}");
     for part in parts {
-        assert!(answer.contains(part), "no {part:?} in {answer}");
+        assert!(response.contains(part), "no {part:?} in {response}");
     }
 }
 
 #[tokio::test]
-async fn the_page_and_its_document_are_served_and_nothing_else() {
+async fn status_page_routes_and_headers() {
     let server = serve(&["page.example.org"]);
     let address = server.address();
     let before = get(address, "GET /status.json", "").await;
-    has(&before, 200, &["content-type: application/json\r\n", "\r\n\r\nnull"]);
-    has(&get(address, "GET /", "").await, 200, &["waiting for the first poll"]);
-    server.publish(Some(looking(3).status()), None);
+    assert_response(&before, 200, &["content-type: application/json\r\n", "\r\n\r\nnull"]);
+    assert_response(&get(address, "GET /", "").await, 200, &["waiting for the first poll"]);
+    server.publish(Some(test_watcher(3).status()), None);
     let document = get(address, "GET /status.json", "").await;
-    has(&document, 200, &[r#""status":"OK""#, r#""role":"active""#]);
+    assert_response(&document, 200, &[r#""status":"OK""#, r#""role":"active""#]);
     let page = get(address, "GET /", "").await;
     let policy = "content-security-policy: default-src 'none'; script-src 'sha256-";
     let safe =
         [policy, "x-content-type-options: nosniff", "cache-control: no-store", "frame-ancestors 'none'"];
-    has(&page, 200, &safe);
-    has(&page, 200, &["<!doctype html>", "all 2 meta groups are healthy"]);
+    assert_response(&page, 200, &safe);
+    assert_response(&page, 200, &["<!doctype html>", "all 2 meta groups are healthy"]);
     assert!(!page.contains("unsafe-inline") && !page.to_lowercase().contains("access-control-allow"));
-    has(&get(address, "GET /?reload=1", "").await, 200, &["<!doctype html>"]);
+    assert_response(&get(address, "GET /?reload=1", "").await, 200, &["<!doctype html>"]);
     let head = get(address, "HEAD /", "").await;
-    has(&head, 200, &["content-length: "]);
+    assert_response(&head, 200, &["content-length: "]);
     assert!(head.ends_with("\r\n\r\n"), "no body: {head}");
-    has(&get(address, "HEAD /events", "").await, 200, &["text/event-stream"]);
-    has(&get(address, "GET /nothing", "").await, 404, &["/status.json", "nosniff"]);
-    has(&get(address, "GET /../../etc/passwd", "").await, 404, &[]);
+    assert_response(&get(address, "HEAD /events", "").await, 200, &["text/event-stream"]);
+    assert_response(&get(address, "GET /nothing", "").await, 404, &["/status.json", "nosniff"]);
+    assert_response(&get(address, "GET /../../etc/passwd", "").await, 404, &[]);
     for method in ["POST", "PUT", "DELETE", "PATCH", "OPTIONS", "TRACE", "BREW"] {
-        let answer = get(address, &format!("{method} /"), "Content-Length: 0\r\n").await;
-        has(&answer, 405, &["allow: GET, HEAD", "nosniff"]);
+        let response = get(address, &format!("{method} /"), "Content-Length: 0\r\n").await;
+        assert_response(&response, 405, &["allow: GET, HEAD", "nosniff"]);
     }
     assert_eq!(
         get(address, "GET /status.json", "").await.lines().last(),
@@ -82,63 +82,71 @@ async fn the_page_and_its_document_are_served_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn numbers_are_served_in_the_format_that_is_asked_for() {
+async fn metrics_content_negotiation() {
     let server = serve(&[]);
     let address = server.address();
     let before = get(address, "GET /metrics", "").await;
-    has(
+    assert_response(
         &before,
         200,
         &["content-type: text/plain; version=0.0.4; charset=utf-8\r\n", "metawatch_build_info{"],
     );
-    has(&before, 200, &["\nmetawatch_ready 0\n", "nosniff"]);
-    server.publish(None, Some(looking(3).numbers()));
+    assert_response(&before, 200, &["\nmetawatch_ready 0\n", "nosniff"]);
+    server.publish(None, Some(test_watcher(3).numbers()));
     let accept =
         "Accept: application/openmetrics-text;version=1.0.0,text/plain;version=0.0.4;q=0.5,*/*;q=0.1\r\n";
     let open = get(address, "GET /metrics", accept).await;
-    has(&open, 200, &["content-type: application/openmetrics-text; version=1.0.0; charset=utf-8\r\n"]);
+    assert_response(
+        &open,
+        200,
+        &["content-type: application/openmetrics-text; version=1.0.0; charset=utf-8\r\n"],
+    );
     assert!(open.ends_with("\n# EOF\n"), "{open}");
     let plain = get(address, "GET /metrics?name=ignored", "Accept: text/plain\r\n").await;
     assert!(!plain.contains("# EOF"), "{plain}");
-    let [open, plain] = [open, plain].map(|answer| {
-        let (_, page) = answer.split_once("\r\n\r\n").unwrap();
+    let [open, plain] = [open, plain].map(|response| {
+        let (_, page) = response.split_once("\r\n\r\n").unwrap();
         Samples::read(page)
     });
     assert_eq!((open.series(), open.len() > 100), (plain.series(), true));
     let head = get(address, "HEAD /metrics", "").await;
-    has(&head, 200, &["content-length: "]);
+    assert_response(&head, 200, &["content-length: "]);
     assert!(head.ends_with("\r\n\r\n"), "no body: {head}");
     let long = format!("Accept: {}\r\n", "application/openmetrics-text;q=0.1,".repeat(400));
-    has(&get(address, "GET /metrics", &long).await, 200, &["# EOF"]);
-    has(&get(address, "GET /metrics", "Accept: \u{e9};q=\"\r\n").await, 200, &["text/plain"]);
-    has(&get(address, "POST /metrics", "").await, 405, &[]);
+    assert_response(&get(address, "GET /metrics", &long).await, 200, &["# EOF"]);
+    assert_response(&get(address, "GET /metrics", "Accept: \u{e9};q=\"\r\n").await, 200, &["text/plain"]);
+    assert_response(&get(address, "POST /metrics", "").await, 405, &[]);
 }
 
 #[tokio::test]
-async fn probes_tell_a_watcher_that_works_from_one_that_can_be_relied_on() {
+async fn healthz_and_readyz() {
     let server = serve(&[]);
     let address = server.address();
-    has(&get(address, "GET /healthz", "").await, 200, &["\r\n\r\nok\n"]);
-    has(&get(address, "GET /readyz", "").await, 503, &["\r\n\r\nno server has been reached yet\n"]);
+    assert_response(&get(address, "GET /healthz", "").await, 200, &["\r\n\r\nok\n"]);
+    assert_response(
+        &get(address, "GET /readyz", "").await,
+        503,
+        &["\r\n\r\nno server has been reached yet\n"],
+    );
     let interval = Duration::from_secs(1_000);
     let vitals = |complete| Vitals { interval, complete, follows: false, stuck: false };
     server.beat(vitals(None));
-    has(&get(address, "GET /readyz", "").await, 503, &["no poll has completed yet"]);
+    assert_response(&get(address, "GET /readyz", "").await, 503, &["no poll has completed yet"]);
     server.beat(vitals(Some(interval)));
-    has(&get(address, "GET /readyz", "").await, 200, &["ok\n"]);
+    assert_response(&get(address, "GET /readyz", "").await, 200, &["ok\n"]);
     assert!(get(address, "HEAD /readyz", "").await.ends_with("\r\n\r\n"));
     server.beat(vitals(Some(interval * 4)));
-    has(&get(address, "GET /readyz", "").await, 503, &["longer than 3 intervals"]);
-    has(&get(address, "GET /metrics", "").await, 200, &["\nmetawatch_ready 0\n"]);
+    assert_response(&get(address, "GET /readyz", "").await, 503, &["longer than 3 intervals"]);
+    assert_response(&get(address, "GET /metrics", "").await, 200, &["\nmetawatch_ready 0\n"]);
     server.beat(Vitals { follows: true, ..vitals(None) });
-    has(&get(address, "GET /readyz", "").await, 200, &[]);
-    has(&get(address, "GET /metrics", "").await, 200, &["\nmetawatch_ready 1\n"]);
-    has(&get(address, "GET /healthz", "").await, 200, &[]);
-    has(&get(address, "DELETE /healthz", "").await, 405, &[]);
+    assert_response(&get(address, "GET /readyz", "").await, 200, &[]);
+    assert_response(&get(address, "GET /metrics", "").await, 200, &["\nmetawatch_ready 1\n"]);
+    assert_response(&get(address, "GET /healthz", "").await, 200, &[]);
+    assert_response(&get(address, "DELETE /healthz", "").await, 405, &[]);
 }
 
 #[tokio::test]
-async fn twenty_scrapers_at_once_get_whole_pages_while_epochs_go_on() {
+async fn concurrent_scrapes_are_complete() {
     let server = serve(&[]);
     let address = server.address();
     let names: Vec<String> = (0..150).map(|number| format!("n{number}\"\\")).collect();
@@ -146,20 +154,20 @@ async fn twenty_scrapers_at_once_get_whole_pages_while_epochs_go_on() {
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         group(&names, &format!("c{number}"), &format!("d{number:03}"))
     };
-    let mut looking = Looking::new(Limits::PAGE);
-    looking
+    let mut test_watcher = TestWatcher::new(Limits::PAGE);
+    test_watcher
         .watch(&World { groups: names.chunks(5).enumerate().map(of_group).collect(), ..World::default() }, 2);
-    let numbers = looking.numbers();
+    let numbers = test_watcher.numbers();
     server.publish(None, Some(numbers.clone()));
     let scrapers: Vec<_> = (0..20)
         .map(|number| {
             tokio::spawn(async move {
                 let accept = if number % 2 == 0 { "" } else { "Accept: application/openmetrics-text\r\n" };
-                let mut answers = Vec::new();
+                let mut responses = Vec::new();
                 for _ in 0..4 {
-                    answers.push(get(address, "GET /metrics", accept).await);
+                    responses.push(get(address, "GET /metrics", accept).await);
                 }
-                answers
+                responses
             })
         })
         .collect();
@@ -169,8 +177,8 @@ async fn twenty_scrapers_at_once_get_whole_pages_while_epochs_go_on() {
     }
     // The scrapers share this thread. Parsing a page would keep the others waiting until the server gives up on them.
     for scraper in scrapers {
-        for answer in scraper.await.unwrap() {
-            let (head, page) = answer.split_once("\r\n\r\n").unwrap();
+        for response in scraper.await.unwrap() {
+            let (head, page) = response.split_once("\r\n\r\n").unwrap();
             assert!(head.contains(&format!("content-length: {}", page.len())), "{head}");
             assert_eq!(Samples::read(page).all("metawatch_meta_peer_offline", &[]).len(), 150);
         }
@@ -178,74 +186,75 @@ async fn twenty_scrapers_at_once_get_whole_pages_while_epochs_go_on() {
 }
 
 #[tokio::test]
-async fn a_page_of_somebody_else_cannot_use_a_browser_to_look() {
+async fn rejects_unknown_host_header() {
     let server = serve(&["page.example.org"]);
     let of = async |host: &str| {
-        ask(server.address(), format!("GET / HTTP/1.1\r\n{host}Connection: close\r\n\r\n").as_bytes()).await
+        send_raw(server.address(), format!("GET / HTTP/1.1\r\n{host}Connection: close\r\n\r\n").as_bytes())
+            .await
     };
     for host in ["localhost", "127.0.0.1:8222", "[::1]:8222", "page.example.org", "PAGE.example.org:80"] {
-        has(&of(&format!("Host: {host}\r\n")).await, 200, &[]);
+        assert_response(&of(&format!("Host: {host}\r\n")).await, 200, &[]);
     }
     for host in ["evil.example", "127.0.0.1.evil.example", "", "localhost@evil.example", "\u{e9}vil"] {
-        let answer = of(&format!("Host: {host}\r\n")).await;
+        let response = of(&format!("Host: {host}\r\n")).await;
         assert!(
-            answer.starts_with("HTTP/1.1 421 ") || answer.starts_with("HTTP/1.1 400 "),
-            "{host}: {answer}"
+            response.starts_with("HTTP/1.1 421 ") || response.starts_with("HTTP/1.1 400 "),
+            "{host}: {response}"
         );
-        assert!(!answer.contains("<!doctype"), "{host}: {answer}");
+        assert!(!response.contains("<!doctype"), "{host}: {response}");
     }
-    has(&of("").await, 421, &["--listen-host"]);
-    let absolute = ask(
+    assert_response(&of("").await, 421, &["--listen-host"]);
+    let absolute = send_raw(
         server.address(),
         b"GET http://evil.example/ HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n",
     )
     .await;
-    has(&absolute, 421, &[]);
-    let old = ask(server.address(), b"GET /status.json HTTP/1.0\r\n\r\n").await;
+    assert_response(&absolute, 421, &[]);
+    let old = send_raw(server.address(), b"GET /status.json HTTP/1.0\r\n\r\n").await;
     assert!(old.contains(" 200 ") && old.ends_with("null"), "a probe of the old kind names no host: {old}");
 }
 
 #[tokio::test]
-async fn a_scraper_and_a_probe_call_this_host_as_they_like_and_a_browser_does_not() {
+async fn scrapers_and_probes_skip_host_check() {
     let server = serve(&[]);
     for host in
         ["metawatch:7778", "metawatch.monitoring.svc.cluster.local:7778", "10.42.0.7:7778", "[fd00::7]:7778"]
     {
         let of = async |path: &str, more: &str| {
             let request = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n{more}Connection: close\r\n\r\n");
-            ask(server.address(), request.as_bytes()).await
+            send_raw(server.address(), request.as_bytes()).await
         };
         for agent in ["Prometheus/3.5.0", "kube-probe/1.34"] {
             let agent = format!("User-Agent: {agent}\r\n");
-            has(&of("/metrics", &agent).await, 200, &["\nmetawatch_ready "]);
+            assert_response(&of("/metrics", &agent).await, 200, &["\nmetawatch_ready "]);
             assert!(!of("/healthz", &agent).await.starts_with("HTTP/1.1 421 "), "{host}");
-            has(&of("/readyz", &agent).await, 503, &[]);
+            assert_response(&of("/readyz", &agent).await, 503, &[]);
         }
         if host.starts_with("metawatch") {
             for browser in
                 ["User-Agent: Mozilla/5.0 (X11)\r\n", "Accept-Language: en\r\n", "Accept-Language: \r\n"]
             {
                 for path in ["/metrics", "/readyz"] {
-                    has(&of(path, browser).await, 421, &[]);
+                    assert_response(&of(path, browser).await, 421, &[]);
                 }
             }
-            has(&of("/status.json", "").await, 421, &[]);
-            has(&of("/nowhere", "").await, 421, &[]);
+            assert_response(&of("/status.json", "").await, 421, &[]);
+            assert_response(&of("/nowhere", "").await, 421, &[]);
         }
     }
 }
 
 #[tokio::test]
-async fn what_is_too_long_or_no_request_at_all_is_refused() {
+async fn rejects_oversized_or_malformed_requests() {
     let server = serve(&[]);
     let address = server.address();
     let path = format!("GET /{}", "a".repeat(2_000));
-    has(&get(address, &path, "").await, 414, &[]);
+    assert_response(&get(address, &path, "").await, 414, &[]);
     let header = format!("X: {}\r\n", "a".repeat(40_000));
-    has(&get(address, "GET /", &header).await, 431, &[]);
+    assert_response(&get(address, "GET /", &header).await, 431, &[]);
     let headers: String = (0..200).map(|number| format!("X-{number}: 1\r\n")).collect();
-    has(&get(address, "GET /", &headers).await, 431, &[]);
-    let long = ask(address, &[b'G'; 200_000]).await;
+    assert_response(&get(address, "GET /", &headers).await, 431, &[]);
+    let long = send_raw(address, &[b'G'; 200_000]).await;
     assert!(long.is_empty() || long.starts_with("HTTP/1.1 4"), "{long}");
     for bytes in [
         &b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03"[..],
@@ -253,18 +262,18 @@ async fn what_is_too_long_or_no_request_at_all_is_refused() {
         b"GET\r\n\r\n",
         b"GET / HTTP/9.9\r\n\r\n",
     ] {
-        let answer = ask(address, bytes).await;
-        assert!(answer.is_empty() || answer.starts_with("HTTP/1.1 400"), "{answer}");
+        let response = send_raw(address, bytes).await;
+        assert!(response.is_empty() || response.starts_with("HTTP/1.1 400"), "{response}");
     }
     // The server does not read a body: it answers and closes the connection.
     let body = get(address, "GET /status.json", "Content-Length: 10000000000\r\n").await;
-    has(&body, 200, &["null"]);
+    assert_response(&body, 200, &["null"]);
     let chunked = get(address, "GET /status.json", "Transfer-Encoding: chunked\r\n").await;
-    has(&chunked, 200, &["null"]);
+    assert_response(&chunked, 200, &["null"]);
 }
 
 #[tokio::test]
-async fn a_client_that_never_ends_its_request_is_dropped() {
+async fn unfinished_request_times_out() {
     let server = serve(&[]);
     let began = Instant::now();
     let mut silent = TcpStream::connect(server.address()).await.unwrap();
@@ -288,12 +297,12 @@ async fn a_client_that_never_ends_its_request_is_dropped() {
 }
 
 #[tokio::test]
-async fn a_thousand_connections_have_a_limit_and_the_next_ones_are_served_again() {
+async fn connection_flood_is_limited() {
     if has_passed_in_another_process("a_thousand_connections") {
         return;
     }
     let server = serve(&[]);
-    server.publish(Some(looking(2).status()), None);
+    server.publish(Some(test_watcher(2).status()), None);
     let before = resident();
     let mut open = Vec::new();
     for _ in 0..1_000 {
@@ -303,35 +312,35 @@ async fn a_thousand_connections_have_a_limit_and_the_next_ones_are_served_again(
         }
     }
     assert!(open.len() > 400, "{}", open.len());
-    let mut answered = 0;
-    let mut refused = 0;
+    let mut accepted = 0;
+    let mut rejected = 0;
     for stream in &mut open {
         stream.write_all(b"GET /events HTTP/1.1\r\nHost: localhost\r\n\r\n").await.ok();
     }
     for stream in &mut open {
         let mut part = [0; 12];
         match timeout(Duration::from_secs(5), stream.read_exact(&mut part)).await {
-            Ok(Ok(_)) if &part == b"HTTP/1.1 200" => answered += 1,
-            Ok(Ok(_)) if &part == b"HTTP/1.1 503" => refused += 1,
+            Ok(Ok(_)) if &part == b"HTTP/1.1 200" => accepted += 1,
+            Ok(Ok(_)) if &part == b"HTTP/1.1 503" => rejected += 1,
             Ok(Ok(_)) => panic!("{}", String::from_utf8_lossy(&part)),
             // Closed without an answer.
-            Ok(Err(_)) => refused += 1,
+            Ok(Err(_)) => rejected += 1,
             Err(_) => panic!("no answer and no end"),
         }
     }
     let grown = resident().saturating_sub(before);
-    assert_eq!(answered, 128, "so many pages are live at once");
-    assert!(refused > 200, "{refused}");
+    assert_eq!(accepted, 128, "so many pages are live at once");
+    assert!(rejected > 200, "{rejected}");
     assert!(grown < 32 << 10, "{} connections cost {grown} kB", open.len());
     drop(open);
     tokio::time::sleep(Duration::from_millis(500)).await;
-    has(&get(server.address(), "GET /", "").await, 200, &["<!doctype html>"]);
+    assert_response(&get(server.address(), "GET /", "").await, 200, &["<!doctype html>"]);
 }
 
 #[tokio::test]
-async fn many_that_never_end_their_request_keep_no_probe_out() {
+async fn slow_clients_do_not_block_probes() {
     let server = serve(&[]);
-    server.publish(Some(looking(2).status()), None);
+    server.publish(Some(test_watcher(2).status()), None);
     let mut slow = Vec::new();
     for _ in 0..600 {
         let mut stream = TcpStream::connect(server.address()).await.unwrap();
@@ -339,7 +348,7 @@ async fn many_that_never_end_their_request_keep_no_probe_out() {
         slow.push(stream);
         if slow.len() % 100 == 0 {
             let probe = timeout(Duration::from_secs(3), get(server.address(), "GET /healthz", "")).await;
-            has(&probe.expect("an answer, as a kubelet waits for it"), 200, &["ok"]);
+            assert_response(&probe.expect("an answer, as a kubelet waits for it"), 200, &["ok"]);
         }
     }
 }
@@ -352,8 +361,8 @@ fn has_passed_in_another_process(test: &str) -> bool {
     }
     let mut alone = Command::new(std::env::current_exe().unwrap());
     let output = alone.args([test, "--color=never"]).env(IS_ALONE, "1").output().unwrap();
-    let said = String::from_utf8_lossy(&output.stdout);
-    assert!(said.contains("test result: ok. 1 passed"), "{said}");
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(printed.contains("test result: ok. 1 passed"), "{printed}");
     true
 }
 
@@ -365,25 +374,25 @@ fn resident() -> u64 {
 }
 
 #[tokio::test]
-async fn every_page_hears_of_every_epoch_and_of_the_end() {
+async fn event_stream_sends_every_epoch() {
     let server = serve(&[]);
     let mut stream = TcpStream::connect(server.address()).await.unwrap();
     stream.write_all(b"GET /events HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
-    let mut heard = String::new();
+    let mut received = String::new();
     let mut part = [0; 65_536];
-    let mut looking = looking(1);
+    let mut test_watcher = test_watcher(1);
     for number in 0..5 {
         // Before the first epoch there is no status, and the page is told so.
         let mut words = "event: status\ndata: null".to_owned();
         if number > 0 {
-            server.publish(Some(looking.status()), None);
-            looking.watch(&healthy(), 1);
+            server.publish(Some(test_watcher.status()), None);
+            test_watcher.watch(&healthy(), 1);
             words = format!(r#""epoch":{{"number":{number},"#);
         }
         let reading = async {
-            while !heard.contains(&words) {
+            while !received.contains(&words) {
                 let count = stream.read(&mut part).await.unwrap();
-                heard.push_str(&String::from_utf8_lossy(&part[..count]));
+                received.push_str(&String::from_utf8_lossy(&part[..count]));
             }
         };
         timeout(LONG, reading).await.expect("the epoch");
@@ -393,13 +402,13 @@ async fn every_page_hears_of_every_epoch_and_of_the_end() {
 }
 
 #[tokio::test]
-async fn a_page_that_takes_nothing_is_dropped_and_holds_up_nobody() {
+async fn stalled_event_stream_is_dropped() {
     let server = serve(&[]);
     let names: Vec<String> = (0..90).map(|number| format!("{number}-{}", "n".repeat(100))).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
-    let mut looking = Looking::new(Limits::PAGE);
-    looking.watch(&World { groups: vec![group(&names, "c1", "")], ..World::default() }, 2);
-    let status = looking.status();
+    let mut test_watcher = TestWatcher::new(Limits::PAGE);
+    test_watcher.watch(&World { groups: vec![group(&names, "c1", "")], ..World::default() }, 2);
+    let status = test_watcher.status();
     let mut stuck = TcpStream::connect(server.address()).await.unwrap();
     stuck.write_all(b"GET /events HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
     let began = Instant::now();
@@ -411,13 +420,13 @@ async fn a_page_that_takes_nothing_is_dropped_and_holds_up_nobody() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     assert!(published > 300, "publishing waits for nobody: {published}");
-    has(&get(server.address(), "GET /status.json", "").await, 200, &[r#""status":"OK""#]);
+    assert_response(&get(server.address(), "GET /status.json", "").await, 200, &[r#""status":"OK""#]);
     // What was already sent arrives, and then the connection ends.
     read_to_end(&mut stuck).await;
 }
 
 #[tokio::test]
-async fn a_port_that_another_program_has_is_told() {
+async fn port_in_use_error() {
     let server = serve(&[]);
     let port = server.address().port();
     let failure = HttpServer::start(HttpOptions { listen: server.address(), hosts: Vec::new() }).unwrap_err();

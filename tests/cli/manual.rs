@@ -7,55 +7,60 @@ use regex::Regex;
 
 use super::check;
 
-fn pages_in(folder: &str) -> Vec<PathBuf> {
-    let files = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(folder)).unwrap();
+fn documents_in(dir: &str) -> Vec<PathBuf> {
+    let files = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(dir)).unwrap();
     let files = files.map(|file| file.unwrap().path());
     files.filter(|file| file.extension().is_some_and(|extension| extension == "md")).collect()
 }
 
-fn pages() -> Vec<PathBuf> {
-    ["", ".github", "docs", "docs/internals", "examples"].map(pages_in).concat()
+fn documents() -> Vec<PathBuf> {
+    ["", ".github", "docs", "docs/internals", "examples"].map(documents_in).concat()
 }
 
 /// Returns the page without its code blocks.
-fn prose(page: &Path) -> String {
-    fs::read_to_string(page).unwrap().split("```").step_by(2).collect()
+fn prose(document: &Path) -> String {
+    fs::read_to_string(document).unwrap().split("```").step_by(2).collect()
 }
 
 /// Returns the anchors that GitHub gives to the headings of a page.
-fn anchors(page: &Path) -> Vec<String> {
+fn anchors(document: &Path) -> Vec<String> {
     let anchor = |heading: &str| {
         let kept = heading.chars().filter(|c| c.is_alphanumeric() || " -_".contains(*c));
         kept.collect::<String>().trim().to_lowercase().replace(' ', "-")
     };
-    prose(page).lines().filter(|line| line.starts_with('#')).map(anchor).collect()
+    prose(document).lines().filter(|line| line.starts_with('#')).map(anchor).collect()
 }
 
 #[test]
-fn every_link_leads_somewhere_and_every_page_is_linked() {
+fn no_dead_links_or_orphan_documents() {
     let link = Regex::new(r"\]\(([^)#:]*)(?:#([^)]+))?\)").unwrap();
     let (mut linked, mut dead) = (Vec::new(), Vec::new());
-    for page in pages() {
-        for found in link.captures_iter(&prose(&page)) {
-            let target = if found[1].is_empty() { page.clone() } else { page.with_file_name(&found[1]) };
+    for document in documents() {
+        for found in link.captures_iter(&prose(&document)) {
+            let target =
+                if found[1].is_empty() { document.clone() } else { document.with_file_name(&found[1]) };
             let has_anchor = |anchor: regex::Match| anchors(&target).iter().any(|own| own == anchor.as_str());
             match target.canonicalize() {
                 Ok(file) if found.get(2).is_none_or(has_anchor) => linked.push(file),
-                _ => dead.push(format!("{}: {}", page.display(), &found[0])),
+                _ => dead.push(format!("{}: {}", document.display(), &found[0])),
             }
         }
     }
     assert!(dead.is_empty(), "{dead:#?}");
-    for page in ["docs", "docs/internals"].map(pages_in).concat() {
-        assert!(linked.contains(&page.canonicalize().unwrap()), "nothing links to {}", page.display());
+    for document in ["docs", "docs/internals"].map(documents_in).concat() {
+        assert!(
+            linked.contains(&document.canonicalize().unwrap()),
+            "nothing links to {}",
+            document.display()
+        );
     }
 }
 
 #[test]
-fn every_entry_that_a_page_names_can_be_printed() {
+fn cited_explain_topics_exist() {
     let named =
         Regex::new(r"metawatch explain ((?:\w+_\d+|Metawatch\w+|all-down|differing|edit|evacuate|interest|leftovers|lost-store|rebuild|rejoin|remove|restart|scale-down|scale|stale-voters)(?: [a-z_]+`)?)").unwrap();
-    let text: String = pages().iter().map(|page| fs::read_to_string(page).unwrap()).collect();
+    let text: String = documents().iter().map(|document| fs::read_to_string(document).unwrap()).collect();
     assert!(named.is_match(&text));
     for found in named.captures_iter(&text) {
         let words: Vec<&str> = found[1].trim_end_matches('`').split(' ').collect();
@@ -66,7 +71,7 @@ fn every_entry_that_a_page_names_can_be_printed() {
 }
 
 #[test]
-fn explain_prints_an_entry_or_one_cause_of_it() {
+fn explain_prints_entry_or_cause() {
     let codes: Vec<&str> = metawatch::check::CHECKS.iter().map(|check| check.code).collect();
     check(&["explain"], "", 0, &codes, &[]);
     let listed =
@@ -97,7 +102,7 @@ fn explain_prints_an_entry_or_one_cause_of_it() {
 }
 
 #[test]
-fn explain_crashed_says_to_start_the_server_on_the_first_screen() {
+fn explain_crashed_action_on_first_screen() {
     let printed = check(&["explain", "META_001", "crashed"], "", 0, &[], &[]).out;
     let screen = printed.lines().take(23).collect::<Vec<_>>().join("\n");
     let at = |words| screen.find(words).unwrap_or_else(|| panic!("{words} is missing:\n{screen}"));
@@ -107,7 +112,7 @@ fn explain_crashed_says_to_start_the_server_on_the_first_screen() {
 
 /// Events, scripts and older manuals name these topics, so each must keep working.
 #[test]
-fn explain_keeps_every_released_procedure() {
+fn explain_keeps_released_procedures() {
     let topics = "all-down differing edit evacuate interest leftovers lost-store rebuild rejoin remove restart scale \
                   scale-down stale-voters";
     for topic in topics.split(' ') {
@@ -117,7 +122,7 @@ fn explain_keeps_every_released_procedure() {
 
 /// The gate says OK although replicas differ, so its exit code alone does not protect the fullest copy.
 #[test]
-fn recipes_that_discard_a_copy_stop_for_differing_replicas() {
+fn procedures_warn_of_differing_replicas() {
     for entry in ["evacuate", "rebuild", "remove", "scale-down", "stale-voters"] {
         let printed = check(&["explain", entry], "", 0, &[], &[]).out;
         let text = printed.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -126,7 +131,7 @@ fn recipes_that_discard_a_copy_stop_for_differing_replicas() {
 }
 
 #[test]
-fn explain_knows_every_alert_of_the_prometheus_rules() {
+fn explain_covers_prometheus_alerts() {
     let rules = check(&["example", "metawatch.rules.yml"], "", 0, &["- alert: "], &[]).out;
     for alert in rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")) {
         check(&["explain", alert], "", 0, &[alert, "\nDiagnosis\n"], &[]);
@@ -136,14 +141,14 @@ fn explain_knows_every_alert_of_the_prometheus_rules() {
 }
 
 #[test]
-fn explain_says_what_would_work() {
-    for (words, said) in [
+fn explain_suggests_valid_topics() {
+    for (words, error_parts) in [
         (&["META_999"][..], &["no entry META_999", "META_001, META_002", "SERVER_019"][..]),
         (&["\u{1b}[2J"], &["no entry", "META_001"]),
         (&["crashed"], &["metawatch explain META_001 crashed"]),
         (&["META_001", "crash"], &["META_001 has no cause crash", "crashed, "]),
         (&["META_006", "crash"], &["omit the cause: `metawatch explain META_006`"]),
     ] {
-        assert_eq!(check(&[&["explain"], words].concat(), "", 1, &[], said).out, "");
+        assert_eq!(check(&[&["explain"], words].concat(), "", 1, &[], error_parts).out, "");
     }
 }

@@ -18,22 +18,22 @@ mod verdicts;
 use metawatch::name::PeerId;
 use serde_json::{Value, json};
 
-use crate::fixtures::program::{Said, finish, metawatch, run};
+use crate::fixtures::program::{CommandOutput, finish, metawatch, run};
 
 /// Runs `metawatch` and checks the exit code and the words on both output streams.
-fn check(arguments: &[&str], input: &str, code: i32, out: &[&str], err: &[&str]) -> Said {
-    let said = run(arguments, input);
-    assert_eq!(said.code, Some(code), "{arguments:?}: {said:?}");
-    for (stream, words) in [(&said.out, out), (&said.err, err)] {
+fn check(arguments: &[&str], input: &str, code: i32, out: &[&str], err: &[&str]) -> CommandOutput {
+    let output = run(arguments, input);
+    assert_eq!(output.code, Some(code), "{arguments:?}: {output:?}");
+    for (stream, words) in [(&output.out, out), (&output.err, err)] {
         for word in words {
-            assert!(stream.contains(word), "{arguments:?}: {word:?} is missing in {said:?}");
+            assert!(stream.contains(word), "{arguments:?}: {word:?} is missing in {output:?}");
         }
     }
-    for stream in [&said.out, &said.err] {
+    for stream in [&output.out, &output.err] {
         let hidden = stream.chars().find(|c| c.is_control() && *c != '\n');
-        assert_eq!(hidden, None, "{arguments:?}: a control character in {said:?}");
+        assert_eq!(hidden, None, "{arguments:?}: a control character in {output:?}");
     }
-    said
+    output
 }
 
 /// Returns a row of a leader's list.
@@ -52,7 +52,7 @@ fn server(name: &str) -> Value {
 }
 
 /// Returns the reply of a member that follows `leader`.
-fn member(name: &str, leader: Option<&str>, size: usize, rows: &[Value]) -> Value {
+fn peer_reply(name: &str, leader: Option<&str>, size: usize, rows: &[Value]) -> Value {
     let mut meta = json!({"name": "c1", "cluster_size": size});
     if let Some(leader) = leader {
         meta["leader"] = json!(leader);
@@ -78,16 +78,19 @@ fn epoch(second: u64, replies: &[Value]) -> String {
 /// Returns the replies of three healthy members.
 fn healthy() -> Vec<Value> {
     vec![
-        member("s1", Some("s1"), 3, &[row("s2", json!({})), row("s3", json!({}))]),
-        member("s2", Some("s1"), 3, &[]),
-        member("s3", Some("s1"), 3, &[]),
+        peer_reply("s1", Some("s1"), 3, &[row("s2", json!({})), row("s3", json!({}))]),
+        peer_reply("s2", Some("s1"), 3, &[]),
+        peer_reply("s3", Some("s1"), 3, &[]),
     ]
 }
 
 /// Returns the replies of three members. The third has this name, is flagged offline and does not answer.
 fn one_offline(name: &str) -> Vec<Value> {
     let offline = row(name, json!({"offline": true, "active": 600_000_000_000_u64}));
-    vec![member("s1", Some("s1"), 3, &[row("s2", json!({})), offline]), member("s2", Some("s1"), 3, &[])]
+    vec![
+        peer_reply("s1", Some("s1"), 3, &[row("s2", json!({})), offline]),
+        peer_reply("s2", Some("s1"), 3, &[]),
+    ]
 }
 
 /// Returns a recording: healthy for five seconds, then the third member is flagged offline for five, then

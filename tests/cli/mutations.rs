@@ -34,22 +34,22 @@ struct Input {
     lines: Vec<Line>,
     interval: Duration,
     /// The ids of all peers that it ever listed or showed.
-    everybody: BTreeSet<String>,
+    all_peers: BTreeSet<String>,
 }
 
 impl Input {
     fn new(name: String, lines: Vec<Line>, interval: Duration) -> Self {
-        let everybody = health::everybody(&lines);
-        Self { name, lines, interval, everybody }
+        let all_peers = health::all_peers(&lines);
+        Self { name, lines, interval, all_peers }
     }
 
     fn critical(&self) -> bool {
-        !self.lines.is_empty() && judged(&self.lines, self.interval).status == Status::Critical
+        !self.lines.is_empty() && final_report(&self.lines, self.interval).status == Status::Critical
     }
 }
 
 /// Returns the verdict on the last of these epochs.
-fn judged(lines: &[Line], interval: Duration) -> CheckReport {
+fn final_report(lines: &[Line], interval: Duration) -> CheckReport {
     let mut pipeline = pipeline(interval);
     let steps = lines.iter().zip(1..).map(|(line, number)| line.play(&mut pipeline, number));
     let step = steps.last().expect("an epoch");
@@ -93,8 +93,8 @@ fn of_captures() -> Vec<Input> {
 
 /// Plays a damaged input. If it panics, the message says what was damaged.
 #[track_caller]
-fn survives(input: &Input, damaged: &[Line], done: &str) -> CheckReport {
-    let played = catch_unwind(AssertUnwindSafe(|| judged(damaged, input.interval)));
+fn play_damaged(input: &Input, damaged: &[Line], done: &str) -> CheckReport {
+    let played = catch_unwind(AssertUnwindSafe(|| final_report(damaged, input.interval)));
     played.unwrap_or_else(|_| panic!("{}: a panic after {done}", input.name))
 }
 
@@ -106,7 +106,7 @@ fn first(wrong: &[String]) -> String {
 /// One damaged field of one reply can hide a fault, but can never turn it into health.
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn one_damaged_field_of_one_reply_is_never_health() {
+fn corrupt_field_never_turns_outage_ok() {
     let mut random = Random::new(17);
     let (cases, captures) = (of_cases(), of_captures());
     let single = cases.iter().filter(|input| input.lines.len() == 1);
@@ -120,9 +120,9 @@ fn one_damaged_field_of_one_reply_is_never_health() {
         for damage in damages {
             let mut damaged = input.lines.clone();
             damage.apply(&mut damaged);
-            let said = survives(input, &damaged, &damage.to_string());
-            if said.status == Status::Ok {
-                wrong.push(format!("{}: OK after {damage}: {}", input.name, said.summary));
+            let report = play_damaged(input, &damaged, &damage.to_string());
+            if report.status == Status::Ok {
+                wrong.push(format!("{}: OK after {damage}: {}", input.name, report.summary));
             }
             tried += 1;
         }
@@ -136,7 +136,7 @@ fn one_damaged_field_of_one_reply_is_never_health() {
 /// answer of each.
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn a_damaged_history_of_an_outage_is_never_health() {
+fn corrupt_recording_never_turns_outage_ok() {
     let inputs = of_cases();
     let seeds = match std::env::var("MUTATION").ok().and_then(|seed| seed.parse().ok()) {
         Some(seed) => seed..seed + 1,
@@ -154,22 +154,22 @@ fn a_damaged_history_of_an_outage_is_never_health() {
             done.push(damage.to_string());
         }
         let done = format!("seed {seed}: {}", done.join("; "));
-        let said = survives(input, &damaged, &done);
+        let report = play_damaged(input, &damaged, &done);
         let last = damaged.last().expect("an epoch");
-        if said.status == Status::Ok && !health::shown(last, &input.everybody) {
-            wrong.push(format!("{}: OK after {done}: {}", input.name, said.summary));
+        if report.status == Status::Ok && !health::proves_health(last, &input.all_peers) {
+            wrong.push(format!("{}: OK after {done}: {}", input.name, report.summary));
         }
     }
     assert!(wrong.is_empty(), "{} histories:\n{}", wrong.len(), first(&wrong));
 }
 
 /// Returns what is reported about each peer, in order.
-fn verdicts(said: &CheckReport) -> Vec<String> {
+fn verdicts(report: &CheckReport) -> Vec<String> {
     let finding = |finding: &metawatch::report::FindingReport| {
         let peer = finding.peer.as_ref().map_or("_", |peer| &peer.id);
         format!("{} {} {peer} {:?}", finding.check, finding.group, finding.verdict)
     };
-    let mut verdicts: Vec<String> = said.findings.iter().map(finding).collect();
+    let mut verdicts: Vec<String> = report.findings.iter().map(finding).collect();
     verdicts.sort();
     verdicts
 }
@@ -177,16 +177,16 @@ fn verdicts(said: &CheckReport) -> Vec<String> {
 /// The order of rows and replies has no meaning, and neither has a repeated reply.
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn what_is_swapped_or_doubled_changes_no_verdict() {
+fn reordered_or_duplicate_replies_keep_verdicts() {
     let mut random = Random::new(23);
     for input in crate::support::one_in(4, of_cases()) {
-        let before = judged(&input.lines, input.interval);
+        let before = final_report(&input.lines, input.interval);
         for _ in 0..crate::support::tries(1, 4) {
             let mut damaged = input.lines.clone();
             for at in 0..damaged.len() {
                 Damage::without_loss(at, &damaged, &mut random).apply(&mut damaged);
             }
-            let after = survives(input, &damaged, "rows and replies were swapped, and replies doubled");
+            let after = play_damaged(input, &damaged, "rows and replies were swapped, and replies doubled");
             assert_eq!(
                 (before.status, verdicts(&before)),
                 (after.status, verdicts(&after)),

@@ -32,7 +32,7 @@ fn page(servers: &str, script: &str) -> Option<String> {
 }
 
 #[test]
-fn an_announced_stop_pages_only_when_something_else_goes_wrong() {
+fn planned_stop_pages_only_on_further_fault() {
     let next = "s2 announces SHUTDOWN; s2 crashed; s1 says s2 offline";
     let (late, failed) = (Some("not back within 30 s"), Some("it failed after its restart"));
     let mut wrong = Vec::new();
@@ -72,7 +72,7 @@ fn an_announced_stop_pages_only_when_something_else_goes_wrong() {
 }
 
 #[test]
-fn a_server_that_answers_in_lame_duck_mode_keeps_its_grace_until_it_is_back() {
+fn lame_duck_server_keeps_grace_period() {
     let enters = "+1s s3 version 2.14.10; s3 announces LAMEDUCK; s1 says s3 offline\n+1s×5\n";
     for (then, words) in [
         ("+1s×5 s3 crashed", None),
@@ -101,7 +101,7 @@ fn a_server_that_answers_in_lame_duck_mode_keeps_its_grace_until_it_is_back() {
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn the_third_stop_in_a_row_pages_unless_it_is_part_of_an_upgrade_or_a_roll() {
+fn repeated_stops_page_unless_rollout() {
     let restart = |name: &str, then: &str| {
         let stop = STOP.replace("s3", name);
         format!("{stop}+1s×3 {name} restarted; {name} well; {then}\n")
@@ -132,7 +132,7 @@ fn the_third_stop_in_a_row_pages_unless_it_is_part_of_an_upgrade_or_a_roll() {
 }
 
 #[test]
-fn a_server_that_answers_is_not_called_stopped_during_the_grace() {
+fn responding_server_not_reported_stopped() {
     let script = "+1s×10 s3 restarted; s3 disabled; s1 says s3 online";
     let script = format!("group s1 s2 s3 leader s1 version 2.14\n+1s×3\n{STOP}{script}");
     let file = tempfile::NamedTempFile::new().unwrap();
@@ -146,7 +146,7 @@ fn a_server_that_answers_is_not_called_stopped_during_the_grace() {
 }
 
 #[test]
-fn a_real_rolling_restart_is_only_warned_of() {
+fn recorded_rolling_restart_only_warns() {
     let roll = path("recordings/E22_rolling_restart-2.15.1.ndjson.gz");
     assert_eq!(firing(&roll, "0s", "critical").len(), 2);
     assert_eq!(firing(&roll, "5m", "warning").len(), 2);
@@ -154,7 +154,7 @@ fn a_real_rolling_restart_is_only_warned_of() {
 }
 
 #[test]
-fn real_crashes_and_freezes_are_reported_as_without_the_flag() {
+fn grace_does_not_affect_crashes_or_freezes() {
     let is_fault = |name: &str| ["R_crash", "R_freeze", "S_full"].iter().any(|kind| name.contains(kind));
     let recordings = files("recordings", ".ndjson.gz");
     let faults = recordings.iter().filter(|file| is_fault(&file.to_string_lossy()));

@@ -14,9 +14,9 @@ use metawatch::stamp::Stamp;
 use regex::Regex;
 use serde_json::Value;
 
-use super::{Said, finish, metawatch};
+use super::{CommandOutput, finish, metawatch};
 use crate::core::recordings::read;
-use crate::support::{holds, path, pipeline};
+use crate::support::{is_json_superset, path, pipeline};
 
 pub(crate) const RELEASES: [&str; 9] =
     ["ae79cf5", "56180db", "7cbc2ad", "ceade69", "4849147", "61dccd4", "fa4bd9a", "294a590", "1b37eb2"];
@@ -75,7 +75,7 @@ impl Surface {
     }
 
     /// Returns what the releases have in the list of this name, and this surface lacks.
-    pub(crate) fn lacks(&self, list: &str) -> Vec<String> {
+    pub(crate) fn missing(&self, list: &str) -> Vec<String> {
         let text = |release| std::fs::read_to_string(path(&format!("releases/{release}/{list}"))).unwrap();
         let all = RELEASES.map(text).concat();
         all.lines()
@@ -102,7 +102,7 @@ fn pause(release: &str) -> String {
 }
 
 fn surface_of_commands(program: &Path) -> Surface {
-    let run = |arguments: &[&str], input: &str| -> Said {
+    let run = |arguments: &[&str], input: &str| -> CommandOutput {
         let mut command = Command::new(program);
         command.args(arguments).env_clear().env("XDG_CONFIG_HOME", "/nowhere").env("COLUMNS", "100");
         finish(command, input)
@@ -123,9 +123,9 @@ fn surface_of_commands(program: &Path) -> Surface {
     let label = Regex::new(r"(\S+)=").unwrap();
     for (name, input) in &inputs {
         for command in [&["check", "--from", "-"][..], &["view", "--from", "-"], &["replay", "-"]] {
-            let said = run(&[command, &["--format", "json"]].concat(), input);
-            surface.0.insert(format!("{} exits {} on {name}", command[0], said.code.unwrap()));
-            for document in serde_json::Deserializer::from_str(&said.out).into_iter() {
+            let output = run(&[command, &["--format", "json"]].concat(), input);
+            surface.0.insert(format!("{} exits {} on {name}", command[0], output.code.unwrap()));
+            for document in serde_json::Deserializer::from_str(&output.out).into_iter() {
                 surface.json(&format!("{} ", command[0]), &document.unwrap());
             }
         }
@@ -138,9 +138,9 @@ fn surface_of_commands(program: &Path) -> Surface {
 }
 
 #[test]
-fn released_flags_exit_codes_fields_and_metrics_remain() {
-    let lacks = surface_of_commands(Path::new(env!("CARGO_BIN_EXE_metawatch"))).lacks("commands.txt");
-    assert!(lacks.is_empty(), "{lacks:#?}");
+fn released_cli_surface_is_kept() {
+    let missing = surface_of_commands(Path::new(env!("CARGO_BIN_EXE_metawatch"))).missing("commands.txt");
+    assert!(missing.is_empty(), "{missing:#?}");
 }
 
 #[test]
@@ -150,7 +150,7 @@ fn list_the_surface_of_commands() {
 }
 
 #[test]
-fn stored_and_replayed_events_fit_the_released_schema_and_the_current_one() {
+fn events_match_all_released_schemas() {
     let released = ["7cbc2ad", "ceade69", "4849147", "61dccd4", "fa4bd9a", "294a590", "1b37eb2"]
         .map(|release| std::fs::read_to_string(path(&format!("releases/{release}/schema.json"))).unwrap());
     let replayed = super::run(&["replay", "-", "--format", "json", "--quiet"], &pause("7cbc2ad")).out;
@@ -167,14 +167,14 @@ fn stored_and_replayed_events_fit_the_released_schema_and_the_current_one() {
 }
 
 #[test]
-fn released_recordings_replay_and_lost_contact_alone_allows_a_pause() {
+fn released_recordings_replay() {
     for input in RELEASES.map(pause) {
         let fires = |flags: &[&str], variables: &[(&str, &str)]| {
             let mut command = metawatch(&[&["replay", "-", "--format", "json", "--quiet"], flags].concat());
             command.envs(variables.iter().copied());
-            let said = finish(command, &input);
-            assert_eq!((said.code, said.err.as_str()), (Some(0), ""));
-            said.out.contains(r#""severity":"critical""#)
+            let output = finish(command, &input);
+            assert_eq!((output.code, output.err.as_str()), (Some(0), ""));
+            output.out.contains(r#""severity":"critical""#)
         };
         assert!(fires(&[], &[]));
         assert!(!fires(&["--lost-contact", "1m"], &[]));
@@ -185,8 +185,8 @@ fn released_recordings_replay_and_lost_contact_alone_allows_a_pause() {
 
 /// Opens a copy of a state file. Returns its state, and its JSON.
 fn open<T: Persistent>(file: &str) -> (T, Value) {
-    let (folder, text) = (tempfile::tempdir().unwrap(), std::fs::read_to_string(path(file)).unwrap());
-    let copy = folder.path().join("state");
+    let (dir, text) = (tempfile::tempdir().unwrap(), std::fs::read_to_string(path(file)).unwrap());
+    let copy = dir.path().join("state");
     std::fs::write(&copy, &text).unwrap();
     let (_, state) = StateFile::open(&StateLocation::In(copy)).unwrap().unwrap();
     (state.expect("it is not set aside"), serde_json::from_str(text.lines().nth(1).unwrap()).unwrap())
@@ -197,21 +197,26 @@ fn a_minute_after(wall_ns: &Value) -> Stamp {
 }
 
 #[test]
-fn released_state_files_open_whole() {
+fn released_watcher_state_loads() {
     for release in RELEASES {
         let (state, stored) = open::<ReplicatedState>(&format!("releases/{release}/run.state"));
         let mut pipeline = pipeline(Duration::from_secs(1));
-        let (waiting, refused) = pipeline.adopt(state, a_minute_after(&stored["alerts"][0]["told_ns"]));
-        assert!(!waiting.is_empty() && refused == 0, "{release}");
+        let (waiting, rejected) = pipeline.adopt(state, a_minute_after(&stored["alerts"][0]["told_ns"]));
+        assert!(!waiting.is_empty() && rejected == 0, "{release}");
         let again = serde_json::to_value(pipeline.replicated_state(waiting.iter())).unwrap();
         for part in ["alerts", "waiting", "system"] {
-            assert!(holds(&again[part], &stored[part]), "{release}:\n{}\n{}", again[part], stored[part]);
+            assert!(
+                is_json_superset(&again[part], &stored[part]),
+                "{release}:\n{}\n{}",
+                again[part],
+                stored[part]
+            );
         }
     }
 }
 
 #[test]
-fn a_released_state_of_forward_opens_whole() {
+fn released_forwarder_state_loads() {
     // The first release has no `forward`.
     for release in &RELEASES[1..] {
         let (saved, stored) = open::<SavedForward>(&format!("releases/{release}/forward.state"));
@@ -223,8 +228,8 @@ fn a_released_state_of_forward_opens_whole() {
         forward.restore(saved, now);
         assert_eq!(forward.waiting(), queue.len());
         let again = serde_json::to_value(forward.save()).unwrap();
-        assert!(holds(&again["standing"], &stored["standing"]), "{again}\n{stored}");
-        assert!(holds(&again["waiting"][0][1], &stored["waiting"][0][1]), "{again}\n{stored}");
+        assert!(is_json_superset(&again["standing"], &stored["standing"]), "{again}\n{stored}");
+        assert!(is_json_superset(&again["waiting"][0][1], &stored["waiting"][0][1]), "{again}\n{stored}");
         // A released program delivers them with these methods.
         forward.wake(now);
         let post = forward.next(now).unwrap();

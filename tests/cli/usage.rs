@@ -17,7 +17,7 @@ const COMMANDS: [&str; 11] = [
 ];
 
 #[test]
-fn every_command_explains_itself_with_an_example() {
+fn every_command_help_has_example() {
     let help = super::run(&["-h"], "").out;
     let commands = listed_commands(&help);
     assert!(commands.len() >= COMMANDS.len(), "{help}");
@@ -47,11 +47,12 @@ fn listed_commands(help: &str) -> Vec<&str> {
 }
 
 #[test]
-fn the_short_help_fits_a_screen_and_names_only_flags_that_exist() {
+fn short_help_fits_one_screen() {
     let help = |words: &[&str]| {
-        let said = super::Said::from(metawatch(words).env("COLUMNS", "80").output().expect("it runs"));
-        assert_eq!((said.code, said.err.as_str()), (Some(0), ""), "{words:?}");
-        said.out
+        let output =
+            super::CommandOutput::from(metawatch(words).env("COLUMNS", "80").output().expect("it runs"));
+        assert_eq!((output.code, output.err.as_str()), (Some(0), ""), "{words:?}");
+        output.out
     };
     // The prompt takes the last of 24 lines.
     let fits = |text: &str| text.lines().count() < 24 && text.lines().all(|line| line.chars().count() <= 80);
@@ -80,7 +81,7 @@ fn the_short_help_fits_a_screen_and_names_only_flags_that_exist() {
 }
 
 #[test]
-fn an_added_flag_is_in_the_help_the_manual_and_the_completions() {
+fn deadline_flag_is_documented() {
     check(
         &["check", "--help"],
         "",
@@ -95,7 +96,7 @@ fn an_added_flag_is_in_the_help_the_manual_and_the_completions() {
 }
 
 #[test]
-fn a_deadline_ends_a_check_of_a_server_that_never_greets() {
+fn deadline_stops_check_of_silent_server() {
     let mute = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let server = mute.local_addr().expect("an address").to_string();
     check(
@@ -108,16 +109,16 @@ fn a_deadline_ends_a_check_of_a_server_that_never_greets() {
 }
 
 #[test]
-fn alone_it_shows_its_commands() {
-    let said = check(&[], "", 0, &["Usage: metawatch", "Examples:"], &[]);
+fn no_arguments_lists_commands() {
+    let output = check(&[], "", 0, &["Usage: metawatch", "Examples:"], &[]);
     for command in COMMANDS {
-        assert!(said.out.contains(&format!("\n  {command}")), "{command}");
+        assert!(output.out.contains(&format!("\n  {command}")), "{command}");
     }
     check(&["--version"], "", 0, &[concat!("metawatch ", env!("CARGO_PKG_VERSION"))], &[]);
 }
 
 #[test]
-fn wrong_usage_is_a_failure_and_unknown_for_a_check() {
+fn usage_error_exit_codes() {
     let cases: [(i32, &[&str], &str); 19] = [
         (1, &["frobnicate"], "unrecognized subcommand"),
         (1, &["view", "--frob"], "unexpected argument '--frob'"),
@@ -140,28 +141,28 @@ fn wrong_usage_is_a_failure_and_unknown_for_a_check() {
         (3, &["check", "--format", "xml"], "possible values: nagios, json, prometheus, text"),
     ];
     for (code, arguments, words) in cases {
-        let said = check(arguments, "", code, &[], &[words, "error: ", "hint: "]);
-        assert_eq!(said.out, "", "{arguments:?}");
+        let output = check(arguments, "", code, &[], &[words, "error: ", "hint: "]);
+        assert_eq!(output.out, "", "{arguments:?}");
     }
     check(&["-v", "check", "--frob"], "", 3, &[], &["unexpected argument"]);
 }
 
 #[test]
-fn the_flags_of_the_connection_stand_before_and_behind_the_command() {
+fn connection_flags_before_or_after_command() {
     let refused = "cannot";
     for arguments in [
         ["--server", "nats://127.0.0.1:1", "--timeout", "1s", "view"],
         ["view", "--server", "nats://127.0.0.1:1", "--timeout", "1s"],
     ] {
-        let said = check(&arguments, "", 1, &[], &["error: ", "hint: "]);
-        assert!(!said.err.contains("unexpected argument"), "{refused}: {said:?}");
+        let output = check(&arguments, "", 1, &[], &["error: ", "hint: "]);
+        assert!(!output.err.contains("unexpected argument"), "{refused}: {output:?}");
     }
 }
 
 #[test]
-fn the_schema_is_json_and_names_the_fields_of_an_event() {
-    let said = check(&["schema"], "", 0, &[], &[]);
-    let schema: serde_json::Value = serde_json::from_str(&said.out).expect("JSON");
+fn schema_lists_event_fields() {
+    let output = check(&["schema"], "", 0, &[], &[]);
+    let schema: serde_json::Value = serde_json::from_str(&output.out).expect("JSON");
     for field in ["type", "id", "timestamp", "check", "state", "incident", "seq", "summary", "group", "epoch"]
     {
         assert!(schema["properties"][field].is_object(), "{field}");
@@ -169,11 +170,11 @@ fn the_schema_is_json_and_names_the_fields_of_an_event() {
 }
 
 #[test]
-fn completions_and_the_manual_know_every_command() {
+fn completions_and_man_cover_commands() {
     for shell in ["bash", "zsh", "fish", "elvish", "powershell"] {
-        let said = super::run(&["completions", shell], "");
-        assert_eq!(said.code, Some(0), "{shell}");
-        assert!(COMMANDS.iter().all(|command| said.out.contains(command)), "{shell}");
+        let output = super::run(&["completions", shell], "");
+        assert_eq!(output.code, Some(0), "{shell}");
+        assert!(COMMANDS.iter().all(|command| output.out.contains(command)), "{shell}");
     }
     check(&["completions", "tcsh"], "", 1, &[], &["error: "]);
     let words = [".TH metawatch 1", ".SH \"METAWATCH CHECK\"", "lost\\-contact", "METAWATCH_CREDS"];
@@ -181,18 +182,18 @@ fn completions_and_the_manual_know_every_command() {
 }
 
 #[test]
-fn one_command_installs_the_manual_and_the_completions_where_they_are_looked_for() {
+fn install_docs_writes_man_and_completions() {
     let home = tempfile::tempdir().expect("a directory");
     let prefix = home.path().join("new");
-    let said = super::run(&["install-docs", "--prefix", prefix.to_str().expect("UTF-8")], "");
-    assert_eq!(said.code, Some(0), "{said:?}");
+    let output = super::run(&["install-docs", "--prefix", prefix.to_str().expect("UTF-8")], "");
+    assert_eq!(output.code, Some(0), "{output:?}");
     let expected = [
         ("share/man/man1/metawatch.1", ".TH metawatch 1"),
         ("share/bash-completion/completions/metawatch", "complete -F _metawatch"),
         ("share/zsh/site-functions/_metawatch", "#compdef metawatch"),
         ("share/fish/vendor_completions.d/metawatch.fish", "complete -c metawatch"),
     ];
-    let reported: Vec<&str> = said.out.lines().collect();
+    let reported: Vec<&str> = output.out.lines().collect();
     for ((path, words), reported) in expected.iter().zip(reported) {
         let path = prefix.join(path);
         assert_eq!(reported, path.to_str().expect("UTF-8"));
@@ -200,25 +201,28 @@ fn one_command_installs_the_manual_and_the_completions_where_they_are_looked_for
     }
     let taken = home.path().join("taken");
     std::fs::write(&taken, "").expect("a file");
-    let said = super::run(&["install-docs", "--prefix", taken.to_str().expect("UTF-8")], "");
-    assert!(said.code == Some(1) && said.err.contains("hint: choose another one with --prefix"), "{said:?}");
+    let output = super::run(&["install-docs", "--prefix", taken.to_str().expect("UTF-8")], "");
+    assert!(
+        output.code == Some(1) && output.err.contains("hint: choose another one with --prefix"),
+        "{output:?}"
+    );
 }
 
 #[test]
-fn a_word_too_many_behind_a_flag_is_not_printed() {
+fn extra_argument_is_redacted() {
     for (line, flag) in [
         ("forward --pagerduty one s3cret", "--pagerduty"),
         ("forward --slack=https://chat.invalid/one https://chat.invalid/s3cret", "--slack"),
         ("--password my s3cret view", "--password"),
     ] {
         let words: Vec<&str> = line.split(' ').collect();
-        let said = check(&words, "", 1, &[], &[&format!("<an extra argument after {flag}>")]);
-        assert!(!said.err.contains("s3cret") && !said.err.contains("one"), "{said:?}");
+        let output = check(&words, "", 1, &[], &[&format!("<an extra argument after {flag}>")]);
+        assert!(!output.err.contains("s3cret") && !output.err.contains("one"), "{output:?}");
     }
 }
 
 #[test]
-fn a_secret_in_the_place_of_a_path_or_a_name_is_not_printed() {
+fn secret_given_as_path_is_redacted() {
     let seed = format!("SUS3CR3T{}\n", "A".repeat(50));
     let pem = "-----BEGIN PRIVATE KEY-----\ns3cr3t\n-----END PRIVATE KEY-----";
     let base64 = "/S0tLS1CRUdJTiBOQVRTIFVTRVIg/s3cr3t+Sl==";
@@ -233,8 +237,8 @@ fn a_secret_in_the_place_of_a_path_or_a_name_is_not_printed() {
         by_flag.args([&format!("--{name}"), value]);
         by_variable.env(format!("METAWATCH_{}", name.to_uppercase()), value);
         for output in [by_flag, by_variable].map(|mut command| command.output().expect("it runs")) {
-            let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).to_lowercase();
-            assert!(said.contains("error") && !said.contains("3cr3t"), "{name} {value}: {said}");
+            let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).to_lowercase();
+            assert!(printed.contains("error") && !printed.contains("3cr3t"), "{name} {value}: {printed}");
         }
     }
     for path in ["/run/secrets/nats", "gone.creds"] {
@@ -243,9 +247,9 @@ fn a_secret_in_the_place_of_a_path_or_a_name_is_not_printed() {
 }
 
 #[test]
-fn logins_and_contexts_are_read_as_utf_16_and_have_a_size_limit() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let [context, seed] = ["context.json", "seed"].map(|name| folder.path().join(name));
+fn credential_file_encodings_and_size_limit() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let [context, seed] = ["context.json", "seed"].map(|name| dir.path().join(name));
     let text = serde_json::json!({"url": "127.0.0.1:1", "nkey": seed}).to_string();
     let key = nkeys::KeyPair::new_user().seed().expect("a seed") + "\r\n";
     let utf_16 = |text: &str, unit: fn(u16) -> [u8; 2]| -> Vec<u8> {
@@ -277,38 +281,41 @@ fn logins_and_contexts_are_read_as_utf_16_and_have_a_size_limit() {
 fn secrets_are_never_printed() {
     let mut command =
         metawatch(&["view", "-v", "--token", "s3cr3t", "-s", "nats://127.0.0.1:1", "--timeout", "1s"]);
-    let said = super::Said::from(command.output().expect("it runs"));
-    assert!(said.code == Some(1) && !said.err.contains("s3cr3t") && !said.out.contains("s3cr3t"), "{said:?}");
+    let output = super::CommandOutput::from(command.output().expect("it runs"));
+    assert!(
+        output.code == Some(1) && !output.err.contains("s3cr3t") && !output.out.contains("s3cr3t"),
+        "{output:?}"
+    );
     let mut command = metawatch(&["view", "--help"]);
     command.env("NATS_PASSWORD", "s3cr3t").env("METAWATCH_TOKEN", "s3cr3t").env("METAWATCH_FROM", "s3cr3t");
-    let said = super::Said::from(command.output().expect("it runs"));
-    assert!(said.code == Some(0) && !said.out.contains("s3cr3t"), "{said:?}");
+    let output = super::CommandOutput::from(command.output().expect("it runs"));
+    assert!(output.code == Some(0) && !output.out.contains("s3cr3t"), "{output:?}");
 }
 
 #[test]
-fn what_is_told_is_one_json_object_a_line_where_that_is_asked_for() {
+fn json_log_format() {
     let unreachable = ["check", "-s", "nats://127.0.0.1:1", "--timeout", "1s"];
     let as_flag = metawatch(&[&unreachable[..], &["--log-format", "json"]].concat());
     let mut as_variable = metawatch(&unreachable);
     as_variable.env("METAWATCH_LOG_FORMAT", "json").env("METAWATCH_LOG", "metawatch=debug");
     for mut command in [as_flag, as_variable] {
-        let said = super::Said::from(command.output().expect("it runs"));
-        assert_eq!(said.code, Some(3), "{said:?}");
+        let output = super::CommandOutput::from(command.output().expect("it runs"));
+        assert_eq!(output.code, Some(3), "{output:?}");
         let lines: Vec<serde_json::Value> =
-            said.err.lines().map(|line| serde_json::from_str(line).expect(line)).collect();
+            output.err.lines().map(|line| serde_json::from_str(line).expect(line)).collect();
         let failure = lines.iter().find(|line| line["level"] == "ERROR").expect("an error");
         for field in ["timestamp", "message", "hint"] {
             assert!(failure[field].as_str().is_some_and(|text| !text.is_empty()), "{field}: {failure}");
         }
     }
     let mut filtered = metawatch(&[&unreachable[..], &["--log-format", "json"]].concat());
-    let said = super::Said::from(filtered.env("METAWATCH_LOG", "off").output().expect("it runs"));
-    assert!(said.err.starts_with("error: "), "why it failed is told whatever the log shows: {said:?}");
+    let output = super::CommandOutput::from(filtered.env("METAWATCH_LOG", "off").output().expect("it runs"));
+    assert!(output.err.starts_with("error: "), "why it failed is told whatever the log shows: {output:?}");
     check(&["check", "--log-format", "xml"], "", 3, &[], &["possible values: text, json"]);
 }
 
 #[test]
-fn a_log_that_cannot_be_written_ends_no_command() {
+fn closed_stderr_is_not_fatal() {
     let mut command = metawatch(&["schema", "--log-format", "json"]);
     // An invalid filter is logged as a warning.
     command.env("METAWATCH_LOG", "metawatch=loud");

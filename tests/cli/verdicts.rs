@@ -2,21 +2,25 @@
 
 use serde_json::json;
 
-use super::{check, epoch, healthy, lines, member, metawatch, one_offline, row, server, timeline};
+use super::{check, epoch, healthy, lines, metawatch, one_offline, peer_reply, row, server, timeline};
 
 const FROM: [&str; 3] = ["check", "--from", "-"];
 
 #[test]
-fn every_verdict_has_its_exit_code_and_says_why() {
+fn exit_code_and_summary_per_verdict() {
     let lost = row("s3", json!({"current": false, "active": 60_000_000_000_u64}));
-    let out_of_contact =
-        [member("s1", Some("s1"), 3, &[row("s2", json!({})), lost]), member("s2", Some("s1"), 3, &[])];
+    let out_of_contact = [
+        peer_reply("s1", Some("s1"), 3, &[row("s2", json!({})), lost]),
+        peer_reply("s2", Some("s1"), 3, &[]),
+    ];
     let just_silent = &healthy()[..2];
-    let leaderless = [member("s1", None, 3, &[]), member("s2", None, 3, &[]), member("s3", None, 3, &[])];
+    let leaderless =
+        [peer_reply("s1", None, 3, &[]), peer_reply("s2", None, 3, &[]), peer_reply("s3", None, 3, &[])];
     let standalone = [json!({"server": server("s1"), "data": {"config": {}}})];
     let off = [json!({"server": server("s1"), "data": {"disabled": true}})];
     let refused = [json!({"server": server("s1"), "error": {"code": 400, "description": "bad payload"}})];
-    let incomplete = [member("s1", Some("s1"), 3, &[row("s2", json!({}))]), member("s2", Some("s1"), 3, &[])];
+    let incomplete =
+        [peer_reply("s1", Some("s1"), 3, &[row("s2", json!({}))]), peer_reply("s2", Some("s1"), 3, &[])];
     let cases = [
         (0, lines(&healthy()), "OK metawatch 3 of 3 peers online, can tolerate 1 failure"),
         (0, timeline(), "OK metawatch 3 of 3 peers online"),
@@ -40,7 +44,7 @@ fn every_verdict_has_its_exit_code_and_says_why() {
 }
 
 #[test]
-fn what_is_contradictory_or_unreadable_is_said_and_accuses_nobody() {
+fn inconsistent_reply_is_not_critical() {
     let with = |change: &dyn Fn(&mut serde_json::Value)| {
         let mut replies = healthy();
         change(&mut replies[0]["data"]["meta_cluster"]);
@@ -94,7 +98,7 @@ fn what_is_contradictory_or_unreadable_is_said_and_accuses_nobody() {
 }
 
 #[test]
-fn what_is_wrong_with_the_answers_is_shown_beside_the_rest() {
+fn view_shows_invalid_replies() {
     let view = |replies: &[serde_json::Value], words: &[&str]| {
         check(&["view", "--from", "-"], &lines(replies), 0, words, &[]);
     };
@@ -114,9 +118,9 @@ fn what_is_wrong_with_the_answers_is_shown_beside_the_rest() {
 }
 
 #[test]
-fn what_was_known_holds_until_something_says_otherwise() {
+fn last_known_state_kept_without_leader() {
     let mut input = timeline().lines().take(9).map(|line| format!("{line}\n")).collect::<String>();
-    input.push_str(&epoch(9, &[member("s1", None, 3, &[]), member("s2", None, 3, &[])]));
+    input.push_str(&epoch(9, &[peer_reply("s1", None, 3, &[]), peer_reply("s2", None, 3, &[])]));
     let words = ["CRITICAL metawatch last known state of s3: offline", "no leader"];
     check(&FROM, &input, 2, &words, &[]);
     // An epoch in which no server answered is no evidence about any server.
@@ -125,13 +129,13 @@ fn what_was_known_holds_until_something_says_otherwise() {
 }
 
 #[test]
-fn the_basis_decides_what_is_critical() {
+fn basis_flag_controls_severity() {
     // Silent for 20 s and without contact, but never flagged.
     let input: String = (0..25)
         .map(|second: u64| {
             let active = json!({"current": second < 14, "active": second.saturating_sub(5) * 1_000_000_000 + 500_000_000});
-            let gone = member("s1", Some("s1"), 3, &[row("s2", json!({})), row("s3", active)]);
-            let replies = vec![gone, member("s2", Some("s1"), 3, &[])];
+            let gone = peer_reply("s1", Some("s1"), 3, &[row("s2", json!({})), row("s3", active)]);
+            let replies = vec![gone, peer_reply("s2", Some("s1"), 3, &[])];
             epoch(second, &if second < 5 { healthy() } else { replies })
         })
         .collect();
@@ -143,7 +147,7 @@ fn the_basis_decides_what_is_critical() {
 }
 
 #[test]
-fn a_check_that_cannot_ask_is_unknown_in_every_format() {
+fn failed_check_is_unknown_in_all_formats() {
     let refused = ["-s", "nats://127.0.0.1:1", "--timeout", "1s"];
     let cases = [
         ("nagios", "UNKNOWN metawatch "),
@@ -173,7 +177,7 @@ fn a_check_that_cannot_ask_is_unknown_in_every_format() {
 }
 
 #[test]
-fn a_doctor_that_cannot_connect_says_so_like_everything_else() {
+fn doctor_reports_connection_failure() {
     for (format, words) in [
         ("text", ["failed   connection  ", "\n         next        "]),
         ("json", ["{\"v\":1,\"code\":1,", "\"topic\":\"connection\",\"outcome\":\"failed\""]),
@@ -184,7 +188,7 @@ fn a_doctor_that_cannot_connect_says_so_like_everything_else() {
 }
 
 #[test]
-fn a_check_that_fails_still_replaces_its_outfile() {
+fn failed_check_replaces_outfile() {
     let home = tempfile::tempdir().expect("a directory");
     let path = home.path().join("metawatch.prom");
     let arguments =
@@ -207,16 +211,16 @@ fn a_check_that_fails_still_replaces_its_outfile() {
 }
 
 #[test]
-fn variables_stand_for_flags_and_empty_ones_for_nothing() {
+fn env_variables_set_flags_unless_empty() {
     let mut command = metawatch(&["check", "--from", "-"]);
     command.env("METAWATCH_CHECK_FORMAT", "json").env("METAWATCH_LOST_CONTACT", "");
-    let said = super::finish(command, &lines(&healthy()));
-    assert_eq!(said.code, Some(0), "{said:?}");
-    assert!(said.out.starts_with("{\"status\":\"OK\""), "{said:?}");
+    let output = super::finish(command, &lines(&healthy()));
+    assert_eq!(output.code, Some(0), "{output:?}");
+    assert!(output.out.starts_with("{\"status\":\"OK\""), "{output:?}");
 }
 
 #[test]
-fn a_flag_is_stronger_than_a_variable_that_contradicts_it() {
+fn flag_overrides_conflicting_variable() {
     let with = |words: &[&'static str]| [&FROM[..], words].concat();
     let view = vec!["view", "--from", "-"];
     let watch = vec!["view", "--watch", "--server", ","];
@@ -238,8 +242,8 @@ fn a_flag_is_stronger_than_a_variable_that_contradicts_it() {
     for (variables, arguments, code, words) in cases {
         let mut command = metawatch(&arguments);
         command.envs(variables.split(' ').filter_map(|variable| variable.split_once('=')));
-        let said = super::finish(command, &lines(&healthy()));
-        assert_eq!(said.code, Some(code), "{variables} {arguments:?}: {said:?}");
-        assert!(said.err.contains(words), "{variables} {arguments:?}: {said:?}");
+        let output = super::finish(command, &lines(&healthy()));
+        assert_eq!(output.code, Some(code), "{variables} {arguments:?}: {output:?}");
+        assert!(output.err.contains(words), "{variables} {arguments:?}: {output:?}");
     }
 }

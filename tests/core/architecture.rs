@@ -5,7 +5,7 @@ use std::path::Path;
 use regex::Regex;
 
 /// Returns the path and the code of each Rust file below a folder.
-fn sources(folder: &Path) -> Vec<(String, String)> {
+fn sources(dir: &Path) -> Vec<(String, String)> {
     let of_entry = |path: std::path::PathBuf| match path.extension() {
         None if path.is_dir() => sources(&path),
         Some(ending) if ending == "rs" => {
@@ -17,7 +17,7 @@ fn sources(folder: &Path) -> Vec<(String, String)> {
         }
         Some(_) | None => Vec::new(),
     };
-    folder.read_dir().unwrap().flat_map(|entry| of_entry(entry.unwrap().path())).collect()
+    dir.read_dir().unwrap().flat_map(|entry| of_entry(entry.unwrap().path())).collect()
 }
 
 fn has_word(text: &str, word: &str) -> bool {
@@ -27,7 +27,7 @@ fn has_word(text: &str, word: &str) -> bool {
 }
 
 #[test]
-fn every_item_and_file_that_the_map_names_exists() {
+fn documented_items_and_files_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let (map, sources) = (
         std::fs::read_to_string(root.join("docs/internals/architecture.md")).unwrap(),

@@ -40,7 +40,7 @@ fn observe(text: &[u8]) -> Step {
     pipeline.step(&gathered)
 }
 
-fn word(value: &Value) -> String {
+fn field_text(value: &Value) -> String {
     match value.as_str() {
         Some(text) => text.to_owned(),
         None if value.is_null() => "?".to_owned(),
@@ -48,9 +48,12 @@ fn word(value: &Value) -> String {
     }
 }
 
-fn peer_in_words(peer: &Value) -> String {
-    let name =
-        if peer["name"].is_null() { format!("peer {}", word(&peer["id"])) } else { word(&peer["name"]) };
+fn describe_peer(peer: &Value) -> String {
+    let name = if peer["name"].is_null() {
+        format!("peer {}", field_text(&peer["id"]))
+    } else {
+        field_text(&peer["name"])
+    };
     let row = match (&peer["offline"], &peer["current"]) {
         (Value::Null, _) if peer["leader"] == true => "leads".to_owned(),
         (Value::Null, _) => "not in the leader's list".to_owned(),
@@ -58,7 +61,7 @@ fn peer_in_words(peer: &Value) -> String {
             let active = peer["active_ns"].as_i64().unwrap_or_default() as f64 / 1e9;
             let offline = if offline == true { "offline, " } else { "" };
             let current = if current == true { "current" } else { "not current" };
-            format!("{offline}{current}, active {active:.2} s, lag {}", word(&peer["lag"]))
+            format!("{offline}{current}, active {active:.2} s, lag {}", field_text(&peer["lag"]))
         }
     };
     let answer = match (&peer["answered"], &peer["disabled"]) {
@@ -68,12 +71,16 @@ fn peer_in_words(peer: &Value) -> String {
     };
     let opinions = peer["opinions"].as_object().expect("opinions");
     let opinions: Vec<String> =
-        opinions.iter().map(|(who, said)| format!("{who} says {}", word(said))).collect();
+        opinions.iter().map(|(who, opinion)| format!("{who} says {}", field_text(opinion))).collect();
     let opinions = if opinions.is_empty() { "nobody tells".to_owned() } else { opinions.join(", ") };
-    format!("  {} {name}: {row}; {answer}; {opinions} → {}", word(&peer["id"]), word(&peer["verdict"]))
+    format!(
+        "  {} {name}: {row}; {answer}; {opinions} → {}",
+        field_text(&peer["id"]),
+        field_text(&peer["verdict"])
+    )
 }
 
-fn in_words(step: &Step) -> String {
+fn describe_step(step: &Step) -> String {
     let monitor = &step.heartbeat.monitor;
     let view = serde_json::to_value(Snapshot::new(&step.view, &step.findings, monitor)).expect("a view");
     let mut text = String::new();
@@ -86,30 +93,34 @@ fn in_words(step: &Step) -> String {
         writeln!(
             text,
             "group {} (clusters {}): leader {}{complete}; size {}, quorum {}, answering {}, online {}, failures left {}",
-            word(&group["group"]),
-            group["clusters"].as_array().expect("clusters").iter().map(word).collect::<Vec<_>>().join(" "),
-            word(&group["leader"]),
-            word(&group["size"]),
-            word(&group["quorum"]),
-            word(&group["answering"]),
-            word(&group["online"]),
-            word(&group["failures_left"]),
+            field_text(&group["group"]),
+            group["clusters"].as_array().expect("clusters").iter().map(field_text).collect::<Vec<_>>().join(" "),
+            field_text(&group["leader"]),
+            field_text(&group["size"]),
+            field_text(&group["quorum"]),
+            field_text(&group["answering"]),
+            field_text(&group["online"]),
+            field_text(&group["failures_left"]),
         )
         .expect("a string");
         for peer in group["peers"].as_array().expect("peers") {
-            writeln!(text, "{}", peer_in_words(peer)).expect("a string");
+            writeln!(text, "{}", describe_peer(peer)).expect("a string");
         }
     }
     for server in view["servers"].as_array().expect("servers") {
-        let domain = word(&server["domain"]);
+        let domain = field_text(&server["domain"]);
         let domain = if domain.is_empty() { String::new() } else { format!(", domain {domain}") };
-        let (name, version) = (word(&server["name"]), word(&server["version"]));
-        let cluster = word(&server["cluster"]);
-        writeln!(text, "server {name} {version} in {cluster:?}{domain}: {}", word(&server["jetstream"]))
-            .expect("a string");
+        let (name, version) = (field_text(&server["name"]), field_text(&server["version"]));
+        let cluster = field_text(&server["cluster"]);
+        writeln!(
+            text,
+            "server {name} {version} in {cluster:?}{domain}: {}",
+            field_text(&server["jetstream"])
+        )
+        .expect("a string");
     }
     for line in view["inconsistent"].as_array().expect("contradictions") {
-        writeln!(text, "contradiction: {}", word(line)).expect("a string");
+        writeln!(text, "contradiction: {}", field_text(line)).expect("a string");
     }
     writeln!(text, "on the whole: {}", step.heartbeat.summary).expect("a string");
     text
@@ -126,15 +137,15 @@ fn check_against_the_truth(file: &str, capture: &Capture, step: &Step) {
         let truth = &capture.expected_state;
         let down = truth.down.contains(&label) || truth.draining.contains(&label);
         assert!(!(down && finding.verdict == Verdict::Clear), "{file}: {label} is down and clear");
-        let accused = finding.verdict == Verdict::Fault && peer.answer != Answer::Disabled;
+        let reported_offline = finding.verdict == Verdict::Fault && peer.answer != Answer::Disabled;
         let unknown_to_us = peer.name.is_none();
         let just_back = capture.expected.contains("start") && capture.t_since_fault_s.unwrap_or(0.0) < 1.0;
-        assert!(!accused || down || unknown_to_us || just_back, "{file}: {label} is up and accused");
+        assert!(!reported_offline || down || unknown_to_us || just_back, "{file}: {label} is up and accused");
     }
 }
 
 #[test]
-fn every_captured_moment_is_seen_as_it_was() {
+fn captures_match_golden_views() {
     for file in files("wire", ".json") {
         let text = std::fs::read(&file).expect("a capture");
         let name = file.display().to_string();
@@ -142,7 +153,7 @@ fn every_captured_moment_is_seen_as_it_was() {
             serde_json::from_slice(&text).unwrap_or_else(|error| panic!("{name}: {error}"));
         let step = observe(&text);
         let since = capture.t_since_fault_s.map_or(String::new(), |since| format!(" ({since} s after)"));
-        let text = format!("truth: {}{since}\n{}", capture.expected, in_words(&step));
+        let text = format!("truth: {}{since}\n{}", capture.expected, describe_step(&step));
         golden(&file.with_extension("view.txt"), &text);
         check_against_the_truth(&name, &capture, &step);
     }

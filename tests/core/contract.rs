@@ -1,7 +1,7 @@
 //! The contract of the alert event: its schema, size, subjects, headers and numbering.
 
 mod adapters;
-mod later;
+mod forward_compat;
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -111,13 +111,13 @@ fn check_headers(outgoing: &Outgoing) {
 }
 
 #[test]
-fn the_schema_of_the_event_is_the_committed_one() {
+fn event_schema_matches_golden() {
     let schema = serde_json::to_string_pretty(&AlertEvent::schema()).expect("a schema");
     golden(&path("schema/alert-event.v1.json"), &(schema + "\n"));
 }
 
 #[test]
-fn the_released_schema_refuses_what_its_readers_refuse() {
+fn released_schema_rejects_invalid_events() {
     let kept = include_str!("../data/events/v1/meta_001-firing-observed.json");
     for (field, wrong) in [("/cause/kind", json!("new")), ("/seq", json!(-1)), ("/group", Value::Null)] {
         let mut event: Value = serde_json::from_str(kept).expect("JSON");
@@ -128,7 +128,7 @@ fn the_released_schema_refuses_what_its_readers_refuse() {
 
 /// Events of the first version must stay readable, and must not change when they are written again.
 #[test]
-fn events_of_the_first_version_stay_readable() {
+fn v1_events_round_trip() {
     for file in files("events/v1", ".json") {
         let text = std::fs::read_to_string(&file).expect("an event");
         let event: AlertEvent =
@@ -143,7 +143,7 @@ fn events_of_the_first_version_stay_readable() {
 /// Checks the events against the kept ones. Of each kind of event, one is kept as it was first published.
 /// `UPDATE=1` adds missing ones, and never rewrites an existing one.
 #[track_caller]
-pub(crate) fn check_kept<'a>(events: impl IntoIterator<Item = &'a Outgoing>) {
+pub(crate) fn check_stored_samples<'a>(events: impl IntoIterator<Item = &'a Outgoing>) {
     for outgoing in events {
         let event = serde_json::to_value(&outgoing.event).expect("an event");
         let word = |key: &str| event[key].as_str().unwrap_or_default().to_lowercase();

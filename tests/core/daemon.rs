@@ -22,23 +22,23 @@ const START: i64 = 1_795_380_222_000;
 const STEP: i64 = 10;
 
 /// A daemon whose effects are carried out at once, except for those that a test holds back.
-struct Alone {
+struct Harness {
     daemon: Daemon,
     wake_at: Stamp,
     now: i64,
     /// The peer list of the leader: name and offline flag.
     list: Vec<(String, bool)>,
     /// Whether the disk answers.
-    disk: bool,
+    disk_responds: bool,
     /// Whether states for other watchers are sent.
-    line: bool,
+    replicates: bool,
     /// How many events were decided when the state was last given to a disk or a line that does not answer.
-    under_way: usize,
+    decided_at_pending_write: usize,
     /// Whether epochs end.
     epochs: bool,
     /// The last epoch that was not ended, and when it was opened.
     open_epoch: Option<(Plan, i64)>,
-    said: Option<PeerMessage>,
+    last_message: Option<PeerMessage>,
     arrived: Vec<Outgoing>,
     heartbeats: Vec<(i64, Heartbeat)>,
     announced: Vec<AlertEvent>,
@@ -88,29 +88,29 @@ fn outline(effect: &Effect) -> Option<String> {
     })
 }
 
-impl Alone {
+impl Harness {
     fn new(peers: usize) -> Self {
-        let mut alone = Self::without_alerts(peers);
+        let mut harness = Self::without_alert_connection(peers);
         let link = AlertLink { generation: 1, up: true, max_payload: 1 << 20 };
-        alone.wake(Wake::Delivery(DeliveryReport::Link(link)));
-        alone.pass(3_000);
-        assert!(alone.daemon.is_active(stamp(alone.now)), "it is alone, and active");
-        alone
+        harness.wake(Wake::Delivery(DeliveryReport::Link(link)));
+        harness.pass(3_000);
+        assert!(harness.daemon.is_active(stamp(harness.now)), "it is alone, and active");
+        harness
     }
 
     /// Returns a watcher that has no connection for alerts yet.
-    fn without_alerts(peers: usize) -> Self {
+    fn without_alert_connection(peers: usize) -> Self {
         Self {
             daemon: Daemon::new(options("i", None), None, stamp(0)),
             wake_at: stamp(0),
             now: 0,
             list: (2..=peers).map(|number| (format!("s{number}"), false)).collect(),
-            disk: true,
-            line: true,
-            under_way: 0,
+            disk_responds: true,
+            replicates: true,
+            decided_at_pending_write: 0,
             epochs: true,
             open_epoch: None,
-            said: None,
+            last_message: None,
             arrived: Vec::new(),
             heartbeats: Vec::new(),
             announced: Vec::new(),
@@ -152,18 +152,18 @@ impl Alone {
         match effect {
             Effect::OpenEpoch(plan) if self.epochs => self.epoch(plan, self.now),
             Effect::OpenEpoch(plan) => self.open_epoch = Some((plan, self.now)),
-            Effect::Save(_) if self.disk => self.wake(Wake::Saved(Ok(()))),
-            Effect::Save(_) => self.under_way = self.announced.len(),
+            Effect::Save(_) if self.disk_responds => self.wake(Wake::Saved(Ok(()))),
+            Effect::Save(_) => self.decided_at_pending_write = self.announced.len(),
             Effect::SendLatestToPeers(message) => {
-                self.said = Some(*message.clone());
+                self.last_message = Some(*message.clone());
                 self.wake(Wake::Peers(vec![*message]));
             }
             Effect::SubscribeToAllPeers(_) => {}
-            Effect::SendToPeers(messages) if self.line => {
+            Effect::SendToPeers(messages) if self.replicates => {
                 self.wake(Wake::SentToPeers(true));
                 self.wake(Wake::Peers(messages));
             }
-            Effect::SendToPeers(_) => self.under_way = self.announced.len(),
+            Effect::SendToPeers(_) => self.decided_at_pending_write = self.announced.len(),
             Effect::Deliver(Order::Publish { batch, generation, confirm }) => {
                 let accepted = batch.iter().map(|event| (event.place, stamp(self.now))).collect();
                 self.arrived.extend(batch.into_iter().map(|Dispatched { outgoing, .. }| outgoing));
@@ -243,217 +243,230 @@ impl Alone {
         peers.collect::<std::collections::BTreeSet<_>>().len()
     }
 
-    fn said(&self, words: &str) -> usize {
+    fn warnings_with(&self, words: &str) -> usize {
         self.lines.iter().filter(|(level, text)| *level >= Level::Warn && text.contains(words)).count()
     }
 
     /// Returns the longest time without a heartbeat.
-    fn longest_quiet(&self) -> i64 {
+    fn longest_heartbeat_gap(&self) -> i64 {
         self.heartbeats.windows(2).map(|two| two[1].0 - two[0].0).max().unwrap_or(0)
     }
 }
 
 /// Release 0.2.0 has written the file, so `UPDATE` does not.
 #[test]
-fn handle_returns_the_effects_of_the_release() {
-    let mut alone = Alone::new(5);
-    let standby =
-        PeerMessage { instance: "other".into(), role: Role::Standby, ..alone.said.clone().unwrap() };
-    alone.wake(Wake::Peers(vec![standby]));
-    alone.fail(1);
-    alone.pass(3_000);
-    alone.list[0].1 = false;
-    alone.pass(3_000);
-    alone.wake(Wake::Shutdown);
-    alone.pass_until(1_500, |alone| alone.stopped.is_some());
-    assert_eq!(alone.trace, include_str!("../data/releases/7cbc2ad/effects.txt"));
+fn effects_match_released_trace() {
+    let mut harness = Harness::new(5);
+    let standby = PeerMessage {
+        instance: "other".into(),
+        role: Role::Standby,
+        ..harness.last_message.clone().unwrap()
+    };
+    harness.wake(Wake::Peers(vec![standby]));
+    harness.fail(1);
+    harness.pass(3_000);
+    harness.list[0].1 = false;
+    harness.pass(3_000);
+    harness.wake(Wake::Shutdown);
+    harness.pass_until(1_500, |harness| harness.stopped.is_some());
+    assert_eq!(harness.trace, include_str!("../data/releases/7cbc2ad/effects.txt"));
 }
 
 #[test]
-fn a_disk_that_never_answers_holds_an_alert_up_once_and_for_a_second() {
-    let mut alone = Alone::new(3);
-    alone.disk = false;
-    alone.fail(1);
-    alone.pass_until(2_000, |alone| !alone.announced.is_empty());
-    alone.pass(900);
-    assert!(alone.arrived.is_empty(), "it may still answer");
-    alone.pass_until(200, |alone| alone.arrived(State::Firing) == 1);
-    alone.list[0].1 = false;
-    alone.pass_until(3_000, |alone| {
-        !alone.announced.is_empty()
-            && alone.announced.last().is_some_and(|event| event.state == State::Resolved)
+fn hung_disk_delays_only_first_alert() {
+    let mut harness = Harness::new(3);
+    harness.disk_responds = false;
+    harness.fail(1);
+    harness.pass_until(2_000, |harness| !harness.announced.is_empty());
+    harness.pass(900);
+    assert!(harness.arrived.is_empty(), "it may still answer");
+    harness.pass_until(200, |harness| harness.arrived(State::Firing) == 1);
+    harness.list[0].1 = false;
+    harness.pass_until(3_000, |harness| {
+        !harness.announced.is_empty()
+            && harness.announced.last().is_some_and(|event| event.state == State::Resolved)
     });
-    alone.pass(2 * STEP);
-    assert_eq!(alone.arrived(State::Resolved), 1, "at once");
-    assert_eq!(alone.said("the disk is not responding"), 1);
-    assert!(alone.heartbeats.last().is_some_and(|(_, beat)| beat.unsaved));
-    assert!(alone.longest_quiet() <= 1_000);
-    alone.disk = true;
-    alone.wake(Wake::Saved(Ok(())));
-    alone.pass(1_100);
-    assert_eq!(alone.said("the state file can be written again"), 1);
-    assert!(alone.heartbeats.last().is_some_and(|(_, beat)| !beat.unsaved));
+    harness.pass(2 * STEP);
+    assert_eq!(harness.arrived(State::Resolved), 1, "at once");
+    assert_eq!(harness.warnings_with("the disk is not responding"), 1);
+    assert!(harness.heartbeats.last().is_some_and(|(_, beat)| beat.unsaved));
+    assert!(harness.longest_heartbeat_gap() <= 1_000);
+    harness.disk_responds = true;
+    harness.wake(Wake::Saved(Ok(())));
+    harness.pass(1_100);
+    assert_eq!(harness.warnings_with("the state file can be written again"), 1);
+    assert!(harness.heartbeats.last().is_some_and(|(_, beat)| !beat.unsaved));
 }
 
 /// Only the replies to a later epoch confirm an event, and the lease is lost before each of those.
 #[test]
-fn a_watcher_whose_epochs_outlast_its_lease_delivers_its_events() {
-    let mut alone = Alone::without_alerts(3);
-    alone.daemon = Daemon::new(Options { shared: true, ..options("i", None) }, None, stamp(0));
+fn delivers_when_epochs_outlast_lease() {
+    let mut harness = Harness::without_alert_connection(3);
+    harness.daemon = Daemon::new(Options { shared: true, ..options("i", None) }, None, stamp(0));
     let link = AlertLink { generation: 1, up: true, max_payload: 1 << 20 };
-    alone.wake(Wake::Delivery(DeliveryReport::Link(link)));
-    alone.pass(3_000);
-    alone.epochs = false;
-    alone.fail(1);
-    while alone.now < 60_000 {
-        alone.pass(1_000);
-        let Some((plan, opened)) = alone.open_epoch.take() else { continue };
+    harness.wake(Wake::Delivery(DeliveryReport::Link(link)));
+    harness.pass(3_000);
+    harness.epochs = false;
+    harness.fail(1);
+    while harness.now < 60_000 {
+        harness.pass(1_000);
+        let Some((plan, opened)) = harness.open_epoch.take() else { continue };
         // Its request leaves before the events of the same moment.
-        alone.epoch(plan, opened - 1);
-        alone.now += 2_000;
+        harness.epoch(plan, opened - 1);
+        harness.now += 2_000;
     }
-    assert_eq!((alone.arrived(State::Firing), alone.daemon.outbox().waiting()), (1, 0), "{}", alone.trace);
+    assert_eq!(
+        (harness.arrived(State::Firing), harness.daemon.outbox().waiting()),
+        (1, 0),
+        "{}",
+        harness.trace
+    );
 }
 
 /// In a mass failure, the state changes again before it is written or sent.
 #[test]
-fn an_alert_waits_for_the_first_state_that_contains_it_and_not_until_the_state_settles() {
-    for disk in [true, false] {
-        let mut alone = Alone::new(9);
-        let own = alone.said.clone().expect("a message");
+fn alert_waits_only_for_first_state_write() {
+    for disk_responds in [true, false] {
+        let mut harness = Harness::new(9);
+        let own = harness.last_message.clone().expect("a message");
         let standby = PeerMessage { instance: "other".into(), role: Role::Standby, ..own };
-        alone.wake(Wake::Peers(vec![standby]));
-        (alone.disk, alone.line) = (disk, !disk);
+        harness.wake(Wake::Peers(vec![standby]));
+        (harness.disk_responds, harness.replicates) = (disk_responds, !disk_responds);
         for failed in 1..=4 {
-            let decided = alone.announced.len();
-            alone.fail(failed);
-            alone.wake(Wake::CheckWanted);
-            alone.pass_until(500, |alone| alone.announced.len() > decided);
+            let decided = harness.announced.len();
+            harness.fail(failed);
+            harness.wake(Wake::CheckWanted);
+            harness.pass_until(500, |harness| harness.announced.len() > decided);
             if failed == 1 {
                 continue;
             }
-            let replicated = alone.under_way;
-            assert!(alone.arrived.len() < replicated && replicated < alone.announced.len());
-            alone.wake(if disk { Wake::SentToPeers(true) } else { Wake::Saved(Ok(())) });
-            assert_eq!(alone.arrived.len(), replicated, "all that it contains, and nothing else");
+            let replicated = harness.decided_at_pending_write;
+            assert!(harness.arrived.len() < replicated && replicated < harness.announced.len());
+            harness.wake(if disk_responds { Wake::SentToPeers(true) } else { Wake::Saved(Ok(())) });
+            assert_eq!(harness.arrived.len(), replicated, "all that it contains, and nothing else");
         }
-        assert_eq!(alone.said("the disk is not responding"), 0);
+        assert_eq!(harness.warnings_with("the disk is not responding"), 0);
     }
 }
 
 #[test]
-fn a_line_that_is_too_slow_for_the_state_holds_an_alert_up_for_a_second() {
-    let mut alone = Alone::new(9);
-    let own = alone.said.clone().expect("a message");
+fn slow_replication_delays_alert_one_second() {
+    let mut harness = Harness::new(9);
+    let own = harness.last_message.clone().expect("a message");
     let standby = PeerMessage { instance: "other".into(), role: Role::Standby, ..own };
-    let fail = |alone: &mut Alone, failed: usize| {
-        let decided = alone.announced.len();
-        alone.fail(failed);
-        alone.wake(Wake::Peers(vec![standby.clone()]));
-        alone.wake(Wake::CheckWanted);
-        alone.pass_until(500, |alone| alone.announced.len() > decided);
-        alone.wake(Wake::Peers(vec![standby.clone()]));
+    let fail = |harness: &mut Harness, failed: usize| {
+        let decided = harness.announced.len();
+        harness.fail(failed);
+        harness.wake(Wake::Peers(vec![standby.clone()]));
+        harness.wake(Wake::CheckWanted);
+        harness.pass_until(500, |harness| harness.announced.len() > decided);
+        harness.wake(Wake::Peers(vec![standby.clone()]));
     };
-    alone.line = false;
-    fail(&mut alone, 1);
-    alone.pass(900);
-    assert_eq!(alone.arrived_about(State::Firing), 0, "the standby may still get the state");
-    alone.pass(200);
-    assert_eq!(alone.arrived_about(State::Firing), 1);
+    harness.replicates = false;
+    fail(&mut harness, 1);
+    harness.pass(900);
+    assert_eq!(harness.arrived_about(State::Firing), 0, "the standby may still get the state");
+    harness.pass(200);
+    assert_eq!(harness.arrived_about(State::Firing), 1);
     // The same state is still on its way.
-    fail(&mut alone, 2);
-    alone.pass(2 * STEP);
-    assert_eq!(alone.arrived_about(State::Firing), 2, "at once");
+    fail(&mut harness, 2);
+    harness.pass(2 * STEP);
+    assert_eq!(harness.arrived_about(State::Firing), 2, "at once");
     // It could not be sent, and neither can the next one.
     for _ in 0..2 {
-        alone.wake(Wake::SentToPeers(false));
-        alone.pass(600);
+        harness.wake(Wake::SentToPeers(false));
+        harness.pass(600);
     }
-    fail(&mut alone, 3);
-    alone.pass(2 * STEP);
-    assert_eq!(alone.arrived_about(State::Firing), 3, "at once");
+    fail(&mut harness, 3);
+    harness.pass(2 * STEP);
+    assert_eq!(harness.arrived_about(State::Firing), 3, "at once");
     // The line takes it at last, and now the next alert waits for the next state.
-    alone.line = true;
-    alone.wake(Wake::SentToPeers(true));
-    alone.line = false;
-    fail(&mut alone, 4);
-    alone.pass(900);
-    assert_eq!(alone.arrived_about(State::Firing), 3);
+    harness.replicates = true;
+    harness.wake(Wake::SentToPeers(true));
+    harness.replicates = false;
+    fail(&mut harness, 4);
+    harness.pass(900);
+    assert_eq!(harness.arrived_about(State::Firing), 3);
 }
 
 #[test]
-fn the_end_comes_in_time_though_nothing_answers() {
-    for disk in [true, false] {
-        let mut alone = Alone::new(3);
-        (alone.disk, alone.epochs) = (disk, false);
-        alone.fail(1);
-        alone.epochs = true;
-        alone.pass_until(2_000, |alone| !alone.announced.is_empty());
-        alone.epochs = false;
-        let begin = alone.now;
-        alone.wake(Wake::Shutdown);
-        alone.pass(5_000);
-        let took = alone.stopped.expect("an end") - begin;
+fn shutdown_is_prompt_despite_hung_io() {
+    for disk_responds in [true, false] {
+        let mut harness = Harness::new(3);
+        (harness.disk_responds, harness.epochs) = (disk_responds, false);
+        harness.fail(1);
+        harness.epochs = true;
+        harness.pass_until(2_000, |harness| !harness.announced.is_empty());
+        harness.epochs = false;
+        let begin = harness.now;
+        harness.wake(Wake::Shutdown);
+        harness.pass(5_000);
+        let took = harness.stopped.expect("an end") - begin;
         assert!(took <= 1_600, "{took} ms");
     }
 }
 
 #[test]
-fn an_epoch_that_never_ends_makes_room_for_another_watcher() {
-    let mut alone = Alone::new(3);
-    alone.epochs = false;
-    alone.pass(10_000);
-    let message = alone.said.clone().expect("a message");
+fn stuck_epoch_marks_watcher_blind() {
+    let mut harness = Harness::new(3);
+    harness.epochs = false;
+    harness.pass(10_000);
+    let message = harness.last_message.clone().expect("a message");
     assert!(!message.sees_servers, "others see that it sees nothing: {message:?}");
 }
 
 #[test]
-fn one_that_never_had_a_connection_for_alerts_makes_room_for_another_watcher() {
-    let mut alone = Alone::without_alerts(3);
-    alone.pass(2_900);
-    assert!(alone.said.as_ref().is_some_and(|message| message.sees_servers), "it may still come");
-    alone.pass(1_100);
-    assert!(alone.said.as_ref().is_some_and(|message| !message.sees_servers), "{:?}", alone.said);
+fn no_alert_connection_marks_watcher_blind() {
+    let mut harness = Harness::without_alert_connection(3);
+    harness.pass(2_900);
+    assert!(harness.last_message.as_ref().is_some_and(|message| message.sees_servers), "it may still come");
+    harness.pass(1_100);
+    assert!(
+        harness.last_message.as_ref().is_some_and(|message| !message.sees_servers),
+        "{:?}",
+        harness.last_message
+    );
 }
 
 #[test]
-fn what_is_silent_while_the_host_sleeps_says_nothing() {
-    let mut alone = Alone::new(3);
-    alone.epochs = false;
-    alone.pass(1_100);
+fn host_suspend_raises_no_alert() {
+    let mut harness = Harness::new(3);
+    harness.epochs = false;
+    harness.pass(1_100);
     // An epoch is open. It ends an hour later, and no server has answered.
-    let plan = alone.daemon.pipeline().plan(alone.daemon.epochs(), stamp(alone.now), Duration::from_secs(5));
-    let epoch = Epoch::open(plan, stamp(alone.now));
-    alone.now += 3_600_000;
-    assert!(!alone.daemon.is_active(stamp(alone.now)), "the lease is over");
-    let now = stamp(alone.now);
-    alone.epochs = true;
-    alone.end(epoch, now);
-    alone.pass(5_000);
-    assert!(alone.announced.is_empty(), "{:?}", alone.announced);
-    assert_eq!(alone.said("was suspended for a while"), 1);
-    assert!(alone.daemon.is_active(stamp(alone.now)));
-    alone.fail(1);
-    alone.pass_until(2_000, |alone| alone.arrived(State::Firing) == 1);
+    let plan =
+        harness.daemon.pipeline().plan(harness.daemon.epochs(), stamp(harness.now), Duration::from_secs(5));
+    let epoch = Epoch::open(plan, stamp(harness.now));
+    harness.now += 3_600_000;
+    assert!(!harness.daemon.is_active(stamp(harness.now)), "the lease is over");
+    let now = stamp(harness.now);
+    harness.epochs = true;
+    harness.end(epoch, now);
+    harness.pass(5_000);
+    assert!(harness.announced.is_empty(), "{:?}", harness.announced);
+    assert_eq!(harness.warnings_with("was suspended for a while"), 1);
+    assert!(harness.daemon.is_active(stamp(harness.now)));
+    harness.fail(1);
+    harness.pass_until(2_000, |harness| harness.arrived(State::Firing) == 1);
 }
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn a_list_of_thousands_of_dead_peers_holds_up_nothing_and_every_one_of_them_is_told() {
-    let mut alone = Alone::new(3_000);
-    alone.fail(2_999);
+fn thousands_of_offline_peers_all_reported() {
+    let mut harness = Harness::new(3_000);
+    harness.fail(2_999);
     // Each epoch publishes a part of the alerts.
-    alone.pass_until(60_000, |alone| alone.arrived_about(State::Firing) == 2_999);
-    assert!(alone.longest_quiet() <= 1_000);
-    let last = &alone.heartbeats.last().expect("a heartbeat").1;
+    harness.pass_until(60_000, |harness| harness.arrived_about(State::Firing) == 2_999);
+    assert!(harness.longest_heartbeat_gap() <= 1_000);
+    let last = &harness.heartbeats.last().expect("a heartbeat").1;
     assert_eq!((last.undelivered, last.overflow), (0, 0));
     // Building an event is the costly part, so their number bounds the time of a call.
-    assert!((1..=256).contains(&alone.most_at_once), "{} events in one call", alone.most_at_once);
+    assert!((1..=256).contains(&harness.most_at_once), "{} events in one call", harness.most_at_once);
 }
 
 #[test]
-fn a_watcher_that_calls_the_system_by_another_name_is_told_of_once() {
-    let other = Alone::new(3).said.expect("a message");
+fn system_name_mismatch_logged_once() {
+    let other = Harness::new(3).last_message.expect("a message");
     assert_eq!((other.v, other.role), (MESSAGE_VERSION, Role::Active));
     let own = SystemId::parse("ours").expect("an id");
     let mut daemon = Daemon::new(options("another", Some(own)), None, stamp(3_000));
@@ -484,30 +497,33 @@ fn a_watcher_that_calls_the_system_by_another_name_is_told_of_once() {
 }
 
 #[test]
-fn watchers_of_another_version_are_told_of_once_however_often_they_speak() {
-    let mut alone = Alone::new(3);
+fn incompatible_watcher_logged_once() {
+    let mut harness = Harness::new(3);
     for _ in 0..1_000 {
-        alone.wake(Wake::OtherVersion("old".into()));
+        harness.wake(Wake::OtherVersion("old".into()));
     }
-    alone.pass(3_000);
-    assert_eq!(alone.said("watcher old is running an incompatible version, so alerts may be duplicated"), 1);
-    assert_eq!(alone.daemon.role(), Role::Active);
+    harness.pass(3_000);
+    assert_eq!(
+        harness.warnings_with("watcher old is running an incompatible version, so alerts may be duplicated"),
+        1
+    );
+    assert_eq!(harness.daemon.role(), Role::Active);
 }
 
 #[test]
-fn a_watcher_that_does_not_look_any_more_shows_nothing_of_the_past() {
-    let mut alone = Alone::new(3);
-    alone.pass(2_000);
-    let shows = |alone: &Alone| {
-        let now = stamp(alone.now);
-        let numbers = alone.daemon.numbers(0, now);
-        (alone.daemon.status("", Limits::PAGE, now).is_some(), numbers.seen.is_some())
+fn reserve_serves_no_stale_status() {
+    let mut harness = Harness::new(3);
+    harness.pass(2_000);
+    let shows = |harness: &Harness| {
+        let now = stamp(harness.now);
+        let numbers = harness.daemon.numbers(0, now);
+        (harness.daemon.status("", Limits::PAGE, now).is_some(), numbers.seen.is_some())
     };
-    assert_eq!(shows(&alone), (true, true));
+    assert_eq!(shows(&harness), (true, true));
     // Another watcher is active, and this one is none of its standbys.
-    let own = alone.said.clone().expect("a message");
+    let own = harness.last_message.clone().expect("a message");
     let term = own.term + 1;
-    alone.wake(Wake::Peers(vec![PeerMessage { instance: "other".into(), term, ..own }]));
-    assert_eq!(alone.daemon.role(), Role::Reserve);
-    assert_eq!(shows(&alone), (false, false));
+    harness.wake(Wake::Peers(vec![PeerMessage { instance: "other".into(), term, ..own }]));
+    assert_eq!(harness.daemon.role(), Role::Reserve);
+    assert_eq!(shows(&harness), (false, false));
 }

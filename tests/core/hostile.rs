@@ -116,7 +116,7 @@ fn real_replies() -> Vec<Value> {
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn mutated_replies_of_real_servers_break_nothing() {
+fn mutated_replies_do_not_panic() {
     let seed = 7;
     let mut random = Random::new(seed);
     let real = real_replies();
@@ -146,7 +146,7 @@ fn mutated_replies_of_real_servers_break_nothing() {
 }
 
 #[test]
-fn arbitrary_bytes_break_nothing() {
+fn random_bytes_do_not_panic() {
     let mut random = Random::new(11);
     let real = real_replies();
     for number in 1..=1_000_u64 {
@@ -175,16 +175,16 @@ fn arbitrary_bytes_break_nothing() {
 }
 
 #[test]
-fn hostile_names_split_no_subject_and_no_header() {
+fn names_cannot_inject_subjects_or_headers() {
     for name in HOSTILE.iter().filter(|name| !name.is_empty()) {
         let mut world = World::default();
         let mut group = crate::simulation::model::Group::default();
         for each in ["a", name] {
             group.servers.push(server(each, name, name, 14));
-            group.members.insert(each.to_owned());
+            group.peers.insert(each.to_owned());
         }
         group.leader = Some("a".into());
-        group.say("a", name, |said| said.offline = true);
+        group.edit_row("a", name, |listing| listing.offline = true);
         world.groups.push(group);
         let mut pipeline = pipeline(Duration::from_secs(1));
         let mut reported = Vec::new();
@@ -243,13 +243,13 @@ fn check_does_not_grow(epochs: u64, flood: impl Fn(&mut Random) -> Vec<String>) 
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn a_flood_of_invented_servers_does_not_stay() {
+fn fake_server_flood_has_bounded_memory() {
     check_does_not_grow(5, |random| invented(3_000, random));
 }
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn a_leader_that_invents_peers_does_not_fill_the_memory() {
+fn fake_peer_lists_have_bounded_memory() {
     check_does_not_grow(20, |random| {
         let follower = |index| {
             let name = format!("f{index}x{:x}", random.next());
@@ -264,7 +264,7 @@ fn a_leader_that_invents_peers_does_not_fill_the_memory() {
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn a_crash_is_told_in_the_middle_of_a_flood() {
+fn crash_reported_during_flood() {
     let mut random = Random::new(5);
     let mut pipeline = pipeline(Duration::from_secs(1));
     let mut script = crate::core::scenarios::Script::default();
@@ -284,7 +284,7 @@ fn a_crash_is_told_in_the_middle_of_a_flood() {
 
 /// Only the first bad replies are kept as examples, but the senders of the others are alive too.
 #[test]
-fn a_server_whose_reply_is_one_of_many_bad_ones_is_not_silent() {
+fn unreadable_reply_in_flood_is_not_silence() {
     let mut script = crate::core::scenarios::Script::default();
     assert!(script.header("group s1 s2 s3 leader s1 version 2.14"));
     let mut pipeline = pipeline(Duration::from_secs(1));

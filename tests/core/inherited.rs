@@ -11,7 +11,7 @@ use metawatch::replicated_state::ReplicatedState;
 use metawatch::stamp::Stamp;
 use metawatch::view::{HistoryTimes, SavedHistory};
 
-use crate::simulation::model::{Answers, Group, World, server};
+use crate::simulation::model::{Group, ReplyMode, World, server};
 use crate::support::pipeline;
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -22,7 +22,7 @@ fn at(millis: i64) -> Stamp {
 
 /// Returns the same moment on a host whose wall clock is an hour ahead and whose steady clock has a different
 /// zero.
-fn elsewhere(millis: i64) -> Stamp {
+fn on_other_host(millis: i64) -> Stamp {
     Stamp::new((millis + 77_000) * 1_000_000, 1_795_383_822_000_000_000 + millis * 1_000_000)
 }
 
@@ -31,8 +31,8 @@ fn fleet(groups: usize) -> World {
         let domain = format!("d{number}");
         let names: Vec<String> = (1..=9).map(|peer| format!("{domain}s{peer}")).collect();
         let servers = names.iter().map(|name| server(name, &format!("c{number}"), &domain, 14)).collect();
-        let (members, leader) = (names.iter().cloned().collect(), Some(names[0].clone()));
-        Group { servers, members, leader, ..Group::default() }
+        let (peers, leader) = (names.iter().cloned().collect(), Some(names[0].clone()));
+        Group { servers, peers, leader, ..Group::default() }
     };
     World { groups: (0..groups).map(group).collect(), ..World::default() }
 }
@@ -63,46 +63,48 @@ fn received(text: &str) -> Option<SavedHistory> {
 
 /// Returns the pipeline of a watcher that takes over this long after the last message of the other one, which
 /// had polled for a minute.
-fn heir(world: &World, gap: i64) -> (Pipeline, i64) {
+fn successor(world: &World, gap: i64) -> (Pipeline, i64) {
     let mut first = pipeline(INTERVAL);
     for number in 0..60 {
         epoch(&mut first, world, number, at(number as i64 * 1_000));
     }
     let history = received(&sent(first.saved_history(at(59_000)))).expect("a history");
     let mut second = pipeline(INTERVAL);
-    let moment = elsewhere(59_000);
-    second
-        .inherit(history, HistoryTimes { received: moment, confirmed: moment, now: elsewhere(59_000 + gap) });
+    let moment = on_other_host(59_000);
+    second.inherit(
+        history,
+        HistoryTimes { received: moment, confirmed: moment, now: on_other_host(59_000 + gap) },
+    );
     (second, 59_000 + gap)
 }
 
 #[test]
-fn who_goes_on_expects_the_same_servers_and_writes_down_the_same() {
+fn successor_expects_same_servers() {
     let world = fleet(3);
     let mut first = pipeline(INTERVAL);
     for number in 0..3 {
         epoch(&mut first, &world, number, at(number as i64 * 1_000));
     }
     let history = first.saved_history(at(2_000));
-    let (second, _) = heir(&world, 1_000);
-    assert!(second.saved_history(elsewhere(60_000)).tells_the_same(&history));
+    let (second, _) = successor(&world, 1_000);
+    assert!(second.saved_history(on_other_host(60_000)).tells_the_same(&history));
     let expected = |pipeline: &Pipeline, now| pipeline.plan(9, now, INTERVAL).expected;
-    assert_eq!(expected(&second, elsewhere(60_000)), expected(&first, at(3_000)));
-    assert_eq!(expected(&second, elsewhere(60_000)).len(), 27);
+    assert_eq!(expected(&second, on_other_host(60_000)), expected(&first, at(3_000)));
+    assert_eq!(expected(&second, on_other_host(60_000)).len(), 27);
 }
 
 /// This takes as long as for a watcher that has polled all the time: two epochs and two seconds.
 #[test]
-fn a_crash_in_the_gap_is_critical_after_two_seconds_of_silence_on_the_clock_of_who_goes_on() {
+fn crash_during_takeover_fires_promptly() {
     for gap in [500, 5_000, 60_000] {
         let mut world = fleet(2);
-        let (mut second, begins) = heir(&world, gap);
+        let (mut second, begins) = successor(&world, gap);
         let dead = world.groups[1].server("d1s4").expect("a server");
-        (dead.answers, dead.cut) = (Answers::Not, true);
+        (dead.reply_mode, dead.isolated) = (ReplyMode::Silent, true);
         let mut fired = None;
         for step in 0..10 {
-            let now = elsewhere(begins + step * 1_000);
-            world.groups[1].say("d1s1", "d1s4", |said| said.active_ms = 400 + step * 1_000);
+            let now = on_other_host(begins + step * 1_000);
+            world.groups[1].edit_row("d1s1", "d1s4", |listing| listing.active_ms = 400 + step * 1_000);
             let events = epoch(&mut second, &world, 100 + step as u64, now);
             if events.iter().any(|event| event.state == State::Firing) && fired.is_none() {
                 fired = Some(step);
@@ -114,12 +116,12 @@ fn a_crash_in_the_gap_is_critical_after_two_seconds_of_silence_on_the_clock_of_w
 
 /// No watcher polled for a minute, and all servers are well.
 #[test]
-fn what_nobody_saw_counts_against_nobody() {
+fn takeover_pause_raises_no_alert() {
     for gap in [500, 60_000, 86_400_000] {
         let world = fleet(2);
-        let (mut second, begins) = heir(&world, gap);
+        let (mut second, begins) = successor(&world, gap);
         for step in 0..10 {
-            let now = elsewhere(begins + step * 1_000);
+            let now = on_other_host(begins + step * 1_000);
             let events = epoch(&mut second, &world, 100 + step as u64, now);
             assert!(events.is_empty(), "{gap}: {events:?}");
         }
@@ -127,7 +129,7 @@ fn what_nobody_saw_counts_against_nobody() {
 }
 
 #[test]
-fn who_has_been_silent_for_long_is_so_for_the_next_one_too_and_only_changes_are_worth_a_word() {
+fn saved_history_records_silent_peer() {
     let mut world = fleet(1);
     let mut first = pipeline(INTERVAL);
     epoch(&mut first, &world, 1, at(0));
@@ -135,7 +137,7 @@ fn who_has_been_silent_for_long_is_so_for_the_next_one_too_and_only_changes_are_
     let healthy = first.saved_history(at(1_000));
     epoch(&mut first, &world, 3, at(2_000));
     assert!(first.saved_history(at(2_000)).tells_the_same(&healthy));
-    world.groups[0].server("d0s4").expect("a server").answers = Answers::Not;
+    world.groups[0].server("d0s4").expect("a server").reply_mode = ReplyMode::Silent;
     epoch(&mut first, &world, 4, at(3_000));
     let silent = first.saved_history(at(3_000));
     assert!(!silent.tells_the_same(&healthy));
@@ -146,7 +148,7 @@ fn who_has_been_silent_for_long_is_so_for_the_next_one_too_and_only_changes_are_
 }
 
 #[test]
-fn a_document_of_another_version_or_of_a_stranger_is_as_good_as_none_and_the_state_is_taken_all_the_same() {
+fn invalid_history_is_ignored() {
     let mut first = pipeline(INTERVAL);
     epoch(&mut first, &fleet(1), 1, at(0));
     let good = sent(first.saved_history(at(0)));
@@ -174,10 +176,10 @@ fn a_document_of_another_version_or_of_a_stranger_is_as_good_as_none_and_the_sta
 
 /// Such a group needs two members to agree, and has one.
 #[test]
-fn a_lone_leader_of_an_old_version_does_not_spoil_the_document() {
+fn single_peer_group_round_trips() {
     let mut world = fleet(2);
-    let (servers, members) = (vec![server("old", "c9", "old", 10)], ["old".to_owned()].into());
-    world.groups.push(Group { servers, members, leader: Some("old".to_owned()), ..Group::default() });
+    let (servers, peers) = (vec![server("old", "c9", "old", 10)], ["old".to_owned()].into());
+    world.groups.push(Group { servers, peers, leader: Some("old".to_owned()), ..Group::default() });
     let mut first = pipeline(INTERVAL);
     epoch(&mut first, &world, 1, at(0));
     let text = sent(first.saved_history(at(0)));
@@ -187,7 +189,7 @@ fn a_lone_leader_of_an_old_version_does_not_spoil_the_document() {
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn ten_thousand_servers_take_little_more_than_a_megabyte() {
+fn history_size_for_10000_servers() {
     let world = fleet(1_112);
     let mut first = pipeline(INTERVAL);
     epoch(&mut first, &world, 1, at(0));

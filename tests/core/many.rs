@@ -14,7 +14,7 @@ use metawatch::report::table::{self, Shown};
 use metawatch::report::{self, CheckReport, nagios, selection};
 use metawatch::stamp::Stamp;
 
-use crate::simulation::model::{Answers, Group, World, server};
+use crate::simulation::model::{Group, ReplyMode, World, server};
 use crate::support::pipeline;
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -27,7 +27,7 @@ struct Watch {
 }
 
 /// The result of an epoch.
-struct Epochs {
+struct EpochResult {
     took: Duration,
     ended: Ended,
     heartbeat: Heartbeat,
@@ -56,7 +56,7 @@ impl Watch {
     }
 
     /// Plays an epoch in which each reply arrives the given number of milliseconds after the opening.
-    fn epoch<'a>(&mut self, replies: impl Iterator<Item = (&'a String, u64)>) -> Epochs {
+    fn epoch<'a>(&mut self, replies: impl Iterator<Item = (&'a String, u64)>) -> EpochResult {
         self.number += 1;
         let opened = self.now;
         let mut epoch = Epoch::open(self.pipeline.plan(self.number, opened, Duration::from_secs(5)), opened);
@@ -75,36 +75,36 @@ impl Watch {
         });
         let step = self.pipeline.step(&epoch.close(at, ended));
         self.now = opened.plus(INTERVAL);
-        Epochs { took: at.since(opened), ended, heartbeat: step.heartbeat.clone(), step }
+        EpochResult { took: at.since(opened), ended, heartbeat: step.heartbeat.clone(), step }
     }
 }
 
 fn three() -> World {
     let servers: Vec<_> = ["s1", "s2", "s3"].map(|name| server(name, "c1", "", 14)).into();
-    let members = servers.iter().map(|server| server.name.clone()).collect();
+    let peers = servers.iter().map(|server| server.name.clone()).collect();
     let leader = Some("s1".to_owned());
     World {
-        groups: vec![Group { servers, members, leader, said: BTreeMap::new(), rescue: false, quorum: None }],
+        groups: vec![Group { servers, peers, leader, listing: BTreeMap::new(), rescue: false, quorum: None }],
         ..World::default()
     }
 }
 
 /// Returns replies of unknown servers.
-fn strangers(names: impl Iterator<Item = String>, answers: Answers) -> Vec<String> {
+fn unknown_servers(names: impl Iterator<Item = String>, reply_mode: ReplyMode) -> Vec<String> {
     let mut group = Group::default();
     for name in names {
         let mut stranger = server(&name, "elsewhere", "", 14);
-        stranger.answers = answers;
-        group.members.insert(name.clone());
+        stranger.reply_mode = reply_mode;
+        group.peers.insert(name.clone());
         group.servers.push(stranger);
     }
     World { groups: vec![group], ..World::default() }.jsz()
 }
 
 #[test]
-fn a_server_that_answers_once_and_never_again_is_awaited_once_at_most() {
+fn transient_server_awaited_at_most_once() {
     let own = three().jsz();
-    let once = strangers(["once".to_owned()].into_iter(), Answers::Standalone);
+    let once = unknown_servers(["once".to_owned()].into_iter(), ReplyMode::Standalone);
     let mut watch = Watch::new();
     for number in 1..=40 {
         let guests = once.iter().filter(|_| number == 10 || number == 1);
@@ -117,16 +117,16 @@ fn a_server_that_answers_once_and_never_again_is_awaited_once_at_most() {
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn invented_names_stretch_no_epoch_however_many_and_however_slow() {
+fn fake_servers_do_not_prolong_epochs() {
     let own = three().jsz();
-    for (many, answers, millis) in
-        [(20_000, Answers::Standalone, 3), (300, Answers::Member, 3), (300, Answers::Standalone, 400)]
+    for (many, reply_mode, millis) in
+        [(20_000, ReplyMode::Standalone, 3), (300, ReplyMode::Peer, 3), (300, ReplyMode::Standalone, 400)]
     {
         let mut watch = Watch::new();
         let mut took = Vec::new();
         for number in 0..8 {
             let names = (0..many).map(|stranger| format!("x{number}-{stranger}"));
-            let invented = if number < 2 { Vec::new() } else { strangers(names, answers) };
+            let invented = if number < 2 { Vec::new() } else { unknown_servers(names, reply_mode) };
             // Replies that arrive before the last known server has answered are taken in.
             let guests = invented.iter().map(|reply| (reply, millis));
             let mut replies: Vec<_> = guests.chain(own.iter().map(|reply| (reply, 3))).collect();
@@ -147,9 +147,9 @@ fn invented_names_stretch_no_epoch_however_many_and_however_slow() {
 }
 
 #[test]
-fn a_new_server_that_stays_is_awaited_as_the_others_are() {
+fn persistent_new_server_is_awaited() {
     let own = three().jsz();
-    let newcomer = strangers(["new".to_owned()].into_iter(), Answers::Standalone);
+    let newcomer = unknown_servers(["new".to_owned()].into_iter(), ReplyMode::Standalone);
     let mut watch = Watch::new();
     for _ in 0..3 {
         watch.epoch(own.iter().map(|reply| (reply, 3)));
@@ -163,26 +163,28 @@ fn a_new_server_that_stays_is_awaited_as_the_others_are() {
 }
 
 #[test]
-fn a_heartbeat_lists_a_lost_quorum_before_everything_else_and_counts_what_it_leaves_out() {
+fn truncated_heartbeat_lists_quorum_first() {
     let names: Vec<String> = (1..=40).map(|number| format!("s{number:02}")).collect();
     let servers = names.iter().map(|name| server(name, "c1", "", 14)).collect();
-    let members = names.iter().cloned().collect();
+    let peers = names.iter().cloned().collect();
     let leader = Some("s01".to_owned());
-    let mut group = Group { servers, members, leader, said: BTreeMap::new(), rescue: false, quorum: None };
+    let mut group = Group { servers, peers, leader, listing: BTreeMap::new(), rescue: false, quorum: None };
     let mut watch = Watch::new();
     watch.epoch(
         World { groups: vec![group.clone()], ..World::default() }.jsz().iter().map(|reply| (reply, 3)),
     );
     for name in &names[1..26] {
-        group.say("s01", name, |said| (said.offline, said.current, said.active_ms) = (true, false, 200_000));
-        group.server(name).expect("a server").answers = Answers::Not;
+        group.edit_row("s01", name, |listing| {
+            (listing.offline, listing.current, listing.active_ms) = (true, false, 200_000)
+        });
+        group.server(name).expect("a server").reply_mode = ReplyMode::Silent;
     }
     let replies = World { groups: vec![group.clone()], ..World::default() }.jsz();
     let mut last = None;
     for _ in 0..4 {
         last = Some(watch.epoch(replies.iter().map(|reply| (reply, 3))));
     }
-    let Epochs { heartbeat, step, .. } = last.expect("an epoch");
+    let EpochResult { heartbeat, step, .. } = last.expect("an epoch");
     assert_eq!((heartbeat.status, heartbeat.incidents), (Status::Alerting, 26));
     assert_eq!(heartbeat.active.len(), 16);
     assert_eq!(heartbeat.active[0].check, "META_006");
@@ -209,18 +211,18 @@ fn a_heartbeat_lists_a_lost_quorum_before_everything_else_and_counts_what_it_lea
 /// Only the last of a hundred servers still has a route to the silent one: it has not crashed.
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn every_route_counts_as_evidence_however_many_tell_of_theirs() {
+fn one_route_among_100_rules_out_crash() {
     let names: Vec<String> = (1..=100).map(|number| format!("s{number:03}")).collect();
     let servers = names.iter().map(|name| server(name, "c1", "", 14)).collect();
-    let (members, leader) = (names.iter().cloned().collect(), Some("s001".to_owned()));
-    let mut group = Group { servers, members, leader, said: BTreeMap::new(), rescue: false, quorum: None };
+    let (peers, leader) = (names.iter().cloned().collect(), Some("s001".to_owned()));
+    let mut group = Group { servers, peers, leader, listing: BTreeMap::new(), rescue: false, quorum: None };
     for holder in [None, Some("s100")] {
         let mut watch = Watch::new();
-        group.server("s050").expect("a server").answers = Answers::Member;
+        group.server("s050").expect("a server").reply_mode = ReplyMode::Peer;
         watch.epoch(
             World { groups: vec![group.clone()], ..World::default() }.jsz().iter().map(|reply| (reply, 3)),
         );
-        group.server("s050").expect("a server").answers = Answers::Not;
+        group.server("s050").expect("a server").reply_mode = ReplyMode::Silent;
         let world = World { groups: vec![group.clone()], ..World::default() };
         let route = serde_json::json!({"name": "s050"});
         let statsz = world.statsz().into_iter().map(|reply| {
@@ -254,8 +256,8 @@ fn fleet(groups: usize) -> World {
         let domain = format!("d{number}");
         let names: Vec<String> = (1..=9).map(|peer| format!("{domain}s{peer}")).collect();
         let servers = names.iter().map(|name| server(name, &format!("c{number}"), &domain, 14)).collect();
-        let (members, leader) = (names.iter().cloned().collect(), Some(names[0].clone()));
-        Group { servers, members, leader, said: BTreeMap::new(), rescue: false, quorum: None }
+        let (peers, leader) = (names.iter().cloned().collect(), Some(names[0].clone()));
+        Group { servers, peers, leader, listing: BTreeMap::new(), rescue: false, quorum: None }
     };
     World { groups: (0..groups).map(group).collect(), ..World::default() }
 }
@@ -270,11 +272,11 @@ fn fleet_without(groups: usize, dead: &[&str]) -> Step {
     for name in dead {
         for group in &mut world.groups {
             let leader = group.leader.clone().expect("a leader");
-            if group.members.contains(*name) {
-                group.say(&leader, name, |said| {
-                    (said.offline, said.current, said.active_ms) = (true, false, 200_000);
+            if group.peers.contains(*name) {
+                group.edit_row(&leader, name, |listing| {
+                    (listing.offline, listing.current, listing.active_ms) = (true, false, 200_000);
                 });
-                group.server(name).expect("a server").answers = Answers::Not;
+                group.server(name).expect("a server").reply_mode = ReplyMode::Silent;
             }
         }
     }
@@ -287,7 +289,7 @@ fn fleet_without(groups: usize, dead: &[&str]) -> Step {
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn a_system_of_many_groups_is_told_in_sums_with_the_worst_by_name() {
+fn many_groups_summarized_worst_first() {
     let lost = ["d7s2", "d7s3", "d7s4", "d7s5", "d7s6"];
     let dead: Vec<&str> = lost.into_iter().chain(["d3s2", "d5s2", "d5s3", "d9s9", "d11s4"]).collect();
     let step = fleet_without(120, &dead);
@@ -324,7 +326,7 @@ fn a_system_of_many_groups_is_told_in_sums_with_the_worst_by_name() {
 }
 
 #[test]
-fn nagios_gets_the_labels_of_each_group_while_they_fit() {
+fn nagios_group_labels_only_while_they_fit() {
     for (groups, named, summed) in [(2, true, false), (5, true, true), (16, true, true), (40, false, true)] {
         let page = nagios::page(&CheckReport::new(&fleet_without(groups, &[]), 8, &AlertTable::default()));
         let labels = (0..groups).filter(|group| page.contains(&format!(" d{group}.online=9;;;0;9 ")));

@@ -9,8 +9,8 @@ use metawatch::report::exposition::Format;
 use metawatch::status::numbers::{GROUPS_MAX, Numbers, PEERS_MAX};
 use metawatch::status::{Limits, metrics};
 
-use crate::core::status::{Looking, group, healthy};
-use crate::simulation::model::{Answers, World};
+use crate::core::status::{TestWatcher, group, healthy};
+use crate::simulation::model::{ReplyMode, World};
 pub(crate) use samples::Samples;
 
 fn page(numbers: &Numbers, format: Format) -> String {
@@ -18,8 +18,8 @@ fn page(numbers: &Numbers, format: Format) -> String {
 }
 
 /// Returns the samples, after checking that both formats contain the same.
-fn samples(looking: &Looking) -> Samples {
-    let numbers = looking.numbers();
+fn samples(test_watcher: &TestWatcher) -> Samples {
+    let numbers = test_watcher.numbers();
     let [plain, open] = [Format::Prometheus, Format::OpenMetrics].map(|format| page(&numbers, format));
     assert!(!plain.ends_with("# EOF\n") && open.ends_with("\n# EOF\n"));
     let (plain, open) = (Samples::read(&plain), Samples::read(&open));
@@ -35,18 +35,18 @@ fn offline(samples: &Samples, name: &str) -> String {
 const DEFAULT: (&str, &str) = ("group", "default");
 
 #[test]
-fn an_outage_changes_values_and_no_series() {
-    let mut looking = Looking::new(Limits::PAGE);
+fn outage_keeps_same_series() {
+    let mut test_watcher = TestWatcher::new(Limits::PAGE);
     let mut world = healthy();
-    looking.watch(&world, 3);
-    let well = samples(&looking);
-    assert_eq!((offline(&well, "s3"), well.value("metawatch_status", &[])), ("0".to_owned(), "0"));
-    assert_eq!(well.value("metawatch_meta_failures_left", &[DEFAULT]), "1");
-    assert_eq!(well.all("metawatch_meta_peer_current", &[("group", "edge")]), ["1", "1", "1"]);
-    assert_eq!(well.value("metawatch_meta_peers", &[("domain", "edge")]), "3");
+    test_watcher.watch(&world, 3);
+    let before = samples(&test_watcher);
+    assert_eq!((offline(&before, "s3"), before.value("metawatch_status", &[])), ("0".to_owned(), "0"));
+    assert_eq!(before.value("metawatch_meta_failures_left", &[DEFAULT]), "1");
+    assert_eq!(before.all("metawatch_meta_peer_current", &[("group", "edge")]), ["1", "1", "1"]);
+    assert_eq!(before.value("metawatch_meta_peers", &[("domain", "edge")]), "3");
     crate::core::status::crash(&mut world, "s3");
-    looking.watch(&world, 12);
-    let bad = samples(&looking);
+    test_watcher.watch(&world, 12);
+    let bad = samples(&test_watcher);
     assert_eq!((offline(&bad, "s3"), bad.value("metawatch_status", &[])), ("1".to_owned(), "2"));
     assert_eq!(bad.value("metawatch_meta_failures_left", &[DEFAULT]), "0");
     assert_eq!(bad.value("metawatch_peers_offline", &[]), "1");
@@ -55,61 +55,61 @@ fn an_outage_changes_values_and_no_series() {
     assert_eq!(bad.value("metawatch_meta_peer_active_seconds", &[("peer", id.as_str())]), "12.400000000");
     let firing = [("check", "META_001"), ("severity", "critical"), ("state", "firing")];
     assert_eq!(bad.value("metawatch_incidents", &firing), "1");
-    assert_eq!(bad.series(), well.series());
+    assert_eq!(bad.series(), before.series());
 }
 
 #[test]
-fn what_was_known_holds_while_nobody_answers_and_no_series_ends_without_a_leader() {
-    let mut looking = Looking::new(Limits::PAGE);
+fn series_kept_without_leader_or_replies() {
+    let mut test_watcher = TestWatcher::new(Limits::PAGE);
     let mut world = healthy();
-    looking.watch(&world, 3);
-    let well = samples(&looking);
+    test_watcher.watch(&world, 3);
+    let before = samples(&test_watcher);
     crate::core::status::crash(&mut world, "s3");
-    looking.watch(&world, 12);
+    test_watcher.watch(&world, 12);
     let mut leaderless = world.clone();
     leaderless.groups[0].leader = None;
-    looking.watch(&leaderless, 1);
-    let without = samples(&looking);
+    test_watcher.watch(&leaderless, 1);
+    let without = samples(&test_watcher);
     assert_eq!(without.value("metawatch_meta_group_info", &[DEFAULT, ("leader", "")]), "1");
     assert_eq!(without.value("metawatch_meta_online", &[DEFAULT]), "NaN");
     assert_eq!(offline(&without, "s3"), "1", "an incident is open");
     for server in leaderless.groups.iter_mut().flat_map(|group| &mut group.servers) {
-        server.answers = Answers::Not;
+        server.reply_mode = ReplyMode::Silent;
     }
-    looking.watch(&leaderless, 2);
-    let blind = samples(&looking);
+    test_watcher.watch(&leaderless, 2);
+    let blind = samples(&test_watcher);
     assert_eq!((offline(&blind, "s3"), offline(&blind, "s1")), ("1".to_owned(), "NaN".to_owned()));
     assert_eq!((blind.value("metawatch_status", &[]), blind.value("metawatch_ready", &[])), ("3", "1"));
     let epochs = |result| blind.value("metawatch_epochs_total", &[("result", result)]);
     assert_eq!((epochs("complete"), epochs("incomplete")), ("16", "2"));
-    assert_eq!((blind.series(), without.series()), (well.series(), well.series()));
+    assert_eq!((blind.series(), without.series()), (before.series(), before.series()));
 }
 
 #[test]
-fn a_leader_change_is_counted_and_a_time_without_one_is_none() {
-    let mut looking = Looking::new(Limits::PAGE);
+fn counts_leader_changes() {
+    let mut test_watcher = TestWatcher::new(Limits::PAGE);
     let mut world = healthy();
     for leader in [Some("s1"), None, Some("s1"), Some("s2"), Some("s2"), None, Some("s3")] {
         world.groups[0].leader = leader.map(str::to_owned);
-        looking.watch(&world, 1);
+        test_watcher.watch(&world, 1);
     }
-    let samples = samples(&looking);
+    let samples = samples(&test_watcher);
     assert_eq!(samples.value("metawatch_meta_leader_changes_total", &[DEFAULT]), "2");
     assert_eq!(samples.value("metawatch_meta_leader_changes_total", &[("group", "edge")]), "0");
     assert_eq!(samples.labels("metawatch_meta_group_info", "leader"), BTreeSet::from(["s3", "leaf-1"]));
 }
 
 #[test]
-fn the_series_of_what_has_left_end() {
-    let mut looking = Looking::new(Limits::PAGE);
+fn removed_peer_loses_its_series() {
+    let mut test_watcher = TestWatcher::new(Limits::PAGE);
     let mut world =
         World { groups: vec![group(&["s1", "s2", "s3", "s4", "s5"], "c1", "")], ..World::default() };
-    looking.watch(&world, 3);
-    assert_eq!(samples(&looking).all("metawatch_meta_peer_offline", &[]).len(), 5);
-    world.groups[0].members.remove("s5");
+    test_watcher.watch(&world, 3);
+    assert_eq!(samples(&test_watcher).all("metawatch_meta_peer_offline", &[]).len(), 5);
+    world.groups[0].peers.remove("s5");
     world.groups[0].servers.retain(|server| server.name != "s5");
-    looking.watch(&world, 5);
-    let after = samples(&looking);
+    test_watcher.watch(&world, 5);
+    let after = samples(&test_watcher);
     assert_eq!(after.value("metawatch_meta_peers", &[]), "4");
     let id = PeerId::of_server("s5");
     for (name, labels) in after.series() {
@@ -118,10 +118,10 @@ fn the_series_of_what_has_left_end() {
 }
 
 #[test]
-fn a_watcher_that_does_not_look_tells_of_itself_alone() {
-    let mut looking = Looking::new(Limits::PAGE);
-    looking.watch(&healthy(), 3);
-    let numbers = Numbers { role: "reserve", seen: None, ..looking.numbers() };
+fn reserve_exports_only_own_metrics() {
+    let mut test_watcher = TestWatcher::new(Limits::PAGE);
+    test_watcher.watch(&healthy(), 3);
+    let numbers = Numbers { role: "reserve", seen: None, ..test_watcher.numbers() };
     let samples = Samples::read(&page(&numbers, Format::OpenMetrics));
     assert_eq!(samples.value("metawatch_role", &[("role", "reserve")]), "1");
     assert_eq!(samples.all("metawatch_role", &[]).iter().filter(|value| **value == "1").count(), 1);
@@ -136,13 +136,13 @@ fn a_watcher_that_does_not_look_tells_of_itself_alone() {
 }
 
 #[test]
-fn names_with_quotes_backslashes_and_line_breaks_stay_labels() {
+fn label_values_are_escaped() {
     let names = ["a\"} 1", "back\\slash\\", "line\nbreak 1\n# EOF", "\u{1b}[31m\u{202e}", "n\\n\"", "ä {=,}"];
-    let mut looking = Looking::new(Limits::PAGE);
+    let mut test_watcher = TestWatcher::new(Limits::PAGE);
     let mut world = World { groups: vec![group(&names, "c\"1\\\n", "do\"main\\\n")], ..World::default() };
     world.groups[0].leader = Some(names[0].to_owned());
-    looking.watch(&world, 3);
-    let samples = samples(&looking);
+    test_watcher.watch(&world, 3);
+    let samples = samples(&test_watcher);
     let reported = samples.labels("metawatch_meta_peer_info", "name");
     let shown = names.map(|name| metawatch::name::printable(name).into_owned());
     assert_eq!(reported, shown.iter().map(String::as_str).collect());
@@ -152,7 +152,7 @@ fn names_with_quotes_backslashes_and_line_breaks_stay_labels() {
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn ten_thousand_servers_have_a_bounded_number_of_series_those_at_fault_among_them() {
+fn series_capped_for_10000_servers() {
     let names: Vec<String> = (0..10_000).map(|number| format!("n{number:05}")).collect();
     let mut groups = Vec::new();
     for (number, of_group) in names.chunks(5).enumerate() {
@@ -160,14 +160,14 @@ fn ten_thousand_servers_have_a_bounded_number_of_series_those_at_fault_among_the
         groups.push(group(&of_group, &format!("c{number}"), &format!("d{number:04}")));
     }
     let mut world = World { groups, ..World::default() };
-    let mut looking = Looking::new(Limits::PAGE);
-    looking.watch(&world, 1);
+    let mut test_watcher = TestWatcher::new(Limits::PAGE);
+    test_watcher.watch(&world, 1);
     let lost = world.groups[1_777].servers[3].name.clone();
     let leader = world.groups[1_777].leader.clone().unwrap();
-    world.groups[1_777].say(&leader, &lost, |said| said.offline = true);
-    world.groups[1_777].server(&lost).unwrap().answers = Answers::Not;
-    looking.watch(&world, 2);
-    let numbers = looking.numbers();
+    world.groups[1_777].edit_row(&leader, &lost, |listing| listing.offline = true);
+    world.groups[1_777].server(&lost).unwrap().reply_mode = ReplyMode::Silent;
+    test_watcher.watch(&world, 2);
+    let numbers = test_watcher.numbers();
     let text = page(&numbers, Format::OpenMetrics);
     let samples = Samples::read(&text);
     assert_eq!(samples.all("metawatch_meta_peers", &[]).len(), GROUPS_MAX);
@@ -182,7 +182,7 @@ fn ten_thousand_servers_have_a_bounded_number_of_series_those_at_fault_among_the
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn peers_have_a_limit_besides_that_of_groups() {
+fn peer_series_have_own_cap() {
     let names: Vec<String> = (0..GROUPS_MAX * 11).map(|number| format!("n{number:05}")).collect();
     let mut groups = Vec::new();
     for (number, of_group) in names.chunks(11).enumerate() {
@@ -190,12 +190,12 @@ fn peers_have_a_limit_besides_that_of_groups() {
         groups.push(group(&of_group, &format!("c{number}"), &format!("d{number:04}")));
     }
     let mut world = World { groups, ..World::default() };
-    let mut looking = Looking::new(Limits::PAGE);
-    looking.watch(&world, 1);
+    let mut test_watcher = TestWatcher::new(Limits::PAGE);
+    test_watcher.watch(&world, 1);
     let lost = world.groups[199].servers[10].name.clone();
     crate::core::status::crash_in(&mut world.groups[199], &lost);
-    looking.watch(&world, 4);
-    let samples = samples(&looking);
+    test_watcher.watch(&world, 4);
+    let samples = samples(&test_watcher);
     assert_eq!(samples.all("metawatch_meta_peers", &[]).len(), GROUPS_MAX);
     assert_eq!(samples.all("metawatch_meta_peer_offline", &[]).len(), PEERS_MAX);
     assert_eq!(samples.value("metawatch_left_out", &[("kind", "peers")]), "200");

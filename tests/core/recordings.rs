@@ -88,7 +88,7 @@ fn clock(wall_ns: i64) -> String {
 }
 
 #[track_caller]
-fn check_told(recording: &str, played: &[Played]) {
+fn check_golden_events(recording: &str, played: &[Played]) {
     let phases = phases(recording);
     let mut lines: Vec<(i64, String)> =
         phases.iter().map(|(at, what)| (*at, format!("{}          ── {what}", clock(*at)))).collect();
@@ -117,7 +117,7 @@ fn check_told(recording: &str, played: &[Played]) {
 }
 
 /// Returns when META_001 was published for a server, and with which state.
-fn told_of(played: &[Played], server: &str) -> Vec<(i64, State)> {
+fn states_of(played: &[Played], server: &str) -> Vec<(i64, State)> {
     let events =
         played.iter().flat_map(|epoch| epoch.events.iter().map(move |event| (epoch.closed_ns, event)));
     let of_server = events.filter(|(_, outgoing)| {
@@ -128,18 +128,18 @@ fn told_of(played: &[Played], server: &str) -> Vec<(i64, State)> {
 }
 
 /// Returns when META_001 was first published for a server with this state, from `from` on.
-fn first_told(played: &[Played], server: &str, from: i64, state: State) -> Option<i64> {
-    let reported = told_of(played, server);
+fn first_published(played: &[Played], server: &str, from: i64, state: State) -> Option<i64> {
+    let reported = states_of(played, server);
     reported.into_iter().find(|(at, reported)| *at >= from && *reported == state).map(|(at, _)| at)
 }
 
 /// Checks that no server is called offline while it was up.
 #[track_caller]
-fn check_nobody_accused(what: &str, played: &[Played], outages: &[Outage]) {
+fn check_no_false_offline(what: &str, played: &[Played], outages: &[Outage]) {
     for epoch in played {
         for outgoing in &epoch.events {
             let event = &outgoing.event;
-            let accuses = event.check == "META_001"
+            let reports_offline = event.check == "META_001"
                 && event.state == State::Firing
                 && matches!(event.reason, Reason::Reported | Reason::Observed);
             let name = event.peer.as_ref().and_then(|peer| peer.name.as_deref()).unwrap_or_default();
@@ -148,14 +148,14 @@ fn check_nobody_accused(what: &str, played: &[Played], outages: &[Outage]) {
                     && outage.from <= epoch.closed_ns
                     && outage.to.is_none_or(|to| epoch.closed_ns <= to + SECOND)
             });
-            assert!(!accuses || was_down, "{what}: {} at {}", event.summary, event.timestamp);
+            assert!(!reports_offline || was_down, "{what}: {} at {}", event.summary, event.timestamp);
         }
     }
 }
 
 /// Checks that no alert about a peer ends without a report of a leader.
 #[track_caller]
-fn check_no_end_without_a_leader(what: &str, played: &[Played]) {
+fn check_no_resolution_without_leader(what: &str, played: &[Played]) {
     for epoch in played {
         for outgoing in epoch.events.iter().filter(|outgoing| outgoing.event.state == State::Resolved) {
             let led = epoch.led || outgoing.event.check != "META_001";
@@ -179,7 +179,7 @@ fn check_soon_enough(recording: &str, played: &[Played], outages: &[Outage]) {
         };
         let reported_by = |until: i64, states: &[State]| {
             // The alert may still be firing from an outage shortly before.
-            let reported = told_of(played, &outage.server).into_iter().rfind(|(at, _)| *at <= until);
+            let reported = states_of(played, &outage.server).into_iter().rfind(|(at, _)| *at <= until);
             let (server, how, from) = (&outage.server, &outage.how, clock(outage.from));
             assert!(
                 !covered(until) || reported.is_some_and(|(_, state)| states.contains(&state)),
@@ -218,24 +218,24 @@ fn check_soon_enough(recording: &str, played: &[Played], outages: &[Outage]) {
 
 /// Checks that every server that is back is reported as back within a few epochs.
 #[track_caller]
-fn check_said_to_be_back(recording: &str, played: &[Played], outages: &[Outage]) {
+fn check_recovery_reported(recording: &str, played: &[Played], outages: &[Outage]) {
     for outage in outages.iter().filter(|outage| outage.how != "disabled") {
         let Some(to) = outage.to else { continue };
         let next = outages.iter().filter(|other| other.server == outage.server && other.from >= to);
         let next = next.map(|other| other.from).min().unwrap_or(i64::MAX);
-        let fired = first_told(played, &outage.server, outage.from, State::Firing);
+        let fired = first_published(played, &outage.server, outage.from, State::Firing);
         if fired.is_none_or(|fired| fired >= next) {
             continue;
         }
-        let well = |epoch: &Played| epoch.led && epoch.answered.contains(&outage.server);
-        let back = played.iter().enumerate().find(|(_, epoch)| epoch.opened_ns >= to && well(epoch));
+        let is_healthy = |epoch: &Played| epoch.led && epoch.responded.contains(&outage.server);
+        let back = played.iter().enumerate().find(|(_, epoch)| epoch.opened_ns >= to && is_healthy(epoch));
         let Some((back, _)) = back else { continue };
         let Some(deadline) = played.get(back + 5) else { continue };
-        let stayed = played[back..=back + 5].iter().all(well);
+        let stayed = played[back..=back + 5].iter().all(is_healthy);
         if !stayed || deadline.closed_ns >= next || deadline.opened_ns - to > 20 * SECOND {
             continue;
         }
-        let reported = first_told(played, &outage.server, outage.from, State::Resolved);
+        let reported = first_published(played, &outage.server, outage.from, State::Resolved);
         assert!(
             reported.is_some_and(|reported| reported <= deadline.closed_ns),
             "{recording}: {} is back since {}, and that was told at {:?}",
@@ -247,14 +247,14 @@ fn check_said_to_be_back(recording: &str, played: &[Played], outages: &[Outage])
 }
 
 #[test]
-fn what_is_told_of_each_recording_is_right_and_soon_enough() {
+fn alerts_are_correct_and_timely() {
     for Recording { name, played, .. } in all() {
         let outages = outages(name, &played[0].day);
-        check_told(name, played);
-        check_nobody_accused(name, played, &outages);
-        check_no_end_without_a_leader(name, played);
+        check_golden_events(name, played);
+        check_no_false_offline(name, played, &outages);
+        check_no_resolution_without_leader(name, played);
         check_soon_enough(name, played, &outages);
-        check_said_to_be_back(name, played, &outages);
+        check_recovery_reported(name, played, &outages);
         crate::core::contract::check_events(played.iter().flat_map(|epoch| &epoch.events));
     }
 }

@@ -9,8 +9,8 @@ use std::time::Duration;
 use metawatch::pipeline::{Pipeline, Step};
 use metawatch::stamp::Stamp;
 
-use crate::simulation::model::Answers;
-pub(crate) use crate::simulation::player::{BEGIN_NS, Played, Script, in_words, played};
+use crate::simulation::model::ReplyMode;
+pub(crate) use crate::simulation::player::{BEGIN_NS, Played, Script, describe_event, played};
 use crate::simulation::player::{play, settings};
 use crate::support::{files, golden, pipeline_with};
 
@@ -27,20 +27,20 @@ pub(crate) fn all() -> &'static [(PathBuf, Played)] {
 }
 
 #[test]
-fn every_scenario_tells_what_its_script_says() {
+fn scenarios_produce_expected_events() {
     let mut diagnoses = 0;
-    for (file, Played { written, events, besides, .. }) in all() {
+    for (file, Played { written, events, diagnosis_events, .. }) in all() {
         golden(file, written);
         crate::core::contract::check_events(events);
-        besides.iter().for_each(crate::core::contract::check_event);
-        diagnoses += besides.len();
-        crate::core::contract::check_kept(events.iter().chain(besides));
+        diagnosis_events.iter().for_each(crate::core::contract::check_event);
+        diagnoses += diagnosis_events.len();
+        crate::core::contract::check_stored_samples(events.iter().chain(diagnosis_events));
     }
     assert!(diagnoses > 0, "nobody was ever asked");
 }
 
 #[test]
-fn what_servers_tell_of_themselves_stands_in_the_notes() {
+fn server_advisories_become_notes() {
     let mut script = Script::default();
     assert!(script.header("group s1 s2 s3 leader s1 version 2.15"));
     for clause in
@@ -65,11 +65,11 @@ fn what_servers_tell_of_themselves_stands_in_the_notes() {
 }
 
 #[test]
-fn a_server_that_is_silent_answers_nothing() {
+fn silent_model_server_sends_no_reply() {
     let mut script = Script::default();
     assert!(script.header("group s1 s2 s3 leader s1 version 2.14"));
     script.apply("s3 silent").expect("a clause");
-    assert_eq!(script.world.groups[0].servers[2].answers, Answers::Not);
+    assert_eq!(script.world.groups[0].servers[2].reply_mode, ReplyMode::Silent);
     assert_eq!(script.world.jsz().len(), 2);
 }
 
@@ -84,7 +84,7 @@ fn play_idle(script: &mut Script, pipeline: &mut Pipeline, second: u64) -> (Step
 }
 
 #[test]
-fn after_a_restart_into_a_domain_an_idle_group_takes_its_name_and_is_seldom_asked_for_routes() {
+fn idle_group_adopts_new_domain() {
     let mut script = Script::default();
     assert!(script.header("group s1 s2 s3 leader s1 version 2.15"));
     let (rules, life) = settings(&script);

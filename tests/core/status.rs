@@ -1,6 +1,6 @@
 //! What people look at: the document behind the web page, and the lines of the terminal.
 
-mod looking;
+mod test_watcher;
 
 use std::sync::Arc;
 
@@ -9,9 +9,9 @@ use metawatch::report::selection::ChosenGroups;
 use metawatch::screen::{Key, Line, Reaction, Size, Sort, Viewer, plain_line};
 use metawatch::status::{Limits, page};
 
-use crate::simulation::model::{Answers, Group, World};
+use crate::simulation::model::{Group, ReplyMode, World};
 use crate::support::{Random, golden, path};
-pub(crate) use looking::{Looking, group};
+pub(crate) use test_watcher::{TestWatcher, group};
 
 /// Returns two groups and a leaf group, all without a fault.
 pub(crate) fn healthy() -> World {
@@ -31,18 +31,18 @@ pub(crate) fn crash(world: &mut World, name: &str) {
 
 pub(crate) fn crash_in(group: &mut Group, name: &str) {
     let lost = group.server(name).expect("a server");
-    (lost.answers, lost.cut) = (Answers::Not, true);
+    (lost.reply_mode, lost.isolated) = (ReplyMode::Silent, true);
     let leader = group.leader.clone().expect("a leader");
-    group.say(&leader, name, |said| (said.current, said.active_ms) = (false, 12_400));
+    group.edit_row(&leader, name, |listing| (listing.current, listing.active_ms) = (false, 12_400));
 }
 
-fn outage() -> Looking {
-    let mut looking = Looking::new(Limits::SCREEN);
+fn outage() -> TestWatcher {
+    let mut test_watcher = TestWatcher::new(Limits::SCREEN);
     let mut world = healthy();
-    looking.watch(&world, 3);
+    test_watcher.watch(&world, 3);
     crash(&mut world, "s3");
-    looking.watch(&world, 12);
-    looking
+    test_watcher.watch(&world, 12);
+    test_watcher
 }
 
 /// Returns the lines, followed by the coloured parts.
@@ -63,7 +63,7 @@ const SIZES: [Size; 3] =
     [Size { columns: 80, rows: 24 }, Size { columns: 40, rows: 10 }, Size { columns: 200, rows: 60 }];
 
 #[track_caller]
-fn as_in(name: &str, viewer: &Viewer, now_ns: i64) {
+fn assert_screens(name: &str, viewer: &Viewer, now_ns: i64) {
     for size in SIZES {
         let lines = viewer.draw(size, now_ns);
         assert!(lines.len() <= size.rows, "{name}: {} lines", lines.len());
@@ -74,63 +74,63 @@ fn as_in(name: &str, viewer: &Viewer, now_ns: i64) {
 }
 
 #[test]
-fn the_screen_shows_what_is_well_and_what_is_not() {
-    let mut looking = Looking::new(Limits::SCREEN);
-    looking.watch(&healthy(), 3);
-    as_in("healthy", &looking.viewer(), looking.wall_ns());
-    let looking = outage();
-    let mut viewer = looking.viewer();
-    as_in("outage", &viewer, looking.wall_ns());
+fn screen_when_healthy_and_in_outage() {
+    let mut test_watcher = TestWatcher::new(Limits::SCREEN);
+    test_watcher.watch(&healthy(), 3);
+    assert_screens("healthy", &test_watcher.viewer(), test_watcher.wall_ns());
+    let test_watcher = outage();
+    let mut viewer = test_watcher.viewer();
+    assert_screens("outage", &viewer, test_watcher.wall_ns());
     assert_eq!(viewer.press(Key::Char('o'), SIZES[0]), Reaction::Redraw);
-    as_in("problems", &viewer, looking.wall_ns());
+    assert_screens("problems", &viewer, test_watcher.wall_ns());
     viewer.press(Key::Char('?'), SIZES[0]);
-    as_in("help", &viewer, looking.wall_ns());
+    assert_screens("help", &viewer, test_watcher.wall_ns());
 }
 
 #[test]
-fn the_screen_tells_when_it_shows_the_past_or_nothing_yet() {
-    let looking = outage();
-    let mut viewer = looking.viewer();
+fn screen_when_stale_or_waiting() {
+    let test_watcher = outage();
+    let mut viewer = test_watcher.viewer();
     viewer.set_trouble(Some("no connection to a server".to_owned()));
-    as_in("stale", &viewer, looking.wall_ns() + 95_000_000_000);
+    assert_screens("stale", &viewer, test_watcher.wall_ns() + 95_000_000_000);
     let mut nothing = Viewer::default();
-    as_in("waiting", &nothing, 0);
+    assert_screens("waiting", &nothing, 0);
     nothing.set_trouble(Some("connecting to nats://127.0.0.1:4222".to_owned()));
     assert_eq!(nothing.draw(SIZES[0], 0)[0].text(), "connecting to nats://127.0.0.1:4222");
 }
 
 #[test]
-fn a_group_without_a_leader_is_never_well_on_the_screen() {
-    let mut looking = Looking::new(Limits::SCREEN);
+fn leaderless_group_never_shown_ok() {
+    let mut test_watcher = TestWatcher::new(Limits::SCREEN);
     let mut world = healthy();
-    looking.watch(&world, 3);
+    test_watcher.watch(&world, 3);
     for name in ["s1", "s2"] {
-        world.groups[0].server(name).expect("a server").answers = Answers::Not;
+        world.groups[0].server(name).expect("a server").reply_mode = ReplyMode::Silent;
     }
     world.groups[0].leader = None;
-    looking.watch(&world, 15);
-    as_in("leaderless", &looking.viewer(), looking.wall_ns());
-    assert_eq!(looking.status().status, Status::Critical);
-    looking.epoch(&[], &[]);
-    let blind = looking.status();
+    test_watcher.watch(&world, 15);
+    assert_screens("leaderless", &test_watcher.viewer(), test_watcher.wall_ns());
+    assert_eq!(test_watcher.status().status, Status::Critical);
+    test_watcher.epoch(&[], &[]);
+    let blind = test_watcher.status();
     assert_eq!(blind.status, Status::Unknown, "an epoch that saw nothing shows nobody well");
     assert!(blind.groups.iter().all(|group| group.status != Status::Ok));
 }
 
 #[test]
-fn the_first_screen_of_a_lost_quorum_has_the_page_the_first_step_and_the_peers() {
-    let mut looking = outage();
+fn lost_quorum_fits_first_screen() {
+    let mut test_watcher = outage();
     let mut world = healthy();
     crash(&mut world, "s3");
     crash(&mut world, "s2");
     world.groups[0].leader = None;
-    looking.watch(&world, 15);
-    let status = looking.status();
+    test_watcher.watch(&world, 15);
+    let status = test_watcher.status();
     let page = status.recent.iter().find(|event| event.check == "META_006").expect("a page");
     assert_eq!(status.summary, page.summary);
-    let mut viewer = looking.viewer();
+    let mut viewer = test_watcher.viewer();
     let screen = |viewer: &Viewer, size| {
-        viewer.draw(size, looking.wall_ns()).iter().map(Line::text).collect::<Vec<_>>().join("\n")
+        viewer.draw(size, test_watcher.wall_ns()).iter().map(Line::text).collect::<Vec<_>>().join("\n")
     };
     let first = screen(&viewer, SIZES[0]);
     for once in ["quorum lost", "bring back s2, s3", "\n  s2 ", "\n  s3 ", "\n  s1 ", "1 of 3", "press d"] {
@@ -144,45 +144,45 @@ fn the_first_screen_of_a_lost_quorum_has_the_page_the_first_step_and_the_peers()
 }
 
 #[test]
-fn whoever_chose_a_group_sees_it_alone_and_never_well_without_evidence() {
-    let mut looking = outage();
-    let choose = |looking: &Looking, name: &str| {
+fn group_filter_shows_only_that_group() {
+    let mut test_watcher = outage();
+    let choose = |test_watcher: &TestWatcher, name: &str| {
         let mut chosen = ChosenGroups::new(&[name.to_owned()]);
-        chosen.learn(looking.last()).map(|()| chosen)
+        chosen.learn(test_watcher.last()).map(|()| chosen)
     };
-    let mut edge = choose(&looking, "edge").expect("a group");
-    let status = looking.status_of(&edge);
+    let mut edge = choose(&test_watcher, "edge").expect("a group");
+    let status = test_watcher.status_of(&edge);
     assert_eq!((status.status, status.counts.groups, status.counts.peers), (Status::Ok, 1, 3));
     assert!(status.incidents.is_empty() && status.recent.is_empty(), "{:?}", status.recent);
     assert!(!status.summary.contains("s3"), "{}", status.summary);
-    let status = looking.status_of(&choose(&looking, "default").expect("a group"));
+    let status = test_watcher.status_of(&choose(&test_watcher, "default").expect("a group"));
     assert_eq!((status.status, status.incidents.len(), status.groups.len()), (Status::Critical, 1, 1));
     let mut viewer = Viewer::default();
     viewer.take(Arc::new(status));
-    assert!(viewer.draw(SIZES[0], looking.wall_ns())[1].text().contains("only default"));
-    let problems = looking.status().only_problems();
+    assert!(viewer.draw(SIZES[0], test_watcher.wall_ns())[1].text().contains("only default"));
+    let problems = test_watcher.status().only_problems();
     assert_eq!((problems.groups.len(), problems.counts.groups), (1, 2), "the well one is counted");
-    let unknown = choose(&looking, "edgy").expect_err("no such group");
+    let unknown = choose(&test_watcher, "edgy").expect_err("no such group");
     assert!(unknown.there_are.contains("edge"), "{unknown:?}");
     // No server answers for the group any more. The choice must still mean the same group.
-    looking.watch(&World { groups: vec![group(&["s1", "s2", "s3"], "c1", "")], ..World::default() }, 20);
-    edge.learn(looking.last()).ok();
-    let status = looking.status_of(&edge);
+    test_watcher.watch(&World { groups: vec![group(&["s1", "s2", "s3"], "c1", "")], ..World::default() }, 20);
+    edge.learn(test_watcher.last()).ok();
+    let status = test_watcher.status_of(&edge);
     assert!(matches!(status.status, Status::Warning | Status::Unknown), "{:?}", status.summary);
     assert!(status.incidents.iter().all(|open| open.incident.group == "edge"), "{:?}", status.incidents);
 }
 
 #[test]
 fn keys_sort_pause_and_scroll() {
-    let looking = outage();
-    let mut viewer = looking.viewer();
+    let test_watcher = outage();
+    let mut viewer = test_watcher.viewer();
     let size = Size { columns: 80, rows: 10 };
-    let first = viewer.draw(size, looking.wall_ns());
+    let first = viewer.draw(size, test_watcher.wall_ns());
     assert_eq!(viewer.press(Key::Up, size), Reaction::Nothing, "it is at the top");
     assert_eq!(viewer.press(Key::Char('x'), size), Reaction::Nothing);
     assert_eq!(viewer.press(Key::PageDown, size), Reaction::Redraw);
     assert_eq!(viewer.controls().scroll, 7);
-    assert_ne!(viewer.draw(size, looking.wall_ns()), first);
+    assert_ne!(viewer.draw(size, test_watcher.wall_ns()), first);
     viewer.press(Key::End, size);
     let last = viewer.controls().scroll;
     assert_eq!(viewer.press(Key::Down, size), Reaction::Nothing, "it is at the end");
@@ -190,13 +190,13 @@ fn keys_sort_pause_and_scroll() {
     assert_eq!(viewer.press(Key::Char('s'), size), Reaction::Redraw);
     assert_eq!((viewer.controls().sort, viewer.controls().scroll), (Sort::Name, 0));
     assert_eq!(viewer.press(Key::Char('p'), size), Reaction::Redraw);
-    let paused = viewer.draw(size, looking.wall_ns());
-    let mut well = Looking::new(Limits::SCREEN);
-    well.watch(&healthy(), 2);
-    viewer.take(Arc::new(well.status()));
-    assert_eq!(viewer.draw(size, looking.wall_ns()), paused, "it stays as it is");
+    let paused = viewer.draw(size, test_watcher.wall_ns());
+    let mut intact = TestWatcher::new(Limits::SCREEN);
+    intact.watch(&healthy(), 2);
+    viewer.take(Arc::new(intact.status()));
+    assert_eq!(viewer.draw(size, test_watcher.wall_ns()), paused, "it stays as it is");
     viewer.press(Key::Char(' '), size);
-    assert!(viewer.draw(size, well.wall_ns())[0].text().starts_with("OK  "));
+    assert!(viewer.draw(size, intact.wall_ns())[0].text().starts_with("OK  "));
     assert_eq!(viewer.press(Key::Char('?'), size), Reaction::Redraw);
     assert_eq!(viewer.press(Key::Escape, size), Reaction::Redraw, "out of the help");
     for key in [Key::Escape, Key::Interrupt, Key::Char('q')] {
@@ -206,23 +206,23 @@ fn keys_sort_pause_and_scroll() {
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn a_frame_fits_every_terminal_and_holds_nothing_that_does_something_to_it() {
+fn screen_fits_any_size_and_escapes_names() {
     let hostile =
         ["\u{1b}[31mred\u{1b}[0m", "n\r\nx", "\u{202e}evil", "服务器服务器", "💥💥💥", "</script><b>", "a b"];
     let mut world =
         World { groups: vec![group(&hostile, "\u{9b}31mc", "d\u{7}\u{1b}]0;x\u{7}")], ..World::default() };
-    let mut looking = Looking::new(Limits::SCREEN);
-    looking.watch(&world, 3);
+    let mut test_watcher = TestWatcher::new(Limits::SCREEN);
+    test_watcher.watch(&world, 3);
     crash(&mut world, "\u{202e}evil");
-    looking.watch(&world, 12);
-    let mut viewer = looking.viewer();
+    test_watcher.watch(&world, 12);
+    let mut viewer = test_watcher.viewer();
     let mut random = Random::new(7);
     let keys = ['s', 'o', 'p', '?', 'j', 'f', 'G', 'k', 'b', 'g'];
     for columns in (0..130).chain([1_000]) {
         for rows in [0, 1, 2, 3, 4, 5, 9, 24, 60] {
             let size = Size { columns, rows };
             viewer.press(Key::Char(keys[random.below(keys.len())]), size);
-            let lines = viewer.draw(size, looking.wall_ns());
+            let lines = viewer.draw(size, test_watcher.wall_ns());
             assert!(lines.len() <= rows, "{columns}x{rows}: {} lines", lines.len());
             for line in &lines {
                 assert!(line.width() <= columns, "{columns}x{rows}: {:?}", line.text());
@@ -231,12 +231,12 @@ fn a_frame_fits_every_terminal_and_holds_nothing_that_does_something_to_it() {
             }
         }
     }
-    let line = plain_line(&looking.status()).text();
+    let line = plain_line(&test_watcher.status()).text();
     assert!(line.contains("CRITICAL") && !line.contains('\u{1b}'), "{line:?}");
 }
 
 #[test]
-fn nothing_from_the_cluster_becomes_markup_in_the_page() {
+fn status_page_escapes_html() {
     let hostile = [
         "</script><script>alert(1)</script>",
         "<img src=x onerror=alert(1)>",
@@ -244,12 +244,12 @@ fn nothing_from_the_cluster_becomes_markup_in_the_page() {
         "\u{2028}\u{1b}[2J",
     ];
     let mut world = World { groups: vec![group(&hostile, "</noscript><b>", "<i>")], ..World::default() };
-    let mut looking = Looking::new(Limits::PAGE);
-    looking.watch(&world, 3);
+    let mut test_watcher = TestWatcher::new(Limits::PAGE);
+    test_watcher.watch(&world, 3);
     crash(&mut world, hostile[1]);
-    looking.watch(&world, 12);
-    let status = Arc::new(looking.status());
-    let page = page::page(Some(&status), "0.1.0", looking.wall_ns());
+    test_watcher.watch(&world, 12);
+    let status = Arc::new(test_watcher.status());
+    let page = page::page(Some(&status), "0.1.0", test_watcher.wall_ns());
     let empty = page::page(None, "0.1.0", 0);
     for mark in ["<script", "</script", "<img", "<b>", "<i>", "<!--", "</noscript", "onerror=alert(1)>"] {
         assert_eq!(page.matches(mark).count(), empty.matches(mark).count(), "{mark}");
@@ -266,7 +266,7 @@ fn nothing_from_the_cluster_becomes_markup_in_the_page() {
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn ten_thousand_servers_make_no_large_page() {
+fn status_size_capped_for_10000_servers() {
     let mut groups = Vec::new();
     for number in 0..2_000 {
         let names: Vec<String> =
@@ -275,20 +275,20 @@ fn ten_thousand_servers_make_no_large_page() {
         groups.push(group(&names, &format!("cluster-{number}"), &format!("domain-{number:04}")));
     }
     let mut world = World { groups, ..World::default() };
-    let mut looking = Looking::new(Limits::PAGE);
-    looking.watch(&world, 1);
+    let mut test_watcher = TestWatcher::new(Limits::PAGE);
+    test_watcher.watch(&world, 1);
     for group in world.groups.iter_mut().skip(1_900) {
         let leader = group.leader.clone().expect("a leader");
-        for name in group.members.clone().into_iter().skip(2) {
-            group.say(&leader, &name, |said| {
-                (said.offline, said.current, said.active_ms) = (true, false, 90_000)
+        for name in group.peers.clone().into_iter().skip(2) {
+            group.edit_row(&leader, &name, |listing| {
+                (listing.offline, listing.current, listing.active_ms) = (true, false, 90_000)
             });
-            group.server(&name).expect("a server").answers = Answers::Not;
+            group.server(&name).expect("a server").reply_mode = ReplyMode::Silent;
         }
     }
-    looking.watch(&world, 2);
+    test_watcher.watch(&world, 2);
     // `bench growth` measures how long this takes.
-    let status = looking.status();
+    let status = test_watcher.status();
     let document = page::document(Some(&status));
     assert!(document.len() < 256 << 10, "{} bytes", document.len());
     assert_eq!((status.counts.groups, status.counts.peers, status.groups.len()), (2_000, 10_000, 40));
@@ -300,21 +300,21 @@ fn ten_thousand_servers_make_no_large_page() {
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn what_is_kept_of_the_past_stays_small() {
-    let mut looking = Looking::new(Limits::PAGE);
-    let well = healthy();
-    let mut broken = well.clone();
+fn recent_events_are_bounded() {
+    let mut test_watcher = TestWatcher::new(Limits::PAGE);
+    let intact = healthy();
+    let mut broken = intact.clone();
     crash(&mut broken, "s3");
     let mut sizes = Vec::new();
     for _ in 0..14 {
-        looking.watch(&broken, 12);
-        sizes.push(page::document(Some(&looking.status())).len());
-        looking.watch(&well, 130);
+        test_watcher.watch(&broken, 12);
+        sizes.push(page::document(Some(&test_watcher.status())).len());
+        test_watcher.watch(&intact, 130);
     }
-    let status = looking.status();
+    let status = test_watcher.status();
     assert_eq!(status.recent.len(), 30);
     assert!(status.recent.windows(2).all(|pair| pair[0].at >= pair[1].at), "the newest first");
-    assert_eq!(looking.totals.epochs, 14 * 142);
+    assert_eq!(test_watcher.totals.epochs, 14 * 142);
     let grown = sizes[13].saturating_sub(sizes[11]);
     assert!(grown < 200, "{sizes:?}");
 }

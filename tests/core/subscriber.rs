@@ -11,12 +11,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::support::{files, holds, path};
+use crate::support::{files, is_json_superset, path};
 
 #[track_caller]
-fn assert_read_whole<T: DeserializeOwned + Serialize>(document: &Value) {
+fn assert_round_trip<T: DeserializeOwned + Serialize>(document: &Value) {
     let read = json!(T::deserialize(document).unwrap());
-    assert!(holds(&read, document), "published: {document}\nread: {read}");
+    assert!(is_json_superset(&read, document), "published: {document}\nread: {read}");
 }
 
 /// Returns a message that has each field which a release has published on a subject.
@@ -49,14 +49,14 @@ fn published_by(release: &str, subject: &str) -> Value {
 }
 
 #[test]
-fn no_field_that_any_release_publishes_is_missing() {
+fn parses_all_released_fields() {
     for release in path("releases").read_dir().unwrap().flatten().filter(|it| it.path().is_dir()) {
         let release = release.file_name().into_string().unwrap();
-        assert_read_whole::<Heartbeat>(&published_by(&release, "metawatch.heartbeat"));
-        assert_read_whole::<Event>(&published_by(&release, "metawatch.alert.META_001.default.PEER.firing"));
+        assert_round_trip::<Heartbeat>(&published_by(&release, "metawatch.heartbeat"));
+        assert_round_trip::<Event>(&published_by(&release, "metawatch.alert.META_001.default.PEER.firing"));
     }
     for file in files("events/v1", "json") {
-        assert_read_whole::<Event>(&serde_json::from_str(&read_to_string(file).unwrap()).unwrap());
+        assert_round_trip::<Event>(&serde_json::from_str(&read_to_string(file).unwrap()).unwrap());
     }
 }
 
@@ -77,9 +77,9 @@ fn event_with_every_detail() -> Value {
 }
 
 #[test]
-fn an_event_tells_what_is_down_whatever_a_later_release_adds() {
+fn event_tolerates_unknown_fields() {
     let mut event = event_with_every_detail();
-    assert_read_whole::<Event>(&event);
+    assert_round_trip::<Event>(&event);
     (event["later"], event["impact"]["worst"][1]["state"]) = (json!([1]), json!("later"));
     for word in ["/reason", "/basis", "/cause/kind", "/catch_up/state"] {
         *event.pointer_mut(word).unwrap() = "later".into();
@@ -90,7 +90,7 @@ fn an_event_tells_what_is_down_whatever_a_later_release_adds() {
 }
 
 #[test]
-fn enums_print_as_the_words_of_the_json() {
+fn enum_display_matches_json() {
     let words: [(&dyn std::fmt::Display, &str); 8] = [
         (&Severity::Critical, "critical"),
         (&State::Firing, "firing"),
@@ -108,7 +108,7 @@ fn enums_print_as_the_words_of_the_json() {
 
 /// A doc test can use every dependency of the library, but a reader has only those that the page lists.
 #[test]
-fn the_front_page_lists_the_crates_that_its_programs_use() {
+fn crate_docs_list_example_dependencies() {
     let read = |file| read_to_string(format!("{}/{file}", env!("CARGO_MANIFEST_DIR"))).unwrap();
     let page = read("src/lib.rs") + &read("examples/subscriber.rs");
     let crates = |text: &str, pattern| -> Vec<(String, String)> {
@@ -179,14 +179,14 @@ fn pages(story: &[(&str, u64)]) -> String {
 }
 
 #[test]
-fn the_pager_waits_for_its_first_heartbeat_until_the_startup_grace_ends() {
+fn pager_waits_for_startup_grace() {
     let mut pager = Pager::with_startup_grace(Duration::from_secs(20));
     assert_eq!(pager.poll_change(Duration::from_secs(20)), None);
     assert!(matches!(pager.poll_change(Duration::from_secs(21)), Some(PageChange::Opened { .. })));
 }
 
 #[test]
-fn the_pager_follows_the_three_rules() {
+fn pager_opens_and_resolves_pages() {
     let stories: [(&[(&str, u64)], &str); 14] = [
         (&[("s3:suspected", 2), ("s3", 10), ("ok", 30)], "3+s3 16-s3"),
         (&[("s3", 10), ("unknown", 90)], "1+s3"),

@@ -11,7 +11,7 @@ use metawatch::replicated_state::ReplicatedState;
 use metawatch::stamp::Stamp;
 use metawatch::system::SystemId;
 
-use crate::simulation::model::{Answers, Group, World, server};
+use crate::simulation::model::{Group, ReplyMode, World, server};
 use crate::support::pipeline;
 
 fn at(seconds: u64) -> Stamp {
@@ -21,12 +21,12 @@ fn at(seconds: u64) -> Stamp {
 /// Returns three servers with common names, in their `run`-th run.
 fn world(run: u32) -> World {
     let servers: Vec<_> = ["s1", "s2", "s3"].map(|name| server(name, "c1", "", 14)).into();
-    let members = servers.iter().map(|server| server.name.clone()).collect();
+    let peers = servers.iter().map(|server| server.name.clone()).collect();
     let mut group = Group {
         servers,
-        members,
+        peers,
         leader: Some("s1".to_owned()),
-        said: BTreeMap::new(),
+        listing: BTreeMap::new(),
         rescue: false,
         quorum: None,
     };
@@ -47,7 +47,7 @@ fn step(pipeline: &mut Pipeline, world: &World, second: u64) -> Step {
     pipeline.step(&epoch.close(at(second), ended))
 }
 
-fn speaks_of(pipeline: &mut Pipeline, world: &World, second: u64) -> Option<String> {
+fn published_system_id(pipeline: &mut Pipeline, world: &World, second: u64) -> Option<String> {
     let Step { heartbeat, events, .. } = step(pipeline, world, second);
     for outgoing in events {
         assert_eq!(outgoing.event.system, heartbeat.system);
@@ -61,67 +61,71 @@ fn state(pipeline: &Pipeline) -> ReplicatedState {
 }
 
 #[test]
-fn the_id_outlives_watchers_and_servers_and_is_in_every_message() {
+fn id_survives_takeover_and_restarts() {
     let mut first = pipeline(Duration::from_secs(1));
-    let id = speaks_of(&mut first, &world(1), 0).expect("an id");
+    let id = published_system_id(&mut first, &world(1), 0).expect("an id");
     let mut stopped = world(1);
-    stopped.groups[0].say("s1", "s3", |said| said.offline = true);
-    stopped.groups[0].server("s3").expect("a server").answers = Answers::Not;
+    stopped.groups[0].edit_row("s1", "s3", |listing| listing.offline = true);
+    stopped.groups[0].server("s3").expect("a server").reply_mode = ReplyMode::Silent;
     let reported = step(&mut first, &stopped, 1);
     assert_eq!(reported.events[0].event.system.as_deref(), Some(id.as_str()));
     assert_eq!(reported.heartbeat.system.as_deref(), Some(id.as_str()));
     // Another watcher takes over after every server has been restarted.
     let mut next = pipeline(Duration::from_secs(1));
     next.set_active(false);
-    assert_eq!(speaks_of(&mut next, &world(2), 2), None, "it has not heard it yet, and nobody hears this");
+    assert_eq!(
+        published_system_id(&mut next, &world(2), 2),
+        None,
+        "it has not heard it yet, and nobody hears this"
+    );
     assert_eq!(next.adopt(state(&first), at(3)).1, 0);
     next.set_active(true);
-    assert_eq!(speaks_of(&mut next, &world(2), 4), Some(id.clone()));
+    assert_eq!(published_system_id(&mut next, &world(2), 4), Some(id.clone()));
     // A watcher without saved state, started while one of the servers still runs, generates the same id.
     let mut anew = pipeline(Duration::from_secs(1));
-    assert_eq!(speaks_of(&mut anew, &world(1), 5), Some(id));
+    assert_eq!(published_system_id(&mut anew, &world(1), 5), Some(id));
 }
 
 #[test]
-fn systems_of_the_same_names_have_ids_of_their_own() {
-    let ids = [1, 2].map(|run| speaks_of(&mut pipeline(Duration::from_secs(1)), &world(run), 0));
+fn same_server_names_get_distinct_ids() {
+    let ids = [1, 2].map(|run| published_system_id(&mut pipeline(Duration::from_secs(1)), &world(run), 0));
     assert!(ids[0].is_some() && ids[0] != ids[1], "{ids:?}");
 }
 
 #[test]
-fn who_sees_nothing_speaks_of_no_system() {
+fn no_id_until_server_responds() {
     let mut pipeline = pipeline(Duration::from_secs(1));
-    assert_eq!(speaks_of(&mut pipeline, &World::default(), 0), None);
-    assert!(speaks_of(&mut pipeline, &world(1), 1).is_some());
+    assert_eq!(published_system_id(&mut pipeline, &World::default(), 0), None);
+    assert!(published_system_id(&mut pipeline, &world(1), 1).is_some());
 }
 
 #[test]
-fn a_name_that_is_given_counts_and_goes_to_the_others() {
+fn configured_name_overrides_generated_id() {
     let name = SystemId::parse("prod").expect("a name");
     let mut named = pipeline(Duration::from_secs(1)).of_system(name);
     let mut other = pipeline(Duration::from_secs(1));
-    let made_up = speaks_of(&mut other, &world(1), 0);
+    let made_up = published_system_id(&mut other, &world(1), 0);
     assert_eq!(named.adopt(state(&other), at(1)).1, 0);
-    assert_eq!(speaks_of(&mut named, &world(1), 1).as_deref(), Some("prod"));
+    assert_eq!(published_system_id(&mut named, &world(1), 1).as_deref(), Some("prod"));
     // An active watcher keeps its own id. A standby takes the id of the active one.
     assert_eq!(other.merge(state(&named), at(2)), (Vec::new(), 0));
-    assert_eq!(speaks_of(&mut other, &world(1), 2), made_up);
+    assert_eq!(published_system_id(&mut other, &world(1), 2), made_up);
     other.adopt(state(&named), at(3));
-    assert_eq!(speaks_of(&mut other, &world(1), 3).as_deref(), Some("prod"));
+    assert_eq!(published_system_id(&mut other, &world(1), 3).as_deref(), Some("prod"));
 }
 
 #[test]
-fn heartbeats_tell_the_ids_that_the_system_had_and_might_get() {
+fn heartbeat_lists_system_aliases() {
     let aliases =
         |pipeline: &mut Pipeline, run, second| step(pipeline, &world(run), second).heartbeat.system_aliases;
     let new = || pipeline(Duration::from_secs(1));
     let mut first = new();
-    let id = speaks_of(&mut first, &world(1), 0).expect("an id");
+    let id = published_system_id(&mut first, &world(1), 0).expect("an id");
     // The other two are those of the servers whose runs have the next ids.
     let before = aliases(&mut first, 1, 1);
     assert!(before.len() == 2 && !before.contains(&id), "{before:?}");
     // All servers have been restarted, so a watcher without saved state would generate another id.
-    let next = speaks_of(&mut new(), &world(2), 2).expect("an id");
+    let next = published_system_id(&mut new(), &world(2), 2).expect("an id");
     let after = aliases(&mut first, 2, 2);
     assert!(after.len() == 3 && after.contains(&next), "{after:?}");
     assert!(!after.iter().any(|alias| before.contains(alias)));
@@ -141,9 +145,9 @@ fn heartbeats_tell_the_ids_that_the_system_had_and_might_get() {
 }
 
 #[test]
-fn an_id_that_cannot_be_one_is_not_taken_over() {
+fn invalid_saved_id_is_rejected() {
     let mut pipeline = pipeline(Duration::from_secs(1));
-    let id = speaks_of(&mut pipeline, &world(1), 0);
+    let id = published_system_id(&mut pipeline, &world(1), 0);
     let bad = ReplicatedState { system: Some("\u{1b}[2J".to_owned()), ..ReplicatedState::default() };
     assert_eq!(pipeline.adopt(bad, at(1)).1, 1, "it is counted");
     let bad = ReplicatedState {
@@ -151,11 +155,11 @@ fn an_id_that_cannot_be_one_is_not_taken_over() {
         ..ReplicatedState::default()
     };
     assert_eq!(pipeline.adopt(bad, at(1)).1, 1, "it is counted");
-    assert_eq!(speaks_of(&mut pipeline, &world(1), 2), id);
+    assert_eq!(published_system_id(&mut pipeline, &world(1), 2), id);
 }
 
 #[test]
-fn heartbeats_of_versions_that_told_no_system_are_read() {
+fn heartbeat_without_system_parses() {
     let mut heartbeat =
         serde_json::to_value(step(&mut pipeline(Duration::from_secs(1)), &world(1), 0).heartbeat)
             .expect("a heartbeat");

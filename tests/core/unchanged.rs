@@ -16,13 +16,13 @@ use metawatch::view::healthy_group;
 use serde_json::{Value, json};
 
 use crate::core::recordings::{self, Line, Recording};
-use crate::simulation::model::{Answers, Group, World, announcement, server};
+use crate::simulation::model::{Group, ReplyMode, World, announcement, server};
 use crate::support::{Random, pipeline_with};
 
 /// Two watchers of one system. One remembers earlier replies, the other parses everything again.
-struct Both {
-    fresh: Pipeline,
-    remembering: Pipeline,
+struct PipelinePair {
+    uncached: Pipeline,
+    cached: Pipeline,
     last_replies: LastReplies,
     last: Option<Step>,
     number: u64,
@@ -38,13 +38,13 @@ fn pipeline(interval: Duration) -> Pipeline {
 }
 
 /// What an epoch receives.
-type Hear<'a> = &'a dyn Fn(&mut Epoch, u64);
+type Feed<'a> = &'a dyn Fn(&mut Epoch, u64);
 
-impl Both {
+impl PipelinePair {
     fn new(interval: Duration) -> Self {
         Self {
-            fresh: pipeline(interval),
-            remembering: pipeline(interval),
+            uncached: pipeline(interval),
+            cached: pipeline(interval),
             last_replies: LastReplies::new(),
             last: None,
             number: 0,
@@ -54,32 +54,32 @@ impl Both {
 
     /// Plays one epoch with both watchers. The results must be equal.
     #[track_caller]
-    fn epoch(&mut self, what: &str, opened: Stamp, closed: Stamp, statsz: bool, receive: Hear<'_>) {
+    fn epoch(&mut self, what: &str, opened: Stamp, closed: Stamp, statsz: bool, receive: Feed<'_>) {
         self.number += 1;
         let plan = |pipeline: &Pipeline| {
             let plan = pipeline.plan(self.number, opened, Duration::from_secs(5));
             Plan { ask_statsz: statsz || plan.ask_statsz, ..plan }
         };
-        let (plan, other) = (plan(&self.fresh), plan(&self.remembering));
+        let (plan, other) = (plan(&self.uncached), plan(&self.cached));
         assert_eq!(plan, other, "{what}: the plan of epoch {}", self.number);
-        let (fresh, _) = gather(plan, opened, closed, LastReplies::default(), receive);
+        let (uncached, _) = gather(plan, opened, closed, LastReplies::default(), receive);
         let last_replies = std::mem::take(&mut self.last_replies);
-        let (remembering, last_replies) = gather(other, opened, closed, last_replies, receive);
+        let (cached, last_replies) = gather(other, opened, closed, last_replies, receive);
         self.last_replies = last_replies;
         let place = format!("{what}: epoch {}", self.number);
-        check_same(&place, &shown(&fresh), &shown(&remembering));
-        self.unchanged += remembering.respondents.iter().filter(|heard| heard.unchanged).count();
-        let step = self.fresh.step(&fresh);
-        let again = self.remembering.step_after(&remembering, self.last.take());
+        check_same(&place, &without_cache_flags(&uncached), &without_cache_flags(&cached));
+        self.unchanged += cached.respondents.iter().filter(|heard| heard.unchanged).count();
+        let step = self.uncached.step(&uncached);
+        let again = self.cached.step_after(&cached, self.last.take());
         check_same(&place, &step, &again);
         self.last = Some(again);
     }
 
     /// Both watchers restart from what they would have saved.
     fn restart(&mut self, now: Stamp) {
-        let saved = self.fresh.replicated_state(std::iter::empty());
-        self.fresh.adopt(saved.clone(), now);
-        self.remembering.adopt(saved, now);
+        let saved = self.uncached.replicated_state(std::iter::empty());
+        self.uncached.adopt(saved.clone(), now);
+        self.cached.adopt(saved, now);
     }
 }
 
@@ -88,7 +88,7 @@ fn gather(
     opened: Stamp,
     closed: Stamp,
     last: LastReplies,
-    receive: Hear<'_>,
+    receive: Feed<'_>,
 ) -> (EpochData, LastReplies) {
     let number = plan.number;
     let mut epoch = Epoch::open_after(plan, opened, last);
@@ -98,7 +98,7 @@ fn gather(
 }
 
 /// Returns an epoch without what it knows of the epoch before.
-fn shown(gathered: &EpochData) -> EpochData {
+fn without_cache_flags(gathered: &EpochData) -> EpochData {
     let mut gathered = gathered.clone();
     gathered.respondents.iter_mut().for_each(|respondent| respondent.unchanged = false);
     gathered.new_loads = false;
@@ -106,19 +106,19 @@ fn shown(gathered: &EpochData) -> EpochData {
 }
 
 #[track_caller]
-fn check_same<T: Debug>(place: &str, fresh: &T, remembering: &T) {
-    if format!("{fresh:?}") != format!("{remembering:?}") {
-        let (fresh, remembering) = (&format!("{fresh:#?}"), &format!("{remembering:#?}"));
-        let differs = fresh.lines().zip(remembering.lines()).position(|(one, other)| one != other);
+fn check_same<T: Debug>(place: &str, uncached: &T, cached: &T) {
+    if format!("{uncached:?}") != format!("{cached:?}") {
+        let (uncached, cached) = (&format!("{uncached:#?}"), &format!("{cached:#?}"));
+        let differs = uncached.lines().zip(cached.lines()).position(|(one, other)| one != other);
         let line = differs.unwrap_or(0);
         let around = |text: &str| -> Vec<String> {
             text.lines().skip(line.saturating_sub(12)).take(16).map(str::to_owned).collect()
         };
-        panic!("{place}, line {line}:\n{:#?}\nbecame\n{:#?}", around(fresh), around(remembering));
+        panic!("{place}, line {line}:\n{:#?}\nbecame\n{:#?}", around(uncached), around(cached));
     }
 }
 
-fn play(both: &mut Both, what: &str, line: &Line) {
+fn play(both: &mut PipelinePair, what: &str, line: &Line) {
     let opened = Stamp::new(line.opened_ns, line.opened_ns);
     let closed = opened.plus(line.elapsed);
     both.epoch(what, opened, closed, line.statsz.is_some(), &|epoch, number| {
@@ -136,12 +136,12 @@ fn play(both: &mut Both, what: &str, line: &Line) {
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn recordings_lead_to_the_same_with_and_without_a_memory() {
+fn cache_does_not_change_recording_results() {
     let mut unchanged = 0;
     for Recording { name, lines, .. } in recordings::all() {
         // Once unchanged, and once without asking for routes, so that quiet times are really quiet.
         for asks in [true, false] {
-            let mut both = Both::new(Duration::from_secs(1));
+            let mut both = PipelinePair::new(Duration::from_secs(1));
             for line in lines {
                 let line = Line { statsz: line.statsz.clone().filter(|_| asks), ..line.clone() };
                 play(&mut both, name, &line);
@@ -162,14 +162,14 @@ fn world(random: &mut Random) -> World {
             let name = if number == 3 { format!("t{index}") } else { format!("s{index}") };
             let minor = [10, 12, 14, 15][random.below(4)];
             group.servers.push(server(&name, &format!("c{number}"), domain, minor));
-            group.members.insert(name);
+            group.peers.insert(name);
         }
-        group.leader = group.members.first().cloned();
+        group.leader = group.peers.first().cloned();
         world.groups.push(group);
     }
     // One server is in no group.
     world.groups.push(Group { servers: vec![server("x", "c9", "", 14)], ..Group::default() });
-    world.groups[4].servers[0].answers = Answers::Disabled;
+    world.groups[4].servers[0].reply_mode = ReplyMode::Disabled;
     world
 }
 
@@ -185,12 +185,12 @@ fn change(world: &mut World, random: &mut Random) -> Option<(String, String)> {
     let reporter = group.leader.clone().unwrap_or_else(|| names[0].clone());
     let server = &mut group.servers[place];
     match random.below(22) {
-        0 => server.answers = Answers::Not,
-        1 => server.answers = Answers::Disabled,
-        2 => server.answers = Answers::Standalone,
-        3 => server.answers = Answers::Unreadable,
-        4 => server.answers = Answers::Error,
-        5..=8 => server.answers = Answers::Member,
+        0 => server.reply_mode = ReplyMode::Silent,
+        1 => server.reply_mode = ReplyMode::Disabled,
+        2 => server.reply_mode = ReplyMode::Standalone,
+        3 => server.reply_mode = ReplyMode::Unreadable,
+        4 => server.reply_mode = ReplyMode::Error,
+        5..=8 => server.reply_mode = ReplyMode::Peer,
         9 => server.run += 1,
         10 => server.forged = !server.forged,
         11 => server.size = if server.size.is_some() { None } else { Some(random.below(6) as i64) },
@@ -199,14 +199,14 @@ fn change(world: &mut World, random: &mut Random) -> Option<(String, String)> {
         14 => server.follows = if server.follows.is_some() { None } else { Some(Some(name)) },
         15 => group.leader = if random.one_in(4) { None } else { Some(name) },
         16 => {
-            if !group.members.remove(&name) {
-                group.members.insert(name);
+            if !group.peers.remove(&name) {
+                group.peers.insert(name);
             }
         }
-        17 => group.say(&reporter, &name, |said| said.offline = !said.offline),
-        18 => group.say(&reporter, &name, |said| said.current = !said.current),
-        19 => group.say(&reporter, &name, |said| said.active_ms = 15_000 - said.active_ms),
-        20 => group.say(&reporter, &name, |said| said.lag = 7 - said.lag),
+        17 => group.edit_row(&reporter, &name, |listing| listing.offline = !listing.offline),
+        18 => group.edit_row(&reporter, &name, |listing| listing.current = !listing.current),
+        19 => group.edit_row(&reporter, &name, |listing| listing.active_ms = 15_000 - listing.active_ms),
+        20 => group.edit_row(&reporter, &name, |listing| listing.lag = 7 - listing.lag),
         _ => {
             let kind = ["SHUTDOWN", "LAMEDUCK", "ELECTED"][random.below(3)];
             return Some(announcement(server, kind));
@@ -216,11 +216,11 @@ fn change(world: &mut World, random: &mut Random) -> Option<(String, String)> {
 }
 
 /// Makes everything well again.
-fn mend(world: &mut World) {
+fn repair(world: &mut World) {
     for (number, group) in world.groups.iter_mut().enumerate().take(4) {
-        group.said.clear();
-        group.members = group.servers.iter().map(|server| server.name.clone()).collect();
-        group.leader = group.members.first().cloned();
+        group.listing.clear();
+        group.peers = group.servers.iter().map(|server| server.name.clone()).collect();
+        group.leader = group.peers.first().cloned();
         for server in &mut group.servers {
             let domain = ["", "d1", "d2", "d2"][number];
             *server = crate::simulation::model::Server {
@@ -254,7 +254,7 @@ fn load(data: &mut Value, number: u64, random: &mut Random) {
 
 /// Returns the reply as a server formats it at this time: first the server, then the data, with a slightly
 /// different `active`.
-fn spelled(reply: &str, number: u64, random: &mut Random) -> String {
+fn wire_format(reply: &str, number: u64, random: &mut Random) -> String {
     let mut reply: Value = serde_json::from_str(reply).expect("JSON");
     reply["server"]["seq"] = (number * 10).into();
     reply["server"]["time"] = format!("2026-11-26T14:00:{:02}.{number}Z", number % 60).into();
@@ -280,15 +280,15 @@ fn spelled(reply: &str, number: u64, random: &mut Random) -> String {
 fn check_history(seed: u64) -> usize {
     let mut random = Random::new(seed);
     let (mut world, interval) = (world(&mut random), Duration::from_secs(1));
-    let mut both = Both::new(interval);
+    let mut both = PipelinePair::new(interval);
     let mut opened = Stamp::new(0, 1_795_380_222_000_000_000);
     for number in 0..220_u64 {
-        let said = if number > 6 && random.one_in(6) { change(&mut world, &mut random) } else { None };
+        let announced = if number > 6 && random.one_in(6) { change(&mut world, &mut random) } else { None };
         if random.one_in(30) {
-            mend(&mut world);
+            repair(&mut world);
         }
         let mut replies: Vec<String> =
-            world.jsz().iter().map(|reply| spelled(reply, number, &mut random)).collect();
+            world.jsz().iter().map(|reply| wire_format(reply, number, &mut random)).collect();
         random.shuffle(&mut replies);
         match random.below(40) {
             0 => replies.truncate(replies.len() / 2),
@@ -306,7 +306,7 @@ fn check_history(seed: u64) -> usize {
         let asked = ["", "\"d1\"", "\"d2\""][random.below(3)];
         let what = format!("seed {seed}, step {number}");
         both.epoch(&what, opened, closed, statsz, &|epoch, number| {
-            if let Some((subject, payload)) = &said {
+            if let Some((subject, payload)) = &announced {
                 epoch.receive(closed, EpochInput::Event { at: opened, subject, payload: payload.as_bytes() });
             }
             for payload in &replies {
@@ -334,7 +334,7 @@ fn check_history(seed: u64) -> usize {
 /// `SEEDS=2000` tests more histories.
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn random_histories_lead_to_the_same_with_and_without_a_memory() {
+fn cache_does_not_change_random_results() {
     let seeds = std::env::var("SEEDS").ok().and_then(|seeds| seeds.parse().ok());
     let seeds = seeds.unwrap_or(crate::support::tries(2, 8));
     let mut unchanged = 0;
@@ -352,7 +352,7 @@ fn many_domains(random: &mut Random) -> World {
         let minor = [10, 12, 14, 15][random.below(4)];
         let servers = names.map(|name| server(name, &format!("c{number}"), &domain, minor)).into();
         let leader = Some(names[random.below(3)].to_owned());
-        Group { servers, members: names.map(String::from).into(), leader, ..Group::default() }
+        Group { servers, peers: names.map(String::from).into(), leader, ..Group::default() }
     };
     World { groups: (0..25).map(group).collect(), ..World::default() }
 }
@@ -360,11 +360,12 @@ fn many_domains(random: &mut Random) -> World {
 /// Does one of four kinds of damage to a group.
 fn damage(group: &mut Group, kind: u64) {
     let leader = group.leader.clone().expect("a leader");
-    let follower = group.members.iter().find(|name| **name != leader).cloned().expect("a follower");
+    let follower = group.peers.iter().find(|name| **name != leader).cloned().expect("a follower");
     match kind {
-        0 => group.server(&follower).expect("a server").answers = Answers::Not,
-        1 => group.server(&follower).expect("a server").answers = Answers::Disabled,
-        2 => group.say(&leader, &follower, |said| (said.offline, said.current) = (true, false)),
+        0 => group.server(&follower).expect("a server").reply_mode = ReplyMode::Silent,
+        1 => group.server(&follower).expect("a server").reply_mode = ReplyMode::Disabled,
+        2 => group
+            .edit_row(&leader, &follower, |announced| (announced.offline, announced.current) = (true, false)),
         _ => group.leader = None,
     }
 }
@@ -372,7 +373,7 @@ fn damage(group: &mut Group, kind: u64) {
 /// The reference is the model that wrote the replies: it knows each leader, and which group was damaged.
 #[test]
 #[expect(deprecated, reason = "it must keep working")]
-fn the_shortcuts_for_healthy_systems_show_the_true_groups_and_none_that_is_damaged() {
+fn healthy_fast_path_excludes_faulty_groups() {
     let now = Stamp::new(0, 0);
     for seed in 0..16 {
         let mut random = Random::new(seed);

@@ -9,35 +9,35 @@ use futures_util::StreamExt;
 const REQUEST: &str = "$SYS.REQ.SERVER.PING.JSZ";
 
 /// What the client does with a reply. It returns whether the reply counts.
-pub(crate) type Take = fn(&[u8]) -> bool;
+pub(crate) type ReplyHandler = fn(&[u8]) -> bool;
 /// Does not look at the reply.
-pub(crate) const DROP: Take = |_| true;
+pub(crate) const DROP: ReplyHandler = |_| true;
 /// Decodes the fields that metawatch uses with `serde_json`, and keeps nothing.
-pub(crate) const DECODE: Take = |payload| metawatch::wire::decode_jsz(payload).is_ok();
+pub(crate) const DECODE: ReplyHandler = |payload| metawatch::wire::decode_jsz(payload).is_ok();
 
 async fn connect(url: &str) -> io::Result<Client> {
     let options = async_nats::ConnectOptions::with_user_and_password("admin".into(), "admin".into());
     options.subscription_capacity(65_536).connect(url).await.map_err(io::Error::other)
 }
 
-async fn ask(
+async fn request(
     client: &Client,
     inbox: &str,
     replies: &mut Subscriber,
     count: usize,
-    take: Take,
+    take: ReplyHandler,
 ) -> io::Result<()> {
     client.publish_with_reply(REQUEST, inbox.to_owned(), "".into()).await.map_err(io::Error::other)?;
-    let heard = replies.take(count).filter(|reply| std::future::ready(take(&reply.payload))).count().await;
-    if heard == count { Ok(()) } else { Err(io::Error::other(format!("{heard} replies of {count}"))) }
+    let received = replies.take(count).filter(|reply| std::future::ready(take(&reply.payload))).count().await;
+    if received == count { Ok(()) } else { Err(io::Error::other(format!("{received} replies of {count}"))) }
 }
 
 /// Connects, asks once, and ends.
-pub(crate) async fn once(url: &str, count: usize, take: Take) -> io::Result<()> {
+pub(crate) async fn once(url: &str, count: usize, take: ReplyHandler) -> io::Result<()> {
     let client = connect(url).await?;
     let inbox = client.new_inbox();
     let mut replies = client.subscribe(inbox.clone()).await.map_err(io::Error::other)?;
-    ask(&client, &inbox, &mut replies, count, take).await
+    request(&client, &inbox, &mut replies, count, take).await
 }
 
 /// Asks repeatedly until it is stopped.
@@ -48,6 +48,6 @@ pub(crate) async fn again(url: &str, count: usize, interval: Duration) -> io::Re
     let mut ticks = tokio::time::interval(interval);
     loop {
         ticks.tick().await;
-        ask(&client, &inbox, &mut replies, count, DROP).await?;
+        request(&client, &inbox, &mut replies, count, DROP).await?;
     }
 }

@@ -16,7 +16,7 @@ use super::system::{Random, Shape, Simulated, servers};
 
 /// What happens to the answers on their way.
 #[derive(Clone, Debug, Default)]
-pub struct Way {
+pub struct Network {
     /// The shortest and the longest time that a server takes to answer. Each server always takes the same
     /// time.
     pub delay: (Duration, Duration),
@@ -36,7 +36,7 @@ struct Shared {
     servers: Vec<Simulated>,
     /// The index of each server by the id of its run.
     index: BTreeMap<String, usize>,
-    way: Way,
+    network: Network,
     delays: Vec<Duration>,
     seed: u64,
     sequence: AtomicU64,
@@ -54,15 +54,15 @@ impl Fleet {
     /// the servers, and announces the servers.
     pub fn start(
         address: &str,
-        login: (&str, &str),
+        credentials: (&str, &str),
         shape: &Shape,
-        way: Way,
+        network: Network,
         connections: usize,
     ) -> io::Result<Self> {
         let servers = servers(shape);
         let index = servers.iter().enumerate().map(|(number, server)| (server.id.clone(), number)).collect();
         let mut random = Random::new(shape.seed ^ 1);
-        let (least, most) = way.delay;
+        let (least, most) = network.delay;
         let spread = most.saturating_sub(least).as_micros().max(1);
         let delays = servers
             .iter()
@@ -73,7 +73,7 @@ impl Fleet {
         let shared = Arc::new(Shared {
             servers,
             index,
-            way,
+            network,
             delays,
             seed: shape.seed,
             sequence: AtomicU64::new(1),
@@ -83,7 +83,7 @@ impl Fleet {
         let mut threads = Vec::new();
         for first in (0..shared.servers.len()).step_by(share) {
             let range = first..(first + share).min(shared.servers.len());
-            let line = Line::connect(address, login, first == 0)?;
+            let line = Connection::connect(address, credentials, first == 0)?;
             let shared = Arc::clone(&shared);
             threads.push(std::thread::spawn(move || {
                 // An error means that the server or this fleet has ended.
@@ -105,26 +105,26 @@ impl Drop for Fleet {
 
 /// The kind of a request.
 #[derive(Clone, Copy, Debug)]
-enum Question {
+enum RequestKind {
     Jsz,
     Statsz,
     Healthz,
 }
 
 /// One connection.
-struct Line {
+struct Connection {
     reader: BufReader<TcpStream>,
     writer: Arc<Mutex<TcpStream>>,
 }
 
-impl Line {
-    fn connect(address: &str, login: (&str, &str), first: bool) -> io::Result<Self> {
+impl Connection {
+    fn connect(address: &str, credentials: (&str, &str), first: bool) -> io::Result<Self> {
         let stream = TcpStream::connect(address)?;
         stream.set_nodelay(true)?;
         let mut writer = stream.try_clone()?;
         let mut reader = BufReader::with_capacity(1 << 16, stream);
         reader.read_line(&mut String::new())?;
-        let (user, password) = login;
+        let (user, password) = credentials;
         let mut hello = format!(
             "CONNECT {{\"verbose\":false,\"pedantic\":false,\"echo\":false,\"user\":\"{user}\",\"pass\":\"{password}\",\"lang\":\"rust\",\"version\":\"1\",\"protocol\":1,\"name\":\"fleet\"}}\r\nSUB $SYS.REQ.SERVER.PING.JSZ 1\r\nSUB $SYS.REQ.SERVER.PING.STATSZ 2\r\nSUB $SYS.REQ.SERVER.PING 2\r\n"
         );
@@ -133,11 +133,11 @@ impl Line {
         }
         hello += "PING\r\n";
         writer.write_all(hello.as_bytes())?;
-        let mut said = String::new();
-        while !said.starts_with("PONG") {
-            said.clear();
-            if reader.read_line(&mut said)? == 0 || said.starts_with("-ERR") {
-                return Err(io::Error::other(format!("the server refuses the fleet: {said}")));
+        let mut output = String::new();
+        while !output.starts_with("PONG") {
+            output.clear();
+            if reader.read_line(&mut output)? == 0 || output.starts_with("-ERR") {
+                return Err(io::Error::other(format!("the server refuses the fleet: {output}")));
             }
         }
         reader.get_ref().set_read_timeout(Some(POLL))?;
@@ -147,22 +147,22 @@ impl Line {
     /// Answers for these servers until the connection or the fleet ends.
     fn serve(mut self, shared: &Arc<Shared>, range: std::ops::Range<usize>) -> io::Result<()> {
         let mut reported: Option<SystemTime> = None;
-        let mut said = String::new();
+        let mut output = String::new();
         while !shared.stop.load(Ordering::Relaxed) {
             if reported.is_none_or(|reported| reported.elapsed().is_ok_and(|ago| ago >= HEARTBEAT)) {
-                self.say_that_they_are_there(shared, range.clone())?;
+                self.publish_heartbeats(shared, range.clone())?;
                 reported = Some(SystemTime::now());
             }
-            match self.reader.read_line(&mut said) {
+            match self.reader.read_line(&mut output) {
                 Ok(0) => return Ok(()),
                 Ok(_) => {}
-                // `said` keeps the part of the line that was already read.
+                // `output` keeps the part of the line that was already read.
                 Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut) => {
                     continue;
                 }
                 Err(error) => return Err(error),
             }
-            let line = std::mem::take(&mut said);
+            let line = std::mem::take(&mut output);
             if line.starts_with("PING") {
                 write(&self.writer, b"PONG\r\n")?;
             } else if let Some(message) = line.strip_prefix("MSG ") {
@@ -172,7 +172,7 @@ impl Line {
         Ok(())
     }
 
-    fn say_that_they_are_there(&self, shared: &Shared, range: std::ops::Range<usize>) -> io::Result<()> {
+    fn publish_heartbeats(&self, shared: &Shared, range: std::ops::Range<usize>) -> io::Result<()> {
         let mut out = Vec::new();
         for server in shared.servers[range].iter().filter(|server| server.alive) {
             let subject = format!("$SYS.SERVER.{}.STATSZ", server.id);
@@ -208,64 +208,64 @@ impl Line {
         }
         let [subject, sid, reply, _] = words[..] else { return Ok(()) };
         let token = subject.split('.').nth(3).unwrap_or_default();
-        let (question, whom) = match sid {
-            "1" => (Question::Jsz, range.clone()),
-            "2" => (Question::Statsz, range.clone()),
+        let (kind, recipients) = match sid {
+            "1" => (RequestKind::Jsz, range.clone()),
+            "2" => (RequestKind::Statsz, range.clone()),
             _ => {
                 let Some(one) = shared.index.get(token) else { return Ok(()) };
-                let question = match sid {
-                    "4" => Question::Jsz,
-                    "5" => Question::Statsz,
-                    _ => Question::Healthz,
+                let kind = match sid {
+                    "4" => RequestKind::Jsz,
+                    "5" => RequestKind::Statsz,
+                    _ => RequestKind::Healthz,
                 };
-                (question, *one..one + 1)
+                (kind, *one..one + 1)
             }
         };
         let filter: serde_json::Value = serde_json::from_slice(&payload).unwrap_or_default();
         let domain = filter["domain"].as_str();
         let is_meant = |number: &usize| domain.is_none_or(|domain| domain == shared.servers[*number].domain);
-        let answer = Answering {
-            question,
-            whom: whom.filter(is_meant).collect(),
+        let respond = Responder {
+            kind,
+            recipients: recipients.filter(is_meant).collect(),
             reply: reply.to_owned(),
             shared: Arc::clone(shared),
             writer: Arc::clone(&self.writer),
         };
-        if shared.way.delay.1.is_zero() {
-            answer.answer(&answer.whom)
+        if shared.network.delay.1.is_zero() {
+            respond.respond(&respond.recipients)
         } else {
-            std::thread::spawn(move || answer.in_time().ok());
+            std::thread::spawn(move || respond.respond_with_delays().ok());
             Ok(())
         }
     }
 }
 
 /// A request that is being answered.
-struct Answering {
-    question: Question,
-    whom: Vec<usize>,
+struct Responder {
+    kind: RequestKind,
+    recipients: Vec<usize>,
     reply: String,
     shared: Arc<Shared>,
     writer: Arc<Mutex<TcpStream>>,
 }
 
-impl Answering {
+impl Responder {
     /// Sends each answer after the delay of its server, in steps of a millisecond.
-    fn in_time(self) -> io::Result<()> {
+    fn respond_with_delays(self) -> io::Result<()> {
         let mut steps: BTreeMap<u128, Vec<usize>> = BTreeMap::new();
-        for number in self.whom.iter().copied() {
+        for number in self.recipients.iter().copied() {
             steps.entry(self.shared.delays[number].as_millis()).or_default().push(number);
         }
         let begun = SystemTime::now();
         for (at, numbers) in steps {
             let at = Duration::from_millis(u64::try_from(at).unwrap_or(u64::MAX));
             std::thread::sleep(at.saturating_sub(begun.elapsed().unwrap_or_default()));
-            self.answer(&numbers)?;
+            self.respond(&numbers)?;
         }
         Ok(())
     }
 
-    fn answer(&self, numbers: &[usize]) -> io::Result<()> {
+    fn respond(&self, numbers: &[usize]) -> io::Result<()> {
         let mut out = Vec::new();
         for batch in numbers.chunks(BATCH) {
             out.clear();
@@ -273,13 +273,13 @@ impl Answering {
                 let server = &self.shared.servers[*number];
                 let sequence = self.shared.sequence.fetch_add(1, Ordering::Relaxed);
                 let chance = Random::new(self.shared.seed ^ (sequence << 8)).next() % 1_000;
-                if !server.alive || chance < self.shared.way.loss_per_mille {
+                if !server.alive || chance < self.shared.network.loss_per_mille {
                     continue;
                 }
-                publish(&mut out, &self.reply, |out| match self.question {
-                    Question::Jsz => server.write_jsz(out, sequence, now_ns()),
-                    Question::Statsz => server.write_statsz(out, sequence, now_ns()),
-                    Question::Healthz => out.extend_from_slice(b"{\"status\":\"ok\"}"),
+                publish(&mut out, &self.reply, |out| match self.kind {
+                    RequestKind::Jsz => server.write_jsz(out, sequence, now_ns()),
+                    RequestKind::Statsz => server.write_statsz(out, sequence, now_ns()),
+                    RequestKind::Healthz => out.extend_from_slice(b"{\"status\":\"ok\"}"),
                 });
             }
             write(&self.writer, &out)?;

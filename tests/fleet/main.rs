@@ -25,7 +25,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use cluster::{Cluster, Layout, Node};
-use fleet::{Fleet, Way};
+use fleet::{Fleet, Network};
 use system::Shape;
 
 const HELP: &str = "\
@@ -60,13 +60,13 @@ another one.
 ";
 
 /// One real nats-server without JetStream.
-struct Real {
+struct RealServer {
     cluster: Cluster,
 }
 
 const HUB: &str = "hub";
 
-impl Real {
+impl RealServer {
     async fn start() -> io::Result<Self> {
         let node = Node { jetstream: false, ..Node::new(HUB, "hub") };
         let layout = Layout { nodes: vec![node], ..Layout::default() };
@@ -91,8 +91,8 @@ impl Real {
         self.url().trim_start_matches("nats://").to_owned()
     }
 
-    fn folder(&self) -> PathBuf {
-        self.cluster.folder()
+    fn dir(&self) -> PathBuf {
+        self.cluster.dir()
     }
 
     /// Waits until the real server counts this many servers, including itself.
@@ -103,13 +103,13 @@ impl Real {
         let begun = Instant::now();
         loop {
             let reply = client.request(request.clone(), "".into()).await.map_err(io::Error::other)?;
-            let said: serde_json::Value = serde_json::from_slice(&reply.payload)?;
-            if said["statsz"]["active_servers"].as_u64() >= Some(servers as u64) {
+            let output: serde_json::Value = serde_json::from_slice(&reply.payload)?;
+            if output["statsz"]["active_servers"].as_u64() >= Some(servers as u64) {
                 return Ok(());
             }
             if begun.elapsed() > cluster::LONG {
                 return Err(io::Error::other(format!(
-                    "the nats-server does not count {servers} servers: {said}"
+                    "the nats-server does not count {servers} servers: {output}"
                 )));
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
@@ -121,7 +121,7 @@ impl Real {
 struct Arguments {
     command: String,
     servers: Option<usize>,
-    way: Way,
+    network: Network,
     server: Option<String>,
     plan: measure::Plan,
 }
@@ -152,7 +152,7 @@ fn main() -> io::Result<()> {
 }
 
 async fn run(arguments: Arguments) -> io::Result<()> {
-    let Arguments { command, servers, way, server, mut plan } = arguments;
+    let Arguments { command, servers, network, server, mut plan } = arguments;
     let group = plan.shape.group;
     match command.as_str() {
         "measure" => {
@@ -162,10 +162,10 @@ async fn run(arguments: Arguments) -> io::Result<()> {
             measure::run(&plan).await
         }
         "" | "serve" => {
-            let real = if server.is_none() { Some(Real::start().await?) } else { None };
-            let address = server.or_else(|| real.as_ref().map(Real::address)).unwrap_or_default();
-            let fleet = Fleet::start(&address, ("admin", "admin"), &plan.shape, way, plan.connections)?;
-            figures::say(&format!(
+            let real = if server.is_none() { Some(RealServer::start().await?) } else { None };
+            let address = server.or_else(|| real.as_ref().map(RealServer::address)).unwrap_or_default();
+            let fleet = Fleet::start(&address, ("admin", "admin"), &plan.shape, network, plan.connections)?;
+            figures::print_line(&format!(
                 "{} servers answer on nats://{address} (admin, admin)",
                 plan.shape.servers
             ))?;
@@ -184,7 +184,7 @@ fn parse(words: Vec<String>) -> Result<Arguments, String> {
     let mut arguments = Arguments {
         command: String::new(),
         servers: None,
-        way: Way::default(),
+        network: Network::default(),
         server: None,
         plan: measure::Plan { sizes, epochs: 10, runs: 10, nats, shape, connections: 2 },
     };
@@ -207,9 +207,9 @@ fn parse(words: Vec<String>) -> Result<Arguments, String> {
             "--delay" => {
                 let (least, most) = value.split_once('-').unwrap_or((&value, &value));
                 let time = |text| count(text).map(|ms| Duration::from_millis(ms as u64));
-                arguments.way.delay = (time(least)?, time(most)?);
+                arguments.network.delay = (time(least)?, time(most)?);
             }
-            "--loss" => arguments.way.loss_per_mille = count(&value)? as u64,
+            "--loss" => arguments.network.loss_per_mille = count(&value)? as u64,
             "--seed" => plan.shape.seed = count(&value)? as u64,
             "--connections" => plan.connections = count(&value)?.max(1),
             "--server" => arguments.server = Some(value),

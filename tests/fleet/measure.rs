@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use tokio::process::{Child, Command};
 
-use super::fleet::{Fleet, Way};
+use super::fleet::{Fleet, Network};
 use super::system::Shape;
-use super::{Real, figures, tools};
-use figures::{Samples, progress, say};
+use super::{RealServer, figures, tools};
+use figures::{Samples, print_line, progress};
 use tools::Tool;
 
 /// What is measured, and how often.
@@ -35,20 +35,20 @@ struct Cost {
 }
 
 pub(crate) async fn run(plan: &Plan) -> io::Result<()> {
-    say(
+    print_line(
         "`metawatch run --interval 2s`: CPU an epoch, beside a client that drops the same replies at the same time",
     )?;
-    say("  servers  groups of   metawatch        bare      ratio   µs a server   memory")?;
+    print_line("  servers  groups of   metawatch        bare      ratio   µs a server   memory")?;
     let mut checks = Vec::new();
     for (servers, group) in &plan.sizes {
         let shape = Shape { servers: *servers, group: *group, ..plan.shape.clone() };
-        let real = Real::start().await?;
+        let real = RealServer::start().await?;
         let fleet =
-            Fleet::start(&real.address(), ("admin", "admin"), &shape, Way::default(), plan.connections)?;
+            Fleet::start(&real.address(), ("admin", "admin"), &shape, Network::default(), plan.connections)?;
         real.wait_until_counted(servers + 1 - shape.dead).await?;
         progress(&format!("{servers} servers in groups of {group}: {} epochs …", plan.epochs));
         let (watcher, bare) = watch(&real, &shape, plan.epochs).await?;
-        say(&format!(
+        print_line(&format!(
             "  {servers:>7}  {group:>9}  {:>10}  {:>10}  {:>9.2}  {:>12.1}  {:>5.1} MiB",
             figures::ms(watcher.cpu),
             figures::ms(bare.cpu),
@@ -60,13 +60,15 @@ pub(crate) async fn run(plan: &Plan) -> io::Result<()> {
         checks.push((*servers, *group, check(&real, &shape, plan).await?));
         drop(fleet);
     }
-    say("one check, whole process (medians), each in turn")?;
-    say("  servers  groups of   program                              wall         CPU   × bare: wall, CPU")?;
+    print_line("one check, whole process (medians), each in turn")?;
+    print_line(
+        "  servers  groups of   program                              wall         CPU   × bare: wall, CPU",
+    )?;
     for (servers, group, costs) in checks {
         let (base_wall, base_cpu) =
             costs.first().map_or((f64::NAN, f64::NAN), |(_, wall, cpu)| (*wall, *cpu));
         for (label, wall, cpu) in &costs {
-            say(&format!(
+            print_line(&format!(
                 "  {servers:>7}  {group:>9}   {label:<28}  {:>11}  {:>10}   {:>12.2}  {:>5.2}",
                 figures::ms(*wall),
                 figures::ms(*cpu),
@@ -75,7 +77,7 @@ pub(crate) async fn run(plan: &Plan) -> io::Result<()> {
             ))?;
         }
         if let [_, _, (_, wall, cpu), (_, nats_wall, nats_cpu)] = &costs[..] {
-            say(&format!(
+            print_line(&format!(
                 "                       check × nats server report     {:>10.3}  {:>10.3}",
                 wall / nats_wall,
                 cpu / nats_cpu
@@ -86,16 +88,16 @@ pub(crate) async fn run(plan: &Plan) -> io::Result<()> {
 }
 
 /// Lets `metawatch run` and a bare client ask the same fleet. Returns the costs of both.
-async fn watch(real: &Real, shape: &Shape, epochs: u32) -> io::Result<(Cost, Cost)> {
+async fn watch(real: &RealServer, shape: &Shape, epochs: u32) -> io::Result<(Cost, Cost)> {
     let metawatch = tools::metawatch()?;
-    let home = real.folder();
+    let home = real.dir();
     let url = real.url();
-    let login = ["--interval", "2s", "--user", "admin", "--password", "admin", "--server", &url];
-    let arguments = [&["run", "--state", "none"][..], &login].concat();
+    let flags = ["--interval", "2s", "--user", "admin", "--password", "admin", "--server", &url];
+    let arguments = [&["run", "--state", "none"][..], &flags].concat();
     let mut watcher = Tool::new("metawatch run", &metawatch, &arguments).command(&home).spawn()?;
     // The bare client asks between the epochs of the watcher.
     tokio::time::sleep(INTERVAL / 2).await;
-    let mut bare = bare(&["bare-again", &url, &answers(shape).to_string()], &home)?.spawn()?;
+    let mut bare = bare(&["bare-again", &url, &expected_replies(shape).to_string()], &home)?.spawn()?;
     tokio::time::sleep(WARM_UP).await;
     let before = (cpu(&watcher)?, cpu(&bare)?);
     tokio::time::sleep(INTERVAL * epochs).await;
@@ -113,7 +115,7 @@ async fn watch(real: &Real, shape: &Shape, epochs: u32) -> io::Result<(Cost, Cos
 }
 
 /// Returns the expected number of replies: those of the fleet and the one of the real server.
-fn answers(shape: &Shape) -> usize {
+fn expected_replies(shape: &Shape) -> usize {
     shape.servers - shape.dead + 1
 }
 
@@ -122,17 +124,17 @@ fn bare(arguments: &[&str], home: &Path) -> io::Result<Command> {
 }
 
 /// Returns the wall and CPU seconds of each program, as a whole process.
-async fn check(real: &Real, shape: &Shape, plan: &Plan) -> io::Result<Vec<(&'static str, f64, f64)>> {
-    let (url, home) = (real.url(), real.folder());
-    let login = ["--user", "admin", "--password", "admin", "--server", &url];
-    let (own, count) = (std::env::current_exe()?, answers(shape).to_string());
+async fn check(real: &RealServer, shape: &Shape, plan: &Plan) -> io::Result<Vec<(&'static str, f64, f64)>> {
+    let (url, home) = (real.url(), real.dir());
+    let flags = ["--user", "admin", "--password", "admin", "--server", &url];
+    let (own, count) = (std::env::current_exe()?, expected_replies(shape).to_string());
     let mut programs = vec![
         Tool::new("bare client", &own, &["bare-once", &url, &count]),
         Tool::new("bare client that decodes", &own, &["decode-once", &url, &count]),
-        Tool::new("metawatch check", &tools::metawatch()?, &[&["check", "--quiet"][..], &login].concat()),
+        Tool::new("metawatch check", &tools::metawatch()?, &[&["check", "--quiet"][..], &flags].concat()),
     ];
     if let Some(nats) = &plan.nats {
-        let report = [&login[..], &["server", "report", "jetstream"]].concat();
+        let report = [&flags[..], &["server", "report", "jetstream"]].concat();
         programs.push(Tool::new("nats server report jetstream", nats, &report));
     }
     let mut walls = vec![Samples::default(); programs.len()];
@@ -143,9 +145,9 @@ async fn check(real: &Real, shape: &Shape, plan: &Plan) -> io::Result<Vec<(&'sta
             let begun = Instant::now();
             let status = program.command(&home).status().await?;
             wall.push(begun.elapsed());
-            let said = status.code();
-            if said != Some(0) && shape.dead == 0 {
-                progress(&format!("{} ends with {said:?}", program.label));
+            let output = status.code();
+            if output != Some(0) && shape.dead == 0 {
+                progress(&format!("{} ends with {output:?}", program.label));
             }
         }
     }
@@ -158,8 +160,9 @@ fn cpu(child: &Child) -> io::Result<f64> {
     let id = child.id().ok_or_else(|| io::Error::other("a program has ended"))?;
     let mut nanoseconds = 0;
     for task in std::fs::read_dir(format!("/proc/{id}/task"))? {
-        let said = std::fs::read_to_string(task?.path().join("schedstat"))?;
-        nanoseconds += said.split_whitespace().next().and_then(|time| time.parse::<u64>().ok()).unwrap_or(0);
+        let output = std::fs::read_to_string(task?.path().join("schedstat"))?;
+        nanoseconds +=
+            output.split_whitespace().next().and_then(|time| time.parse::<u64>().ok()).unwrap_or(0);
     }
     Ok(nanoseconds as f64 / 1e9)
 }

@@ -148,7 +148,7 @@ impl Server<'_> {
         self.number / self.shape.group
     }
 
-    fn mates(&self) -> std::ops::Range<usize> {
+    fn peers(&self) -> std::ops::Range<usize> {
         let first = self.group() * self.shape.group;
         first..(first + self.shape.group).min(self.shape.servers)
     }
@@ -163,11 +163,11 @@ impl Server<'_> {
     }
 
     fn leads(&self) -> bool {
-        self.number == self.mates().start
+        self.number == self.peers().start
     }
 
     /// Whether all members list their peers. Before 2.15, only the leader does.
-    fn everybody_lists(&self) -> bool {
+    fn followers_list_peers(&self) -> bool {
         let mut parts = self.version().split('.').map(|part| part.parse::<u32>().unwrap_or(0));
         (parts.next(), parts.next()) >= (Some(2), Some(15))
     }
@@ -190,17 +190,17 @@ impl Server<'_> {
             };
             format!(r#"{{"name":"{name}",{contact},"peer":"{peer}"}}"#)
         };
-        let rows: Vec<String> = self.mates().filter(|other| *other != self.number).map(row).collect();
+        let rows: Vec<String> = self.peers().filter(|other| *other != self.number).map(row).collect();
         format!(r#""replicas":[{}],"#, rows.join(","))
     }
 
     fn jsz(&self) -> String {
-        let (header, id, group, size) = (self.header(), self.id(), self.group(), self.mates().len());
-        let leader = name(self.mates().start);
+        let (header, id, group, size) = (self.header(), self.id(), self.group(), self.peers().len());
+        let leader = name(self.peers().start);
         let peer = PeerId::of_server(&leader);
-        let lists = (self.leads() || self.everybody_lists()) && size > 1;
+        let lists = (self.leads() || self.followers_list_peers()) && size > 1;
         let rows = if lists { self.rows() } else { String::new() };
-        let quorum = if self.everybody_lists() {
+        let quorum = if self.followers_list_peers() {
             format!(r#""quorum_needed":{},"#, size / 2 + 1)
         } else {
             String::new()
@@ -218,7 +218,7 @@ impl Server<'_> {
                 r#"{{"rid":{other},"name":"{name}","sent":{{"msgs":6,"bytes":6085}},"received":{{"msgs":5,"bytes":5697}},"pending":203}}"#
             )
         };
-        let others = self.mates().filter(|other| *other != self.number && !self.dead[*other]);
+        let others = self.peers().filter(|other| *other != self.number && !self.dead[*other]);
         let routes: Vec<String> = others.map(route).collect();
         // The real server that transmits the answers is counted too.
         let (routes, servers) = (routes.join(","), self.shape.servers + 1);

@@ -20,8 +20,8 @@ static CHOSEN: LazyLock<(&Target, Vec<Vec<u8>>)> = LazyLock::new(|| {
     let all = (target.samples)();
     let step = all.len().div_ceil(SAMPLES_MAX);
     // The last ones may be the only ones of their kind.
-    let is_taken = |index: usize| index.is_multiple_of(step) || index + 16 >= all.len();
-    (target, (0..all.len()).filter(|index| is_taken(*index)).map(|index| all[index].clone()).collect())
+    let is_selected = |index: usize| index.is_multiple_of(step) || index + 16 >= all.len();
+    (target, (0..all.len()).filter(|index| is_selected(*index)).map(|index| all[index].clone()).collect())
 });
 
 fn write_samples() {

@@ -11,7 +11,7 @@ use crate::cluster::{Cluster, LONG, Layout, Mode, User, tested_version};
 use crate::fixtures::three;
 
 #[tokio::test]
-async fn a_subscriber_whose_own_server_stops_is_told_of_it() {
+async fn alert_reaches_reconnecting_subscriber() {
     let mut cluster = three().await;
     let mut watch = cluster.watch(Watching::default()).await.unwrap();
     watch.expect_status(Status::Ok).await;
@@ -40,7 +40,7 @@ async fn a_subscriber_whose_own_server_stops_is_told_of_it() {
 }
 
 #[tokio::test]
-async fn a_stopped_leader_fires_under_its_successor() {
+async fn stopped_leader_fires_then_resolves() {
     let mut cluster = three().await;
     let mut watch = cluster.watch(Watching::default()).await.unwrap();
     watch.expect_status(Status::Ok).await;
@@ -52,7 +52,7 @@ async fn a_stopped_leader_fires_under_its_successor() {
 }
 
 #[tokio::test]
-async fn a_peer_that_is_removed_resolves_as_removed() {
+async fn peer_remove_resolves_alert() {
     let mut cluster = three().await;
     let mut watch = cluster.watch(Watching::default()).await.unwrap();
     watch.expect_status(Status::Ok).await;
@@ -66,7 +66,7 @@ async fn a_peer_that_is_removed_resolves_as_removed() {
 }
 
 #[tokio::test]
-async fn a_server_that_comes_later_and_goes_and_comes_again_is_watched() {
+async fn watcher_starts_before_servers() {
     let layout = Layout::cluster(3).version(tested_version().as_deref());
     let mut cluster = Cluster::prepare(layout).await.unwrap();
     // No server is running yet.
@@ -74,7 +74,7 @@ async fn a_server_that_comes_later_and_goes_and_comes_again_is_watched() {
     for name in cluster.names() {
         cluster.boot(&name).unwrap();
     }
-    cluster.wait_until_well().await.unwrap();
+    cluster.wait_until_healthy().await.unwrap();
     watch.expect_status(Status::Ok).await;
     // The server that the watcher is connected to dies. The watcher continues through another one.
     cluster.kill("s1").unwrap();
@@ -85,7 +85,7 @@ async fn a_server_that_comes_later_and_goes_and_comes_again_is_watched() {
 }
 
 #[tokio::test]
-async fn without_any_server_the_status_is_unknown_and_no_alert_is_made_up() {
+async fn no_false_alert_after_full_outage() {
     let mut cluster = three().await;
     let mut watch = cluster.watch(Watching::default()).await.unwrap();
     watch.expect_status(Status::Ok).await;
@@ -96,7 +96,7 @@ async fn without_any_server_the_status_is_unknown_and_no_alert_is_made_up() {
     for name in cluster.names() {
         cluster.boot(&name).unwrap();
     }
-    cluster.wait_until_well().await.unwrap();
+    cluster.wait_until_healthy().await.unwrap();
     watch.expect_status(Status::Ok).await;
     // That all servers were down is true, and may be told once they are back.
     let seen = watch.stop().await;
@@ -113,7 +113,7 @@ fn restricted(name: &'static str, besides: &[&str]) -> User {
 }
 
 #[tokio::test]
-async fn a_user_with_the_least_rights_is_enough_and_statsz_only_makes_it_faster() {
+async fn crash_detected_with_minimal_permissions() {
     let statsz = ["$SYS.REQ.SERVER.PING.STATSZ", "$SYS.REQ.SERVER.*.STATSZ"];
     let layout = Layout::cluster(3).version(tested_version().as_deref());
     let layout = layout.user(restricted("least", &[])).user(restricted("better", &statsz));
@@ -129,18 +129,19 @@ async fn a_user_with_the_least_rights_is_enough_and_statsz_only_makes_it_faster(
         assert_eq!(firing.event.cause.as_ref().map(|cause| cause.kind), Some(cause), "{user}");
         cluster.boot(&follower).unwrap();
         watch.expect_peer(&follower, State::Resolved).await;
-        cluster.wait_until_well().await.unwrap();
+        cluster.wait_until_healthy().await.unwrap();
         watch.stop().await;
     }
 }
 
 #[tokio::test]
-async fn a_user_of_another_account_or_without_the_inbox_knows_nothing_and_says_so() {
-    let mut deaf = restricted("deaf", &[]);
-    deaf.subscribe = vec!["_ELSEWHERE.>".to_owned()];
-    let mut mute = restricted("mute", &[]);
-    mute.publish = vec!["metawatch.>".to_owned()];
-    let layout = Layout::cluster(3).version(tested_version().as_deref()).user(deaf).user(mute);
+async fn missing_permissions_or_wrong_account() {
+    let mut cannot_subscribe = restricted("deaf", &[]);
+    cannot_subscribe.subscribe = vec!["_ELSEWHERE.>".to_owned()];
+    let mut cannot_publish = restricted("mute", &[]);
+    cannot_publish.publish = vec!["metawatch.>".to_owned()];
+    let layout =
+        Layout::cluster(3).version(tested_version().as_deref()).user(cannot_subscribe).user(cannot_publish);
     let cluster = Cluster::start(layout).await.unwrap();
     for user in ["deaf", "mute"] {
         let watching = Watching { user, inbox_prefix: Some("_MW"), ..Watching::default() };
@@ -160,7 +161,7 @@ async fn a_user_of_another_account_or_without_the_inbox_knows_nothing_and_says_s
 }
 
 #[tokio::test]
-async fn routes_that_are_reset_and_heal_raise_nothing() {
+async fn brief_route_resets_do_not_fire() {
     let layout = Layout::cluster(3).version(tested_version().as_deref()).proxied();
     let mut cluster = Cluster::start(layout).await.unwrap();
     let follower = cluster.follower("").await.unwrap();
@@ -171,7 +172,7 @@ async fn routes_that_are_reset_and_heal_raise_nothing() {
         cluster.routes(&follower, Mode::Reset);
         tokio::time::sleep(std::time::Duration::from_millis(50)).await;
         cluster.routes(&follower, Mode::Pass);
-        cluster.wait_until_well().await.unwrap();
+        cluster.wait_until_healthy().await.unwrap();
         watch.expect_status(Status::Ok).await;
     }
     let all = watch.stop().await;

@@ -19,30 +19,32 @@ use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
 use crate::cluster::{Cluster, Layout, Mode, Node, tested_version};
 use crate::fixtures::accounts::with_accounts;
-use crate::fixtures::commands::{ADMIN, LEAST, allowed, ask, connect, eventually, next_event, refused};
+use crate::fixtures::commands::{
+    ADMIN, RESTRICTED_USER, allowed, connect, eventually, next_event, refused, run_json,
+};
 use crate::support::skipped;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
 
 #[tokio::test]
-async fn the_impact_is_what_an_application_finds_when_the_active_watcher_dies_with_its_server() {
+async fn impact_correct_after_watcher_and_server_crash() {
     let mut cluster = with_accounts("user.conf").await;
     let (app, all) = (Application(cluster.client("app").await.unwrap()), assets(&[(1, 6), (2, 2), (3, 2)]));
     app.create(&all, "file").await.unwrap();
     app.fill(&all, 50).await.unwrap();
     // The victim holds a stream that no survivor knows of.
-    let info = app.insist("$JS.API.STREAM.INFO.R1_0", &json!({})).await.unwrap();
+    let info = app.request_with_retry("$JS.API.STREAM.INFO.R1_0", &json!({})).await.unwrap();
     let mut servers = ["s1", "s2", "s3"];
     servers.sort_by_key(|name| info["cluster"]["leader"] == *name);
     let [survivor, third, victim] = servers;
     let url = cluster.url(survivor);
-    let foretold = names(&allowed(&url, LEAST, victim).await["interrupted"]);
-    let flags: Vec<&str> = LEAST.split(' ').collect();
+    let predicted = names(&allowed(&url, RESTRICTED_USER, victim).await["interrupted"]);
+    let flags: Vec<&str> = RESTRICTED_USER.split(' ').collect();
     let start = |name| Sidecar::start(&cluster, Path::new(BINARY), name, &cluster.url(name), &flags).unwrap();
     let mut active = start(victim);
     cluster.observe(Watching::default()).await.unwrap().expect_status(Status::Ok).await;
     let mut standby = start(survivor);
-    let copy = cluster.folder().join(format!("{survivor}.state.inventory"));
+    let copy = cluster.dir().join(format!("{survivor}.state.inventory"));
     let saved = || fs::read_to_string(&copy).unwrap_or_default();
     eventually(async || (saved().matches("listed_ns").count() == 3, json!(active.log()))).await;
     let admin = connect(&url, "admin").await;
@@ -52,33 +54,33 @@ async fn the_impact_is_what_an_application_finds_when_the_active_watcher_dies_wi
     cluster.kill(victim).unwrap();
     let impact = next_event(&mut events, |event| event["state"] == "firing").await["impact"].take();
     let count = |kind: &str| impact[kind]["unavailable"].as_u64().unwrap() as usize;
-    assert_eq!((count("streams") + count("consumers"), &impact["complete"]), (foretold.len(), &json!(true)));
-    assert!(names(&refused(&url, LEAST, third).await["blocking"]).contains("R3_0"));
+    assert_eq!((count("streams") + count("consumers"), &impact["complete"]), (predicted.len(), &json!(true)));
+    assert!(names(&refused(&url, RESTRICTED_USER, third).await["blocking"]).contains("R3_0"));
 
     standby.kill().unwrap();
-    let (_, alone) = ask(&url, LEAST, "impact").await;
-    assert!(alone["complete"] == false && names(&alone["unavailable"]).is_subset(&foretold), "{alone:#}");
-    standby.again().unwrap();
+    let (_, alone) = run_json(&url, RESTRICTED_USER, "impact").await;
+    assert!(alone["complete"] == false && names(&alone["unavailable"]).is_subset(&predicted), "{alone:#}");
+    standby.restart().unwrap();
     let listed = eventually(async || {
-        let (_, list) = ask(&url, LEAST, "impact").await;
+        let (_, list) = run_json(&url, RESTRICTED_USER, "impact").await;
         (list["complete"] == true, list)
     });
-    assert_eq!(names(&listed.await["unavailable"]), foretold);
+    assert_eq!(names(&listed.await["unavailable"]), predicted);
     eventually(async || {
         let found = app.unavailable(&all).await;
-        (found == foretold, json!([found, foretold]))
+        (found == predicted, json!([found, predicted]))
     })
     .await;
 
     cluster.boot(victim).unwrap();
     let resolved = next_event(&mut events, |event| event["state"] == "resolved").await;
     assert_eq!(resolved["catch_up"]["peer"], victim, "{resolved:#}");
-    let log = fs::read_to_string(cluster.folder().join(format!("{survivor}/log"))).unwrap();
+    let log = fs::read_to_string(cluster.dir().join(format!("{survivor}/log"))).unwrap();
     assert!(!log.contains("Violation"), "{log}");
 }
 
 #[tokio::test]
-async fn the_script_rolls_a_cluster_and_memory_streams_keep_their_messages() {
+async fn rolling_restart_keeps_memory_streams() {
     if Command::new("jq").arg("--version").output().await.is_err() {
         return skipped("the script for rolling restarts, because there is no jq");
     }
@@ -92,12 +94,13 @@ async fn the_script_rolls_a_cluster_and_memory_streams_keep_their_messages() {
     let only_copy = [("ONLY".to_owned(), 1)];
     app.create(&only_copy, "memory").await.unwrap();
     app.fill(&only_copy, 1).await.unwrap();
-    let info = app.insist("$JS.API.STREAM.INFO.ONLY", &json!({})).await.unwrap();
+    let info = app.request_with_retry("$JS.API.STREAM.INFO.ONLY", &json!({})).await.unwrap();
     let holder = info["cluster"]["leader"].as_str().unwrap();
     let stored = async || {
-        app.insist("$JS.API.STREAM.INFO.R3_0", &json!({})).await.unwrap()["state"]["messages"].take()
+        app.request_with_retry("$JS.API.STREAM.INFO.R3_0", &json!({})).await.unwrap()["state"]["messages"]
+            .take()
     };
-    let (before, wanted, urls) = (stored().await, cluster.folder().join("wanted"), cluster.urls());
+    let (before, wanted, urls) = (stored().await, cluster.dir().join("wanted"), cluster.urls());
     let path =
         format!("{}:{}", Path::new(BINARY).parent().unwrap().display(), std::env::var("PATH").unwrap());
     let script = |servers: &[&str], settings: &[(&str, &str)]| {
@@ -146,7 +149,7 @@ async fn the_script_rolls_a_cluster_and_memory_streams_keep_their_messages() {
 }
 
 #[tokio::test]
-async fn many_accounts_odd_names_and_a_reply_above_max_pending() {
+async fn many_accounts_odd_names_oversized_response() {
     let many: String = (0..1_100).map(|number| format!("A{number} {{ jetstream: enabled }}\n")).collect();
     let accounts = format!(
         "accounts {{\nSYS {{ users: [{{ user: admin, password: admin }}] }}\n{many}\
@@ -161,51 +164,51 @@ async fn many_accounts_odd_names_and_a_reply_above_max_pending() {
     app.create(&[(odd.clone(), 3)], "memory").await.unwrap();
     app.fill(&[(odd.clone(), 3)], 10).await.unwrap();
     let mirror = json!({"name": "MIRROR", "num_replicas": 3, "mirror": {"name": odd}});
-    app.insist("$JS.API.STREAM.CREATE.MIRROR", &mirror).await.unwrap();
+    app.request_with_retry("$JS.API.STREAM.CREATE.MIRROR", &mirror).await.unwrap();
     allowed(&url, ADMIN, "n1$ü").await;
     assert_eq!(
         names(&refused(&url, ADMIN, "n n1").await["blocking"]),
         BTreeSet::from([odd, "MIRROR".into()])
     );
-    assert_eq!(ask(&url, ADMIN, "ok-to-stop n2").await.0, 3);
+    assert_eq!(run_json(&url, ADMIN, "ok-to-stop n2").await.0, 3);
 
     // Noise stays large when it is compressed.
     let mut random = crate::support::Random::new(1);
     for name in (0..8).map(|number| format!("LARGE{number}")) {
         let noise: String = (0..1_000).map(|_| format!("{:015x}", random.next() >> 4)).collect();
         let config = json!({"name": name, "num_replicas": 3, "metadata": {"noise": noise}});
-        app.insist(&format!("$JS.API.STREAM.CREATE.{name}"), &config).await.unwrap();
+        app.request_with_retry(&format!("$JS.API.STREAM.CREATE.{name}"), &config).await.unwrap();
     }
     eventually(async || {
-        let (code, answer) = ask(&url, ADMIN, "ok-to-stop n1").await;
-        assert_eq!(code, 3, "{answer:#}");
-        (answer["unknown"].to_string().contains("max_pending"), answer)
+        let (code, response) = run_json(&url, ADMIN, "ok-to-stop n1").await;
+        assert_eq!(code, 3, "{response:#}");
+        (response["unknown"].to_string().contains("max_pending"), response)
     })
     .await;
 }
 
 #[tokio::test]
-async fn a_supercluster_is_judged_across_gateways_and_a_partition_is_safe_from_no_side() {
+async fn ok_to_stop_in_partitioned_supercluster() {
     let mut layout = Layout::cluster(3).proxied();
     layout.nodes.extend(["e1", "e2"].map(|name| Node::new(name, "c2")));
     let cluster = Cluster::start(layout.version(tested_version().as_deref())).await.unwrap();
     let app = Application(cluster.client("app").await.unwrap());
     let config = json!({"name": "S", "num_replicas": 3, "placement": {"cluster": "c1"}});
-    app.insist("$JS.API.STREAM.CREATE.S", &config).await.unwrap();
+    app.request_with_retry("$JS.API.STREAM.CREATE.S", &config).await.unwrap();
     let far = cluster.url("e1");
     allowed(&far, ADMIN, "s2 e2").await;
     assert_eq!(names(&refused(&far, ADMIN, "s1 s2").await["blocking"]), BTreeSet::from(["S".to_owned()]));
     cluster.routes("s3", Mode::Hold);
     let urls = ["s1", "s3", "e1"].map(|name| cluster.url(name));
-    for (code, answer) in
-        futures_util::future::join_all(urls.iter().map(|url| ask(url, ADMIN, "ok-to-stop s2"))).await
+    for (code, response) in
+        futures_util::future::join_all(urls.iter().map(|url| run_json(url, ADMIN, "ok-to-stop s2"))).await
     {
-        assert_ne!(code, 0, "{answer:#}");
+        assert_ne!(code, 0, "{response:#}");
     }
 }
 
 #[tokio::test]
-async fn under_an_operator_an_account_is_told_by_its_key_and_its_name() {
+async fn operator_mode_shows_account_key_and_name() {
     let operator = KeyPair::new_operator();
     let signed = |issuer: &KeyPair, subject: &KeyPair, name: &str, mut nats: Value| {
         nats["version"] = 2.into();
@@ -214,9 +217,9 @@ async fn under_an_operator_an_account_is_told_by_its_key_and_its_name() {
     let [(system, system_jwt, admin), (shop, shop_jwt, user)] = [("SYS", 0), ("Shop", -1)].map(|(name, room)| {
         let (account, user) = (KeyPair::new_account(), KeyPair::new_user());
         let limits = json!({"subs": -1, "conn": -1, "data": -1, "payload": -1, "mem_storage": room, "disk_storage": room});
-        let rights = signed(&account, &user, "u", json!({"type": "user", "subs": -1, "data": -1, "payload": -1}));
+        let user_jwt = signed(&account, &user, "u", json!({"type": "user", "subs": -1, "data": -1, "payload": -1}));
         let creds = format!(
-            "-----BEGIN NATS USER JWT-----\n{rights}\n------END NATS USER JWT------\n\n\
+            "-----BEGIN NATS USER JWT-----\n{user_jwt}\n------END NATS USER JWT------\n\n\
              -----BEGIN USER NKEY SEED-----\n{}\n------END USER NKEY SEED------\n",
             user.seed().unwrap()
         );
@@ -230,11 +233,11 @@ async fn under_an_operator_an_account_is_told_by_its_key_and_its_name() {
     let layout = Layout { accounts, ..Layout::cluster(3) }.version(tested_version().as_deref());
     let mut cluster = Cluster::prepare(layout).await.unwrap();
     cluster.names().iter().for_each(|name| cluster.boot(name).unwrap());
-    let (url, creds) = (cluster.url("s1"), cluster.folder().join("admin.creds"));
+    let (url, creds) = (cluster.url("s1"), cluster.dir().join("admin.creds"));
     fs::write(&creds, admin).unwrap();
     let options = async_nats::ConnectOptions::with_credentials(&user).unwrap().retry_on_initial_connect();
     Application(options.connect(&url).await.unwrap()).create(&assets(&[(2, 1)]), "file").await.unwrap();
-    let answer = refused(&url, &format!("--creds {}", creds.display()), "s1 s2 --strict").await;
-    let first = &answer["blocking"][0];
-    assert_eq!((&first["account"], &first["account_name"]), (&json!(shop), &json!("Shop")), "{answer:#}");
+    let response = refused(&url, &format!("--creds {}", creds.display()), "s1 s2 --strict").await;
+    let first = &response["blocking"][0];
+    assert_eq!((&first["account"], &first["account_name"]), (&json!(shop), &json!("Shop")), "{response:#}");
 }

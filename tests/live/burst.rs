@@ -21,7 +21,7 @@ mod system;
 const SERVERS: usize = if cfg!(debug_assertions) { 3_000 } else { 10_000 };
 
 #[tokio::test]
-async fn thousands_of_replies_at_once_are_all_heard() {
+async fn no_responses_dropped_from_thousands_of_servers() {
     let node = Node { jetstream: false, version: tested_version(), ..Node::new("hub", "hub") };
     let mut cluster = Cluster::prepare(Layout { nodes: vec![node], ..Layout::default() }).await.unwrap();
     cluster.boot("hub").unwrap();
@@ -34,20 +34,21 @@ async fn thousands_of_replies_at_once_are_all_heard() {
     tokio::time::timeout(LONG, listening).await.unwrap();
     let shape =
         system::Shape { servers: SERVERS, group: 9, versions: vec!["2.14.6".to_owned()], dead: 0, seed: 1 };
-    let _fleet = fleet::Fleet::start(&address, ("admin", "admin"), &shape, fleet::Way::default(), 2).unwrap();
+    let _fleet =
+        fleet::Fleet::start(&address, ("admin", "admin"), &shape, fleet::Network::default(), 2).unwrap();
     let config = cluster.connection(&Watching::default()).unwrap();
     let clock = Clock::new();
-    let link = connect(&config, Retry::Once).await.unwrap();
-    let mut collector = Collector::new(link, clock, CollectorOptions::default()).await;
+    let connection = connect(&config, Retry::Once).await.unwrap();
+    let mut collector = Collector::new(connection, clock, CollectorOptions::default()).await;
     let mut pipeline = Pipeline::new(settings(Duration::from_secs(1)));
     let mut lost = Vec::new();
     // The first epochs may come before the real server has counted all of them.
-    let (mut number, mut whole, begun) = (0, 0, clock.now());
-    while whole < 3 {
+    let (mut number, mut complete, begun) = (0, 0, clock.now());
+    while complete < 3 {
         number += 1;
         assert!(clock.now().since(begun) < LONG, "of {number} epochs too few heard everybody");
         let gathered = collector.epoch(pipeline.plan(number, clock.now(), config.timeout)).await;
-        whole = if gathered.replies.len() == SERVERS + 1 { whole + 1 } else { 0 };
+        complete = if gathered.replies.len() == SERVERS + 1 { complete + 1 } else { 0 };
         lost.push(gathered.counts.dropped);
         pipeline.step(&gathered);
     }

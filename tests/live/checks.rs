@@ -26,13 +26,13 @@ async fn expect(watch: &mut Watch, check: &str, state: State) -> Seen {
 }
 
 /// Sends one request of an application to the JetStream API.
-async fn ask(client: &async_nats::Client, subject: &str, payload: impl Into<Vec<u8>>) -> String {
+async fn api_request(client: &async_nats::Client, subject: &str, payload: impl Into<Vec<u8>>) -> String {
     let reply = client.request(subject.to_owned(), payload.into().into()).await.unwrap();
     String::from_utf8_lossy(&reply.payload).into_owned()
 }
 
 #[tokio::test]
-async fn what_is_stored_is_told_at_its_limits_and_once_more_where_it_is_critical() {
+async fn storage_alert_escalates_to_critical() {
     let cluster = three().await;
     let admin = cluster.admin().await.unwrap();
     let mut critical = admin.subscribe("metawatch.critical.>").await.unwrap();
@@ -43,13 +43,13 @@ async fn what_is_stored_is_told_at_its_limits_and_once_more_where_it_is_critical
     watch.expect_status(Status::Ok).await;
     let app = cluster.client("app").await.unwrap();
     let create = r#"{"name":"S","subjects":["s"],"num_replicas":3,"storage":"file"}"#;
-    let created = ask(&app, "$JS.API.STREAM.CREATE.S", create).await;
+    let created = api_request(&app, "$JS.API.STREAM.CREATE.S", create).await;
     assert!(!created.contains("\"error\""), "{created}");
     let grown = expect(&mut watch, "META_005", State::Firing).await;
     assert_eq!(grown.event.severity, Severity::Warning);
     let store = async |blocks: usize| {
         for _ in 0..blocks {
-            ask(&app, "s", vec![b'x'; 500_000]).await;
+            api_request(&app, "s", vec![b'x'; 500_000]).await;
         }
     };
     store(19).await;
@@ -71,7 +71,7 @@ async fn what_is_stored_is_told_at_its_limits_and_once_more_where_it_is_critical
     assert_eq!(copied.severity, Severity::Critical);
     assert!(copy.subject.starts_with("metawatch.critical.SERVER_019.default."), "{}", copy.subject);
     assert_eq!(original.critical_copy().map(|copy| copy.event), Some(copied));
-    ask(&app, "$JS.API.STREAM.DELETE.S", "").await;
+    api_request(&app, "$JS.API.STREAM.DELETE.S", "").await;
     let over = |event: &AlertEvent| worse.event.incident == event.incident && event.state == State::Resolved;
     let over = watch.expect("room in the storage", over).await;
     assert_eq!(over.event.severity, Severity::Critical);
@@ -105,7 +105,7 @@ async fn change_leader(cluster: &Cluster) {
 }
 
 #[tokio::test]
-async fn changes_of_leader_run_and_size_are_told_and_a_rolling_restart_by_default_is_not() {
+async fn leader_flapping_restart_and_shrink_checks() {
     let mut cluster = three().await;
     let mut usual = cluster.watch(Watching::default()).await.unwrap();
     usual.expect_status(Status::Ok).await;
@@ -115,7 +115,7 @@ async fn changes_of_leader_run_and_size_are_told_and_a_rolling_restart_by_defaul
         usual.expect_peer(&name, State::Firing).await;
         cluster.boot(&name).unwrap();
         usual.expect_peer(&name, State::Resolved).await;
-        cluster.wait_until_well().await.unwrap();
+        cluster.wait_until_healthy().await.unwrap();
     }
     usual.expect_status(Status::Ok).await;
     let reported = usual.stop().await;
@@ -133,7 +133,9 @@ async fn changes_of_leader_run_and_size_are_told_and_a_rolling_restart_by_defaul
     if tested_version().is_none_or(|version| version != "2.10.25") {
         let diagnosed = |event: &AlertEvent| event.check == "META_003" && !event.diagnosis.is_empty();
         let diagnosed = watch.expect("the terms", diagnosed).await.event.diagnosis;
-        let leads = |said: &Diagnosis| said.asked == "RAFTZ" && said.says.starts_with("leads in term ");
+        let leads = |diagnosis: &Diagnosis| {
+            diagnosis.asked == "RAFTZ" && diagnosis.says.starts_with("leads in term ")
+        };
         assert!(diagnosed.iter().any(leads), "{diagnosed:?}");
     }
     let follower = cluster.follower("").await.unwrap();
@@ -141,7 +143,7 @@ async fn changes_of_leader_run_and_size_are_told_and_a_rolling_restart_by_defaul
     cluster.boot(&follower).unwrap();
     let restarted = expect(&mut watch, "SERVER_008", State::Firing).await.event;
     assert_eq!(restarted.peer.and_then(|peer| peer.name), Some(follower.clone()));
-    cluster.wait_until_well().await.unwrap();
+    cluster.wait_until_healthy().await.unwrap();
     cluster.stop(&follower).await.unwrap();
     watch.expect_peer(&follower, State::Firing).await;
     cluster.peer_remove(&follower).await.unwrap();
@@ -153,7 +155,7 @@ async fn changes_of_leader_run_and_size_are_told_and_a_rolling_restart_by_defaul
 }
 
 #[tokio::test]
-async fn a_member_of_another_version_is_told() {
+async fn server_version_mismatch_fires() {
     let mut layout = Layout::cluster(3).version(tested_version().as_deref());
     let other = if tested_version().as_deref() == Some("2.12.8") { "2.15.1" } else { "2.12.8" };
     if metawatch::shell::demo::binary::nats_server(Some(other)).is_err() {
@@ -174,7 +176,7 @@ async fn a_member_of_another_version_is_told() {
 }
 
 #[tokio::test]
-async fn a_quorum_that_an_operator_lowers_is_told_and_ends_the_loss_of_it_alone() {
+async fn rescue_resolves_only_quorum_alert() {
     if tested_version().is_some_and(|version| !version.starts_with("2.15")) {
         return crate::support::skipped("a lowered quorum, because only 2.15 has the request");
     }
@@ -188,16 +190,16 @@ async fn a_quorum_that_an_operator_lowers_is_told_and_ends_the_loss_of_it_alone(
     }
     let lost = expect(&mut watch, "META_006", State::Firing).await.event;
     let admin = cluster.client_soon("admin").await;
-    let mut answer = String::new();
+    let mut response = String::new();
     // The surviving server refuses the request as long as it knows a leader.
     for _ in 0..60 {
-        answer = ask(&admin, "$JS.API.META.RESCUE", r#"{"quorum_needed":1}"#).await;
-        if answer.contains(r#""new_quorum":1"#) {
+        response = api_request(&admin, "$JS.API.META.RESCUE", r#"{"quorum_needed":1}"#).await;
+        if response.contains(r#""new_quorum":1"#) {
             break;
         }
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
-    assert!(answer.contains(r#""new_quorum":1"#), "{answer}");
+    assert!(response.contains(r#""new_quorum":1"#), "{response}");
     let stands = "an operator lowered the quorum of meta group default to 1 of 3 (rescue)";
     let beat = watch
         .expect_heartbeat("the lowered quorum", |beat| beat.notes.iter().any(|note| note == stands))

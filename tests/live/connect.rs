@@ -1,8 +1,8 @@
 //! Connections to real servers: every login, every kind of encryption, and every way to fail.
 
+mod authentication;
+mod dns;
 mod failover;
-mod logins;
-mod names;
 
 use std::net::TcpListener;
 use std::time::Duration;
@@ -28,17 +28,17 @@ fn secret(text: &str) -> Option<Secret> {
     Some(Secret::from(text))
 }
 
-async fn next(link: &mut Link) -> LinkEvent {
-    timeout(SOON, link.events.recv()).await.expect("an event in time").expect("an event")
+async fn next(connection: &mut Link) -> LinkEvent {
+    timeout(SOON, connection.events.recv()).await.expect("an event in time").expect("an event")
 }
 
 /// Waits for an event and skips others.
-async fn receive(link: &mut Link, wanted: LinkEvent) {
-    while next(link).await != wanted {}
+async fn receive(connection: &mut Link, wanted: LinkEvent) {
+    while next(connection).await != wanted {}
 }
 
 #[tokio::test]
-async fn users_and_tokens_are_accepted_or_refused() {
+async fn password_and_token_authentication() {
     let server = Server::with("authorization { user: u, password: \"p@ss\" }").await;
     let user = |name: &str, password: &str| ConnectFlags {
         user: secret(name),
@@ -67,7 +67,7 @@ async fn users_and_tokens_are_accepted_or_refused() {
 }
 
 #[tokio::test]
-async fn an_nkey_signs_and_its_file_is_read_anew() {
+async fn nkey_file_reread_on_reconnect() {
     let (mine, other) = (KeyPair::new_user(), KeyPair::new_user());
     let server =
         Server::with(&format!("authorization {{ users: [{{ nkey: {} }}] }}", mine.public_key())).await;
@@ -79,12 +79,12 @@ async fn an_nkey_signs_and_its_file_is_read_anew() {
     fails("a wrong seed", nkey(&wrong), FailureKind::Credentials, "rejected the NKey", "public key").await;
     fails("no file", nkey("/no/such.nk"), FailureKind::Config, "/no/such.nk cannot be read", "path").await;
 
-    let mut link = once(&nkey(&file)).await.expect("a link");
+    let mut connection = once(&nkey(&file)).await.expect("a link");
     server.write("seed.nk", &wrong);
-    link.client.force_reconnect().await.expect("a reconnect");
-    receive(&mut link, LinkEvent::AuthorizationViolation).await;
+    connection.client.force_reconnect().await.expect("a reconnect");
+    receive(&mut connection, LinkEvent::AuthorizationViolation).await;
     server.write("seed.nk", &seed);
-    receive(&mut link, LinkEvent::Connected).await;
+    receive(&mut connection, LinkEvent::Connected).await;
 }
 
 /// Returns a signed JWT like those of nsc. The server does not check its id.
@@ -154,7 +154,7 @@ impl Operator {
 }
 
 #[tokio::test]
-async fn credentials_of_an_operator_work_as_a_file_and_in_parts() {
+async fn operator_mode_creds_and_jwt() {
     let operator = Operator::new();
     let (user_jwt, seed) = (operator.user_jwt(0), operator.seed());
     let server = Server::with(&operator.config).await;
@@ -175,7 +175,7 @@ async fn credentials_of_an_operator_work_as_a_file_and_in_parts() {
 }
 
 #[tokio::test]
-async fn a_port_that_is_not_for_clients_is_named() {
+async fn non_client_port_named_in_error() {
     let mut server = Server::new();
     let ports = [(); 5].map(|()| free_port());
     let [cluster, gateway, leaf, monitoring, websocket] = ports;
@@ -204,7 +204,7 @@ system_account: SYS"
 }
 
 #[tokio::test]
-async fn a_missing_or_silent_server_is_named_and_the_next_one_is_tried() {
+async fn unreachable_server_errors_and_fallback() {
     let unreachable = FailureKind::Unreachable;
     let nobody = Server::new();
     let refused = format!("nats://127.0.0.1:{}: connection refused", nobody.port);
@@ -246,26 +246,26 @@ async fn a_missing_or_silent_server_is_named_and_the_next_one_is_tried() {
 }
 
 #[tokio::test]
-async fn a_watcher_waits_for_its_server_and_finds_it_again() {
+async fn retries_until_server_starts() {
     let mut server = Server::new();
     let waiting = config(&server.flags());
     let waiting = tokio::spawn(async move { connect(&waiting, Retry::Forever).await });
     sleep(Duration::from_millis(700)).await;
     assert!(!waiting.is_finished());
     server.start("").await;
-    let mut link = timeout(SOON, waiting).await.expect("in time").expect("no panic").expect("a link");
-    assert_eq!(next(&mut link).await, LinkEvent::Connected);
+    let mut connection = timeout(SOON, waiting).await.expect("in time").expect("no panic").expect("a link");
+    assert_eq!(next(&mut connection).await, LinkEvent::Connected);
     server.stop();
-    assert_eq!(next(&mut link).await, LinkEvent::Disconnected);
+    assert_eq!(next(&mut connection).await, LinkEvent::Disconnected);
     sleep(Duration::from_secs(3)).await;
     server.start("").await;
-    timeout(Duration::from_millis(1500), receive(&mut link, LinkEvent::Connected))
+    timeout(Duration::from_millis(1500), receive(&mut connection, LinkEvent::Connected))
         .await
         .expect("found within a second");
 }
 
 #[tokio::test]
-async fn a_watcher_outlasts_refused_logins_at_the_start_and_later() {
+async fn retries_after_rejected_credentials() {
     let right = "authorization { user: u, password: right }";
     let wrong = "authorization { user: u, password: other }";
     let server = Server::with(wrong).await;
@@ -276,38 +276,39 @@ async fn a_watcher_outlasts_refused_logins_at_the_start_and_later() {
     assert!(!waiting.is_finished());
     server.configure(right);
     server.signal("HUP");
-    let mut link = timeout(SOON, waiting).await.expect("in time").expect("no panic").expect("a link");
-    assert_eq!(next(&mut link).await, LinkEvent::Connected);
+    let mut connection = timeout(SOON, waiting).await.expect("in time").expect("no panic").expect("a link");
+    assert_eq!(next(&mut connection).await, LinkEvent::Connected);
     server.configure(wrong);
     server.signal("HUP");
-    receive(&mut link, LinkEvent::AuthorizationViolation).await;
+    receive(&mut connection, LinkEvent::AuthorizationViolation).await;
     sleep(Duration::from_secs(1)).await;
     server.configure(right);
     server.signal("HUP");
-    receive(&mut link, LinkEvent::Connected).await;
+    receive(&mut connection, LinkEvent::Connected).await;
 }
 
 #[tokio::test]
-async fn a_frozen_server_is_noticed_and_refused_subjects_are_told() {
-    let rights = "permissions: { publish: [\"ok\"], subscribe: [\"_INBOX.>\"] }";
+async fn reports_denied_subjects_and_frozen_server() {
+    let permissions = "permissions: { publish: [\"ok\"], subscribe: [\"_INBOX.>\"] }";
     let server =
-        Server::with(&format!("authorization {{ users: [{{ user: u, password: p, {rights} }}] }}")).await;
+        Server::with(&format!("authorization {{ users: [{{ user: u, password: p, {permissions} }}] }}"))
+            .await;
     let flags = ConnectFlags { user: secret("u"), password: secret("p"), ..server.flags() };
-    let mut link = once(&flags).await.expect("a link");
+    let mut connection = once(&flags).await.expect("a link");
     let denied =
         |operation, subject: &str| LinkEvent::PermissionDenied { operation, subject: subject.to_owned() };
-    link.client.publish("$SYS.REQ.SERVER.PING.JSZ", "".into()).await.expect("a publish");
-    receive(&mut link, denied(Operation::Publish, "$SYS.REQ.SERVER.PING.JSZ")).await;
-    let _subscription = link.client.subscribe("$SYS.SERVER.*.SHUTDOWN").await.expect("a subscription");
-    receive(&mut link, denied(Operation::Subscribe, "$SYS.SERVER.*.SHUTDOWN")).await;
+    connection.client.publish("$SYS.REQ.SERVER.PING.JSZ", "".into()).await.expect("a publish");
+    receive(&mut connection, denied(Operation::Publish, "$SYS.REQ.SERVER.PING.JSZ")).await;
+    let _subscription = connection.client.subscribe("$SYS.SERVER.*.SHUTDOWN").await.expect("a subscription");
+    receive(&mut connection, denied(Operation::Subscribe, "$SYS.SERVER.*.SHUTDOWN")).await;
     server.signal("STOP");
-    receive(&mut link, LinkEvent::Disconnected).await;
+    receive(&mut connection, LinkEvent::Disconnected).await;
     server.signal("CONT");
-    receive(&mut link, LinkEvent::Connected).await;
+    receive(&mut connection, LinkEvent::Connected).await;
 }
 
 #[tokio::test]
-async fn the_inbox_prefix_and_the_name_reach_the_server() {
+async fn inbox_prefix_and_connection_name() {
     let server =
         Server::with("accounts { SYS { users: [{ user: s, password: p }] } }\nsystem_account: SYS").await;
     let flags = ConnectFlags {
@@ -315,9 +316,10 @@ async fn the_inbox_prefix_and_the_name_reach_the_server() {
         connection_name: Some("next door".into()),
         ..server.flags_with("nats", "s:p@")
     };
-    let link = once(&flags).await.expect("a link");
-    assert!(link.client.new_inbox().starts_with("_MY.inbox."));
-    let reply = link.client.request("$SYS.REQ.SERVER.PING.CONNZ", "{\"subscriptions\": true}".into()).await;
+    let connection = once(&flags).await.expect("a link");
+    assert!(connection.client.new_inbox().starts_with("_MY.inbox."));
+    let reply =
+        connection.client.request("$SYS.REQ.SERVER.PING.CONNZ", "{\"subscriptions\": true}".into()).await;
     let text = String::from_utf8(reply.expect("a reply").payload.to_vec()).expect("UTF-8");
     assert!(text.contains("\"name\":\"next door\"") && text.contains("_MY.inbox."), "{text}");
 }
@@ -332,8 +334,8 @@ async fn errors_wrap_only_in_terminal() {
 
     let arguments = [&["40", "24", binary][..], &arguments[..]].concat();
     let mut terminal = Helper::start("../live/terminal.py", &arguments, &[]);
-    assert_eq!(terminal.tell(serde_json::json!(["end", 30])).await, 1);
-    let written = terminal.tell(serde_json::json!(["screen"])).await;
+    assert_eq!(terminal.send(serde_json::json!(["end", 30])).await, 1);
+    let written = terminal.send(serde_json::json!(["screen"])).await;
     let shown = String::from_utf8(STANDARD.decode(written.as_str().unwrap()).unwrap()).unwrap();
     assert!(shown.lines().all(|line| line.len() <= 40), "{shown}");
     assert!(shown.split_whitespace().eq(piped.split_whitespace()), "{shown}");

@@ -75,11 +75,11 @@ impl Site {
         for name in ALL {
             self.cluster.boot(name).unwrap();
         }
-        let is_whole = |data: &Value| {
+        let is_complete = |data: &Value| {
             let replicas = data["meta_cluster"]["replicas"].as_array();
             replicas.is_some_and(|all| all.iter().filter(|it| it["current"] == true).count() == 2)
         };
-        let data = self.ask_until("s1", "JSZ", json!({"leader_only": true}), is_whole).await;
+        let data = self.request_until("s1", "JSZ", json!({"leader_only": true}), is_complete).await;
         let mut names = ALL;
         names.sort_by_key(|name| data["meta_cluster"]["leader"] != *name);
         names
@@ -100,25 +100,25 @@ impl Site {
         options.request_timeout(Some(Duration::from_secs(1))).connect(self.urls(&[server])).await.unwrap()
     }
 
-    async fn ask_until(
+    async fn request_until(
         &self,
         server: &str,
         what: &str,
         request: Value,
-        fits: impl Fn(&Value) -> bool,
+        is_expected: impl Fn(&Value) -> bool,
     ) -> Value {
         let admin = self.client(server, "admin").await;
-        let asking = async {
+        let polling = async {
             loop {
                 let reply =
                     admin.request(format!("$SYS.REQ.SERVER.PING.{what}"), request.to_string().into()).await;
                 match reply.map(|it| serde_json::from_slice::<Value>(&it.payload).unwrap()) {
-                    Ok(reply) if fits(&reply["data"]) => return reply["data"].clone(),
+                    Ok(reply) if is_expected(&reply["data"]) => return reply["data"].clone(),
                     Ok(_) | Err(_) => sleep(Duration::from_millis(200)).await,
                 }
             }
         };
-        timeout(LONG, asking).await.expect(what)
+        timeout(LONG, polling).await.expect(what)
     }
 
     /// Waits until exactly this many pagers have subscribed on a server.
@@ -126,7 +126,7 @@ impl Site {
         let account = if self.user == "app" { "APP" } else { "SYS" };
         let request = json!({"server_name": server, "acc": account, "user": self.user,
             "filter_subject": "metawatch.heartbeat"});
-        self.ask_until(server, "CONNZ", request, |data| data["num_connections"] == pagers).await;
+        self.request_until(server, "CONNZ", request, |data| data["num_connections"] == pagers).await;
     }
 
     /// Changes the pagers' password on these servers. A server disconnects the clients that have another.
@@ -138,7 +138,7 @@ impl Site {
     }
 
     /// Moves all pagers to one server, by refusing their login on the others meanwhile.
-    async fn gather(&mut self, pagers: &Pagers, server: &str, others: &[&str]) {
+    async fn move_pagers_to(&mut self, pagers: &Pagers, server: &str, others: &[&str]) {
         self.set_password(others, "refused");
         self.wait_for(pagers.count(), server).await;
         self.set_password(others, PASSWORD);
@@ -168,7 +168,7 @@ impl Site {
             step,
             pagers::one_of_each(&self.urls(servers), self.user),
             Some(&self.ca),
-            &self.cluster.folder(),
+            &self.cluster.dir(),
         )
     }
 
@@ -176,18 +176,19 @@ impl Site {
     async fn create_logs(&self, server: &str) {
         let app = Application(self.client(server, "app").await);
         for _ in 0..100 {
-            let created = app.insist("$JS.API.STREAM.CREATE.LOGS", &json!({"name": "LOGS"})).await.unwrap();
+            let created =
+                app.request_with_retry("$JS.API.STREAM.CREATE.LOGS", &json!({"name": "LOGS"})).await.unwrap();
             if created["cluster"]["leader"] == server {
                 return;
             }
-            app.insist("$JS.API.STREAM.DELETE.LOGS", &json!({})).await.unwrap();
+            app.request_with_retry("$JS.API.STREAM.DELETE.LOGS", &json!({})).await.unwrap();
         }
         panic!("the servers never place it on {server}");
     }
 }
 
 #[tokio::test]
-async fn pagers_page_for_a_crash_for_a_freeze_of_their_own_server_and_for_a_relapse() {
+async fn pagers_report_crash_freeze_and_second_crash() {
     let mut site = Site::prepare("app").await;
     let [leader, own, other] = site.boot().await;
     site.create_logs(other).await;
@@ -199,7 +200,7 @@ async fn pagers_page_for_a_crash_for_a_freeze_of_their_own_server_and_for_a_rela
     site.cluster.kill(other).unwrap();
     pagers.expect(&[&format!("+: {other} ")]).await;
     sleep(HOLD).await;
-    site.gather(&pagers, own, &[leader]).await;
+    site.move_pagers_to(&pagers, own, &[leader]).await;
     pagers.step("the return");
     site.cluster.boot(other).unwrap();
     pagers.expect(&["-META_001"]).await;
@@ -218,16 +219,16 @@ async fn pagers_page_for_a_crash_for_a_freeze_of_their_own_server_and_for_a_rela
 }
 
 #[tokio::test]
-async fn many_copies_of_the_front_page_report_a_freeze_of_their_server_and_nothing_else() {
+async fn many_rust_pagers_report_own_server_freeze() {
     let setting = |name, default: usize| std::env::var(name).map_or(default, |it| it.parse().unwrap());
     let (copies, freezes) = (setting("METAWATCH_TEST_COPIES", 8), setting("METAWATCH_TEST_FREEZES", 1));
     let mut site = Site::prepare("pager").await;
     let [leader, own, other] = site.boot().await;
     let _watcher = site.watcher(leader, "admin", "ok").await;
-    let copies = pagers::front_page(copies, &site.urls(&ALL), site.user);
-    let mut pagers = Pagers::start("a healthy system", copies, Some(&site.ca), &site.cluster.folder());
+    let copies = pagers::rust_copies(copies, &site.urls(&ALL), site.user);
+    let mut pagers = Pagers::start("a healthy system", copies, Some(&site.ca), &site.cluster.dir());
     for _ in 0..freezes {
-        site.gather(&pagers, own, &[leader, other]).await;
+        site.move_pagers_to(&pagers, own, &[leader, other]).await;
         sleep(HOLD).await;
         pagers.step("a freeze under many copies");
         site.cluster.freeze(own).unwrap();
@@ -240,7 +241,7 @@ async fn many_copies_of_the_front_page_report_a_freeze_of_their_server_and_nothi
 }
 
 #[tokio::test]
-async fn pagers_hear_again_after_their_login_was_refused() {
+async fn pagers_recover_from_rejected_credentials() {
     let mut site = Site::prepare("pager").await;
     let [leader, _, other] = site.boot().await;
     let _watcher = site.watcher(leader, "admin", "ok").await;
@@ -248,7 +249,7 @@ async fn pagers_hear_again_after_their_login_was_refused() {
     let url = site.urls(&[leader]);
     let variables = [("NATS_URL", url.as_str()), ("NATS_USER", site.user), ("NATS_PASSWORD", PASSWORD)];
     let commands = pagers::from_environment(&variables);
-    let mut pagers = Pagers::start("a refused login", commands, Some(&site.ca), &site.cluster.folder());
+    let mut pagers = Pagers::start("a refused login", commands, Some(&site.ca), &site.cluster.dir());
     site.wait_for(pagers.count(), leader).await;
     sleep(HOLD).await;
     site.set_password(&ALL, "refused");
@@ -262,7 +263,7 @@ async fn pagers_hear_again_after_their_login_was_refused() {
 }
 
 #[tokio::test]
-async fn pagers_follow_a_quorum_that_returns_in_steps_and_may_start_during_an_outage() {
+async fn pagers_follow_quorum_loss_and_partial_recovery() {
     let mut site = Site::prepare("pager").await;
     let [leader, early, late] = site.boot().await;
     let _watcher = site.watcher(leader, "admin", "ok").await;
@@ -291,7 +292,7 @@ async fn pagers_follow_a_quorum_that_returns_in_steps_and_may_start_during_an_ou
 }
 
 #[tokio::test]
-async fn pagers_page_without_any_server_and_for_a_blind_watcher() {
+async fn pagers_report_no_servers_and_blind_watcher() {
     let mut site = Site::prepare("metawatch").await;
     let mut pagers = site.pagers("no server at all", &ALL);
     pagers.expect(&["+quiet no heartbeats"]).await;
@@ -329,10 +330,10 @@ async fn repeat(sender: &Client, seconds: u64, beats: &[&Value]) {
 }
 
 #[tokio::test]
-async fn pagers_end_a_page_only_on_evidence_from_its_own_system() {
+async fn pagers_resolve_only_on_confirmed_recovery() {
     let mut site = Site::prepare("pager").await;
     let [leader, ..] = site.boot().await;
-    let (watcher, well) = site.watcher(leader, "admin", "ok").await;
+    let (watcher, healthy) = site.watcher(leader, "admin", "ok").await;
     let (mut pagers, sender) = (site.pagers("a pause", &[leader]), site.client(leader, "admin").await);
     site.wait_for(pagers.count(), leader).await;
     pagers.pause(Duration::from_secs(SILENCE)).await;
@@ -342,27 +343,28 @@ async fn pagers_end_a_page_only_on_evidence_from_its_own_system() {
     let alert = json!({"check": "META_001", "group": "g", "peer": "p", "name": "s9", "state": "firing",
         "severity": "critical", "incident": "i", "seq": 1, "since": "2026-11-23T09:40:15.417Z"});
     let warning = with(&alert, json!({"peer": "w", "severity": "warning"}));
-    let unknown = with(&well, json!({"status": "unknown", "calm": false, "summary": "its own text"}));
-    let whole = with(&unknown, json!({"status": "alerting", "incidents": 1, "active": [warning]}));
-    let (cut, down) = (with(&whole, json!({"incidents": 17})), with(&whole, json!({"active": [alert]})));
+    let unknown = with(&healthy, json!({"status": "unknown", "calm": false, "summary": "its own text"}));
+    let complete = with(&unknown, json!({"status": "alerting", "incidents": 1, "active": [warning]}));
+    let (truncated, down) =
+        (with(&complete, json!({"incidents": 17})), with(&complete, json!({"active": [alert]})));
     repeat(&sender, 3, &[&down]).await;
     pagers.expect(&["+META_001/g/p its own text"]).await;
     for payload in ["", "}{", "null", "[1]", r#"{"system":"x","interval_ms":"a"}"#, "\u{1b}[2J"] {
         sender.publish("metawatch.heartbeat", payload.into()).await.unwrap();
     }
-    repeat(&sender, 9, &[&unknown, &cut]).await;
+    repeat(&sender, 9, &[&unknown, &truncated]).await;
     pagers.step("a whole list");
-    repeat(&sender, 2, &[&whole]).await;
+    repeat(&sender, 2, &[&complete]).await;
     pagers.expect(&["-META_001"]).await;
 
     pagers.step("a second system");
-    let other = with(&well, json!({"system": "other", "system_aliases": []}));
+    let other = with(&healthy, json!({"system": "other", "system_aliases": []}));
     // One heartbeat with a long interval delays no page.
     repeat(&sender, 1, &[&down, &with(&down, json!({"interval_ms": 3_600_000}))]).await;
     repeat(&sender, SILENCE, &[&other]).await;
     pagers.expect(&["+META_001", "+quiet no heartbeats"]).await;
     pagers.step("a new id");
-    let renamed = with(&well, json!({"system": "renamed", "system_aliases": [well["system"]]}));
+    let renamed = with(&healthy, json!({"system": "renamed", "system_aliases": [healthy["system"]]}));
     repeat(&sender, 2, &[&other, &renamed]).await;
     pagers.expect(&["-META_001", "-quiet"]).await;
 }

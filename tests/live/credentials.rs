@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 use super::connect::Operator;
 use crate::cluster::LONG;
 use crate::fixtures::forward::Mock;
-use crate::fixtures::http::{ask, free_address};
+use crate::fixtures::http::{free_address, send_raw};
 use crate::fixtures::program::{metawatch, run};
 use crate::fixtures::server::Server;
 use crate::support::unix_seconds;
@@ -32,7 +32,7 @@ async fn get(address: SocketAddr, path: &str) -> String {
     if tokio::net::TcpStream::connect(address).await.is_err() {
         return String::new();
     }
-    ask(address, format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await
+    send_raw(address, format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await
 }
 
 /// Waits until `read` returns a text with these words, and returns it.
@@ -67,7 +67,7 @@ async fn page_text(address: SocketAddr) -> String {
 }
 
 #[tokio::test]
-async fn changed_password_is_reported_and_hides_no_outage() {
+async fn rejected_password_does_not_hide_outage() {
     let mut servers = [(); 3].map(|()| Server::new());
     let routes = [(); 3].map(|()| format!("127.0.0.1:{}", free_port().unwrap()));
     let homes = servers.each_ref().map(|server| server.home.path().to_owned());
@@ -124,7 +124,7 @@ async fn changed_password_is_reported_and_hides_no_outage() {
 }
 
 #[tokio::test]
-async fn jwt_expiry_is_announced_by_doctor_and_reported_at_startup() {
+async fn expiring_and_expired_jwt_reported() {
     let operator = Operator::new();
     let server = Server::with(&operator.config).await;
     let creds = |expires| server.write("user.creds", &operator.creds(&operator.user_jwt(expires)));

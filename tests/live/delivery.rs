@@ -36,8 +36,8 @@ fn in_app() -> Watching {
 }
 
 async fn api(client: &Client, subject: &str, request: Value) -> Value {
-    let answer = client.request(subject.to_owned(), request.to_string().into()).await;
-    answer.ok().and_then(|message| serde_json::from_slice(&message.payload).ok()).unwrap_or_default()
+    let response = client.request(subject.to_owned(), request.to_string().into()).await;
+    response.ok().and_then(|message| serde_json::from_slice(&message.payload).ok()).unwrap_or_default()
 }
 
 /// Waits until a condition holds.
@@ -90,7 +90,7 @@ async fn stored(client: &Client) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn alerts_and_heartbeats_reach_an_application_account_over_a_connection_of_their_own() {
+async fn publishes_to_application_account() {
     let mut cluster = three().await;
     let mut watch = cluster.observe(in_app()).await.unwrap();
     let mut system = cluster.observe(Watching::default()).await.unwrap();
@@ -107,7 +107,7 @@ async fn alerts_and_heartbeats_reach_an_application_account_over_a_connection_of
 }
 
 #[tokio::test]
-async fn a_stream_keeps_each_event_once_though_its_leader_is_restarted() {
+async fn no_duplicates_after_stream_leader_crash() {
     let mut cluster = three().await;
     let mut watch = cluster.observe(in_app()).await.unwrap();
     let app = cluster.client("app").await.unwrap();
@@ -122,7 +122,7 @@ async fn a_stream_keeps_each_event_once_though_its_leader_is_restarted() {
         .await;
     assert!(sidecar.log().contains("nats stream add"), "{}", sidecar.log());
     cluster.boot(&follower).unwrap();
-    cluster.wait_until_well().await.unwrap();
+    cluster.wait_until_healthy().await.unwrap();
     keep_alerts(&app, 3).await;
     watch.expect_heartbeat("nothing waits", |beat| beat.waiting == 0 && beat.status == Status::Ok).await;
     until("the first alert in the stream", || async { stored(&app).await.len() >= 2 }).await;
@@ -144,14 +144,15 @@ async fn a_stream_keeps_each_event_once_though_its_leader_is_restarted() {
 }
 
 #[tokio::test]
-async fn a_server_for_alerts_that_comes_late_and_goes_loses_nothing() {
+async fn no_events_lost_while_alert_server_down() {
     let mut cluster = three().await;
     // A stream on that server stores what is published before any subscriber has reconnected.
-    let mut place = Cluster::prepare(Layout::cluster(1).version(tested_version().as_deref())).await.unwrap();
-    place.boot("s1").unwrap();
-    keep_alerts(&app_of(&place).await, 1).await;
-    place.stop("s1").await.unwrap();
-    let url = place.url("s1");
+    let mut alert_server =
+        Cluster::prepare(Layout::cluster(1).version(tested_version().as_deref())).await.unwrap();
+    alert_server.boot("s1").unwrap();
+    keep_alerts(&app_of(&alert_server).await, 1).await;
+    alert_server.stop("s1").await.unwrap();
+    let url = alert_server.url("s1");
     let more: Vec<&str> = APP.into_iter().chain(["--alert-server", url.as_str()]).collect();
     let sidecar = watcher(&cluster, &more);
     let follower = cluster.follower("").await.unwrap();
@@ -160,14 +161,14 @@ async fn a_server_for_alerts_that_comes_late_and_goes_loses_nothing() {
     cluster.stop(&follower).await.unwrap();
     until("an alert in the log", || async { sidecar.log().contains("is offline") }).await;
     // The alert was decided, but there was no server to publish it to.
-    place.boot("s1").unwrap();
-    let app = app_of(&place).await;
+    alert_server.boot("s1").unwrap();
+    let app = app_of(&alert_server).await;
     until("the alert in the stream", || async { count(&app).await > 0 }).await;
     // The server is gone again while the end of the incident is published.
-    place.stop("s1").await.unwrap();
+    alert_server.stop("s1").await.unwrap();
     cluster.boot(&follower).unwrap();
     until("the end in the log", || async { sidecar.log().contains("is back") }).await;
-    place.boot("s1").unwrap();
+    alert_server.boot("s1").unwrap();
     let reported = reported_by(&sidecar);
     until("every event in the stream", || async { count(&app).await >= reported.len() as u64 }).await;
     assert_eq!(stored(&app).await, reported, "each once, in order");
@@ -186,7 +187,7 @@ fn reported_by(sidecar: &Sidecar) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn wrong_credentials_for_alerts_are_told_and_the_watching_goes_on() {
+async fn wrong_alert_credentials_logged_once() {
     let mut cluster = three().await;
     let sidecar = watcher(&cluster, &["--alert-user", "app", "--alert-password", "wrong"]);
     until("the trouble in the log", || async { sidecar.log().contains("alerts: not connected") }).await;
@@ -271,33 +272,35 @@ async fn done(delivery: JoinHandle<()>) {
 }
 
 #[tokio::test]
-async fn a_stream_gets_each_event_of_a_burst_once_and_in_order_though_its_server_is_killed() {
-    let mut place = Cluster::prepare(Layout::cluster(1).version(tested_version().as_deref())).await.unwrap();
-    place.boot("s1").unwrap();
-    keep_alerts(&app_of(&place).await, 1).await;
-    place.stop("s1").await.unwrap();
-    let delivery = deliver(&place.url("s1"), "app", "_INBOX", Mode::JetStream, burst(40, 100));
+async fn jetstream_burst_survives_server_crashes() {
+    let mut alert_server =
+        Cluster::prepare(Layout::cluster(1).version(tested_version().as_deref())).await.unwrap();
+    alert_server.boot("s1").unwrap();
+    keep_alerts(&app_of(&alert_server).await, 1).await;
+    alert_server.stop("s1").await.unwrap();
+    let delivery = deliver(&alert_server.url("s1"), "app", "_INBOX", Mode::JetStream, burst(40, 100));
     for reached in [1, 1_000, 2_000, 3_000] {
-        place.boot("s1").unwrap();
-        let app = app_of(&place).await;
+        alert_server.boot("s1").unwrap();
+        let app = app_of(&alert_server).await;
         while count(&app).await < reached {
             assert!(!delivery.is_finished(), "the burst was over too soon");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        place.kill("s1").unwrap();
+        alert_server.kill("s1").unwrap();
     }
-    place.boot("s1").unwrap();
+    alert_server.boot("s1").unwrap();
     done(delivery).await;
-    let ids = stored(&app_of(&place).await).await;
+    let ids = stored(&app_of(&alert_server).await).await;
     assert_eq!(ids.len(), 4_000);
     assert!(sequences(&ids).values().all(|seqs| *seqs == (1..=100).collect::<Vec<u64>>()), "{ids:?}");
 }
 
 #[tokio::test]
-async fn a_stream_that_takes_only_some_subjects_holds_up_none_of_them() {
-    let mut place = Cluster::prepare(Layout::cluster(1).version(tested_version().as_deref())).await.unwrap();
-    place.boot("s1").unwrap();
-    let app = app_of(&place).await;
+async fn subjects_without_stream_do_not_block_others() {
+    let mut alert_server =
+        Cluster::prepare(Layout::cluster(1).version(tested_version().as_deref())).await.unwrap();
+    alert_server.boot("s1").unwrap();
+    let app = app_of(&alert_server).await;
     // The stream accepts only the last incidents. They wait behind more refused events than may be in flight.
     let subjects = ["metawatch.alert.*.*.s599.*", "metawatch.alert.*.*.s600.*"];
     let create = json!({ "name": "ALERTS", "subjects": subjects });
@@ -305,7 +308,7 @@ async fn a_stream_that_takes_only_some_subjects_holds_up_none_of_them() {
         !api(&app, "$JS.API.STREAM.CREATE.ALERTS", create.clone()).await["config"].is_null()
     })
     .await;
-    let delivery = deliver(&place.url("s1"), "app", "_INBOX", Mode::JetStream, burst(600, 3));
+    let delivery = deliver(&alert_server.url("s1"), "app", "_INBOX", Mode::JetStream, burst(600, 3));
     until("all that the stream takes", || async { count(&app).await >= 6 }).await;
     assert!(!delivery.is_finished(), "the others wait");
     delivery.abort();
@@ -314,13 +317,14 @@ async fn a_stream_that_takes_only_some_subjects_holds_up_none_of_them() {
 }
 
 #[tokio::test]
-async fn a_subscriber_gets_each_event_of_a_burst_though_the_connection_breaks_again_and_again() {
-    let mut place = Cluster::prepare(Layout::cluster(1).version(tested_version().as_deref())).await.unwrap();
-    place.boot("s1").unwrap();
-    let app = app_of(&place).await;
+async fn core_burst_survives_connection_resets() {
+    let mut alert_server =
+        Cluster::prepare(Layout::cluster(1).version(tested_version().as_deref())).await.unwrap();
+    alert_server.boot("s1").unwrap();
+    let app = app_of(&alert_server).await;
     let mut subscriber = app.subscribe("metawatch.alert.>").await.unwrap();
     app.flush().await.unwrap();
-    let port = place.url("s1").rsplit(':').next().unwrap().parse().unwrap();
+    let port = alert_server.url("s1").rsplit(':').next().unwrap().parse().unwrap();
     let proxy = Proxy::start(port).unwrap();
     let url = format!("nats://127.0.0.1:{}", proxy.port());
     let delivery = deliver(&url, "app", "_INBOX", Mode::Core, burst(100, 100));
@@ -351,7 +355,7 @@ async fn a_subscriber_gets_each_event_of_a_burst_though_the_connection_breaks_ag
 }
 
 #[tokio::test]
-async fn whoever_may_publish_nothing_but_alerts_learns_all_the_same_that_they_arrived() {
+async fn delivery_confirmed_with_minimal_permissions() {
     let user = |name, publish: &[&str]| User {
         account: "APP",
         name,
@@ -361,14 +365,14 @@ async fn whoever_may_publish_nothing_but_alerts_learns_all_the_same_that_they_ar
     let layout = Layout::cluster(1)
         .user(user("least", &["metawatch.>"]))
         .user(user("usual", &["metawatch.>", "$SYS.REQ.USER.INFO"]));
-    let mut place = Cluster::prepare(layout.version(tested_version().as_deref())).await.unwrap();
-    place.boot("s1").unwrap();
-    keep_alerts(&app_of(&place).await, 1).await;
+    let mut alert_server = Cluster::prepare(layout.version(tested_version().as_deref())).await.unwrap();
+    alert_server.boot("s1").unwrap();
+    keep_alerts(&app_of(&alert_server).await, 1).await;
     for (name, mode) in [("usual", Mode::Core), ("least", Mode::Core), ("least", Mode::JetStream)] {
         // More events than may be published without confirmation.
-        done(deliver(&place.url("s1"), name, "_ALERTS", mode, burst(40, 50))).await;
+        done(deliver(&alert_server.url("s1"), name, "_ALERTS", mode, burst(40, 50))).await;
     }
-    let app = app_of(&place).await;
+    let app = app_of(&alert_server).await;
     until("the events in the stream", || async { count(&app).await >= 2_000 }).await;
     assert_eq!(stored(&app).await.len(), 2_000, "all three say the same");
 }

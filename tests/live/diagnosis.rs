@@ -33,7 +33,7 @@ fn check_seq(seen: &[Seen], incident: &str) {
 }
 
 #[tokio::test]
-async fn what_the_leader_knows_of_a_frozen_follower_follows_the_alert() {
+async fn frozen_follower_gets_raftz_diagnosis() {
     let mut cluster = Cluster::start(Layout::cluster(3).version(tested_version().as_deref())).await.unwrap();
     let leader = cluster.leader().await.unwrap();
     let follower = cluster.follower("").await.unwrap();
@@ -47,10 +47,10 @@ async fn what_the_leader_knows_of_a_frozen_follower_follows_the_alert() {
         let update = watch.expect("the diagnosis", |event| event.reason == Reason::Diagnosed).await;
         assert_eq!(update.event.incident, firing.event.incident);
         assert_eq!((update.event.seq, update.event.state), (firing.event.seq + 1, State::Firing));
-        let said = &update.event.diagnosis[0];
-        assert_eq!((said.server.as_str(), said.asked.as_str()), (leader.as_str(), "RAFTZ"));
-        assert!(said.says.starts_with(&format!("last saw {follower} ")), "{said:?}");
-        assert!(update.description.ends_with(&format!(". {leader} says: {}", said.says)), "{update:?}");
+        let diagnosis = &update.event.diagnosis[0];
+        assert_eq!((diagnosis.server.as_str(), diagnosis.asked.as_str()), (leader.as_str(), "RAFTZ"));
+        assert!(diagnosis.says.starts_with(&format!("last saw {follower} ")), "{diagnosis:?}");
+        assert!(update.description.ends_with(&format!(". {leader} says: {}", diagnosis.says)), "{update:?}");
         let after = update.at.duration_since(firing.at);
         assert!(after < Duration::from_secs(3), "it took {after:?}");
     }
@@ -63,7 +63,7 @@ async fn what_the_leader_knows_of_a_frozen_follower_follows_the_alert() {
 }
 
 #[tokio::test]
-async fn what_the_last_member_knows_of_a_lost_quorum_follows_the_alert() {
+async fn lost_quorum_gets_raftz_diagnosis() {
     let mut cluster = Cluster::start(Layout::cluster(3).version(tested_version().as_deref())).await.unwrap();
     let mut watch = watched(&cluster, Watching::default()).await;
     let survivor = cluster.leader().await.unwrap();
@@ -82,7 +82,7 @@ async fn what_the_last_member_knows_of_a_lost_quorum_follows_the_alert() {
 }
 
 #[tokio::test]
-async fn a_server_that_comes_back_without_jetstream_says_itself_why() {
+async fn disabled_jetstream_gets_healthz_diagnosis() {
     let mut cluster = Cluster::start(Layout::cluster(3).version(tested_version().as_deref())).await.unwrap();
     let follower = cluster.follower("").await.unwrap();
     let mut watch = watched(&cluster, Watching::default()).await;
@@ -90,9 +90,9 @@ async fn a_server_that_comes_back_without_jetstream_says_itself_why() {
     cluster.kill(&follower).unwrap();
     cluster.boot(&follower).unwrap();
     let update = watch.expect("the diagnosis", |event| event.reason == Reason::Diagnosed).await;
-    let said = &update.event.diagnosis[0];
-    assert_eq!((said.server.as_str(), said.asked.as_str()), (follower.as_str(), "HEALTHZ"));
-    assert!(said.says.contains("JetStream is not enabled in its configuration"), "{said:?}");
+    let diagnosis = &update.event.diagnosis[0];
+    assert_eq!((diagnosis.server.as_str(), diagnosis.asked.as_str()), (follower.as_str(), "HEALTHZ"));
+    assert!(diagnosis.says.contains("JetStream is not enabled in its configuration"), "{diagnosis:?}");
     if update.event.state != State::Firing {
         let firing = watch.expect_peer(&follower, State::Firing).await;
         assert_eq!(firing.event.diagnosis, update.event.diagnosis, "later events keep it");
@@ -102,7 +102,7 @@ async fn a_server_that_comes_back_without_jetstream_says_itself_why() {
 }
 
 #[tokio::test]
-async fn without_the_rights_there_is_no_diagnosis_and_nothing_else_is_missing() {
+async fn alerts_work_without_diagnosis_permissions() {
     let owned = |subjects: &[&str]| subjects.iter().map(|subject| (*subject).to_owned()).collect();
     let user = User {
         account: "SYS",

@@ -23,7 +23,7 @@ async fn checked(cluster: &Cluster, through: &str) -> Vec<String> {
     faults.map(|finding| finding.problem.words.clone().unwrap_or_else(|| format!("{finding:?}"))).collect()
 }
 
-async fn a_leader_that_cannot_write_is_paged(version: &str) {
+async fn check_leader_write_error(version: &str) {
     if !cfg!(target_os = "linux") {
         return skipped("a write that fails takes prlimit, which only Linux has");
     }
@@ -48,17 +48,17 @@ async fn a_leader_that_cannot_write_is_paged(version: &str) {
 }
 
 #[tokio::test]
-async fn a_write_error_that_only_raftz_shows_is_paged() {
-    a_leader_that_cannot_write_is_paged("2.12.8").await;
+async fn write_error_only_in_raftz_pages() {
+    check_leader_write_error("2.12.8").await;
 }
 
 #[tokio::test]
-async fn a_write_error_that_stops_the_raft_node_is_paged() {
-    a_leader_that_cannot_write_is_paged("2.15.1").await;
+async fn write_error_stopping_raft_node_pages() {
+    check_leader_write_error("2.15.1").await;
 }
 
 #[tokio::test]
-async fn a_server_that_runs_without_routes_is_not_left_as_crashed() {
+async fn isolated_server_reported_as_running() {
     let layout = Layout::cluster(3).version(tested_version().as_deref()).proxied();
     let cluster = Cluster::start(layout).await.unwrap();
     let mut watch = cluster.watch(Watching::default()).await.unwrap();
@@ -74,7 +74,7 @@ async fn a_server_that_runs_without_routes_is_not_left_as_crashed() {
 }
 
 #[tokio::test]
-async fn a_stalled_connection_of_the_system_account_shows_while_applications_use_the_others() {
+async fn stalled_system_route_detected_despite_traffic() {
     let layout = Layout::cluster(3).version(tested_version().as_deref()).proxied();
     let cluster = Cluster::start(layout).await.unwrap();
     let leader = cluster.leader().await.unwrap();
@@ -102,7 +102,7 @@ async fn a_stalled_connection_of_the_system_account_shows_while_applications_use
 }
 
 #[tokio::test]
-async fn a_check_waits_until_a_peer_that_the_leader_does_not_hear_is_offline() {
+async fn check_detects_one_way_partition() {
     let layout = Layout::cluster(3).version(tested_version().as_deref()).proxied();
     let cluster = Cluster::start(layout).await.unwrap();
     let leader = cluster.leader().await.unwrap();

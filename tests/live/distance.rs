@@ -13,7 +13,7 @@ use crate::cluster::delay::Distance;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::{Cluster, Layout, Node, tested_version};
 use crate::fixtures::BINARY;
-use crate::fixtures::commands::{ADMIN, allowed, ask, connect, eventually};
+use crate::fixtures::commands::{ADMIN, allowed, connect, eventually, run_json};
 use crate::fixtures::server::{Certificates, Server};
 
 const COMMANDS: [&str; 5] = ["check", "view", "impact", "doctor", "ok-to-stop --any"];
@@ -34,18 +34,18 @@ async fn two_regions(is_leaf: bool) -> Cluster {
 }
 
 /// Calls each command through `s1`, at each distance. Returns the wrong answers.
-async fn wrong_answers(cluster: &Cluster, is_right: impl Fn(&str, i32, &Value) -> bool) -> Vec<String> {
+async fn wrong_results(cluster: &Cluster, is_right: impl Fn(&str, i32, &Value) -> bool) -> Vec<String> {
     let calls: Option<usize> = std::env::var("METAWATCH_TEST_CALLS").ok().map(|it| it.parse().unwrap());
     let (url, mut wrong) = (&cluster.url("s1"), Vec::new());
     for millis in if calls.is_some() { vec![0, 150, 300] } else { vec![400] } {
         cluster.distance().set_millis(millis);
         let commands = stream::iter(COMMANDS.repeat(calls.unwrap_or(1)));
-        let mut answers = commands
-            .map(|command| async move { (command, ask(url, ADMIN, command).await) })
+        let mut responses = commands
+            .map(|command| async move { (command, run_json(url, ADMIN, command).await) })
             .buffer_unordered(20);
-        while let Some((command, (code, answer))) = answers.next().await {
-            if !is_right(command, code, &answer) {
-                wrong.push(format!("{command} at {millis} ms exits {code}: {answer}"));
+        while let Some((command, (code, response))) = responses.next().await {
+            if !is_right(command, code, &response) {
+                wrong.push(format!("{command} at {millis} ms exits {code}: {response}"));
             }
         }
     }
@@ -58,50 +58,55 @@ fn group_items(report: &Value) -> Vec<&Value> {
     report["items"].as_array().into_iter().flatten().filter(|item| item["topic"] == "group").collect()
 }
 
-fn shows_health(groups: usize, command: &str, code: i32, answer: &Value) -> bool {
+fn shows_health(groups: usize, command: &str, code: i32, response: &Value) -> bool {
     match command {
-        "check" => code == 0 && answer.to_string().contains(r#""e3""#),
-        "view" => answer["status"] == "OK" && answer.to_string().contains(r#""e3""#),
+        "check" => code == 0 && response.to_string().contains(r#""e3""#),
+        "view" => response["status"] == "OK" && response.to_string().contains(r#""e3""#),
         "impact" => {
-            answer["complete"] == true && answer["offline"] == json!([]) && answer["no_margin"] == json!([])
+            response["complete"] == true
+                && response["offline"] == json!([])
+                && response["no_margin"] == json!([])
         }
-        "doctor" => group_items(answer).iter().filter(|item| item["outcome"] == "ok").count() == groups,
-        _ => code == 0 && answer["meta"].as_array().map(Vec::len) == Some(groups),
+        "doctor" => group_items(response).iter().filter(|item| item["outcome"] == "ok").count() == groups,
+        _ => code == 0 && response["meta"].as_array().map(Vec::len) == Some(groups),
     }
 }
 
-fn shows_dead_e3(command: &str, code: i32, answer: &Value) -> bool {
+fn shows_dead_e3(command: &str, code: i32, response: &Value) -> bool {
     match command {
-        "check" | "view" => answer["status"] == "CRITICAL" && answer["summary"].to_string().contains("e3"),
-        "impact" => answer["offline"] == json!(["e3"]) && answer["streams"]["no_margin"] == 1,
-        "doctor" => group_items(answer)
+        "check" | "view" => {
+            response["status"] == "CRITICAL" && response["summary"].to_string().contains("e3")
+        }
+        "impact" => response["offline"] == json!(["e3"]) && response["streams"]["no_margin"] == 1,
+        "doctor" => group_items(response)
             .iter()
             .any(|item| item["outcome"] != "ok" && item["text"].to_string().contains("edge")),
-        _ => code == 2 && answer["may_not_stop"] == json!(["e1", "e2"]),
+        _ => code == 2 && response["may_not_stop"] == json!(["e1", "e2"]),
     }
 }
 
 #[tokio::test]
-async fn every_command_sees_a_distant_leaf_cluster_and_its_dead_server() {
+async fn commands_see_crash_in_distant_leaf_cluster() {
     let mut cluster = two_regions(true).await;
     let mut wrong =
-        wrong_answers(&cluster, |command, code, answer| shows_health(2, command, code, answer)).await;
+        wrong_results(&cluster, |command, code, response| shows_health(2, command, code, response)).await;
     cluster.kill("e3").unwrap();
     // Whatever e3 has led needs a new leader first.
     allowed(&cluster.url("e1"), ADMIN, "e3").await;
-    wrong.extend(wrong_answers(&cluster, shows_dead_e3).await);
+    wrong.extend(wrong_results(&cluster, shows_dead_e3).await);
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
 #[tokio::test]
-async fn a_super_cluster_with_distant_regions_is_healthy() {
+async fn high_latency_supercluster_is_healthy() {
     let cluster = two_regions(false).await;
-    let wrong = wrong_answers(&cluster, |command, code, answer| shows_health(1, command, code, answer)).await;
+    let wrong =
+        wrong_results(&cluster, |command, code, response| shows_health(1, command, code, response)).await;
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
 #[tokio::test]
-async fn every_command_names_a_group_that_only_a_watcher_knows() {
+async fn commands_report_unreachable_meta_group() {
     let cluster = two_regions(true).await;
     let url = &cluster.url("s1");
     let _watcher = Sidecar::start(&cluster, Path::new(BINARY), "one", url, &[]).unwrap();
@@ -115,8 +120,8 @@ async fn every_command_names_a_group_that_only_a_watcher_knows() {
     cluster.distance().set_millis(600_000);
     let names_it = |command| {
         eventually(async move || {
-            let (_, answer) = ask(url, ADMIN, command).await;
-            (answer.to_string().contains("meta group edge is unreachable and was not checked"), answer)
+            let (_, response) = run_json(url, ADMIN, command).await;
+            (response.to_string().contains("meta group edge is unreachable and was not checked"), response)
         })
     };
     futures_util::future::join_all(COMMANDS.into_iter().chain(["ok-to-stop e1"]).map(names_it)).await;
@@ -129,7 +134,7 @@ async fn lost_leaf_site() {
     let url = &cluster.url("s1");
     let _watcher = Sidecar::start(&cluster, Path::new(BINARY), "one", url, &[]).unwrap();
     let admin = connect(url, "admin").await;
-    let watcher_says = async |subject: &'static str, pointer: &str, expected: Value| {
+    let expect_from_watcher = async |subject: &'static str, pointer: &str, expected: Value| {
         eventually(async || {
             let reply = admin.request(subject, "".into()).await.map(|reply| reply.payload);
             let reply: Value = serde_json::from_slice(&reply.unwrap_or_default()).unwrap_or_default();
@@ -137,16 +142,16 @@ async fn lost_leaf_site() {
         })
         .await;
     };
-    watcher_says("metawatch.alerts", "/groups/1/answering", json!(3)).await;
-    watcher_says("metawatch.impact", "/complete", json!(true)).await;
+    expect_from_watcher("metawatch.alerts", "/groups/1/answering", json!(3)).await;
+    expect_from_watcher("metawatch.impact", "/complete", json!(true)).await;
     ["e1", "e2", "e3"].into_iter().for_each(|name| cluster.kill(name).unwrap());
-    watcher_says("metawatch.impact", "/streams/unavailable", json!(1)).await;
-    watcher_says("metawatch.alerts", "/alerts/0/severity", json!("critical")).await;
+    expect_from_watcher("metawatch.impact", "/streams/unavailable", json!(1)).await;
+    expect_from_watcher("metawatch.alerts", "/alerts/0/severity", json!("critical")).await;
     allowed(url, ADMIN, "--any").await;
-    let (_, impact) = ask(url, ADMIN, "impact").await;
+    let (_, impact) = run_json(url, ADMIN, "impact").await;
     assert_eq!(impact["offline"], json!(["e1", "e2", "e3"]), "{impact:#}");
     assert_eq!(impact["unavailable"][0]["group"], "edge", "{impact:#}");
-    let (code, check) = ask(url, ADMIN, "check").await;
+    let (code, check) = run_json(url, ADMIN, "check").await;
     assert_eq!(code, 2, "{check:#}");
     cluster.kill("s3").unwrap();
     for command in ["check", "impact"] {
@@ -159,19 +164,19 @@ async fn lost_leaf_site() {
 }
 
 #[tokio::test]
-async fn seven_distant_addresses_with_tls_connect() {
+async fn tls_connects_with_many_distant_addresses() {
     let (mut server, distance) = (Server::new(), Distance::start().unwrap());
     let certificates = Certificates::new(&server);
     server.start(&format!("tls {{ {}, timeout: 10 }}", certificates.server)).await;
     distance.set_millis(300);
     let urls = [(); 7].map(|()| format!("tls://127.0.0.1:{}", distance.proxy(server.port).unwrap()));
-    let (_, answer) = ask(&urls.join(","), &format!("--tlsca {}", certificates.ca), "check").await;
+    let (_, response) = run_json(&urls.join(","), &format!("--tlsca {}", certificates.ca), "check").await;
     // Only a command that has connected can find this out.
-    assert!(answer["summary"].to_string().contains("system account"), "{answer:#}");
+    assert!(response["summary"].to_string().contains("system account"), "{response:#}");
 }
 
 #[tokio::test]
-async fn the_timeout_counts_for_each_health_check_of_many_accounts() {
+async fn timeout_applies_per_healthz_request() {
     let users: Vec<String> = (0..40).map(|number| format!("u{number}")).collect();
     let account = |user: &String| {
         format!("{user} {{ jetstream: enabled, users: [{{ user: {user}, password: {user} }}] }}")
@@ -189,6 +194,6 @@ async fn the_timeout_counts_for_each_health_check_of_many_accounts() {
     let port = cluster.distance().proxy(url.rsplit(':').next().unwrap().parse().unwrap()).unwrap();
     cluster.distance().set_millis(300);
     // Eight requests go at once, so those for one server take at least 1.8 s.
-    let answer = allowed(&format!("127.0.0.1:{port}"), ADMIN, "s2 --timeout 1700ms").await;
-    assert_eq!(answer["unknown"], json!([]));
+    let response = allowed(&format!("127.0.0.1:{port}"), ADMIN, "s2 --timeout 1700ms").await;
+    assert_eq!(response["unknown"], json!([]));
 }

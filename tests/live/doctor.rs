@@ -36,12 +36,12 @@ static OWN: [&str; 6] =
     ["--alert-user", "alerts", "--alert-password", "alerts", "--alert-inbox-prefix", "_METAWATCH"];
 
 /// Returns the JSON output of `metawatch doctor`, with its exit code.
-async fn examine(cluster: &Cluster, server: &str, user: &str, more: &[&str]) -> (Option<i32>, Value) {
-    examine_at(cluster, &format!("{},{}", cluster.url(server), cluster.urls()), user, more).await
+async fn run_doctor(cluster: &Cluster, server: &str, user: &str, more: &[&str]) -> (Option<i32>, Value) {
+    run_doctor_at(cluster, &format!("{},{}", cluster.url(server), cluster.urls()), user, more).await
 }
 
-async fn examine_at(cluster: &Cluster, urls: &str, user: &str, more: &[&str]) -> (Option<i32>, Value) {
-    let state = cluster.folder().join("nobody.state");
+async fn run_doctor_at(cluster: &Cluster, urls: &str, user: &str, more: &[&str]) -> (Option<i32>, Value) {
+    let state = cluster.dir().join("nobody.state");
     let mut command = Command::new(BINARY);
     command
         .args(["doctor", "--format", "json", "--interval", "1s", "--server", urls])
@@ -79,11 +79,11 @@ fn found(report: &Value, outcomes: &[&str]) -> Vec<String> {
 }
 
 /// Returns everything that is not in order.
-fn lacks(report: &Value) -> Vec<String> {
+fn problems(report: &Value) -> Vec<String> {
     found(report, &["failed", "warning", "unknown"])
 }
 
-fn says(report: &Value, topic: &str, outcome: &str, words: &str) -> bool {
+fn has_item(report: &Value, topic: &str, outcome: &str, words: &str) -> bool {
     let items = report["items"].as_array().expect("items");
     items.iter().any(|item| {
         item["topic"] == topic
@@ -106,51 +106,51 @@ async fn check_undisturbed(subscriber: &mut Subscriber) {
 }
 
 #[tokio::test]
-async fn all_is_well_with_the_configuration_that_is_shipped_and_nobody_hears_of_it() {
+async fn shipped_config_passes_without_side_effects() {
     let cluster = with_accounts("user.conf").await;
     let app = cluster.client("app").await.unwrap();
-    let mut heard = app.subscribe("metawatch.>").await.unwrap();
+    let mut received = app.subscribe("metawatch.>").await.unwrap();
     app.flush().await.unwrap();
     for more in [[].as_slice(), &OWN] {
-        let (code, report) = examine(&cluster, "s1", "metawatch", more).await;
-        assert_eq!((code, lacks(&report)), (Some(0), vec![]), "{report:#}");
-        assert!(says(&report, "group", "ok", "3 of 3 peers online"), "{report:#}");
-        assert!(says(&report, "watchers", "note", "no running watcher found"), "{report:#}");
+        let (code, report) = run_doctor(&cluster, "s1", "metawatch", more).await;
+        assert_eq!((code, problems(&report)), (Some(0), vec![]), "{report:#}");
+        assert!(has_item(&report, "group", "ok", "3 of 3 peers online"), "{report:#}");
+        assert!(has_item(&report, "watchers", "note", "no running watcher found"), "{report:#}");
         assert!(!report.to_string().contains("forge"), "{report:#}");
     }
     // Servers log whatever they refuse. Nothing that is tried may be refused to users who lack nothing.
-    let log = std::fs::read_to_string(cluster.folder().join("s1/log")).unwrap();
+    let log = std::fs::read_to_string(cluster.dir().join("s1/log")).unwrap();
     assert!(!log.contains(" Violation - "), "{log}");
-    check_undisturbed(&mut heard).await;
+    check_undisturbed(&mut received).await;
     // The same while a watcher is running.
     let mut watch = cluster.observe(Watching { user: "app", ..Watching::default() }).await.unwrap();
-    let login = ["--user", "metawatch", "--password", "metawatch", "--inbox-prefix", "_METAWATCH"];
-    let running = Sidecar::start(&cluster, Path::new(BINARY), "one", &cluster.urls(), &login).unwrap();
+    let credentials = ["--user", "metawatch", "--password", "metawatch", "--inbox-prefix", "_METAWATCH"];
+    let running = Sidecar::start(&cluster, Path::new(BINARY), "one", &cluster.urls(), &credentials).unwrap();
     watch.expect_status(Status::Ok).await;
-    let state = cluster.folder().join("one.state");
+    let state = cluster.dir().join("one.state");
     let more = ["--state", state.to_str().unwrap()];
-    let (code, report) = examine(&cluster, "s1", "metawatch", &more).await;
-    assert_eq!((code, lacks(&report)), (Some(0), vec![]), "{report:#}");
-    assert!(says(&report, "state", "ok", "in use by a running metawatch"), "{report:#}");
+    let (code, report) = run_doctor(&cluster, "s1", "metawatch", &more).await;
+    assert_eq!((code, problems(&report)), (Some(0), vec![]), "{report:#}");
+    assert!(has_item(&report, "state", "ok", "in use by a running metawatch"), "{report:#}");
     assert!(
-        ["one on s", "1 running"].iter().all(|words| says(&report, "watchers", "ok", words)),
+        ["one on s", "1 running"].iter().all(|words| has_item(&report, "watchers", "ok", words)),
         "{report:#}"
     );
     assert_eq!(running.log().matches("WARN").count(), 0, "{}", running.log());
     // A user with all permissions also sees who receives alerts.
-    let (_, report) = examine(&cluster, "s1", "admin", &[]).await;
-    assert!(!traces() || says(&report, "alerts", "ok", "account APP"), "{report:#}");
-    assert!(says(&report, "account", "ok", "SYS, the system account"), "{report:#}");
-    check_undisturbed(&mut heard).await;
+    let (_, report) = run_doctor(&cluster, "s1", "admin", &[]).await;
+    assert!(!traces() || has_item(&report, "alerts", "ok", "account APP"), "{report:#}");
+    assert!(has_item(&report, "account", "ok", "SYS, the system account"), "{report:#}");
+    check_undisturbed(&mut received).await;
 }
 
 #[tokio::test]
-async fn the_login_is_tried_at_each_listed_server() {
+async fn credentials_checked_on_each_server() {
     let cluster = alone(Layout::cluster(1)).await;
     let mut other = Server::new();
     let (good, bad) = (cluster.url("s1"), other.url());
-    let (_, report) = examine_at(&cluster, &format!("{good},{bad}"), "admin", &[]).await;
-    assert!(says(&report, "connection", "note", &bad), "{report:#}");
+    let (_, report) = run_doctor_at(&cluster, &format!("{good},{bad}"), "admin", &[]).await;
+    assert!(has_item(&report, "connection", "note", &bad), "{report:#}");
     let tls = format!("tls {{ {} }}", Certificates::new(&other).server);
     for (config, words) in [
         ("authorization { user: admin, password: old }", " rejected the user name or password"),
@@ -159,15 +159,15 @@ async fn the_login_is_tried_at_each_listed_server() {
     ] {
         other.start(config).await;
         let (_, report) =
-            examine_at(&cluster, &format!("{good},{bad}"), "admin", &["--timeout", "30s"]).await;
-        assert!(says(&report, "connection", "failed", &format!("{bad}{words}")), "{report:#}");
-        assert!(!says(&report, "connection", "failed", &good), "{report:#}");
+            run_doctor_at(&cluster, &format!("{good},{bad}"), "admin", &["--timeout", "30s"]).await;
+        assert!(has_item(&report, "connection", "failed", &format!("{bad}{words}")), "{report:#}");
+        assert!(!has_item(&report, "connection", "failed", &good), "{report:#}");
         other.stop();
     }
 }
 
 #[tokio::test]
-async fn forward_and_doctor_warn_when_forward_runs_outside_the_system_account() {
+async fn warns_of_forwarder_outside_system_account() {
     // Only the second server tells a client its account.
     for version in ["2.10.25", "2.15.1"] {
         let mut cluster = Cluster::prepare(Layout::cluster(1).version(Some(version))).await.unwrap();
@@ -175,14 +175,14 @@ async fn forward_and_doctor_warn_when_forward_runs_outside_the_system_account() 
         cluster.client_soon("admin").await;
         let flags = ["--webhook", "http://127.0.0.1:9/", "--state", "none"];
         let inside = Forwarder::start(&cluster, &flags);
-        inside.says("forwarding to webhook").await;
-        let (_, report) = examine(&cluster, "s1", "admin", &[]).await;
+        inside.wait_for_log("forwarding to webhook").await;
+        let (_, report) = run_doctor(&cluster, "s1", "admin", &[]).await;
         assert!(!report.to_string().contains("forge"), "{report:#}");
         let outside =
             Forwarder::start_in(&cluster, &flags, &[("NATS_USER", "app"), ("NATS_PASSWORD", "app")]);
-        outside.says("the forwarder is not in the system account").await;
-        let (_, report) = examine(&cluster, "s1", "admin", &[]).await;
-        assert!(says(&report, "forward", "warning", "forward is running in APP, outside"), "{report:#}");
+        outside.wait_for_log("the forwarder is not in the system account").await;
+        let (_, report) = run_doctor(&cluster, "s1", "admin", &[]).await;
+        assert!(has_item(&report, "forward", "warning", "forward is running in APP, outside"), "{report:#}");
         assert!(!inside.log().contains("system account"), "{}", inside.log());
     }
 }
@@ -209,7 +209,7 @@ fn permissions(user: &str) -> Vec<(&'static str, String)> {
 }
 
 /// A user without one line of the shipped configuration.
-struct Lacking {
+struct MissingPermission {
     /// The user from whom the line was taken.
     user: &'static str,
     name: String,
@@ -219,7 +219,7 @@ struct Lacking {
 }
 
 /// Returns the shipped configuration with one additional user for each of its lines.
-fn users_that_lack_a_line() -> (String, Vec<Lacking>) {
+fn users_missing_one_permission() -> (String, Vec<MissingPermission>) {
     let text = shipped("user.conf");
     let mut accounts = text.clone();
     let mut cases = Vec::new();
@@ -241,41 +241,41 @@ fn users_that_lack_a_line() -> (String, Vec<Lacking>) {
             let without = without.replace(&format!("user: {user}\n"), &format!("user: {name}\n"));
             let without = without.replace(&format!("${}_PASSWORD", user.to_uppercase()), &name);
             accounts = accounts.replacen(block, &format!("{block}\n{without}"), 1);
-            cases.push(Lacking { user, name, operation, subject, more });
+            cases.push(MissingPermission { user, name, operation, subject, more });
         }
     }
     (accounts, cases)
 }
 
 #[tokio::test]
-async fn each_right_that_is_missing_is_named_with_the_line_to_add() {
-    let (accounts, cases) = users_that_lack_a_line();
+async fn reports_each_missing_permission() {
+    let (accounts, cases) = users_missing_one_permission();
     let cluster = with_accounts_of(&accounts).await;
     let app = cluster.client("app").await.unwrap();
     let _heard = app.subscribe("metawatch.>").await.unwrap();
     app.flush().await.unwrap();
-    let looks = cases.iter().map(|Lacking { user, name, operation, subject, more }| {
+    let trials = cases.iter().map(|MissingPermission { user, name, operation, subject, more }| {
         let cluster = &cluster;
         async move {
             let own = more.iter().map(|word| if *word == *user { name.as_str() } else { word });
             let own: Vec<&str> = own.collect();
             let watching = if *user == "metawatch" { name } else { "metawatch" };
-            let (code, report) = examine(cluster, "s1", watching, &own).await;
+            let (code, report) = run_doctor(cluster, "s1", watching, &own).await;
             let reported = found(&report, &["failed", "warning", "unknown", "note"]);
-            let well = (Some(0), vec![]);
+            let healthy = (Some(0), vec![]);
             // One line of the configuration may stand for several permissions, or be covered by another line.
             let missing: Vec<&str> = match (*operation, subject.as_str()) {
                 ("publish", "$SYS.REQ.SERVER.PING.STATSZ") => {
-                    return assert_eq!((code, lacks(&report)), well, "{name}");
+                    return assert_eq!((code, problems(&report)), healthy, "{name}");
                 }
                 // The connection that monitors the servers does not need it.
                 ("publish", "$SYS.REQ.USER.INFO") if *user == "metawatch" && traces() => {
-                    return assert_eq!((code, lacks(&report)), well, "{name}");
+                    return assert_eq!((code, problems(&report)), healthy, "{name}");
                 }
                 ("publish", "$SYS.REQ.USER.INFO") if *user == "metawatch" => return,
                 // A watcher does not need it.
                 ("subscribe", "metawatch.alert.>") => {
-                    return assert_eq!((code, lacks(&report)), well, "{name}");
+                    return assert_eq!((code, problems(&report)), healthy, "{name}");
                 }
                 ("publish", "metawatch.>") => {
                     vec![
@@ -315,17 +315,17 @@ async fn each_right_that_is_missing_is_named_with_the_line_to_add() {
             assert_eq!(code, Some(if optional { 0 } else { 1 }), "{name} lacks {line}: {reported:#?}");
         }
     });
-    let looks: Vec<_> = looks.collect();
-    assert!(looks.len() > 20, "{} rights were tried", looks.len());
-    futures_util::stream::iter(looks).buffer_unordered(6).collect::<Vec<()>>().await;
+    let trials: Vec<_> = trials.collect();
+    assert!(trials.len() > 20, "{} rights were tried", trials.len());
+    futures_util::stream::iter(trials).buffer_unordered(6).collect::<Vec<()>>().await;
 }
 
 #[tokio::test]
-async fn a_user_without_any_right_is_told_all_that_it_lacks() {
+async fn user_without_permissions() {
     let none = || vec!["nothing.at.all".to_owned()];
     let user = crate::cluster::User { account: "SYS", name: "bare", publish: none(), subscribe: none() };
     let cluster = alone(Layout::cluster(1).user(user)).await;
-    let (code, report) = examine(&cluster, "s1", "bare", &[]).await;
+    let (code, report) = run_doctor(&cluster, "s1", "bare", &[]).await;
     assert_eq!(code, Some(1));
     let reported = found(&report, &["failed", "warning"]);
     for right in [
@@ -341,11 +341,11 @@ async fn a_user_without_any_right_is_told_all_that_it_lacks() {
     }
     // A permission that could not be tested must never be reported as in order.
     assert!(!found(&report, &["ok"]).iter().any(|reported| reported.starts_with("right:")), "{report:#}");
-    assert!(says(&report, "account", "unknown", "no server responded"), "{report:#}");
+    assert!(has_item(&report, "account", "unknown", "no server responded"), "{report:#}");
 }
 
 #[tokio::test]
-async fn the_permissions_that_are_told_work_as_they_are_pasted() {
+async fn suggested_permissions_work_when_pasted() {
     let user = |permissions: &str| {
         format!(
             "accounts {{ SYS {{ users: [\n{{ user: bare, password: bare, {permissions} }} ] }}\n\
@@ -354,18 +354,19 @@ async fn the_permissions_that_are_told_work_as_they_are_pasted() {
         )
     };
     let cluster = with_accounts_of(&user("permissions { publish: [a], subscribe: [a] }")).await;
-    let said = printed(&cluster, "bare", &["--inbox-prefix", "_METAWATCH"]).await;
-    let start = said.find("\npermissions {").unwrap_or_else(|| panic!("{said}"));
-    let end = start + said[start..].find("\n}").expect("its end") + 2;
+    let printed_text = printed(&cluster, "bare", &["--inbox-prefix", "_METAWATCH"]).await;
+    let start = printed_text.find("\npermissions {").unwrap_or_else(|| panic!("{printed_text}"));
+    let end = start + printed_text[start..].find("\n}").expect("its end") + 2;
     drop(cluster);
-    let cluster = with_accounts_of(&user(&said[start..end])).await;
-    let (_, report) = examine(&cluster, "s1", "bare", &[]).await;
-    let lacks: Vec<String> = lacks(&report).into_iter().filter(|lack| !lack.starts_with("alerts:")).collect();
-    assert!(lacks.is_empty(), "{lacks:#?}\n{said}");
+    let cluster = with_accounts_of(&user(&printed_text[start..end])).await;
+    let (_, report) = run_doctor(&cluster, "s1", "bare", &[]).await;
+    let problems: Vec<String> =
+        problems(&report).into_iter().filter(|problem| !problem.starts_with("alerts:")).collect();
+    assert!(problems.is_empty(), "{problems:#?}\n{printed_text}");
 }
 
 #[tokio::test]
-async fn the_wrong_account_an_export_and_a_leaf_node_are_told_apart() {
+async fn detects_wrong_account_export_and_leaf_node() {
     let mut layout = Layout::cluster(3).version(tested_version().as_deref());
     let version = tested_version();
     layout.nodes.push(Node {
@@ -375,10 +376,10 @@ async fn the_wrong_account_an_export_and_a_leaf_node_are_told_apart() {
         ..Node::new("leaf1", "leaf1")
     });
     let cluster = Cluster::start(layout).await.unwrap();
-    let (code, report) = examine(&cluster, "s1", "app", &[]).await;
+    let (code, report) = run_doctor(&cluster, "s1", "app", &[]).await;
     assert_eq!(code, Some(1));
     assert_eq!(
-        lacks(&report),
+        problems(&report),
         [
             "account: APP is not the system account (no responders for $SYS requests)",
             "forward: with these credentials, forward would run outside the system account, so an application in its account \
@@ -389,25 +390,25 @@ async fn the_wrong_account_an_export_and_a_leaf_node_are_told_apart() {
     // A new leaf node counts too few servers until their next heartbeats, and `doctor` relies on that count.
     cluster.wait_until_counted("leaf1", 4).await.unwrap();
     // A later address would overtake a leaf node that is slow to answer.
-    let (_, report) = examine_at(&cluster, &cluster.url("leaf1"), "admin", &[]).await;
-    assert!(says(&report, "account", "note", "leaf1 is a leaf node"), "{report:#}");
-    assert!(says(&report, "versions", "ok", "on 4 servers"), "{report:#}");
+    let (_, report) = run_doctor_at(&cluster, &cluster.url("leaf1"), "admin", &[]).await;
+    assert!(has_item(&report, "account", "note", "leaf1 is a leaf node"), "{report:#}");
+    assert!(has_item(&report, "versions", "ok", "on 4 servers"), "{report:#}");
     drop(cluster);
     let cluster = with_accounts("service-export.conf").await;
-    let (_, report) = examine(&cluster, "s1", "monitor", &[]).await;
-    assert!(says(&report, "account", "note", "MONITORING imports the requests"), "{report:#}");
-    assert!(says(&report, "group", "ok", "3 of 3 peers online"), "{report:#}");
+    let (_, report) = run_doctor(&cluster, "s1", "monitor", &[]).await;
+    assert!(has_item(&report, "account", "note", "MONITORING imports the requests"), "{report:#}");
+    assert!(has_item(&report, "group", "ok", "3 of 3 peers online"), "{report:#}");
 }
 
 #[tokio::test]
-async fn a_leaf_node_with_a_system_account_of_its_own_is_no_place_to_watch_from() {
+async fn leaf_with_separate_system_account_fails() {
     // Its hub is not running, and is not needed.
     let mut layout = Layout::cluster(1);
     layout.extra = "leafnodes { remotes: [{ url: \"nats-leaf://127.0.0.1:1\", account: APP }] }\n".to_owned();
     let cluster = alone(layout).await;
-    let (code, report) = examine(&cluster, "s1", "admin", &[]).await;
+    let (code, report) = run_doctor(&cluster, "s1", "admin", &[]).await;
     assert_eq!(code, Some(1));
-    assert!(says(&report, "group", "failed", "no meta group"), "{report:#}");
+    assert!(has_item(&report, "group", "failed", "no meta group"), "{report:#}");
 }
 
 /// Returns the text that `doctor` prints for a user whose password equals its name.
@@ -419,49 +420,55 @@ async fn printed(cluster: &Cluster, user: &str, more: &[&str]) -> String {
 }
 
 #[tokio::test]
-async fn a_wrong_inbox_prefix_is_named_and_so_is_the_watcher_that_it_blinds() {
+async fn reports_wrong_inbox_prefix() {
     let cluster = with_accounts("user.conf").await;
     let admin = cluster.admin().await.unwrap();
     let mut health = admin.subscribe("$SYS.REQ.SERVER.*.HEALTHZ").await.unwrap();
-    let said = printed(&cluster, "metawatch", &["--inbox-prefix", "_INBOX"]).await;
-    assert!(said.contains("add --inbox-prefix _METAWATCH") && said.contains("3 of 3"), "{said}");
-    assert!(!said.contains("permissions {") && !said.contains("has subscribers"), "{said}");
-    assert!(!traces() || said.contains("has no subscribers"), "{said}");
+    let printed_text = printed(&cluster, "metawatch", &["--inbox-prefix", "_INBOX"]).await;
+    assert!(
+        printed_text.contains("add --inbox-prefix _METAWATCH") && printed_text.contains("3 of 3"),
+        "{printed_text}"
+    );
+    assert!(
+        !printed_text.contains("permissions {") && !printed_text.contains("has subscribers"),
+        "{printed_text}"
+    );
+    assert!(!traces() || printed_text.contains("has no subscribers"), "{printed_text}");
     assert_eq!(health.next().await.unwrap().payload, r#"{"js-enabled-only":true}"#);
 
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
-    let login = ["--user", "metawatch", "--password", "metawatch", "--inbox-prefix", "_INBOX"];
-    let _blind = Sidecar::start(&cluster, Path::new(BINARY), "one", &cluster.urls(), &login).unwrap();
+    let credentials = ["--user", "metawatch", "--password", "metawatch", "--inbox-prefix", "_INBOX"];
+    let _blind = Sidecar::start(&cluster, Path::new(BINARY), "one", &cluster.urls(), &credentials).unwrap();
     watch.expect_status(Status::Unknown).await;
-    let (code, report) = examine(&cluster, "s1", "metawatch", &[]).await;
+    let (code, report) = run_doctor(&cluster, "s1", "metawatch", &[]).await;
     let is_named =
-        ["one on s", ": not monitoring"].iter().all(|words| says(&report, "watchers", "failed", words));
+        ["one on s", ": not monitoring"].iter().all(|words| has_item(&report, "watchers", "failed", words));
     assert!(code == Some(1) && is_named, "{report:#}");
 }
 
 #[tokio::test]
-async fn every_command_finds_the_shipped_inbox_and_a_test_alert_reaches_another_account() {
+async fn inbox_prefix_fallback_and_test_alert() {
     let cluster = with_accounts("user.conf").await;
     let mut watch = cluster.observe(Watching { user: "app", ..Watching::default() }).await.unwrap();
-    let login = ["--user", "metawatch", "--password", "metawatch"];
-    let both = [&login[..], &OWN[..4]].concat();
+    let credentials = ["--user", "metawatch", "--password", "metawatch"];
+    let both = [&credentials[..], &OWN[..4]].concat();
     let running = Sidecar::start(&cluster, Path::new(BINARY), "one", &cluster.urls(), &both).unwrap();
     let system = watch.expect_heartbeat("a system", |beat| beat.calm && beat.system.is_some()).await.system;
     for words in ["check", "view", "impact", "history", "ok-to-stop s1 --wait 60s"] {
         let mut command = Command::new(BINARY);
-        command.args(words.split(' ')).args(login).args(["--server", &cluster.urls()]).env_clear();
+        command.args(words.split(' ')).args(credentials).args(["--server", &cluster.urls()]).env_clear();
         let output = command.output().await.unwrap();
         assert!(output.status.success(), "{words}: {output:?}");
     }
     assert!(!running.log().contains("WARN") && !running.log().contains("ERROR"), "{}", running.log());
 
     let mut critical = cluster.client("app").await.unwrap().subscribe("metawatch.critical.>").await.unwrap();
-    let said = printed(&cluster, "metawatch", &[&OWN[..4], &["--test-alert"]].concat()).await;
+    let printed_text = printed(&cluster, "metawatch", &[&OWN[..4], &["--test-alert"]].concat()).await;
     assert!(
-        said.matches("ok       permission ").count() == 1
-            && said.contains(" granted")
-            && !said.contains("no permission"),
-        "{said}"
+        printed_text.matches("ok       permission ").count() == 1
+            && printed_text.contains(" granted")
+            && !printed_text.contains("no permission"),
+        "{printed_text}"
     );
     for state in [State::Firing, State::Resolved] {
         let event = watch.expect("the test", |event| event.state == state).await.event;
@@ -469,13 +476,13 @@ async fn every_command_finds_the_shipped_inbox_and_a_test_alert_reaches_another_
         let copy = critical.next().await.unwrap().subject;
         assert_eq!(copy.as_str(), format!("metawatch.critical.METAWATCH_000.test._.{}", state.as_str()));
     }
-    let said =
+    let printed_text =
         printed(&cluster, "metawatch", &[&OWN[..4], &["--test-alert", "--prefix", "ops"]].concat()).await;
-    assert_eq!(said.matches("failed   test").count(), 4, "{said}");
+    assert_eq!(printed_text.matches("failed   test").count(), 4, "{printed_text}");
 }
 
 #[tokio::test]
-async fn pasted_permissions_keep_what_the_user_could_do_and_what_it_could_not() {
+async fn suggested_permissions_keep_existing_rules() {
     use metawatch::doctor::Operation::{Publish, Subscribe};
     use metawatch::doctor::user_info::{USER_INFO, UserInfo};
     let server = async |permissions: &str| {
@@ -487,8 +494,9 @@ async fn pasted_permissions_keep_what_the_user_could_do_and_what_it_could_not() 
         r#"permissions { publish { deny: [secret] }, subscribe: ["_INBOX.>", own] }"#,
         r#"permissions { publish { allow: ["$SYS.REQ.USER.>", "*"], deny: [secret] }, allow_responses { max: 7 } }"#,
     ] {
-        let said = printed(&server(before).await, "u", &[]).await;
-        let block = &said[said.find("\npermissions {").expect(&said)..said.rfind('}').expect(&said) + 1];
+        let printed_text = printed(&server(before).await, "u", &[]).await;
+        let block = &printed_text[printed_text.find("\npermissions {").expect(&printed_text)
+            ..printed_text.rfind('}').expect(&printed_text) + 1];
         assert_eq!(block.contains("max: 7"), before.contains("max: 7"), "{block}");
         let cluster = server(block).await;
         let client = cluster.client("u").await.unwrap();

@@ -17,7 +17,7 @@ use crate::fixtures::faults::{check, fired, watched, watched_through};
 use crate::support::skipped;
 
 #[tokio::test]
-async fn a_killed_leader_is_found_before_its_successor_flags_it() {
+async fn leader_crash_fires_before_offline_flag() {
     let (mut cluster, mut watch) = watched(Layout::cluster(5)).await;
     let leader = cluster.leader().await.unwrap();
     cluster.kill(&leader).unwrap();
@@ -28,7 +28,7 @@ async fn a_killed_leader_is_found_before_its_successor_flags_it() {
 }
 
 #[tokio::test]
-async fn a_frozen_leader_is_told_by_its_followers_or_by_its_successor() {
+async fn frozen_leader_fires_then_resolves() {
     let layout = Layout::cluster(3).version(tested_version().as_deref());
     let mut cluster = Cluster::start(layout).await.unwrap();
     let follower = cluster.follower("").await.unwrap();
@@ -45,7 +45,7 @@ async fn a_frozen_leader_is_told_by_its_followers_or_by_its_successor() {
 }
 
 #[tokio::test]
-async fn a_server_alone_in_its_cluster_is_found_by_its_gateways() {
+async fn single_server_cluster_crash_seen_via_gateways() {
     let nodes = (1..=3).map(|number| Node::new(&format!("s{number}"), &format!("c{number}")));
     let layout = Layout { nodes: nodes.collect(), ..Layout::default() };
     let layout = layout.version(tested_version().as_deref());
@@ -66,7 +66,7 @@ async fn a_server_alone_in_its_cluster_is_found_by_its_gateways() {
 const SHORT_PAUSE_MAX: Duration = Duration::from_millis(2_900);
 
 #[tokio::test]
-async fn short_pauses_and_slow_routes_raise_no_alarm() {
+async fn short_pauses_and_slow_routes_do_not_fire() {
     let layout = Layout::cluster(3).proxied().version(tested_version().as_deref());
     let mut cluster = Cluster::start(layout).await.unwrap();
     let leader = cluster.leader().await.unwrap();
@@ -81,7 +81,7 @@ async fn short_pauses_and_slow_routes_raise_no_alarm() {
         if begun.elapsed() > SHORT_PAUSE_MAX {
             return skipped("short pauses, because this machine made one longer");
         }
-        cluster.wait_until_well().await.unwrap();
+        cluster.wait_until_healthy().await.unwrap();
         watch.expect_status(Status::Ok).await;
     }
     for name in cluster.names() {
@@ -97,19 +97,19 @@ async fn short_pauses_and_slow_routes_raise_no_alarm() {
 }
 
 #[tokio::test]
-async fn lame_duck_fires_while_the_process_still_runs() {
+async fn lame_duck_fires_before_exit() {
     let (mut cluster, mut watch) = watched(Layout::cluster(3)).await;
     let follower = cluster.follower("").await.unwrap();
     cluster.lame_duck(&follower).unwrap();
     let firing = watch.expect_peer(&follower, State::Firing).await;
     check(&firing, Grounds::Reported, &[CauseKind::Stopping]);
-    cluster.wait_for_end(&follower).await.unwrap();
+    cluster.wait_for_exit(&follower).await.unwrap();
     cluster.boot(&follower).unwrap();
     watch.expect_peer(&follower, State::Resolved).await;
 }
 
 #[tokio::test]
-async fn a_server_that_answers_in_lame_duck_mode_is_stopping_until_another_run_answers() {
+async fn lame_duck_cause_kept_until_restart() {
     const VERSION: &str = "2.15.3";
     if binary::nats_server(Some(VERSION)).is_err() {
         return skipped(&format!("lame duck mode of nats-server {VERSION}, because it is not installed"));
@@ -119,8 +119,8 @@ async fn a_server_that_answers_in_lame_duck_mode_is_stopping_until_another_run_a
     let follower = cluster.follower("").await.unwrap();
     let mut watch = watched_through(&cluster, &leader).await;
     // Without a client it would exit at once.
-    let login = async_nats::ConnectOptions::with_user_and_password("app".into(), "app".into());
-    let _client = login.connect(cluster.url(&follower)).await.unwrap();
+    let credentials = async_nats::ConnectOptions::with_user_and_password("app".into(), "app".into());
+    let _client = credentials.connect(cluster.url(&follower)).await.unwrap();
     cluster.lame_duck(&follower).unwrap();
     let stopping = watch.expect_peer(&follower, State::Firing).await.event;
     let evidence = stopping.evidence.as_ref().unwrap();
@@ -135,7 +135,7 @@ async fn a_server_that_answers_in_lame_duck_mode_is_stopping_until_another_run_a
 }
 
 #[tokio::test]
-async fn a_leader_that_is_cut_off_fires_on_the_side_of_the_majority() {
+async fn partitioned_leader_fires_on_majority_side() {
     let layout = Layout::cluster(3).proxied().version(tested_version().as_deref());
     let mut cluster = Cluster::start(layout).await.unwrap();
     let leader = cluster.leader().await.unwrap();
@@ -146,18 +146,18 @@ async fn a_leader_that_is_cut_off_fires_on_the_side_of_the_majority() {
     check(&firing, Grounds::Observed, &[CauseKind::FrozenOrPartitioned]);
     cluster.routes(&leader, Mode::Pass);
     watch.expect_peer(&leader, State::Resolved).await;
-    cluster.wait_until_well().await.unwrap();
+    cluster.wait_until_healthy().await.unwrap();
 }
 
 #[tokio::test]
-async fn a_kill_with_a_quick_restart_raises_nothing() {
+async fn quick_restart_does_not_fire() {
     let (mut cluster, mut watch) = watched(Layout::cluster(3)).await;
     let follower = cluster.follower("").await.unwrap();
     for pause in [0, 500] {
         cluster.kill(&follower).unwrap();
         tokio::time::sleep(Duration::from_millis(pause)).await;
         cluster.boot(&follower).unwrap();
-        cluster.wait_until_well().await.unwrap();
+        cluster.wait_until_healthy().await.unwrap();
         watch.expect_status(Status::Ok).await;
     }
     let seen = watch.stop().await;
@@ -165,7 +165,7 @@ async fn a_kill_with_a_quick_restart_raises_nothing() {
 }
 
 #[tokio::test]
-async fn after_a_whole_restart_the_one_that_stays_away_fires() {
+async fn peer_missing_after_full_restart_fires() {
     let (mut cluster, mut watch) = watched(Layout::cluster(3)).await;
     let missing = cluster.follower("").await.unwrap();
     for name in cluster.names() {
@@ -181,7 +181,7 @@ async fn after_a_whole_restart_the_one_that_stays_away_fires() {
 }
 
 #[tokio::test]
-async fn a_live_peer_that_is_removed_is_gone_and_not_offline() {
+async fn removing_running_peer_does_not_fire() {
     let (cluster, watch) = watched(Layout::cluster(3)).await;
     let follower = cluster.follower("").await.unwrap();
     cluster.peer_remove(&follower).await.unwrap();
@@ -191,14 +191,14 @@ async fn a_live_peer_that_is_removed_is_gone_and_not_offline() {
 }
 
 #[tokio::test]
-async fn a_rolling_restart_tells_each_server_once_and_ends_well() {
+async fn rolling_restart_one_incident_per_server() {
     let (mut cluster, mut watch) = watched(Layout::cluster(3)).await;
     for name in cluster.names() {
         cluster.stop(&name).await.unwrap();
         watch.expect_peer(&name, State::Firing).await;
         cluster.boot(&name).unwrap();
         watch.expect_peer(&name, State::Resolved).await;
-        cluster.wait_until_well().await.unwrap();
+        cluster.wait_until_healthy().await.unwrap();
     }
     watch.expect_status(Status::Ok).await;
     let seen = watch.stop().await;
@@ -209,7 +209,7 @@ async fn a_rolling_restart_tells_each_server_once_and_ends_well() {
 }
 
 #[tokio::test]
-async fn two_clusters_joined_by_gateways_are_one_group() {
+async fn supercluster_is_one_meta_group() {
     let name = |cluster: &str, number: usize| Node::new(&format!("{cluster}s{number}"), cluster);
     let nodes = ["c1", "c2"].iter().flat_map(|cluster| (1..=3).map(move |number| name(cluster, number)));
     let layout = Layout { nodes: nodes.collect(), ..Layout::default() };
@@ -241,7 +241,7 @@ fn hub_and_leaf() -> Layout {
 }
 
 #[tokio::test]
-async fn a_restarted_watcher_pages_for_a_hub_that_has_returned_without_jetstream_beside_a_leaf_cluster() {
+async fn hub_without_jetstream_pages_after_watcher_restart() {
     let mut cluster = Cluster::start(hub_and_leaf().version(tested_version().as_deref())).await.unwrap();
     let on_leaf = Watching { servers: cluster.url("e1"), ..Watching::default() };
     let (program, hub) = (Path::new(env!("CARGO_BIN_EXE_metawatch")), ["s1", "s2", "s3"]);
@@ -258,7 +258,7 @@ async fn a_restarted_watcher_pages_for_a_hub_that_has_returned_without_jetstream
         }
     };
     restart_hub(false);
-    watcher.again().unwrap();
+    watcher.restart().unwrap();
     let paging = watch
         .expect_heartbeat("the lost quorum", |it| {
             it.active.iter().any(|it| it.check == "META_006" && it.state == State::Firing)
@@ -271,7 +271,7 @@ async fn a_restarted_watcher_pages_for_a_hub_that_has_returned_without_jetstream
 }
 
 #[tokio::test]
-async fn a_leaf_cluster_with_its_own_domain_is_a_group_of_its_own() {
+async fn leaf_domain_is_separate_meta_group() {
     let (mut cluster, mut watch) = watched(hub_and_leaf()).await;
     let admin = cluster.admin().await.unwrap();
     let mut requests = admin.subscribe("$SYS.REQ.SERVER.PING.STATSZ").await.unwrap();
@@ -291,7 +291,7 @@ async fn a_leaf_cluster_with_its_own_domain_is_a_group_of_its_own() {
 }
 
 #[tokio::test]
-async fn jetstream_that_is_switched_off_by_a_reload_is_found() {
+async fn jetstream_disabled_by_reload_fires() {
     let (mut cluster, mut watch) = watched(Layout::cluster(3)).await;
     let follower = cluster.follower("").await.unwrap();
     cluster.set_jetstream(&follower, false);
@@ -301,7 +301,7 @@ async fn jetstream_that_is_switched_off_by_a_reload_is_found() {
 }
 
 #[tokio::test]
-async fn a_full_disk_that_switches_jetstream_off_is_found_though_the_flag_never_comes() {
+async fn full_disk_fires_without_offline_flag() {
     // Later versions switch JetStream off only sometimes or never. The test is skipped without such a server
     // or without a disk that can be filled. The recordings contain the same fault.
     let server = binary::nats_server(Some("2.10.25"));
@@ -313,7 +313,7 @@ async fn a_full_disk_that_switches_jetstream_off_is_found_though_the_flag_never_
     let mut cluster = Cluster::start(layout).await.unwrap();
     while cluster.leader().await.unwrap() == "s3" {
         cluster.step_down().await.unwrap();
-        cluster.wait_until_well().await.unwrap();
+        cluster.wait_until_healthy().await.unwrap();
     }
     let mut watch = cluster.watch(Watching::default()).await.unwrap();
     watch.expect_status(Status::Ok).await;
@@ -329,12 +329,12 @@ async fn a_full_disk_that_switches_jetstream_off_is_found_though_the_flag_never_
 }
 
 #[tokio::test]
-async fn a_busy_meta_layer_and_leaders_that_step_down_raise_nothing() {
+async fn stream_churn_and_step_downs_do_not_fire() {
     let (mut cluster, mut watch) = watched(Layout::cluster(3)).await;
     cluster.churn(300).await.unwrap();
     for _ in 0..3 {
         cluster.step_down().await.unwrap();
-        cluster.wait_until_well().await.unwrap();
+        cluster.wait_until_healthy().await.unwrap();
     }
     watch.expect_status(Status::Ok).await;
     let seen = watch.stop().await;
@@ -342,7 +342,7 @@ async fn a_busy_meta_layer_and_leaders_that_step_down_raise_nothing() {
 }
 
 #[tokio::test]
-async fn a_server_that_comes_back_under_another_name_leaves_its_old_peer_behind() {
+async fn renamed_server_fires_until_peer_remove() {
     let (mut cluster, mut watch) = watched(Layout::cluster(3)).await;
     let follower = cluster.follower("").await.unwrap();
     cluster.stop(&follower).await.unwrap();

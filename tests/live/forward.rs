@@ -27,10 +27,10 @@ const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
 const ALERTMANAGER: &str = "prometheus-alertmanager";
 
 #[tokio::test]
-async fn a_test_takes_the_way_of_a_real_alert_and_tells_which_receiver_does_not_accept_it() {
-    let (accepting, refusing) = (Mock::default(), Mock::answering(&["404 Not Found"]));
+async fn test_flag_reports_rejecting_receiver() {
+    let (accepting, rejecting) = (Mock::default(), Mock::responding(&["404 Not Found"]));
     let url = |address: String| format!("http://{address}/");
-    let (alertmanager, webhook) = (url(accepting.listen().await), url(refusing.listen().await));
+    let (alertmanager, webhook) = (url(accepting.listen().await), url(rejecting.listen().await));
     let mut command = Command::new(BINARY);
     command.args(["forward", "--test", "--alertmanager", &alertmanager, "--webhook", &webhook]);
     let output = command.env_clear().stdin(Stdio::null()).output().await.unwrap();
@@ -41,7 +41,7 @@ async fn a_test_takes_the_way_of_a_real_alert_and_tells_which_receiver_does_not_
     let (head, alerts) = accepting.sent(1).await.remove(0);
     assert!(head.starts_with("post /api/v2/alerts "), "{head}");
     assert_eq!(alerts[0]["labels"]["alertname"], "META_001", "{alerts:#}");
-    let (_, test) = refusing.sent(1).await.remove(0);
+    let (_, test) = rejecting.sent(1).await.remove(0);
     assert_eq!(test["type"], "io.metawatch.forward.v1.test", "{test:#}");
 }
 
@@ -55,7 +55,7 @@ async fn no_pings_without_heartbeat_permission() {
         [pager.listen().await, switch.listen().await].map(|address| format!("http://{address}/"));
     let credentials = [("NATS_USER", "alerts"), ("NATS_PASSWORD", "alerts")];
     let forwarder = Forwarder::start_in(&cluster, &["--webhook", &hook, "--ping-url", &ping], &credentials);
-    forwarder.says("pausing pings: this user has no permission to subscribe to heartbeats").await;
+    forwarder.wait_for_log("pausing pings: this user has no permission to subscribe to heartbeats").await;
     publish(&cluster, &event(1, "firing")).await;
     assert_eq!(pager.sent(1).await[0].1["state"], "firing");
     forwarder.stop().await;
@@ -86,11 +86,11 @@ pub(super) async fn https() -> (Mock, std::net::SocketAddr, String) {
 }
 
 #[tokio::test]
-async fn a_receiver_is_trusted_only_with_its_authority_and_a_slow_one_is_not_waited_for() {
+async fn receiver_tls_timeout_and_proxy() {
     let cluster = alone(Layout::cluster(1)).await;
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let (mock, address, certificate) = https().await;
-    let ca = folder.path().join("ca.pem");
+    let ca = dir.path().join("ca.pem");
     std::fs::write(&ca, certificate).unwrap();
     // The operating system accepts connections to this port, but no program answers.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -101,12 +101,12 @@ async fn a_receiver_is_trusted_only_with_its_authority_and_a_slow_one_is_not_wai
         &["--webhook", &silent, "--webhook", &hook, "--receiver-tlsca", ca.to_str().unwrap()],
     );
     for forwarder in [&untrusting, &trusting] {
-        forwarder.says("forwarding to webhook http").await;
+        forwarder.wait_for_log("forwarding to webhook http").await;
     }
     publish(&cluster, &event(1, "firing")).await;
     assert_eq!(mock.sent(1).await.len(), 1);
-    untrusting.says("TLS: invalid peer certificate").await;
-    trusting.says("no response within 10 s").await;
+    untrusting.wait_for_log("TLS: invalid peer certificate").await;
+    trusting.wait_for_log("no response within 10 s").await;
     receivers::check_authorities(&hook, &ca).await;
     receivers::check_proxy(&address.to_string(), &ca).await;
 }
@@ -131,14 +131,14 @@ pub(super) struct Alertmanager {
 impl Alertmanager {
     /// Starts it; `None` if it is not installed or does not start.
     pub(super) async fn start() -> Option<Self> {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let port = metawatch::shell::demo::process::free_port().unwrap();
-        let config = folder.path().join("alertmanager.yml");
+        let config = dir.path().join("alertmanager.yml");
         std::fs::write(&config, "route: { receiver: none }\nreceivers: [{ name: none }]\n").unwrap();
         let address = format!("127.0.0.1:{port}");
         let mut child = Command::new(ALERTMANAGER)
             .arg(format!("--config.file={}", config.display()))
-            .arg(format!("--storage.path={}", folder.path().display()))
+            .arg(format!("--storage.path={}", dir.path().display()))
             .arg(format!("--web.listen-address={address}"))
             .arg("--cluster.listen-address=")
             .stdin(Stdio::null())
@@ -156,7 +156,7 @@ impl Alertmanager {
             ready = tokio::time::timeout(LONG, is_ready) => ready.is_ok(),
             _ = child.wait() => false,
         };
-        starts.then_some(Self { _child: child, _folder: folder, address })
+        starts.then_some(Self { _child: child, _folder: dir, address })
     }
 
     /// Returns the active alerts.
@@ -188,7 +188,7 @@ impl Alertmanager {
 
 #[expect(clippy::disallowed_methods, clippy::disallowed_macros, reason = "it tells a figure of real time")]
 #[tokio::test]
-async fn a_crash_is_at_the_real_alertmanager_within_seconds_and_so_is_a_dead_watcher() {
+async fn crash_and_dead_watcher_reach_alertmanager() {
     let Some(alertmanager) = Alertmanager::start().await else {
         crate::support::skipped("a real Alertmanager, because there is none on this machine");
         return;
@@ -198,7 +198,7 @@ async fn a_crash_is_at_the_real_alertmanager_within_seconds_and_so_is_a_dead_wat
     let mut watcher = Sidecar::start(&cluster, Path::new(BINARY), "one", &cluster.urls(), &[]).unwrap();
     let url = format!("http://{}", alertmanager.address);
     let forwarder = Forwarder::start(&cluster, &["--alertmanager", &url]);
-    forwarder.says("forwarding to alertmanager").await;
+    forwarder.wait_for_log("forwarding to alertmanager").await;
     watch.expect_status(Status::Ok).await;
     let follower = cluster.follower("").await.unwrap();
     let crashed = Instant::now();
@@ -219,7 +219,7 @@ async fn a_crash_is_at_the_real_alertmanager_within_seconds_and_so_is_a_dead_wat
     watcher.kill().unwrap();
     alertmanager.wait("MetawatchQuiet", "critical", true).await;
     assert!(alertmanager.wait("META_001", "critical", true).await.is_some());
-    watcher.again().unwrap();
+    watcher.restart().unwrap();
     alertmanager.wait("MetawatchQuiet", "critical", false).await;
     cluster.boot(&follower).unwrap();
     alertmanager.wait("META_001", "critical", false).await;

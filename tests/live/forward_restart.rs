@@ -9,24 +9,24 @@ use crate::fixtures::alone;
 use crate::fixtures::forward::{Forwarder, Mock, event, publish};
 
 #[tokio::test]
-async fn a_receiver_that_is_away_gets_everything_in_order_although_the_forwarder_was_killed_and_restarted() {
+async fn queue_survives_crash_while_receiver_down() {
     let cluster = alone(Layout::cluster(1)).await;
-    let folder = tempfile::tempdir().unwrap();
-    let state = folder.path().join("state");
+    let dir = tempfile::tempdir().unwrap();
+    let state = dir.path().join("state");
     // Nothing listens on this port yet.
     let address = format!("127.0.0.1:{}", metawatch::shell::demo::process::free_port().unwrap());
     let hook = format!("http://{address}/hook?key=s3cr3t-t0k3n");
     let flags = ["--webhook", &hook, "--state", state.to_str().unwrap()];
     let forwarder = Forwarder::start(&cluster, &flags);
-    forwarder.says("forwarding to webhook http").await;
+    forwarder.wait_for_log("forwarding to webhook http").await;
     publish(&cluster, &event(1, "suspected")).await;
-    forwarder.says("queued: cannot connect").await;
+    forwarder.wait_for_log("queued: cannot connect").await;
     wait_until(|| std::fs::read_to_string(&state).is_ok_and(|text| text.contains("suspected"))).await;
     forwarder.kill().await;
 
     let forwarder = Forwarder::start(&cluster, &flags);
-    forwarder.says("1 events from before the restart").await;
-    forwarder.says("forwarding to webhook http").await;
+    forwarder.wait_for_log("1 events from before the restart").await;
+    forwarder.wait_for_log("forwarding to webhook http").await;
     publish(&cluster, &event(2, "firing")).await;
     publish(&cluster, &event(1, "suspected")).await;
     publish(&cluster, &event(3, "resolved")).await;
@@ -43,12 +43,12 @@ async fn a_receiver_that_is_away_gets_everything_in_order_although_the_forwarder
         .map(|(_, body)| (body["seq"].as_u64().unwrap(), body["state"].as_str().unwrap()))
         .collect();
     assert_eq!(reported, [(1, "suspected"), (2, "firing"), (3, "resolved")]);
-    forwarder.says("3 events from before the restart").await;
+    forwarder.wait_for_log("3 events from before the restart").await;
     forwarder.stop().await;
 
     // What has already arrived is not sent again, and the file contains no secret.
     let forwarder = Forwarder::start(&cluster, &flags);
-    forwarder.says("forwarding to webhook http").await;
+    forwarder.wait_for_log("forwarding to webhook http").await;
     publish(&cluster, &event(3, "resolved")).await;
     publish(&cluster, &event(4, "firing")).await;
     assert_eq!(mock.sent(4).await[3].1["seq"], 4);
@@ -68,7 +68,7 @@ pub(super) async fn wait_until(is_so: impl Fn() -> bool) {
 }
 
 #[tokio::test]
-async fn the_real_alertmanager_takes_events_with_odd_times_names_and_lengths() {
+async fn alertmanager_accepts_unusual_field_values() {
     let Some(alertmanager) = Alertmanager::start().await else {
         crate::support::skipped("a real Alertmanager, because there is none on this machine");
         return;
@@ -76,7 +76,7 @@ async fn the_real_alertmanager_takes_events_with_odd_times_names_and_lengths() {
     let cluster = alone(Layout::cluster(1)).await;
     let url = format!("http://{}", alertmanager.address);
     let forwarder = Forwarder::start(&cluster, &["--alertmanager", &url, "--state", "none"]);
-    forwarder.says("forwarding to alertmanager").await;
+    forwarder.wait_for_log("forwarding to alertmanager").await;
     let odd = |check: &str, change: &dyn Fn(&mut Value)| {
         let mut event = event(1, "firing");
         (event["check"], event["incident"], event["id"]) = (check.into(), check.into(), check.into());
@@ -109,19 +109,19 @@ async fn the_real_alertmanager_takes_events_with_odd_times_names_and_lengths() {
 }
 
 #[tokio::test]
-async fn the_queue_in_the_default_file_survives_a_change_of_the_receivers_and_the_servers() {
+async fn queue_survives_receiver_and_server_changes() {
     let cluster = alone(Layout::cluster(1)).await;
-    let folder = tempfile::tempdir().unwrap();
-    let home = [("XDG_STATE_HOME", folder.path().to_str().unwrap())];
+    let dir = tempfile::tempdir().unwrap();
+    let home = [("XDG_STATE_HOME", dir.path().to_str().unwrap())];
     let address = format!("127.0.0.1:{}", metawatch::shell::demo::process::free_port().unwrap());
     let [old, new] = ["old", "new"].map(|path| format!("http://{address}/{path}"));
     let forwarder = Forwarder::start_in(&cluster, &["--webhook", &old], &home);
-    forwarder.says("forwarding to webhook http").await;
+    forwarder.wait_for_log("forwarding to webhook http").await;
     publish(&cluster, &event(1, "firing")).await;
-    forwarder.says("queued: cannot connect").await;
+    forwarder.wait_for_log("queued: cannot connect").await;
     forwarder.stop().await;
     let forwarder = Forwarder::start_in(&cluster, &["--webhook", &new, "--webhook", &old], &home);
-    forwarder.says("forwarding to webhook http").await;
+    forwarder.wait_for_log("forwarding to webhook http").await;
     forwarder.stop().await;
     let mock = Mock::default();
     mock.listen_on(&address).await;

@@ -32,7 +32,7 @@ async fn watch_at(cluster: &Cluster, server: &str) -> Watch {
 }
 
 /// Waits until a server that was just started listens, and so many answer through it.
-async fn answers_through(cluster: &Cluster, server: &str, count: usize) {
+async fn wait_for_servers(cluster: &Cluster, server: &str, count: usize) {
     let listens = async {
         while cluster.wait_for_replies(server, count).await.is_err() {
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -46,7 +46,7 @@ async fn expect(watch: &mut Watch, check: &str, state: State) -> AlertEvent {
 }
 
 #[tokio::test]
-async fn the_third_crash_is_a_loop() {
+async fn third_crash_fires_crash_loop() {
     let mut cluster = three().await;
     let mut watch = watch_at(&cluster, "s1").await;
     let victim = cluster.follower("s1").await.unwrap();
@@ -65,7 +65,7 @@ async fn the_third_crash_is_a_loop() {
 }
 
 #[tokio::test]
-async fn a_missing_route_between_followers_is_named_from_every_server() {
+async fn missing_route_reported_from_every_server() {
     let cluster = proxied().await;
     let leader = cluster.leader().await.unwrap();
     let ends: Vec<String> = cluster.names().into_iter().filter(|name| *name != leader).collect();
@@ -87,13 +87,13 @@ async fn a_missing_route_between_followers_is_named_from_every_server() {
 }
 
 #[tokio::test]
-async fn a_server_that_starts_without_routes_accuses_nobody() {
+async fn isolated_server_does_not_blame_peers() {
     let mut cluster = proxied().await;
     let own = cluster.follower("").await.unwrap();
     cluster.kill(&own).unwrap();
     cluster.routes(&own, Mode::Reset);
     cluster.boot(&own).unwrap();
-    answers_through(&cluster, &own, 1).await;
+    wait_for_servers(&cluster, &own, 1).await;
     let config = cluster.connection(&at(&cluster, &own)).unwrap();
     let until = ObserveUntil::UntilSettled { progress: &mut |_| {} };
     let seen = observe(&config, settings(Duration::from_secs(1)), until).await.unwrap();
@@ -122,7 +122,7 @@ async fn with_streams(version: Option<&str>) -> Cluster {
 }
 
 #[tokio::test]
-async fn servers_that_come_back_with_empty_volumes_are_a_warning() {
+async fn restart_with_empty_volumes_warns() {
     let mut cluster = with_streams(tested_version().as_deref()).await;
     let mut watch = cluster.watch(Watching::default()).await.unwrap();
     watch.expect_status(Status::Ok).await;
@@ -139,7 +139,7 @@ async fn servers_that_come_back_with_empty_volumes_are_a_warning() {
 
 /// Before 2.12, the emptied server votes like any other.
 #[tokio::test]
-async fn an_election_that_waits_for_a_stopped_server_names_it() {
+async fn stuck_election_advises_starting_stopped_server() {
     let mut cluster = with_streams(Some("2.15.1")).await;
     let mut watch = watch_at(&cluster, "s1").await;
     cluster.stop("s2").await.unwrap();
@@ -161,7 +161,7 @@ async fn an_election_that_waits_for_a_stopped_server_names_it() {
 }
 
 #[tokio::test]
-async fn a_rolling_restart_that_adds_a_domain_is_three_incidents() {
+async fn adding_domain_opens_one_incident_per_restart() {
     let mut cluster = three().await;
     let mut watch = cluster.watch(Watching::default()).await.unwrap();
     watch.expect_status(Status::Ok).await;
@@ -178,8 +178,8 @@ async fn a_rolling_restart_that_adds_a_domain_is_three_incidents() {
     let has_moved = |beat: &Heartbeat| matches!(&beat.groups[..], [group] if group.name.contains("hub"));
     let beat = watch.expect_heartbeat("the new name", has_moved).await;
     assert_eq!((beat.epoch.heard, beat.epoch.expected, beat.status), (3, 3, Status::Ok));
-    let told = watch.seen().iter().filter(|seen| seen.event.check == "META_001");
-    incidents.extend(told.map(|seen| seen.event.incident.clone()));
+    let reported = watch.seen().iter().filter(|seen| seen.event.check == "META_001");
+    incidents.extend(reported.map(|seen| seen.event.incident.clone()));
     assert_eq!(incidents.len(), 3, "{}", watch.story());
 }
 
@@ -189,7 +189,7 @@ async fn sidecar_of(cluster: &Cluster, name: &str) -> Sidecar {
     let sidecar = Sidecar::start(cluster, program, name, &cluster.url(name), &[]).unwrap();
     let options = async_nats::ConnectOptions::with_user_and_password("app".into(), "app".into());
     let run = options.connect(cluster.url(name)).await.unwrap().server_info().server_id;
-    let file = cluster.folder().join(format!("{name}.state.runs"));
+    let file = cluster.dir().join(format!("{name}.state.runs"));
     let saved = async {
         while !std::fs::read_to_string(&file).is_ok_and(|runs| runs.contains(&run)) {
             tokio::time::sleep(Duration::from_millis(50)).await;
@@ -204,7 +204,7 @@ fn has_open(beat: &Heartbeat, check: &str) -> bool {
 }
 
 #[tokio::test]
-async fn a_sidecar_that_dies_with_its_server_counts_the_crashes_and_no_orderly_stop() {
+async fn crash_loop_counted_across_watcher_crashes() {
     let mut cluster = three().await;
     let own = cluster.follower("").await.unwrap();
     let other = cluster.follower(&own).await.unwrap();
@@ -222,7 +222,7 @@ async fn a_sidecar_that_dies_with_its_server_counts_the_crashes_and_no_orderly_s
             cluster.stop(&own).await.unwrap();
         }
         cluster.boot(&own).unwrap();
-        cluster.wait_until_well().await.unwrap();
+        cluster.wait_until_healthy().await.unwrap();
         sidecar = sidecar_of(&cluster, &own).await;
     }
     watch.expect_heartbeat("a loop", |beat| has_open(beat, "META_103")).await;
@@ -231,7 +231,7 @@ async fn a_sidecar_that_dies_with_its_server_counts_the_crashes_and_no_orderly_s
 }
 
 #[tokio::test]
-async fn orderly_stops_of_another_server_that_a_killed_watcher_missed_are_no_loop() {
+async fn missed_graceful_stops_are_not_crash_loop() {
     let mut cluster = three().await;
     let other = cluster.follower("s1").await.unwrap();
     let mut watch = cluster.observe(at(&cluster, "s1")).await.unwrap();
@@ -240,13 +240,13 @@ async fn orderly_stops_of_another_server_that_a_killed_watcher_missed_are_no_loo
         sidecar.kill().unwrap();
         cluster.stop(&other).await.unwrap();
         if sees_it_down {
-            sidecar.again().unwrap();
+            sidecar.restart().unwrap();
             watch.expect_heartbeat("the stop", |beat| has_open(beat, "META_001")).await;
         }
         cluster.boot(&other).unwrap();
-        cluster.wait_until_well().await.unwrap();
+        cluster.wait_until_healthy().await.unwrap();
         if !sees_it_down {
-            sidecar.again().unwrap();
+            sidecar.restart().unwrap();
         }
         let beat = watch.expect_heartbeat("all answer", |beat| beat.epoch.heard == 3).await;
         assert!(!has_open(&beat, "META_103"), "{}", watch.story());
@@ -255,13 +255,13 @@ async fn orderly_stops_of_another_server_that_a_killed_watcher_missed_are_no_loo
 }
 
 #[tokio::test]
-async fn a_peer_that_stays_away_after_all_hosts_were_down_is_named() {
+async fn missing_peer_named_after_full_outage() {
     let mut cluster = three().await;
     sidecar_of(&cluster, "s1").await.kill().unwrap();
     cluster.names().iter().for_each(|name| cluster.kill(name).unwrap());
     cluster.boot("s1").unwrap();
     cluster.boot("s2").unwrap();
-    answers_through(&cluster, "s1", 2).await;
+    wait_for_servers(&cluster, "s1", 2).await;
     let mut watch = cluster.observe(at(&cluster, "s1")).await.unwrap();
     let _sidecar = sidecar_of(&cluster, "s1").await;
     let event = watch.expect_peer("s3", State::Firing).await.event;
@@ -269,7 +269,7 @@ async fn a_peer_that_stays_away_after_all_hosts_were_down_is_named() {
 }
 
 #[tokio::test]
-async fn a_sidecar_that_restarts_with_the_servers_sees_their_empty_volumes() {
+async fn restarted_watcher_detects_empty_volumes() {
     let mut cluster = with_streams(tested_version().as_deref()).await;
     sidecar_of(&cluster, "s1").await.kill().unwrap();
     cluster.names().iter().for_each(|name| cluster.kill(name).unwrap());
@@ -277,7 +277,7 @@ async fn a_sidecar_that_restarts_with_the_servers_sees_their_empty_volumes() {
         cluster.wipe(&name).unwrap();
         cluster.boot(&name).unwrap();
     }
-    answers_through(&cluster, "s1", 3).await;
+    wait_for_servers(&cluster, "s1", 3).await;
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
     let _sidecar = sidecar_of(&cluster, "s1").await;
     let event = expect(&mut watch, "META_105", State::Firing).await;

@@ -10,13 +10,13 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use crate::support::path;
 
 /// The timeout of an answer.
-const ANSWER_MAX: Duration = Duration::from_secs(120);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A running helper. It ends when this value is dropped.
 pub(super) struct Helper {
     child: Child,
     commands: Option<ChildStdin>,
-    answers: Lines<BufReader<ChildStdout>>,
+    responses: Lines<BufReader<ChildStdout>>,
 }
 
 impl Helper {
@@ -26,32 +26,32 @@ impl Helper {
         command.arg(path(script)).args(arguments).envs(variables.iter().copied()).kill_on_drop(true);
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let commands = child.stdin.take();
-        let answers = BufReader::new(child.stdout.take().unwrap()).lines();
-        Self { child, commands, answers }
+        let responses = BufReader::new(child.stdout.take().unwrap()).lines();
+        Self { child, commands, responses }
     }
 
     /// Sends a command and returns the answer.
     #[track_caller]
-    pub(super) fn tell(&mut self, command: Value) -> impl Future<Output = Value> + '_ {
+    pub(super) fn send(&mut self, command: Value) -> impl Future<Output = Value> + '_ {
         let caller = std::panic::Location::caller();
         async move {
             let line = format!("{command}\n");
             self.commands.as_mut().unwrap().write_all(line.as_bytes()).await.unwrap();
-            let answer = tokio::time::timeout(ANSWER_MAX, self.answers.next_line()).await;
-            let answer = answer.expect("an answer in time").unwrap().expect("an answer");
-            let mut answer: Value = serde_json::from_str(&answer).unwrap();
+            let response = tokio::time::timeout(RESPONSE_TIMEOUT, self.responses.next_line()).await;
+            let response = response.expect("an answer in time").unwrap().expect("an answer");
+            let mut response: Value = serde_json::from_str(&response).unwrap();
             assert!(
-                answer.get("error").is_none(),
+                response.get("error").is_none(),
                 "{caller}: {command}: {}",
-                answer["error"].as_str().unwrap()
+                response["error"].as_str().unwrap()
             );
-            answer["ok"].take()
+            response["ok"].take()
         }
     }
 
     /// Lets it end in an orderly way.
     pub(super) async fn end(mut self) {
         drop(self.commands.take());
-        tokio::time::timeout(ANSWER_MAX, self.child.wait()).await.expect("an end").unwrap();
+        tokio::time::timeout(RESPONSE_TIMEOUT, self.child.wait()).await.expect("an end").unwrap();
     }
 }

@@ -57,7 +57,7 @@ impl Store<'_> {
 }
 
 #[tokio::test]
-async fn the_archive_and_the_image_are_whole_and_page_from_their_own_files() {
+async fn release_artifacts_complete_and_report_crash() {
     let Ok(profile) = std::env::var("METAWATCH_TEST_IMAGE") else {
         return skipped("the image, because METAWATCH_TEST_IMAGE names no profile (dist) and no release");
     };
@@ -70,7 +70,7 @@ async fn the_archive_and_the_image_are_whole_and_page_from_their_own_files() {
         let name = name_for(arch);
         done(Command::new("tar").arg("xf").arg(release.join(format!("{name}.tar.gz"))).current_dir(&home));
         let files = home.path().join(&name);
-        check_papers(&files, &release.join(format!("{name}.cdx.json")));
+        check_docs_and_licences(&files, &release.join(format!("{name}.cdx.json")));
 
         let (program, own) = (files.join("metawatch"), home.path().join(format!("{arch}.pem")));
         let unpacked = || {
@@ -80,7 +80,7 @@ async fn the_archive_and_the_image_are_whole_and_page_from_their_own_files() {
             command.env_clear().env("SSL_CERT_FILE", &own).env("METAWATCH_STATE", "none").current_dir(&home);
             command
         };
-        pages(unpacked, |certificate| fs::write(&own, certificate).unwrap()).await;
+        check_crash_notification(unpacked, |certificate| fs::write(&own, certificate).unwrap()).await;
 
         let image = home.path().join(format!("{arch}.tar"));
         fs::copy(release.join(format!("{name}.image.tar.gz")), image.with_extension("tar.gz")).unwrap();
@@ -99,7 +99,8 @@ async fn the_archive_and_the_image_are_whole_and_page_from_their_own_files() {
         command.args(["run", &container, "--", "/metawatch"]);
         command
     };
-    let status = pages(contained, |certificate| fs::write(&bundle, certificate).unwrap()).await;
+    let status =
+        check_crash_notification(contained, |certificate| fs::write(&bundle, certificate).unwrap()).await;
     let uid = status.lines().find(|line| line.starts_with("Uid:")).unwrap_or_default();
     assert!(uid.contains("65532") && status.contains("Name:\tmetawatch"), "{status}");
     // This comes last, so that a large image hides no other fault.
@@ -118,7 +119,7 @@ fn check_image(archive: &Path, platform: &str) {
 }
 
 /// The archive has its manual and completions, and a licence for each crate of the SBOM.
-fn check_papers(files: &Path, sbom: &Path) {
+fn check_docs_and_licences(files: &Path, sbom: &Path) {
     let shared =
         ["man/man1/metawatch.1", "bash-completion/completions/metawatch", "zsh/site-functions/_metawatch"];
     for file in shared {
@@ -140,7 +141,7 @@ fn check_papers(files: &Path, sbom: &Path) {
 
 /// Runs a watcher and a forwarder of a program, and kills a server. The receiver is refused until `trust` has got
 /// its certificate. Returns the `/proc` status of the watcher.
-async fn pages(program: impl Fn() -> Command, trust: impl FnOnce(&str)) -> String {
+async fn check_crash_notification(program: impl Fn() -> Command, trust: impl FnOnce(&str)) -> String {
     let (mut cluster, (receiver, address, certificate)) = (three().await, https().await);
     let (urls, hook) = (cluster.urls(), format!("https://{address}/"));
     let run = |words: &[&str]| {

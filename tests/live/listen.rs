@@ -36,7 +36,7 @@ impl Listening {
     }
 
     fn at(cluster: &Cluster, url: &str, more: &[&str]) -> Self {
-        let (out, err) = (cluster.folder().join("listen.out"), cluster.folder().join("listen.err"));
+        let (out, err) = (cluster.dir().join("listen.out"), cluster.dir().join("listen.err"));
         let mut command = listen(url, more);
         command.stdout(File::create(&out).unwrap()).stderr(File::create(&err).unwrap());
         Self { child: command.spawn().unwrap(), out, err }
@@ -54,17 +54,17 @@ impl Listening {
 
     /// Waits until one of its files contains these words.
     async fn expect(&self, file: &Path, words: &str) {
-        let said = async {
+        let printed = async {
             while !fs::read_to_string(file).unwrap().contains(words) {
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         };
-        assert!(tokio::time::timeout(LONG, said).await.is_ok(), "no {words:?}: {}", self.warnings());
+        assert!(tokio::time::timeout(LONG, printed).await.is_ok(), "no {words:?}: {}", self.warnings());
     }
 }
 
 #[tokio::test]
-async fn it_tells_alerts_and_heartbeats_and_when_the_last_watcher_has_gone_quiet() {
+async fn prints_alerts_and_missing_heartbeats() {
     let mut cluster = three().await;
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
     let listening = Listening::start(&cluster, &["--heartbeats"]);
@@ -84,13 +84,13 @@ async fn it_tells_alerts_and_heartbeats_and_when_the_last_watcher_has_gone_quiet
     assert!(!listening.warnings().contains("no heartbeat"), "one of them spoke: {}", listening.warnings());
     second.kill().unwrap();
     listening.expect(&listening.err, "no heartbeat for 10 s (the last was at ").await;
-    second.again().unwrap();
+    second.restart().unwrap();
     listening.expect(&listening.err, "heartbeats have resumed").await;
     assert_eq!(listening.warnings().matches("no heartbeat").count(), 1, "{}", listening.warnings());
 }
 
 #[tokio::test]
-async fn a_script_waits_for_an_alert_and_goes_by_the_exit_code() {
+async fn once_flag_output_and_exit_codes() {
     let mut cluster = three().await;
     let mut watch = cluster.watch(Watching::default()).await.unwrap();
     watch.expect_status(Status::Ok).await;

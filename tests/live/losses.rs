@@ -18,10 +18,10 @@ use crate::cluster::{Cluster, LONG, Layout, tested_version};
 const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
 
 /// Waits until the watcher has saved an inventory that fits.
-async fn inventory_that(cluster: &Cluster, fits: impl Fn(&str) -> bool) {
-    let saved = || fs::read_to_string(cluster.folder().join("watcher.state.inventory")).unwrap_or_default();
+async fn inventory_that(cluster: &Cluster, is_expected: impl Fn(&str) -> bool) {
+    let saved = || fs::read_to_string(cluster.dir().join("watcher.state.inventory")).unwrap_or_default();
     let waiting = async {
-        while !fits(&saved()) {
+        while !is_expected(&saved()) {
             sleep(Duration::from_millis(100)).await;
         }
     };
@@ -31,7 +31,7 @@ async fn inventory_that(cluster: &Cluster, fits: impl Fn(&str) -> bool) {
 /// Waits until `impact` lists exactly these streams and consumers as lost.
 async fn expect_lost(cluster: &Cluster, wanted: &[&str]) {
     let mut list = Value::Null;
-    let asking = async {
+    let polling = async {
         while !names(&list["lost"]).iter().eq(wanted) {
             let mut impact = tokio::process::Command::new(BINARY);
             impact.args(["impact", "--format", "json", "--user", "admin", "--password", "admin"]);
@@ -39,7 +39,7 @@ async fn expect_lost(cluster: &Cluster, wanted: &[&str]) {
             list = serde_json::from_slice(&output.stdout).unwrap_or_default();
         }
     };
-    assert!(timeout(LONG, asking).await.is_ok(), "{list:#}");
+    assert!(timeout(LONG, polling).await.is_ok(), "{list:#}");
 }
 
 async fn create(app: &Application, stream: &str, replicas: usize, messages: usize) {
@@ -50,13 +50,13 @@ async fn create(app: &Application, stream: &str, replicas: usize, messages: usiz
 
 /// Later servers move such a consumer back by themselves.
 #[tokio::test]
-async fn a_consumer_ahead_of_its_stream_is_named_without_an_earlier_inventory() {
+async fn reports_consumer_ahead_of_stream() {
     let mut cluster = Cluster::start(Layout::cluster(3).version(Some("2.12.8"))).await.unwrap();
     let app = Application(cluster.client("app").await.unwrap());
     create(&app, "TASKS", 1, 20).await;
-    let info = app.insist("$JS.API.STREAM.INFO.TASKS", &json!({})).await.unwrap();
+    let info = app.request_with_retry("$JS.API.STREAM.INFO.TASKS", &json!({})).await.unwrap();
     let host = info["cluster"]["leader"].as_str().unwrap();
-    let block = cluster.stream_folder(host, "TASKS").join("msgs/1.blk");
+    let block = cluster.stream_dir(host, "TASKS").join("msgs/1.blk");
     let size = fs::metadata(&block).unwrap().len();
     app.fill(&[("TASKS".to_owned(), 1)], 50).await.unwrap();
     for config in [
@@ -64,7 +64,7 @@ async fn a_consumer_ahead_of_its_stream_is_named_without_an_earlier_inventory() 
         json!({"durable_name": "later", "deliver_policy": "by_start_sequence", "opt_start_seq": 1000}),
     ] {
         let subject = format!("$JS.API.CONSUMER.CREATE.TASKS.{}", config["durable_name"].as_str().unwrap());
-        app.insist(&subject, &json!({"stream_name": "TASKS", "config": config})).await.unwrap();
+        app.request_with_retry(&subject, &json!({"stream_name": "TASKS", "config": config})).await.unwrap();
     }
     let inbox = app.0.new_inbox();
     let messages = app.0.subscribe(inbox.clone()).await.unwrap();
@@ -77,7 +77,7 @@ async fn a_consumer_ahead_of_its_stream_is_named_without_an_earlier_inventory() 
     cluster.boot(host).unwrap();
     expect_lost(&cluster, &["TASKS", "TASKS/worker"]).await;
 
-    cluster.wait_until_well().await.unwrap();
+    cluster.wait_until_healthy().await.unwrap();
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
     let _watcher = Sidecar::start(&cluster, Path::new(BINARY), "watcher", &cluster.urls(), &[]).unwrap();
     let seen =
@@ -86,16 +86,16 @@ async fn a_consumer_ahead_of_its_stream_is_named_without_an_earlier_inventory() 
 }
 
 #[tokio::test]
-async fn after_a_restore_only_the_stream_that_nobody_deleted_is_named() {
+async fn restore_reports_lost_but_not_deleted_stream() {
     let mut cluster = Cluster::start(Layout::cluster(3).version(tested_version().as_deref())).await.unwrap();
     let app = Application(cluster.client("app").await.unwrap());
     create(&app, "KEPT", 3, 1).await;
-    let (servers, folder) = (cluster.names(), cluster.folder());
+    let (servers, dir) = (cluster.names(), cluster.dir());
     for server in &servers {
         cluster.stop(server).await.unwrap();
     }
     for server in &servers {
-        let copied = Command::new("cp").args(["-R", "js", "copy"]).current_dir(folder.join(server)).status();
+        let copied = Command::new("cp").args(["-R", "js", "copy"]).current_dir(dir.join(server)).status();
         assert!(copied.unwrap().success());
         cluster.boot(server).unwrap();
     }
@@ -103,7 +103,7 @@ async fn after_a_restore_only_the_stream_that_nobody_deleted_is_named() {
     create(&app, "DELETED", 3, 10).await;
     let _watcher = Sidecar::start(&cluster, Path::new(BINARY), "watcher", &cluster.urls(), &[]).unwrap();
     inventory_that(&cluster, |saved| saved.contains("PALLETS") && saved.contains("DELETED")).await;
-    app.ask("$JS.API.STREAM.DELETE.DELETED", String::new(), LONG).await.unwrap();
+    app.request("$JS.API.STREAM.DELETE.DELETED", String::new(), LONG).await.unwrap();
     inventory_that(&cluster, |saved| saved.contains("PALLETS") && !saved.contains("DELETED")).await;
 
     for server in &servers {
@@ -111,7 +111,7 @@ async fn after_a_restore_only_the_stream_that_nobody_deleted_is_named() {
     }
     for server in &servers {
         cluster.wipe(server).unwrap();
-        fs::rename(folder.join(server).join("copy"), folder.join(server).join("js")).unwrap();
+        fs::rename(dir.join(server).join("copy"), dir.join(server).join("js")).unwrap();
         cluster.boot(server).unwrap();
     }
     expect_lost(&cluster, &["PALLETS"]).await;

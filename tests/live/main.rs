@@ -19,7 +19,6 @@ mod faults;
 mod forward;
 mod forward_restart;
 mod grey;
-mod hardship;
 mod harness;
 mod helper;
 mod image;
@@ -33,15 +32,16 @@ mod prometheus;
 mod readme;
 mod recipes;
 mod recording;
+mod resilience;
 mod rotation;
 mod screen;
 mod service;
 mod sidecars;
-mod story;
 mod supercluster;
 mod systemd;
 mod systems;
 mod upgrade;
+mod usability;
 mod versions;
 mod worst_case;
 
@@ -52,11 +52,11 @@ mod cluster;
 #[path = "../support/fixtures/mod.rs"]
 mod fixtures;
 #[allow(dead_code, reason = "the tests of the core use the rest")]
-#[path = "../core/status/looking.rs"]
-mod looking;
-#[allow(dead_code, reason = "the tests of the core use the rest")]
 #[path = "../core/metrics/samples.rs"]
 mod samples;
+#[allow(dead_code, reason = "the tests of the core use the rest")]
+#[path = "../core/status/test_watcher.rs"]
+mod test_watcher;
 #[allow(dead_code, reason = "the simulations use the rest")]
 #[path = "../simulation"]
 mod simulation {

@@ -12,11 +12,11 @@ use self::operator::{OperatorCluster, nsc_steps};
 use crate::cluster::LONG;
 use crate::fixtures::commands::eventually;
 use crate::fixtures::forward::Mock;
-use crate::readme::{commands, goes_on};
+use crate::readme::{commands, is_long_running};
 use crate::support::skipped;
 
 #[tokio::test]
-async fn nsc_steps_grant_all_watcher_permissions_and_export_the_alerts() {
+async fn manual_steps_grant_permissions_and_exports() {
     let Some(mut cluster) = OperatorCluster::start().await else { return };
     cluster.run(&nsc_steps("docs/permissions.md"));
     let application = cluster.client("app.creds").await;
@@ -44,9 +44,9 @@ async fn nsc_steps_grant_all_watcher_permissions_and_export_the_alerts() {
     assert!(!reported.contains("no permission") && reported.contains("23 of 23 granted"), "{reported}");
 
     let listen = format!("metawatch listen --no-context --server {servers} --creds app.creds --heartbeats");
-    let heard = cluster.run(&format!("timeout 8 {listen} || true"));
+    let received = cluster.run(&format!("timeout 8 {listen} || true"));
     let log = cluster.log("watcher");
-    assert!(heard.contains("3 of 3 peers online"), "{heard}\n{log}");
+    assert!(received.contains("3 of 3 peers online"), "{received}\n{log}");
     for word in ["not permitted", "ermission", "cannot communicate with other watchers", "the micro service"]
     {
         assert!(!log.contains(word), "{log}");
@@ -54,12 +54,12 @@ async fn nsc_steps_grant_all_watcher_permissions_and_export_the_alerts() {
 }
 
 #[tokio::test]
-async fn quick_start_with_a_credentials_file_delivers_a_test_alert() {
+async fn quick_start_with_credentials_file() {
     follow_quick_start(&nsc_steps("docs/start.md")).await;
 }
 
 #[tokio::test]
-async fn quick_start_with_the_restricted_user_delivers_a_test_alert() {
+async fn quick_start_with_restricted_user() {
     // Permissions tells readers of the quick start to edit the user that they already have.
     let restrict = nsc_steps("docs/permissions.md").replace("nsc add user", "nsc edit user");
     follow_quick_start(&(nsc_steps("docs/start.md") + &restrict)).await;
@@ -81,7 +81,7 @@ async fn follow_quick_start(create_user: &str) {
             .replace("nats://10.0.0.2:4222", cluster.url("s2"))
             .replace("--listen 7778", &format!("--listen {port}"))
             .replace("127.0.0.1:5001", &webhook);
-        if goes_on(&step) {
+        if is_long_running(&step) {
             cluster.spawn(step.split(' ').nth(1).unwrap(), &step);
             timeout(LONG, heartbeats.next()).await.expect("a heartbeat");
             continue;

@@ -45,7 +45,7 @@ impl Site {
         command.args(format!("{words} {ADMIN} --no-context --server {}", self.servers).split(' '));
         command
             .env_clear()
-            .env("STATE_DIRECTORY", self.cluster.folder())
+            .env("STATE_DIRECTORY", self.cluster.dir())
             .stderr(Stdio::null())
             .kill_on_drop(true);
         command
@@ -68,7 +68,7 @@ impl Site {
 
     /// Returns the last status of the `view --watch` that runs all the time.
     fn running_screen(&self) -> Value {
-        let lines = fs::read_to_string(self.cluster.folder().join("screen")).unwrap();
+        let lines = fs::read_to_string(self.cluster.dir().join("screen")).unwrap();
         lines.lines().rev().map(parsed).find(Value::is_object).unwrap_or_default()
     }
 
@@ -78,8 +78,8 @@ impl Site {
 
     /// Waits until the watcher has exactly these incidents, and all outputs agree. Only `check` and `view` without
     /// `--watch` may have a verdict of their own.
-    async fn expect(&self, checks: &[&str], verdict: &str, of_one_look: &str) {
-        let fits = |status: &Value| {
+    async fn expect(&self, checks: &[&str], verdict: &str, one_shot_verdict: &str) {
+        let is_expected = |status: &Value| {
             let open =
                 status["incidents"].as_array().into_iter().flatten().filter_map(|it| it["check"].as_str());
             status["status"] == verdict && status["system"] == "prod" && open.eq(checks.iter().copied())
@@ -87,7 +87,7 @@ impl Site {
         let client = self.cluster.client_soon("admin").await;
         eventually(async || {
             let statuses = [self.status().await, self.running_screen()];
-            (statuses.iter().all(fits), json!(statuses))
+            (statuses.iter().all(is_expected), json!(statuses))
         })
         .await;
         eventually(async || {
@@ -96,18 +96,18 @@ impl Site {
                 let reply = client.request(subject, "".into()).await.map(|it| it.payload).unwrap_or_default();
                 served.push(parsed(&String::from_utf8_lossy(&reply))["status"].take());
             }
-            let mut looks = vec![verdict_in_metrics(&self.output("check --format prometheus").await)];
+            let mut one_shots = vec![verdict_in_metrics(&self.output("check --format prometheus").await)];
             for words in ["check --format text", "check --format nagios", "view"] {
-                looks.push(json!(self.output(words).await.split(' ').next()));
+                one_shots.push(json!(self.output(words).await.split(' ').next()));
             }
             for words in ["check --format json", "view --format json"] {
-                looks.push(parsed(&self.output(words).await)["status"].take());
+                one_shots.push(parsed(&self.output(words).await)["status"].take());
             }
             let screen = self.first_screen(SCREEN).await;
-            let agree = fits(&screen)
+            let agree = is_expected(&screen)
                 && served.iter().all(|it| it == verdict)
-                && looks.iter().all(|it| it == of_one_look);
-            (agree, json!([served, looks, screen]))
+                && one_shots.iter().all(|it| it == one_shot_verdict);
+            (agree, json!([served, one_shots, screen]))
         })
         .await;
     }
@@ -122,19 +122,19 @@ async fn create(
 ) -> (String, Vec<String>) {
     app.create(&[(name.to_owned(), replicas)], storage).await.unwrap();
     app.fill(&[(name.to_owned(), replicas)], 20).await.unwrap();
-    let info = app.insist(&format!("$JS.API.STREAM.INFO.{name}"), &json!({})).await.unwrap();
+    let info = app.request_with_retry(&format!("$JS.API.STREAM.INFO.{name}"), &json!({})).await.unwrap();
     let leader = info["cluster"]["leader"].as_str().unwrap();
     (leader.to_owned(), cluster.names().into_iter().filter(|server| server != leader).collect())
 }
 
 #[tokio::test]
-async fn all_outputs_agree_and_the_history_outlives_a_new_list_of_servers() {
+async fn all_outputs_agree_on_status() {
     let cluster = Cluster::start(Layout::cluster(3).version(Some("2.15.1"))).await.unwrap();
     let app = Application(cluster.client("app").await.unwrap());
     let (host, others) = create(&cluster, &app, ("LOGS", 1), "memory").await;
     let mut site = Site { servers: cluster.url(&others[0]), cluster, listen: free_address() };
     let mut watcher = site.watcher();
-    let screen = File::create(site.cluster.folder().join("screen")).unwrap();
+    let screen = File::create(site.cluster.dir().join("screen")).unwrap();
     let _screen = site.command(SCREEN).stdout(screen).spawn().unwrap();
     site.expect(&[], "OK", "OK").await;
     eventually(async || {
@@ -167,9 +167,9 @@ async fn all_outputs_agree_and_the_history_outlives_a_new_list_of_servers() {
     let _watcher = site.watcher();
     eventually(async || {
         let (history, status) = (site.output("history").await, site.status().await);
-        let is_whole = history.contains("META_001")
+        let is_complete = history.contains("META_001")
             && history.contains("APP/LOGS: its last sequence fell from at least");
-        (is_whole && status["incidents"][0]["incident"] == open, json!([history, status]))
+        (is_complete && status["incidents"][0]["incident"] == open, json!([history, status]))
     })
     .await;
 }

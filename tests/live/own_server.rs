@@ -19,15 +19,15 @@ use crate::fixtures::three;
 const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
 
 /// Returns the names of all peers that an event is about.
-fn accused(seen: &[Seen]) -> Vec<String> {
+fn alerted_peers(seen: &[Seen]) -> Vec<String> {
     seen.iter().filter_map(|seen| seen.event.peer.as_ref()?.name.clone()).collect()
 }
 
 /// Makes sure that a different server than this one is the leader.
-async fn led_by_another(cluster: &mut Cluster, server: &str) {
+async fn move_leadership_from(cluster: &mut Cluster, server: &str) {
     while cluster.leader().await.unwrap() == server {
         cluster.step_down().await.unwrap();
-        cluster.wait_until_well().await.unwrap();
+        cluster.wait_until_healthy().await.unwrap();
     }
 }
 
@@ -37,15 +37,15 @@ async fn freezes(mut cluster: Cluster, servers: &str) {
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
     watch.expect_status(Status::Ok).await;
     assert_eq!(cluster.server_of("watcher").await.unwrap(), "s1");
-    led_by_another(&mut cluster, "s1").await;
+    move_leadership_from(&mut cluster, "s1").await;
     watch.expect_status(Status::Ok).await;
-    let told_before = watcher.log().lines().count();
+    let lines_before = watcher.log().lines().count();
     cluster.freeze("s1").unwrap();
     watch.expect_peer("s1", State::Firing).await;
     cluster.thaw("s1").unwrap();
     watch.expect_peer("s1", State::Resolved).await;
     watch.expect_status(Status::Ok).await;
-    assert!(accused(watch.seen()).iter().all(|name| name == "s1"), "{}", watch.story());
+    assert!(alerted_peers(watch.seen()).iter().all(|name| name == "s1"), "{}", watch.story());
     let is_home = async {
         while !watcher.log().contains("the first configured server is healthy again") {
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -58,7 +58,7 @@ async fn freezes(mut cluster: Cluster, servers: &str) {
     // and one update of the cause.
     let count = |text: &str| log.lines().filter(|line| line.contains(text)).count();
     assert_eq!((count("; reconnected"), count("s1 is back")), (1, 1), "{log}");
-    let reported = log.lines().count() - told_before;
+    let reported = log.lines().count() - lines_before;
     assert!((4..=6).contains(&reported), "{reported} lines: {log}");
     // All other lines are about the alerts.
     let warnings = log.lines().filter(|line| line.contains(" WARN ") || line.contains(" ERROR "));
@@ -68,14 +68,14 @@ async fn freezes(mut cluster: Cluster, servers: &str) {
 }
 
 #[tokio::test]
-async fn a_frozen_server_is_left_for_another_one_of_the_list_and_accused_as_any_other() {
+async fn freeze_fails_over_to_configured_server() {
     let cluster = three().await;
     let servers = cluster.urls();
     freezes(cluster, &servers).await;
 }
 
 #[tokio::test]
-async fn a_frozen_server_is_left_for_one_that_it_named_itself() {
+async fn freeze_fails_over_to_advertised_server() {
     let mut layout = Layout::cluster(3).version(tested_version().as_deref());
     layout.advertised = true;
     let cluster = Cluster::start(layout).await.unwrap();
@@ -84,7 +84,7 @@ async fn a_frozen_server_is_left_for_one_that_it_named_itself() {
 }
 
 #[tokio::test]
-async fn a_server_that_pauses_for_a_moment_is_not_left() {
+async fn no_failover_on_brief_pause() {
     let mut cluster = three().await;
     let interval = Duration::from_secs(2);
     let mut watch = cluster.watch(Watching { interval, ..Watching::default() }).await.unwrap();
@@ -96,13 +96,13 @@ async fn a_server_that_pauses_for_a_moment_is_not_left() {
         cluster.thaw(&own).unwrap();
         watch.expect_status(Status::Ok).await;
     }
-    cluster.wait_until_well().await.unwrap();
+    cluster.wait_until_healthy().await.unwrap();
     assert_eq!(cluster.server_of("metawatch").await.unwrap(), own);
     assert!(watch.seen().iter().all(|seen| seen.event.state != State::Firing), "{}", watch.story());
 }
 
 #[tokio::test]
-async fn a_server_that_is_about_to_stop_is_left_before_it_does() {
+async fn fails_over_on_lame_duck() {
     let mut cluster = three().await;
     let mut watch = cluster.watch(Watching::default()).await.unwrap();
     watch.expect_status(Status::Ok).await;
@@ -112,14 +112,14 @@ async fn a_server_that_is_about_to_stop_is_left_before_it_does() {
     let moving = async { while cluster.server_of("metawatch").await.unwrap() == own {} };
     tokio::time::timeout(LONG, moving).await.expect("it moves");
     assert!(cluster.runs(&own), "it was left only when it closed the connection");
-    cluster.wait_for_end(&own).await.unwrap();
+    cluster.wait_for_exit(&own).await.unwrap();
     cluster.boot(&own).unwrap();
     watch.expect_peer(&own, State::Resolved).await;
-    assert!(accused(watch.seen()).iter().all(|name| *name == own), "{}", watch.story());
+    assert!(alerted_peers(watch.seen()).iter().all(|name| *name == own), "{}", watch.story());
 }
 
 /// Runs `metawatch COMMAND` with these servers.
-async fn look(command: &str, servers: &str) -> (Output, String) {
+async fn run_one_shot(command: &str, servers: &str) -> (Output, String) {
     let arguments =
         [command, "--user", "admin", "--password", "admin", "--timeout", "12s", "--server", servers];
     let mut command = Command::new(BINARY);
@@ -130,13 +130,13 @@ async fn look(command: &str, servers: &str) -> (Output, String) {
 }
 
 #[tokio::test]
-async fn a_single_look_passes_over_a_server_that_does_not_answer_and_says_so() {
+async fn check_and_view_skip_unresponsive_server() {
     let cluster = three().await;
     // The operating system accepts connections to this port, as for a frozen process.
     let frozen = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let servers = format!("{},{}", frozen.local_addr().unwrap(), cluster.url("s2"));
     for command in ["check", "view"] {
-        let (output, reported) = look(command, &servers).await;
+        let (output, reported) = run_one_shot(command, &servers).await;
         assert_eq!(output.status.code(), Some(0), "{reported}");
         assert!(
             reported.contains("connected to a fallback server") && reported.contains("no response from"),
@@ -147,7 +147,7 @@ async fn a_single_look_passes_over_a_server_that_does_not_answer_and_says_so() {
 
 /// Starts a proxy to a server. After the connection is established, it returns nothing more from the server.
 /// Returns the address of the proxy.
-async fn falling_silent(server: &str) -> String {
+async fn start_stalling_proxy(server: &str) -> String {
     let server = server.trim_start_matches("nats://").to_owned();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -175,11 +175,11 @@ async fn falling_silent(server: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_single_look_goes_on_with_another_server_when_the_first_one_freezes() {
+async fn check_and_view_fail_over_after_connecting() {
     let cluster = three().await;
-    let servers = format!("{},{}", falling_silent(&cluster.url("s1")).await, cluster.url("s2"));
+    let servers = format!("{},{}", start_stalling_proxy(&cluster.url("s1")).await, cluster.url("s2"));
     for command in ["check", "view"] {
-        let (output, reported) = look(command, &servers).await;
+        let (output, reported) = run_one_shot(command, &servers).await;
         assert_eq!(output.status.code(), Some(0), "{reported}");
         assert!(reported.contains("connection timed out") && reported.contains("reconnected"), "{reported}");
     }

@@ -18,21 +18,21 @@ use crate::cluster::LONG;
 use crate::cluster::watch::Watching;
 use crate::fixtures::http::free_address;
 use crate::fixtures::three;
-use crate::looking::{Looking, group};
-use crate::simulation::model::{Answers, World};
+use crate::simulation::model::{ReplyMode, World};
+use crate::test_watcher::{TestWatcher, group};
 
 /// Returns the path of Chromium, if it is installed.
 fn chromium() -> Option<PathBuf> {
     let given = std::env::var_os("CHROMIUM").map(PathBuf::from);
-    let folders = std::env::var_os("PATH").unwrap_or_default();
-    let found = std::env::split_paths(&folders)
-        .flat_map(|folder| ["chromium", "chromium-browser", "google-chrome"].map(|name| folder.join(name)))
+    let dirs = std::env::var_os("PATH").unwrap_or_default();
+    let found = std::env::split_paths(&dirs)
+        .flat_map(|dir| ["chromium", "chromium-browser", "google-chrome"].map(|name| dir.join(name)))
         .find(|path| path.is_file());
     given.or(found)
 }
 
 #[tokio::test]
-async fn whoever_listens_to_the_page_hears_of_an_outage_and_its_end() {
+async fn event_stream_reports_outage_and_recovery() {
     let mut cluster = three().await;
     let listen = free_address();
     let mut watch = cluster.watch(Watching { listen: Some(listen), ..Watching::default() }).await.unwrap();
@@ -42,8 +42,8 @@ async fn whoever_listens_to_the_page_hears_of_an_outage_and_its_end() {
     let follower = cluster.follower("").await.unwrap();
     let offline = format!("{follower} is offline (crashed)");
     cluster.kill(&follower).unwrap();
-    let mut heard = String::new();
-    receive(&mut stream, &mut heard, |status| {
+    let mut received = String::new();
+    receive(&mut stream, &mut received, |status| {
         let incident = &status["incidents"][0];
         status["status"] == "CRITICAL"
             && incident["summary"] == offline.as_str()
@@ -51,7 +51,7 @@ async fn whoever_listens_to_the_page_hears_of_an_outage_and_its_end() {
     })
     .await;
     cluster.boot(&follower).unwrap();
-    receive(&mut stream, &mut heard, |status| {
+    receive(&mut stream, &mut received, |status| {
         status["status"] == "OK"
             && status["incidents"] == json!([])
             && status["recent"][0]["state"] == "resolved"
@@ -61,25 +61,25 @@ async fn whoever_listens_to_the_page_hears_of_an_outage_and_its_end() {
 }
 
 /// Waits for an event that fits.
-async fn receive(stream: &mut TcpStream, heard: &mut String, wanted: impl Fn(&Value) -> bool) {
-    let hearing = async {
+async fn receive(stream: &mut TcpStream, received: &mut String, wanted: impl Fn(&Value) -> bool) {
+    let receiving = async {
         let mut part = vec![0; 65_536];
         loop {
-            while let Some((event, rest)) = heard.split_once("\n\n") {
+            while let Some((event, rest)) = received.split_once("\n\n") {
                 let data = event.lines().find_map(|line| line.strip_prefix("data: "));
                 let status = data.and_then(|data| serde_json::from_str::<Value>(data).ok());
                 let rest = rest.to_owned();
-                *heard = rest;
+                *received = rest;
                 if status.is_some_and(|status| wanted(&status)) {
                     return;
                 }
             }
             let count = stream.read(&mut part).await.unwrap();
             assert!(count > 0, "the stream goes on");
-            heard.push_str(&String::from_utf8_lossy(&part[..count]));
+            received.push_str(&String::from_utf8_lossy(&part[..count]));
         }
     };
-    tokio::time::timeout(LONG, hearing).await.expect("the event in time");
+    tokio::time::timeout(LONG, receiving).await.expect("the event in time");
 }
 
 /// Finds text that is squeezed into a column of a few letters.
@@ -111,32 +111,32 @@ impl Browser {
 
     async fn picture(&mut self, name: &str) {
         for (width, height, kind) in [(1_200, 900, "desktop"), (390, 844, "phone")] {
-            self.helper.tell(json!(["size", width, height])).await;
+            self.helper.send(json!(["size", width, height])).await;
             for colours in ["light", "dark"] {
-                self.helper.tell(json!(["colours", colours])).await;
+                self.helper.send(json!(["colours", colours])).await;
                 let file = self.pictures.join(format!("{name}-{kind}-{colours}.png"));
-                self.helper.tell(json!(["picture", file])).await;
+                self.helper.send(json!(["picture", file])).await;
                 let size = std::fs::metadata(&file).unwrap().len();
                 assert!(size > 5_000, "a picture of {size} bytes");
             }
-            let wide = self.helper.tell(json!(["tell", "document.documentElement.scrollWidth"])).await;
+            let wide = self.helper.send(json!(["tell", "document.documentElement.scrollWidth"])).await;
             assert!(wide.as_i64().unwrap() <= width, "nothing is wider than the screen: {wide}");
-            assert_eq!(self.helper.tell(json!(["tell", SQUEEZED])).await, json!([]), "at {width} pixels");
+            assert_eq!(self.helper.send(json!(["tell", SQUEEZED])).await, json!([]), "at {width} pixels");
         }
     }
 
     async fn wait(&mut self, expression: &str) {
-        self.helper.tell(json!(["wait", expression, 60])).await;
+        self.helper.send(json!(["wait", expression, 60])).await;
     }
 
     async fn text(&mut self) -> String {
-        let text = self.helper.tell(json!(["tell", "document.body.innerText"])).await;
+        let text = self.helper.send(json!(["tell", "document.body.innerText"])).await;
         text.as_str().unwrap().to_owned()
     }
 }
 
 #[tokio::test]
-async fn a_page_that_stays_open_stays_small_and_shows_hostile_names_as_they_are() {
+async fn escapes_names_and_does_not_leak_memory() {
     let Some(mut browser) = Browser::start() else { return };
     let options = HttpOptions { listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), hosts: Vec::new() };
     let server = HttpServer::start(options).unwrap();
@@ -146,49 +146,49 @@ async fn a_page_that_stays_open_stays_small_and_shows_hostile_names_as_they_are(
         "\u{202e}txe\u{1b}[31m",
         "s4",
     ];
-    let well = World { groups: vec![group(&names, "<i>c1</i>", "")], ..World::default() };
-    let mut broken = well.clone();
+    let healthy = World { groups: vec![group(&names, "<i>c1</i>", "")], ..World::default() };
+    let mut broken = healthy.clone();
     let lost = broken.groups[0].server(names[1]).unwrap();
-    (lost.answers, lost.cut) = (Answers::Not, true);
-    let mut looking = Looking::new(Limits::PAGE);
-    looking.watch(&well, 3);
-    server.publish(Some(looking.status()), None);
-    browser.helper.tell(json!(["open", format!("http://{}/", server.address())])).await;
+    (lost.reply_mode, lost.isolated) = (ReplyMode::Silent, true);
+    let mut test_watcher = TestWatcher::new(Limits::PAGE);
+    test_watcher.watch(&healthy, 3);
+    server.publish(Some(test_watcher.status()), None);
+    browser.helper.send(json!(["open", format!("http://{}/", server.address())])).await;
     browser.wait("document.querySelectorAll('tbody tr').length === 4").await;
-    looking.watch(&broken, 12);
-    server.publish(Some(looking.status()), None);
+    test_watcher.watch(&broken, 12);
+    server.publish(Some(test_watcher.status()), None);
     browser.wait("document.title.startsWith('CRITICAL')").await;
     let text = browser.text().await;
     for words in [names[0], "</script><b id=bold> crashed", "\\u{202e}txe\\u{1b}[31m", "<i>c1</i>"] {
         assert!(text.contains(words), "no {words:?} in {text}");
     }
     let made = "document.querySelectorAll('img, #bold, i:not(.dots i)').length";
-    assert_eq!(browser.helper.tell(json!(["tell", made])).await, 0);
+    assert_eq!(browser.helper.send(json!(["tell", made])).await, 0);
     browser.picture("hostile").await;
     let mut sizes = Vec::new();
     for _ in 0..4 {
         for _ in 0..20 {
-            for world in [&well, &broken] {
+            for world in [&healthy, &broken] {
                 for _ in 0..12 {
-                    looking.watch(world, 1);
-                    server.publish(Some(looking.status()), None);
+                    test_watcher.watch(world, 1);
+                    server.publish(Some(test_watcher.status()), None);
                     tokio::time::sleep(Duration::from_millis(8)).await;
                 }
             }
         }
-        let nodes = browser.helper.tell(json!(["tell", "document.querySelectorAll('*').length"])).await;
-        let heap = browser.helper.tell(json!(["heap"])).await;
+        let nodes = browser.helper.send(json!(["tell", "document.querySelectorAll('*').length"])).await;
+        let heap = browser.helper.send(json!(["heap"])).await;
         sizes.push((nodes.as_i64().unwrap(), heap.as_i64().unwrap()));
     }
     let (first, last) = (sizes[0], sizes[3]);
     assert!(last.0 < 1_000 && last.0 <= first.0 + 50, "the document grows: {sizes:?}");
     assert!(last.1 < first.1 + (1 << 20), "the memory grows: {sizes:?}");
-    assert_eq!(browser.helper.tell(json!(["violations"])).await, json!([]));
+    assert_eq!(browser.helper.send(json!(["violations"])).await, json!([]));
     browser.helper.end().await;
 }
 
 #[tokio::test]
-async fn long_names_fit_a_phone() {
+async fn long_names_fit_phone_screen() {
     let Some(mut browser) = Browser::start() else { return };
     let pods = |site: &str| [0, 1, 2].map(|number| format!("nats-{number}.{site}.prod.svc.cluster.local"));
     let addresses = [0, 1, 2].map(|number| format!("10.0.{number}.5"));
@@ -202,9 +202,9 @@ async fn long_names_fit_a_phone() {
         for (names, site) in groups.iter().zip(["hub", "lyon"]) {
             world.groups.push(group(&names.each_ref().map(String::as_str), site, site));
         }
-        let mut looking = Looking::new(Limits::PAGE);
-        looking.watch(&world, 3);
-        let mut status = json!(looking.status());
+        let mut test_watcher = TestWatcher::new(Limits::PAGE);
+        test_watcher.watch(&world, 3);
+        let mut status = json!(test_watcher.status());
         let full = &groups[0][0];
         // The second server is not a peer, so its name cannot be shortened.
         let watchers = [full.as_str(), "gateway-0.nats.production.eu-west-1.example.com"].map(|server| {
@@ -214,7 +214,7 @@ async fn long_names_fit_a_phone() {
         let page = metawatch::status::page::page(None, "test", 0);
         let file = directory.path().join(format!("{short}.html"));
         std::fs::write(&file, page.replace(">null</script>", &format!(">{status}</script>"))).unwrap();
-        browser.helper.tell(json!(["open", format!("file://{}", file.display())])).await;
+        browser.helper.send(json!(["open", format!("file://{}", file.display())])).await;
         let connected_to = "document.querySelector('[data-label=\"Connected to\"]')?.textContent";
         browser.wait(&format!("{connected_to} === '{short}'")).await;
         browser.wait(&format!("document.getElementById('groups').textContent.includes('{full}')")).await;
@@ -224,7 +224,7 @@ async fn long_names_fit_a_phone() {
 }
 
 #[tokio::test]
-async fn a_browser_shows_a_server_that_is_lost_and_comes_back() {
+async fn browser_shows_outage_and_recovery() {
     let Some(mut browser) = Browser::start() else { return };
     let mut cluster = three().await;
     let listen = free_address();
@@ -232,14 +232,14 @@ async fn a_browser_shows_a_server_that_is_lost_and_comes_back() {
     let watching = Watching { listen: Some(listen), servers: cluster.url("s1"), ..Watching::default() };
     let mut watch = cluster.watch(watching).await.unwrap();
     watch.expect_status(Status::Ok).await;
-    browser.helper.tell(json!(["open", format!("http://{listen}/")])).await;
+    browser.helper.send(json!(["open", format!("http://{listen}/")])).await;
     browser
         .wait("document.title.startsWith('OK') && document.querySelectorAll('tbody tr').length === 3")
         .await;
     browser.picture("healthy").await;
     let follower = cluster.follower("s1").await.unwrap();
     // What the user has opened stays open from epoch to epoch.
-    browser.helper.tell(json!(["tell", "document.querySelector('details summary').click()"])).await;
+    browser.helper.send(json!(["tell", "document.querySelector('details summary').click()"])).await;
     cluster.kill(&follower).unwrap();
     browser
         .wait(
@@ -254,7 +254,7 @@ async fn a_browser_shows_a_server_that_is_lost_and_comes_back() {
     // A browser sends `toggle` later, so the next epoch could draw the page anew before it knows what is open.
     let unfold = "document.querySelectorAll('.incident details').forEach(folded => { \
                   folded.open = true; folded.dispatchEvent(new Event('toggle')); })";
-    browser.helper.tell(json!(["tell", unfold])).await;
+    browser.helper.send(json!(["tell", unfold])).await;
     let text = browser.text().await;
     for words in [
         "all its routes closed at once",
@@ -267,14 +267,14 @@ async fn a_browser_shows_a_server_that_is_lost_and_comes_back() {
         assert!(text.contains(words), "no {words:?} in {text}");
     }
     let open =
-        browser.helper.tell(json!(["tell", "document.querySelectorAll('tbody details[open]').length"])).await;
+        browser.helper.send(json!(["tell", "document.querySelectorAll('tbody details[open]').length"])).await;
     assert_eq!(open, 1, "{text}");
     browser.picture("outage").await;
     cluster.boot(&follower).unwrap();
     browser.wait("document.title.startsWith('OK') && document.querySelector('.incident') === null").await;
     assert!(browser.text().await.contains("is back after"));
     // The security policy blocked no script, and no script failed.
-    assert_eq!(browser.helper.tell(json!(["violations"])).await, json!([]));
+    assert_eq!(browser.helper.send(json!(["violations"])).await, json!([]));
     assert!(!browser.text().await.contains("explain all-down"));
     for server in ["s1", "s2", "s3"] {
         cluster.kill(server).unwrap();

@@ -19,8 +19,8 @@ use crate::cluster::LONG;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
 use crate::fixtures::commands::eventually;
-use crate::fixtures::http::ask;
 use crate::fixtures::http::free_address;
+use crate::fixtures::http::send_raw;
 use crate::fixtures::three;
 use crate::samples::Samples;
 
@@ -31,8 +31,8 @@ fn deployed(file: &str) -> PathBuf {
 
 /// Returns the path of a program, or reports that a test is skipped.
 fn program(name: &str) -> Option<PathBuf> {
-    let folders = std::env::var_os("PATH").unwrap_or_default();
-    let found = std::env::split_paths(&folders).map(|folder| folder.join(name)).find(|path| path.is_file());
+    let dirs = std::env::var_os("PATH").unwrap_or_default();
+    let found = std::env::split_paths(&dirs).map(|dir| dir.join(name)).find(|path| path.is_file());
     if found.is_none() {
         crate::support::skipped(&format!("what needs {name} (Debian: prometheus)"));
     }
@@ -45,8 +45,8 @@ pub(crate) async fn get(address: SocketAddr, path: &str, accept: &str) -> (u16, 
         return (0, String::new());
     }
     let request = format!("GET {path} HTTP/1.0\r\nHost: localhost\r\nAccept: {accept}\r\n\r\n");
-    let answer = ask(address, request.as_bytes()).await;
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((&answer, ""));
+    let response = send_raw(address, request.as_bytes()).await;
+    let (head, body) = response.split_once("\r\n\r\n").unwrap_or((&response, ""));
     let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).unwrap_or(0);
     (status, body.to_owned())
 }
@@ -54,11 +54,16 @@ pub(crate) async fn get(address: SocketAddr, path: &str, accept: &str) -> (u16, 
 const OPENMETRICS: &str = "application/openmetrics-text;version=1.0.0";
 
 /// Waits until an answer fits, and returns it.
-async fn until(address: SocketAddr, path: &str, what: &str, fits: impl Fn(u16, &str) -> bool) -> String {
+async fn until(
+    address: SocketAddr,
+    path: &str,
+    what: &str,
+    is_expected: impl Fn(u16, &str) -> bool,
+) -> String {
     let began = Instant::now();
     loop {
         let (status, body) = get(address, path, OPENMETRICS).await;
-        if fits(status, &body) {
+        if is_expected(status, &body) {
             return body;
         }
         assert!(began.elapsed() < LONG, "{path} never says «{what}»: {status} {body}");
@@ -74,7 +79,7 @@ struct Prometheus {
 
 impl Prometheus {
     /// Starts it. It scrapes this address every second, with the shipped rules.
-    fn start(binary: &Path, folder: &Path, scraped: SocketAddr) -> Self {
+    fn start(binary: &Path, dir: &Path, scraped: SocketAddr) -> Self {
         let address = free_address();
         let rules = deployed("metawatch.rules.yml");
         let config = format!(
@@ -83,12 +88,12 @@ impl Prometheus {
              scrape_configs: [ {{ job_name: metawatch, static_configs: [ {{ targets: [ '{scraped}' ] }} ] }} ]\n",
             rules.display()
         );
-        let file = folder.join("prometheus.yml");
+        let file = dir.join("prometheus.yml");
         std::fs::write(&file, config).unwrap();
-        let log = std::fs::File::create(folder.join("prometheus.log")).unwrap();
+        let log = std::fs::File::create(dir.join("prometheus.log")).unwrap();
         let child = Command::new(binary)
             .arg(format!("--config.file={}", file.display()))
-            .arg(format!("--storage.tsdb.path={}", folder.join("prometheus").display()))
+            .arg(format!("--storage.tsdb.path={}", dir.join("prometheus").display()))
             .arg(format!("--web.listen-address={address}"))
             .stdin(Stdio::null())
             .stdout(Stdio::null())
@@ -153,10 +158,10 @@ impl Prometheus {
                     )
                 })
                 .collect();
-            let fits = |(name, words): &(&str, &str)| {
+            let is_expected = |(name, words): &(&str, &str)| {
                 firing.iter().any(|(other, summary)| other == name && summary.contains(words))
             };
-            if firing.len() == wanted.len() && wanted.iter().all(fits) {
+            if firing.len() == wanted.len() && wanted.iter().all(is_expected) {
                 return;
             }
             assert!(began.elapsed() < LONG, "{wanted:?} never fire: {reported}");
@@ -179,19 +184,19 @@ fn filled(query: &str) -> String {
 }
 
 #[tokio::test]
-async fn prometheus_pages_for_a_server_that_was_killed_until_it_is_back() {
+async fn rules_and_dashboard_follow_crash() {
     let Some(binary) = program("prometheus") else { return };
     let mut cluster = three().await;
     let listen = free_address();
     let mut watch = cluster.watch(Watching { listen: Some(listen), ..Watching::default() }).await.unwrap();
     watch.expect_status(Status::Ok).await;
-    let prometheus = Prometheus::start(&binary, &cluster.folder(), listen);
+    let prometheus = Prometheus::start(&binary, &cluster.dir(), listen);
     until(prometheus.address, "/-/ready", "ready", |status, _| status == 200).await;
-    let well = until(listen, "/metrics", "OK", |_, body| body.contains("\nmetawatch_status 0\n")).await;
-    let well = Samples::read(&well);
+    let healthy = until(listen, "/metrics", "OK", |_, body| body.contains("\nmetawatch_status 0\n")).await;
+    let healthy = Samples::read(&healthy);
     // Prometheus has read all series.
     until(prometheus.address, "/api/v1/query?query=scrape_samples_scraped", "all series", |_, body| {
-        body.contains(&format!("\"{}\"", well.len()))
+        body.contains(&format!("\"{}\"", healthy.len()))
     })
     .await;
     prometheus.fires(&[]).await;
@@ -205,7 +210,7 @@ async fn prometheus_pages_for_a_server_that_was_killed_until_it_is_back() {
     let offline = format!("{follower} is offline");
     prometheus.fires(&[("MetawatchPeerOffline", &offline)]).await;
     let bad = until(listen, "/metrics", "CRITICAL", |_, body| body.contains("\nmetawatch_status 2\n")).await;
-    assert_eq!(Samples::read(&bad).series(), well.series(), "an outage makes no series and ends none");
+    assert_eq!(Samples::read(&bad).series(), healthy.series(), "an outage makes no series and ends none");
     let drawn = prometheus.dashboard().await;
     assert!(drawn.len() > 15, "{drawn:?}");
     for (title, values) in drawn {
@@ -230,12 +235,12 @@ async fn prometheus_pages_for_a_server_that_was_killed_until_it_is_back() {
 }
 
 #[tokio::test]
-async fn the_dashboard_shows_no_zero_while_all_servers_are_dead() {
+async fn dashboard_not_green_when_all_servers_down() {
     let Some(binary) = program("prometheus") else { return };
     let mut cluster = three().await;
     let listen = free_address();
     let mut watch = cluster.watch(Watching { listen: Some(listen), ..Watching::default() }).await.unwrap();
-    let prometheus = Prometheus::start(&binary, &cluster.folder(), listen);
+    let prometheus = Prometheus::start(&binary, &cluster.dir(), listen);
     watch.expect_status(Status::Ok).await;
     for name in cluster.names() {
         cluster.kill(&name).unwrap();
@@ -247,7 +252,7 @@ async fn the_dashboard_shows_no_zero_while_all_servers_are_dead() {
 }
 
 #[tokio::test]
-async fn the_rules_and_what_is_scraped_pass_promtool() {
+async fn rules_and_metrics_pass_promtool() {
     let Some(promtool) = program("promtool") else { return };
     let check = |arguments: &[&str], input: &str| {
         let mut command = Command::new(&promtool);
@@ -255,8 +260,8 @@ async fn the_rules_and_what_is_scraped_pass_promtool() {
         let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
         child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
         let done = child.wait_with_output().unwrap();
-        let said = [done.stdout, done.stderr].concat();
-        assert!(done.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&said));
+        let printed = [done.stdout, done.stderr].concat();
+        assert!(done.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&printed));
     };
     check(&["check", "rules", "metawatch.rules.yml"], "");
     check(&["test", "rules", "metawatch.rules.test.yml"], "");
@@ -273,7 +278,7 @@ async fn the_rules_and_what_is_scraped_pass_promtool() {
 }
 
 #[tokio::test]
-async fn probes_follow_the_watcher_and_not_the_servers() {
+async fn health_probes_during_server_outage() {
     let mut cluster = three().await;
     let listen = free_address();
     let mut watch = cluster.watch(Watching { listen: Some(listen), ..Watching::default() }).await.unwrap();
@@ -303,7 +308,7 @@ async fn probes_follow_the_watcher_and_not_the_servers() {
 }
 
 #[tokio::test]
-async fn of_many_watchers_one_speaks_and_those_that_do_not_look_show_no_groups() {
+async fn role_metrics_with_five_watchers() {
     let cluster = three().await;
     let binary = Path::new(env!("CARGO_BIN_EXE_metawatch"));
     let urls = cluster.urls();

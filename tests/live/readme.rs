@@ -1,7 +1,7 @@
 //! Runs every command in the READMEs exactly as written there.
 
-mod first_page;
 mod nats_cli;
+mod quick_start;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -102,8 +102,8 @@ fn commands_in(text: &str) -> Vec<String> {
 }
 
 /// Returns a shell command with these contexts, in which `metawatch` is this binary.
-pub(super) fn shell(folder: &Path, contexts: &[(&str, Value)], command: &str) -> Command {
-    let home = folder.join("nats/context");
+pub(super) fn shell(dir: &Path, contexts: &[(&str, Value)], command: &str) -> Command {
+    let home = dir.join("nats/context");
     fs::create_dir_all(&home).unwrap();
     for (name, context) in contexts {
         fs::write(home.join(format!("{name}.json")), context.to_string()).unwrap();
@@ -114,8 +114,8 @@ pub(super) fn shell(folder: &Path, contexts: &[(&str, Value)], command: &str) ->
     // If the command is a single program, it replaces the shell, so that a signal reaches it.
     let command =
         if command.contains(['|', ';', '&']) { command.to_owned() } else { format!("exec {command}") };
-    shell.args(["-c", &command]).current_dir(folder).env("PATH", path).env("HOME", folder);
-    shell.env("XDG_CONFIG_HOME", folder).env("XDG_STATE_HOME", folder);
+    shell.args(["-c", &command]).current_dir(dir).env("PATH", path).env("HOME", dir);
+    shell.env("XDG_CONFIG_HOME", dir).env("XDG_STATE_HOME", dir);
     // The login of the person who runs this must not matter.
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
@@ -128,47 +128,47 @@ pub(super) fn shell(folder: &Path, contexts: &[(&str, Value)], command: &str) ->
 }
 
 /// Whether a command runs until it is stopped.
-pub(super) fn goes_on(command: &str) -> bool {
+pub(super) fn is_long_running(command: &str) -> bool {
     let long = ["metawatch run", "metawatch listen", "metawatch forward"]
         .iter()
         .any(|long| command.starts_with(long));
     (long || command.contains("--watch")) && !command.contains("--once")
 }
 
-async fn check(cluster: &Cluster, folder: &Path, command: &str) {
+async fn check(cluster: &Cluster, dir: &Path, command: &str) {
     let system = json!({ "url": cluster.urls(), "user": "admin", "password": "admin" });
-    let child = shell(folder, &[("system", system)], command).spawn().unwrap();
-    if goes_on(command) {
+    let child = shell(dir, &[("system", system)], command).spawn().unwrap();
+    if is_long_running(command) {
         // This is long enough for a command to be refused or to miss its server.
         tokio::time::sleep(Duration::from_secs(3)).await;
         Command::new("kill").args(["-INT", &child.id().to_string()]).status().unwrap();
     }
     let output = tokio::task::spawn_blocking(move || child.wait_with_output()).await.unwrap().unwrap();
-    let said =
+    let printed =
         format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success(), "$ {command}\n{said}");
-    assert!(!said.contains("error:"), "$ {command}\n{said}");
+    assert!(output.status.success(), "$ {command}\n{printed}");
+    assert!(!printed.contains("error:"), "$ {command}\n{printed}");
 }
 
 #[test]
-fn commands_are_found_in_blocks_inside_list_items() {
+fn finds_commands_in_indented_blocks() {
     let text = "1. First:\n\n   ```sh\n   one\n   for a in b; do\n     two\n   done\n   three\n   ```\n\n   \
                 Prose.\n\n   ```console\n   $ four\n   output\n   ```\n\n```sh\nfive\n```\n";
     assert_eq!(commands_in(text), ["one", "for a in b; do", "three", "four", "five"]);
 }
 
 #[tokio::test]
-async fn every_command_in_the_readmes_works_as_it_stands_there() {
+async fn documented_commands_succeed() {
     let cluster = three().await;
-    let folder = tempfile::tempdir().unwrap();
-    fs::copy(root().join("tests/data/files/pasted/healthy.txt"), folder.path().join("ticket.txt")).unwrap();
-    let pages = ["docs", "docs/internals"].into_iter().flat_map(|folder| {
-        let pages = fs::read_dir(root().join(folder)).unwrap();
-        pages.map(move |page| format!("{folder}/{}", page.unwrap().file_name().display()))
+    let dir = tempfile::tempdir().unwrap();
+    fs::copy(root().join("tests/data/files/pasted/healthy.txt"), dir.path().join("ticket.txt")).unwrap();
+    let pages = ["docs", "docs/internals"].into_iter().flat_map(|dir| {
+        let pages = fs::read_dir(root().join(dir)).unwrap();
+        pages.map(move |page| format!("{dir}/{}", page.unwrap().file_name().display()))
     });
     // The benchmarks take hours, and the path to a first page has a test of its own. The runbook's commands need a
     // fault to repair, so `tests/recipes` runs them.
-    let apart = ["docs/internals/figures.md", first_page::PAGE, "docs/runbook.md", "docs/procedures.md"];
+    let apart = ["docs/internals/figures.md", quick_start::GUIDE, "docs/runbook.md", "docs/procedures.md"];
     let mut files: Vec<String> =
         pages.filter(|page| page.ends_with(".md") && !apart.contains(&page.as_str())).collect();
     files.sort();
@@ -193,7 +193,7 @@ async fn every_command_in_the_readmes_works_as_it_stands_there() {
             );
             // Waiting up to five minutes for an alert is covered by the tests of `listen`.
             let command = command.replace("--for 5m", "--for 1s --state resolved || test $? = 1");
-            check(&cluster, folder.path(), &command).await;
+            check(&cluster, dir.path(), &command).await;
             ran += 1;
         }
     }

@@ -1,8 +1,8 @@
 //! The shipped configuration files on real servers, without changes.
 
-mod logins;
 mod planned;
 mod rolling_restart;
+mod users;
 
 use std::fs;
 use std::path::Path;
@@ -22,8 +22,8 @@ use crate::fixtures::accounts::{shipped, with_accounts, with_accounts_of, with_a
 
 fn watcher(cluster: &Cluster, user: &str, more: &[&str]) -> Sidecar {
     let binary = Path::new(env!("CARGO_BIN_EXE_metawatch"));
-    let login = ["--user", user, "--password", user];
-    let more: Vec<&str> = login.into_iter().chain(more.iter().copied()).collect();
+    let credentials = ["--user", user, "--password", user];
+    let more: Vec<&str> = credentials.into_iter().chain(more.iter().copied()).collect();
     Sidecar::start(cluster, binary, "alone", &cluster.urls(), &more).unwrap()
 }
 
@@ -32,27 +32,27 @@ fn seen_by(user: &'static str) -> Watching {
 }
 
 /// The words with which a watcher reports a missing permission.
-const REFUSED: [&str; 4] =
+const PERMISSION_ERRORS: [&str; 4] =
     ["not permitted", "ermission", "cannot communicate with other watchers", "the micro service"];
 
 /// Checks that the watcher had all permissions.
 #[track_caller]
-fn check_rights(sidecar: &Sidecar) {
+fn assert_no_permission_errors(sidecar: &Sidecar) {
     let log = sidecar.log();
-    for word in REFUSED {
+    for word in PERMISSION_ERRORS {
         assert!(!log.contains(word), "{log}");
     }
 }
 
 #[tokio::test]
-async fn the_least_user_watches_and_an_application_imports_its_alerts() {
+async fn restricted_user_monitors_and_exports_alerts() {
     let mut cluster = with_accounts("user.conf").await;
     let mut watch = cluster.observe(seen_by("app")).await.unwrap();
     let sidecar = watcher(&cluster, "metawatch", &["--inbox-prefix", "_METAWATCH"]);
     watch.expect_status(Status::Ok).await;
     let admin = cluster.admin().await.unwrap();
-    let answer = admin.request("metawatch.check", "".into()).await.expect("the service answers");
-    assert!(String::from_utf8_lossy(&answer.payload).contains(r#""status":"OK""#), "{answer:?}");
+    let response = admin.request("metawatch.check", "".into()).await.expect("the service answers");
+    assert!(String::from_utf8_lossy(&response.payload).contains(r#""status":"OK""#), "{response:?}");
     let follower = cluster.follower("").await.unwrap();
     cluster.kill(&follower).unwrap();
     let firing = watch.expect_peer(&follower, State::Firing).await;
@@ -61,20 +61,23 @@ async fn the_least_user_watches_and_an_application_imports_its_alerts() {
     let alive = cluster.names().into_iter().find(|name| *name != follower).unwrap();
     let (dead, alive) = (cluster.url(&follower), cluster.url(&alive));
     let as_admin = r#" --user admin --password \"${NATS_PASSWORD:?set it first}\""#;
-    for (user, login) in [("metawatch", ""), ("admin", as_admin)] {
+    for (user, credentials) in [("metawatch", ""), ("admin", as_admin)] {
         let mut check = tokio::process::Command::new(env!("CARGO_BIN_EXE_metawatch"));
         check.args(["check", "--format", "json", "--no-impact", "--user", user, "--password", user]);
         let output = check.args(["--server", &format!("{dead},{alive}")]).env_clear().output().await.unwrap();
-        let said = String::from_utf8_lossy(&output.stdout);
-        assert!(said.contains(&format!("\"nats --server {alive}{login} server ")), "{user}: {said}");
+        let printed = String::from_utf8_lossy(&output.stdout);
+        assert!(
+            printed.contains(&format!("\"nats --server {alive}{credentials} server ")),
+            "{user}: {printed}"
+        );
     }
     cluster.boot(&follower).unwrap();
     watch.expect_peer(&follower, State::Resolved).await;
-    check_rights(&sidecar);
+    assert_no_permission_errors(&sidecar);
 }
 
 #[tokio::test]
-async fn the_least_user_for_alerts_publishes_into_the_streams_that_are_shipped() {
+async fn alert_user_publishes_to_shipped_streams() {
     let accounts = "user.conf";
     let mut cluster = with_accounts(accounts).await;
     let app = cluster.client("app").await.unwrap();
@@ -83,12 +86,12 @@ async fn the_least_user_for_alerts_publishes_into_the_streams_that_are_shipped()
         let subject = format!("$JS.API.STREAM.CREATE.{}", config["name"].as_str().unwrap());
         let created = async {
             loop {
-                let answer = app.request(subject.clone(), config.to_string().into()).await;
-                let answer: Value = answer
+                let response = app.request(subject.clone(), config.to_string().into()).await;
+                let response: Value = response
                     .ok()
-                    .and_then(|answer| serde_json::from_slice(&answer.payload).ok())
+                    .and_then(|response| serde_json::from_slice(&response.payload).ok())
                     .unwrap_or_default();
-                if answer["config"].is_object() {
+                if response["config"].is_object() {
                     break;
                 }
                 // The servers may not be ready yet. Any other refusal is permanent.
@@ -108,19 +111,19 @@ async fn the_least_user_for_alerts_publishes_into_the_streams_that_are_shipped()
     cluster.boot(&follower).unwrap();
     let resolved = watch.expect_peer(&follower, State::Resolved).await;
     watch.expect_heartbeat("nothing waits", |beat| beat.waiting == 0 && beat.status == Status::Ok).await;
-    let answer = app.request("metawatch.check", "".into()).await.expect("the service answers here, too");
-    assert!(String::from_utf8_lossy(&answer.payload).contains(r#""status":"OK""#), "{answer:?}");
-    check_rights(&sidecar);
+    let response = app.request("metawatch.check", "".into()).await.expect("the service answers here, too");
+    assert!(String::from_utf8_lossy(&response.payload).contains(r#""status":"OK""#), "{response:?}");
+    assert_no_permission_errors(&sidecar);
     // The stream keeps one message of the alert, which is its end. The end is published again, under a new id, when
     // the server's replicas have caught up.
     let subject = format!("metawatch.last.META_001.default.{follower}");
     let request = json!({ "last_by_subj": subject }).to_string();
     let read = async {
         loop {
-            let answer = app.request("$JS.API.DIRECT.GET.METAWATCH_LAST", request.clone().into()).await;
-            let event: Value = answer
+            let response = app.request("$JS.API.DIRECT.GET.METAWATCH_LAST", request.clone().into()).await;
+            let event: Value = response
                 .ok()
-                .and_then(|answer| serde_json::from_slice(&answer.payload).ok())
+                .and_then(|response| serde_json::from_slice(&response.payload).ok())
                 .unwrap_or_default();
             let latest = watch.seen().iter().rfind(|seen| seen.event.incident == resolved.event.incident);
             if event["id"] == latest.unwrap().event.id.as_str() {
@@ -137,7 +140,7 @@ async fn the_least_user_for_alerts_publishes_into_the_streams_that_are_shipped()
 }
 
 #[tokio::test]
-async fn in_core_mode_the_least_user_for_alerts_knows_what_has_arrived() {
+async fn alert_user_confirms_core_delivery() {
     let mut cluster = with_accounts("user.conf").await;
     let mut watch = cluster.observe(seen_by("app")).await.unwrap();
     let own = ["--alert-user", "alerts", "--alert-password", "alerts", "--alert-inbox-prefix", "_METAWATCH"];
@@ -148,18 +151,18 @@ async fn in_core_mode_the_least_user_for_alerts_knows_what_has_arrived() {
     cluster.stop(&follower).await.unwrap();
     watch.expect_peer(&follower, State::Firing).await;
     // Delivered events are not stored for the next run.
-    let state = cluster.folder().join("alone.state");
+    let state = cluster.dir().join("alone.state");
     let settled = async {
         while fs::read_to_string(&state).unwrap_or_default().contains("\"waiting\"") {
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
     };
     assert!(tokio::time::timeout(LONG, settled).await.is_ok(), "{}", sidecar.log());
-    check_rights(&sidecar);
+    assert_no_permission_errors(&sidecar);
 }
 
 #[tokio::test]
-async fn the_login_for_subscribers_hears_pages_and_asks_but_cannot_forge() {
+async fn pager_user_cannot_forge_alerts() {
     let page = shipped("../../docs/consumers.md");
     let user = page.split("```").find(|block| block.contains("user: pager")).unwrap();
     let users = format!("users: [{}", user["text".len()..].replace("change-me", "pager"));
@@ -168,8 +171,8 @@ async fn the_login_for_subscribers_hears_pages_and_asks_but_cannot_forge() {
     let mut watch = cluster.observe(seen_by("app")).await.unwrap();
     let _sidecar = watcher(&cluster, "metawatch", &["--inbox-prefix", "_METAWATCH"]);
     watch.expect_status(Status::Ok).await;
-    let login = async_nats::ConnectOptions::with_user_and_password("pager".into(), "pager".into());
-    let pager = login.connect(cluster.url("s1")).await.unwrap();
+    let credentials = async_nats::ConnectOptions::with_user_and_password("pager".into(), "pager".into());
+    let pager = credentials.connect(cluster.url("s1")).await.unwrap();
     let mut subscriptions = Vec::new();
     for subject in ["metawatch.critical.>", "metawatch.alert.>", "metawatch.heartbeat"] {
         subscriptions.push(pager.subscribe(subject).await.unwrap());
@@ -184,7 +187,7 @@ async fn the_login_for_subscribers_hears_pages_and_asks_but_cannot_forge() {
 }
 
 /// Returns the examples in the help and next to the shipped files that publish with a login of their own.
-fn examples_with_a_login() -> Vec<String> {
+fn alert_connection_examples() -> Vec<String> {
     let help = Command::new(env!("CARGO_BIN_EXE_metawatch")).args(["run", "--help"]).output().unwrap();
     let help = String::from_utf8(help.stdout).unwrap();
     let mut found: Vec<String> = help.lines().map(|line| line.trim().to_owned()).collect();
@@ -194,33 +197,33 @@ fn examples_with_a_login() -> Vec<String> {
 }
 
 #[tokio::test]
-async fn every_example_that_publishes_elsewhere_works_with_the_users_that_are_shipped() {
+async fn alert_connection_examples_work() {
     let cluster = with_accounts("user.conf").await;
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let context = |user: &str, password: &str| json!({ "url": cluster.urls(), "user": user, "password": password, "inbox_prefix": "_METAWATCH" });
     let contexts = [
         ("system", context("metawatch", "metawatch")),
         ("alerts", context("alerts", "env://ALERTS_PASSWORD")),
     ];
-    let examples = examples_with_a_login();
+    let examples = alert_connection_examples();
     assert!(examples.len() >= 4, "{examples:?}");
     for command in examples {
         let mut watch = cluster.observe(seen_by("app")).await.unwrap();
-        let mut shell = super::readme::shell(folder.path(), &contexts, &command);
+        let mut shell = super::readme::shell(dir.path(), &contexts, &command);
         let watcher = shell.env("ALERTS_PASSWORD", "alerts").spawn().unwrap();
         watch.expect_status(Status::Ok).await;
         Command::new("kill").args(["-INT", &watcher.id().to_string()]).status().unwrap();
         let output = tokio::task::spawn_blocking(move || watcher.wait_with_output()).await.unwrap().unwrap();
         let log = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "$ {command}\n{log}");
-        for word in REFUSED {
+        for word in PERMISSION_ERRORS {
             assert!(!log.contains(word), "$ {command}\n{log}");
         }
     }
 }
 
 #[tokio::test]
-async fn a_monitor_outside_the_system_account_watches_through_an_export() {
+async fn monitors_through_service_export() {
     let mut cluster = with_accounts("service-export.conf").await;
     let mut watch = cluster.observe(seen_by("monitor")).await.unwrap();
     let _sidecar = watcher(&cluster, "monitor", &[]);
@@ -234,7 +237,7 @@ async fn a_monitor_outside_the_system_account_watches_through_an_export() {
 }
 
 #[tokio::test]
-async fn the_export_is_enough_for_the_gate_on_servers_whose_voters_must_be_counted() {
+async fn ok_to_stop_works_through_service_export() {
     let application = "accounts {\n  APP { jetstream: enabled, users: [ { user: app, password: app } ] }";
     let accounts = shipped("service-export.conf").replace("accounts {", application);
     let cluster = with_accounts_on(&accounts, Some("2.12.8")).await;
@@ -244,6 +247,6 @@ async fn the_export_is_enough_for_the_gate_on_servers_whose_voters_must_be_count
     let output =
         gate.args(["--user", "monitor", "--password", "monitor"]).env_clear().output().await.unwrap();
     assert!(output.status.success(), "{output:?}");
-    let answer: Value = serde_json::from_slice(&output.stdout).unwrap();
-    assert_ne!(answer["voters_unchecked"], true, "{answer:#}");
+    let response: Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_ne!(response["voters_unchecked"], true, "{response:#}");
 }

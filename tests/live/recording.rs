@@ -29,7 +29,7 @@ async fn written(file: &Path, words: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_recording_goes_to_stdout_or_stays_within_its_limit() {
+async fn records_to_stdout_and_rotates_by_size() {
     let cluster = three().await;
     let mut command = tokio::process::Command::new(BINARY);
     command
@@ -41,7 +41,7 @@ async fn a_recording_goes_to_stdout_or_stays_within_its_limit() {
     assert!(run(&["replay", "-"], &line).err.contains("1 poll, 0 unreadable lines"), "{line}");
     child.kill().await.unwrap();
 
-    let (file, older) = (cluster.folder().join("epochs"), cluster.folder().join("epochs.1"));
+    let (file, older) = (cluster.dir().join("epochs"), cluster.dir().join("epochs.1"));
     let flags = ["--record", file.to_str().unwrap(), "--record-max-size", "60kB", "--interval", "100ms"];
     let _watcher = Sidecar::start(&cluster, BINARY.as_ref(), "w", &cluster.urls(), &flags).unwrap();
     for _ in 0..2 {
@@ -53,10 +53,10 @@ async fn a_recording_goes_to_stdout_or_stays_within_its_limit() {
 }
 
 #[tokio::test]
-async fn a_recording_is_reopened_on_sighup_and_replays_with_the_diagnosis() {
+async fn reopens_on_sighup_and_replays_diagnosis() {
     let mut cluster = three().await;
     let (leader, follower) = (cluster.leader().await.unwrap(), cluster.follower("").await.unwrap());
-    let (file, moved) = (cluster.folder().join("epochs"), cluster.folder().join("moved"));
+    let (file, moved) = (cluster.dir().join("epochs"), cluster.dir().join("moved"));
     let flags = ["--record", file.to_str().unwrap()];
     let watcher = Sidecar::start(&cluster, BINARY.as_ref(), "w", &cluster.url(&leader), &flags).unwrap();
     written(&file, "\"epoch\":3,").await;
@@ -71,7 +71,7 @@ async fn a_recording_is_reopened_on_sighup_and_replays_with_the_diagnosis() {
     let numbers: Vec<u64> = text.lines().map(number).collect();
     assert!(numbers.windows(2).all(|pair| pair[1] == pair[0] + 1), "{numbers:?}");
     for arguments in [&["replay", "-"][..], &["check", "--format", "text", "--from", "-"]] {
-        let said = run(arguments, &text);
-        assert!(said.out.contains("JetStream is not enabled in its configuration"), "{said:?}");
+        let printed = run(arguments, &text);
+        assert!(printed.out.contains("JetStream is not enabled in its configuration"), "{printed:?}");
     }
 }

@@ -74,7 +74,7 @@ async fn renew(server: &mut Server, config: &str) {
 }
 
 #[tokio::test]
-async fn a_token_a_password_and_a_seed_in_files_are_renewed_under_a_running_watcher() {
+async fn token_password_and_nkey_rotation() {
     let seeds = [(); 2].map(|()| KeyPair::new_user());
     let token = |secret: &str| format!("authorization {{ token: \"{secret}\" }}");
     let user = |secret: &str| format!("authorization {{ user: u, password: \"{secret}\" }}");
@@ -106,7 +106,7 @@ async fn a_token_a_password_and_a_seed_in_files_are_renewed_under_a_running_watc
 }
 
 #[tokio::test]
-async fn a_jwt_that_expires_is_renewed_in_the_credentials_file_or_apart_from_its_seed() {
+async fn expired_jwt_replaced_without_restart() {
     let operator = Operator::new();
     let seed = operator.seed();
     for apart in [false, true] {
@@ -141,7 +141,7 @@ async fn a_jwt_that_expires_is_renewed_in_the_credentials_file_or_apart_from_its
 }
 
 #[tokio::test]
-async fn the_authority_and_the_client_certificate_are_renewed_under_a_running_watcher() {
+async fn ca_and_client_certificate_rotation() {
     let mut server = Server::new();
     let tls = |certificates: &Certificates| {
         format!("tls {{ {}, ca_file: {:?}, verify: true }}", certificates.server, certificates.ca)

@@ -37,7 +37,7 @@ impl Terminal {
 
     /// Returns its current content.
     async fn text(&mut self) -> String {
-        let written = self.helper.tell(json!(["screen"])).await;
+        let written = self.helper.send(json!(["screen"])).await;
         let written = base64::engine::general_purpose::STANDARD.decode(written.as_str().unwrap()).unwrap();
         self.screen.process(&written);
         self.written.extend(written);
@@ -58,18 +58,18 @@ impl Terminal {
     }
 
     async fn type_in(&mut self, text: &str) {
-        self.helper.tell(json!(["type", text])).await;
+        self.helper.send(json!(["type", text])).await;
     }
 
     async fn resize(&mut self, columns: u16, rows: u16) {
         self.text().await;
         self.screen.screen_mut().set_size(rows, columns);
-        self.helper.tell(json!(["size", columns, rows])).await;
+        self.helper.send(json!(["size", columns, rows])).await;
     }
 
     /// Checks that the program has ended and restored the terminal.
-    async fn expect_given_back(&mut self, code: i64) {
-        let ended = self.helper.tell(json!(["end", 10])).await;
+    async fn expect_restored(&mut self, code: i64) {
+        let ended = self.helper.send(json!(["end", 10])).await;
         let until = Instant::now() + LONG;
         // Its last output may still be on the way.
         while !self.written.ends_with(b"\x1b[?1049l") && Instant::now() < until {
@@ -78,7 +78,7 @@ impl Terminal {
         }
         assert_eq!(ended, code, "{}", self.text().await);
         assert_eq!(
-            self.helper.tell(json!(["modes"])).await,
+            self.helper.send(json!(["modes"])).await,
             json!([true, true]),
             "it echoes and edits lines again"
         );
@@ -108,7 +108,7 @@ fn erasures_of_the_last_column(written: &[u8], columns: u16, rows: u16) -> usize
 }
 
 #[tokio::test]
-async fn the_screen_follows_an_outage_and_the_keys() {
+async fn shows_outage_and_handles_keys() {
     let mut cluster = three().await;
     let mut terminal = Terminal::start(&cluster, 80, 24);
     let text = terminal.expect(&["OK  3 of 3 peers online", "meta group default, leader", "q quit"]).await;
@@ -142,19 +142,19 @@ async fn the_screen_follows_an_outage_and_the_keys() {
     terminal.type_in("p").await;
     let paused = terminal.expect(&["PAUSED"]).await;
     cluster.boot(&follower).unwrap();
-    cluster.wait_until_well().await.unwrap();
+    cluster.wait_until_healthy().await.unwrap();
     tokio::time::sleep(Duration::from_secs(2)).await;
     let still = terminal.text().await;
     assert!(still.contains(&offline), "{paused}\n{still}");
     terminal.type_in(" ").await;
     terminal.expect(&["OK  3 of 3 peers online", "is back after", "can tolerate 1 failure"]).await;
     terminal.type_in("q").await;
-    terminal.expect_given_back(0).await;
+    terminal.expect_restored(0).await;
     terminal.helper.end().await;
 }
 
 #[tokio::test]
-async fn a_terminal_may_change_its_size_be_too_small_and_go_away() {
+async fn terminal_resize_and_hangup() {
     let cluster = three().await;
     let mut terminal = Terminal::start(&cluster, 80, 24);
     terminal.expect(&["meta group default", "q quit"]).await;
@@ -178,15 +178,15 @@ async fn a_terminal_may_change_its_size_be_too_small_and_go_away() {
     let drawn = &terminal.written[before..];
     assert!(drawn.len() < 6_000, "{} bytes in 3 s", drawn.len());
     assert!(!drawn.windows(4).any(|bytes| bytes == b"\x1b[2J"), "the screen is never cleared in between");
-    terminal.helper.tell(json!(["hangup"])).await;
-    let ended = terminal.helper.tell(json!(["end", 10])).await;
+    terminal.helper.send(json!(["hangup"])).await;
+    let ended = terminal.helper.send(json!(["end", 10])).await;
     // Nothing reads the exit code any more. It only must not be a signal or a panic.
     assert!(matches!(ended.as_i64(), Some(0 | 1)), "without a terminal it ends: {ended}");
     terminal.helper.end().await;
 }
 
 #[tokio::test]
-async fn the_terminal_is_given_back_on_signals_and_keys() {
+async fn terminal_restored_on_exit() {
     let cluster = three().await;
     for (what, with) in [
         ("type", "\u{3}"),
@@ -198,36 +198,36 @@ async fn the_terminal_is_given_back_on_signals_and_keys() {
     ] {
         let mut terminal = Terminal::start(&cluster, 80, 24);
         terminal.expect(&["q quit"]).await;
-        terminal.helper.tell(json!([what, with])).await;
-        terminal.expect_given_back(0).await;
+        terminal.helper.send(json!([what, with])).await;
+        terminal.expect_restored(0).await;
         terminal.helper.end().await;
     }
 }
 
 #[tokio::test]
-async fn a_terminal_that_takes_nothing_does_not_keep_it_from_ending() {
+async fn exits_while_terminal_is_blocked() {
     let cluster = three().await;
     let mut terminal = Terminal::start(&cluster, 200, 60);
     terminal.expect(&["q quit"]).await;
-    terminal.helper.tell(json!(["stall"])).await;
+    terminal.helper.send(json!(["stall"])).await;
     // Each new size is drawn again, until the terminal is full.
     for columns in 0..60 {
-        terminal.helper.tell(json!(["size", 100 + columns, 60])).await;
+        terminal.helper.send(json!(["size", 100 + columns, 60])).await;
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    terminal.helper.tell(json!(["signal", "TERM"])).await;
-    assert_eq!(terminal.helper.tell(json!(["end", 20])).await, 0);
+    terminal.helper.send(json!(["signal", "TERM"])).await;
+    assert_eq!(terminal.helper.send(json!(["end", 20])).await, 0);
     terminal.helper.end().await;
 }
 
 #[tokio::test]
-async fn check_is_read_by_people_on_a_terminal_and_by_programs_elsewhere() {
+async fn check_format_depends_on_tty() {
     let recording = crate::support::path("recordings/R_crash-2.14.6.ndjson.gz");
     let recording = recording.to_string_lossy();
     let mut helper =
         Helper::start("../live/terminal.py", &["80", "24", BINARY, "check", "--from", &recording], &[]);
-    helper.tell(json!(["end", 30])).await;
-    let written = helper.tell(json!(["screen"])).await;
+    helper.send(json!(["end", 30])).await;
+    let written = helper.send(json!(["screen"])).await;
     let written = base64::engine::general_purpose::STANDARD.decode(written.as_str().unwrap()).unwrap();
     let text = String::from_utf8_lossy(&written).into_owned();
     assert!(text.contains("servers responded") && !text.contains("| peers="), "the text form: {text}");
@@ -238,7 +238,7 @@ async fn check_is_read_by_people_on_a_terminal_and_by_programs_elsewhere() {
 }
 
 #[tokio::test]
-async fn it_tells_lines_where_there_is_no_terminal() {
+async fn plain_output_without_tty() {
     let mut cluster = three().await;
     let mut command = tokio::process::Command::new(BINARY);
     command.args(["view", "--watch", "--interval", "500ms", "--user", "admin", "--password", "admin"]);
@@ -290,7 +290,7 @@ async fn first_document(cluster: &Cluster, more: &[&str]) -> Result<Value, Strin
     if let Some(line) = lines.next_line().await.unwrap() {
         return Ok(serde_json::from_str(&line).unwrap());
     }
-    let mut said = String::new();
-    child.stderr.take().unwrap().read_to_string(&mut said).await.unwrap();
-    Err(said)
+    let mut printed = String::new();
+    child.stderr.take().unwrap().read_to_string(&mut printed).await.unwrap();
+    Err(printed)
 }

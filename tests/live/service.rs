@@ -16,47 +16,47 @@ use crate::cluster::watch::Watching;
 use crate::cluster::{Cluster, LONG, Layout, User, tested_version};
 use crate::fixtures::three;
 
-async fn ask(client: &Client, topic: &str, body: Vec<u8>) -> (Option<String>, Value) {
+async fn call_endpoint(client: &Client, topic: &str, body: Vec<u8>) -> (Option<String>, Value) {
     let asked = client.request(format!("metawatch.{topic}"), body.into());
-    let answer = tokio::time::timeout(LONG, asked).await.unwrap().unwrap();
-    let headers = answer.headers.unwrap_or_default();
+    let response = tokio::time::timeout(LONG, asked).await.unwrap().unwrap();
+    let headers = response.headers.unwrap_or_default();
     let code = headers.get("Nats-Service-Error-Code").map(ToString::to_string);
-    (code, serde_json::from_slice(&answer.payload).unwrap_or_default())
+    (code, serde_json::from_slice(&response.payload).unwrap_or_default())
 }
 
 #[tokio::test]
-async fn anyone_can_ask_for_the_view_the_alerts_and_a_verdict() {
+async fn view_alerts_and_check_endpoints() {
     let mut cluster = three().await;
     let mut watch = cluster.watch(Watching::default()).await.unwrap();
     watch.expect_status(Status::Ok).await;
     let client = cluster.admin().await.unwrap();
-    let (code, verdict) = ask(&client, "check", Vec::new()).await;
+    let (code, verdict) = call_endpoint(&client, "check", Vec::new()).await;
     assert_eq!((code, verdict["status"].as_str(), verdict["code"].as_u64()), (None, Some("OK"), Some(0)));
-    let (code, view) = ask(&client, "view", b"{}".to_vec()).await;
+    let (code, view) = call_endpoint(&client, "view", b"{}".to_vec()).await;
     assert_eq!((code, view["groups"][0]["peers"].as_array().map(Vec::len)), (None, Some(3)), "{view:#}");
     let follower = cluster.follower("").await.unwrap();
     cluster.stop(&follower).await.unwrap();
     let firing = watch.expect_peer(&follower, State::Firing).await;
     let client = cluster.admin().await.unwrap();
-    let (_, alerts) = ask(&client, "alerts", Vec::new()).await;
+    let (_, alerts) = call_endpoint(&client, "alerts", Vec::new()).await;
     assert_eq!(alerts["status"], "alerting");
     assert_eq!(alerts["alerts"][0]["incident"], firing.event.incident.as_str(), "{alerts:#}");
     assert_eq!(alerts["alerts"][0]["name"], follower.as_str());
-    let (_, verdict) = ask(&client, "check", Vec::new()).await;
+    let (_, verdict) = call_endpoint(&client, "check", Vec::new()).await;
     assert_eq!((verdict["status"].as_str(), verdict["code"].as_u64()), (Some("CRITICAL"), Some(2)));
 }
 
 #[tokio::test]
-async fn requests_that_make_no_sense_are_refused_and_a_flood_is_one_epoch_in_a_while() {
+async fn rejects_bad_requests_and_limits_floods() {
     let cluster = three().await;
     let mut watch = cluster.watch(Watching::default()).await.unwrap();
     watch.expect_status(Status::Ok).await;
     let client = cluster.admin().await.unwrap();
     for nonsense in [vec![b'x'; 100_000], b"}{".to_vec(), b"[]".to_vec(), vec![0xff]] {
-        let (code, _) = ask(&client, "view", nonsense).await;
+        let (code, _) = call_endpoint(&client, "view", nonsense).await;
         assert_eq!(code.as_deref(), Some("400"));
     }
-    assert_eq!(ask(&client, "view", b" {} ".to_vec()).await.0, None);
+    assert_eq!(call_endpoint(&client, "view", b" {} ".to_vec()).await.0, None);
     // Without a reply subject, or with one that belongs to something else, nothing may be answered.
     let mut own = client.subscribe("metawatch.alert.>").await.unwrap();
     client.publish("metawatch.view", "".into()).await.unwrap();
@@ -66,10 +66,10 @@ async fn requests_that_make_no_sense_are_refused_and_a_flood_is_one_epoch_in_a_w
     }
     let before = watch.expect_heartbeat("refused requests", |beat| beat.refused >= 8).await;
     assert_eq!(before.lost.get("requests"), None, "a mistyped request is no loss");
-    let asking: Vec<_> = (0..200).map(|_| ask(&client, "check", Vec::new())).collect();
-    let answers = futures_util::future::join_all(asking).await;
-    let answered = answers.iter().filter(|(code, _)| code.is_none()).count();
-    let busy = answers.iter().filter(|(code, _)| code.as_deref() == Some("429")).count();
+    let polling: Vec<_> = (0..200).map(|_| call_endpoint(&client, "check", Vec::new())).collect();
+    let responses = futures_util::future::join_all(polling).await;
+    let answered = responses.iter().filter(|(code, _)| code.is_none()).count();
+    let busy = responses.iter().filter(|(code, _)| code.as_deref() == Some("429")).count();
     assert!(answered > 0 && answered + busy == 200, "{answered} answered, {busy} sent away");
     let after = watch.expect_status(Status::Ok).await;
     let number = |beat: &metawatch::event::Heartbeat| {
@@ -81,19 +81,19 @@ async fn requests_that_make_no_sense_are_refused_and_a_flood_is_one_epoch_in_a_w
 }
 
 /// Returns all answers that arrive within a while, collected as a client does.
-async fn ask_all(client: &Client, subject: &str) -> Vec<Value> {
+async fn request_all(client: &Client, subject: &str) -> Vec<Value> {
     let inbox = client.new_inbox();
-    let mut answers = client.subscribe(inbox.clone()).await.unwrap();
+    let mut responses = client.subscribe(inbox.clone()).await.unwrap();
     client.publish_with_reply(subject.to_owned(), inbox, "".into()).await.unwrap();
     let mut all = Vec::new();
-    while let Ok(Some(answer)) = tokio::time::timeout(Duration::from_secs(1), answers.next()).await {
-        all.push(serde_json::from_slice(&answer.payload).unwrap_or_default());
+    while let Ok(Some(response)) = tokio::time::timeout(Duration::from_secs(1), responses.next()).await {
+        all.push(serde_json::from_slice(&response.payload).unwrap_or_default());
     }
     all
 }
 
 #[tokio::test]
-async fn every_watcher_is_found_as_a_service_and_one_of_them_answers() {
+async fn service_discovery_with_two_watchers() {
     let cluster = three().await;
     let mut watch = cluster.watch(Watching::default()).await.unwrap();
     let binary = std::path::Path::new(env!("CARGO_BIN_EXE_metawatch"));
@@ -101,13 +101,13 @@ async fn every_watcher_is_found_as_a_service_and_one_of_them_answers() {
     watch.expect_heartbeat("two watchers", |beat| beat.watchers == 2).await;
     let client = cluster.admin().await.unwrap();
     for subject in ["$SRV.PING", "$SRV.PING.metawatch"] {
-        let found = ask_all(&client, subject).await;
+        let found = request_all(&client, subject).await;
         let names: std::collections::BTreeSet<&str> =
             found.iter().filter_map(|found| found["metadata"]["name"].as_str()).collect();
         assert_eq!(names, ["metawatch", "other"].into(), "{subject}: {found:#?}");
     }
-    assert_eq!(ask_all(&client, "metawatch.check").await.len(), 1, "one of them answers");
-    let info = &ask_all(&client, "$SRV.INFO.metawatch").await[0];
+    assert_eq!(request_all(&client, "metawatch.check").await.len(), 1, "one of them answers");
+    let info = &request_all(&client, "$SRV.INFO.metawatch").await[0];
     let subjects: Vec<_> = info["endpoints"].as_array().unwrap().iter().map(|one| &one["subject"]).collect();
     assert_eq!(
         subjects,
@@ -121,11 +121,11 @@ async fn every_watcher_is_found_as_a_service_and_one_of_them_answers() {
         ],
         "{info:#}"
     );
-    let stats = ask_all(&client, "$SRV.STATS.metawatch").await;
+    let stats = request_all(&client, "$SRV.STATS.metawatch").await;
     let checks: u64 = stats.iter().filter_map(|one| one["endpoints"][2]["num_requests"].as_u64()).sum();
     assert_eq!(checks, 1, "{stats:#?}");
     let own = format!("$SRV.PING.metawatch.{}", info["id"].as_str().unwrap());
-    assert_eq!(ask_all(&client, &own).await.len(), 1);
+    assert_eq!(request_all(&client, &own).await.len(), 1);
     // Requests cannot redirect its answers to other subjects, and an answer that cannot be sent does not stop
     // the service.
     let mut strange = client.subscribe("metawatch.alert.>").await.unwrap();
@@ -138,14 +138,14 @@ async fn every_watcher_is_found_as_a_service_and_one_of_them_answers() {
         client.publish_with_reply("metawatch.alerts", reply, "".into()).await.ok();
     }
     client.publish("$SRV.PING", "".into()).await.unwrap();
-    assert_eq!(ask_all(&client, "$SRV.PING").await.len(), 2);
-    let heard = tokio::time::timeout(Duration::from_millis(500), strange.next()).await;
-    assert!(heard.is_err(), "an answer went to an alert subject: {heard:?}");
+    assert_eq!(request_all(&client, "$SRV.PING").await.len(), 2);
+    let received = tokio::time::timeout(Duration::from_millis(500), strange.next()).await;
+    assert!(received.is_err(), "an answer went to an alert subject: {received:?}");
     watch.expect_heartbeat("refused requests", |beat| beat.refused >= 6).await;
 }
 
 #[tokio::test]
-async fn the_nats_cli_finds_the_service() {
+async fn nats_cli_finds_service() {
     let cluster = three().await;
     let mut watch = cluster.watch(Watching::default()).await.unwrap();
     watch.expect_status(Status::Ok).await;
@@ -156,20 +156,20 @@ async fn the_nats_cli_finds_the_service() {
         (&["service", "stats", "metawatch"], "metawatch"),
         (&["req", "metawatch.alerts", ""], r#""alerts":[]"#),
     ] {
-        let login = ["--server", &url, "--user", "admin", "--password", "admin"];
+        let credentials = ["--server", &url, "--user", "admin", "--password", "admin"];
         let mut nats = tokio::process::Command::new("nats");
-        let done = nats.args(login).args(words).kill_on_drop(true).output().await;
+        let done = nats.args(credentials).args(words).kill_on_drop(true).output().await;
         let Ok(done) = done else {
             crate::support::skipped("the nats CLI is not on the PATH");
             return;
         };
-        let said = String::from_utf8_lossy(&done.stdout);
-        assert!(done.status.success() && said.contains(expected), "{words:?}: {done:?}");
+        let printed = String::from_utf8_lossy(&done.stdout);
+        assert!(done.status.success() && printed.contains(expected), "{words:?}: {done:?}");
     }
 }
 
 #[tokio::test]
-async fn without_the_right_to_offer_the_service_the_watching_goes_on() {
+async fn keeps_monitoring_without_service_permission() {
     let user = User {
         account: "SYS",
         name: "least",
@@ -189,7 +189,7 @@ async fn without_the_right_to_offer_the_service_the_watching_goes_on() {
     let sidecar = Sidecar::start(&cluster, binary, "least", &cluster.urls(), &least).unwrap();
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
     watch.expect_status(Status::Ok).await;
-    let said = |word: &str| sidecar.log().lines().filter(|line| line.contains(word)).count();
-    assert_eq!(said("some endpoints of the micro service are unavailable"), 1, "{}", sidecar.log());
-    assert_eq!(said("allow_responses"), 1, "with a hint: {}", sidecar.log());
+    let printed = |word: &str| sidecar.log().lines().filter(|line| line.contains(word)).count();
+    assert_eq!(printed("some endpoints of the micro service are unavailable"), 1, "{}", sidecar.log());
+    assert_eq!(printed("allow_responses"), 1, "with a hint: {}", sidecar.log());
 }

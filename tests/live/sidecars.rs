@@ -11,7 +11,7 @@ use metawatch::event::heartbeat::Status;
 use crate::cluster::Cluster;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::{Seen, Watch, Watching};
-use crate::fixtures::sidecars::{beside_each, check_told_once, speaker};
+use crate::fixtures::sidecars::{assert_published_once, beside_each, speaker};
 use crate::fixtures::three;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
@@ -29,7 +29,7 @@ async fn expect_new(watch: &mut Watch, known: &[Seen], state: State) {
 }
 
 #[tokio::test]
-async fn a_speaker_that_was_frozen_finds_another_one_speaking_and_says_nothing_twice() {
+async fn thawed_watcher_publishes_no_duplicates() {
     let mut cluster = three().await;
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
     let sidecars = beside_each(&cluster);
@@ -45,11 +45,11 @@ async fn a_speaker_that_was_frozen_finds_another_one_speaking_and_says_nothing_t
     watch.expect_peer(&follower, State::Resolved).await;
     tokio::time::sleep(Duration::from_secs(3)).await;
     let seen = watch.stop().await;
-    check_told_once(&seen, &[(&follower, State::Firing), (&follower, State::Resolved)]);
+    assert_published_once(&seen, &[(&follower, State::Firing), (&follower, State::Resolved)]);
 }
 
 #[tokio::test]
-async fn the_speaker_loses_its_server_and_the_loss_is_told_once() {
+async fn crash_of_active_watchers_server_fires_once() {
     let mut cluster = three().await;
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
     let _sidecars = beside_each(&cluster);
@@ -61,11 +61,11 @@ async fn the_speaker_loses_its_server_and_the_loss_is_told_once() {
     watch.expect_peer(&server, State::Resolved).await;
     speaker(&mut watch, 3).await;
     let seen = watch.stop().await;
-    check_told_once(&seen, &[(&server, State::Firing), (&server, State::Resolved)]);
+    assert_published_once(&seen, &[(&server, State::Firing), (&server, State::Resolved)]);
 }
 
 #[tokio::test]
-async fn a_speaker_that_is_stopped_hands_over_at_once() {
+async fn active_watcher_hands_over_on_sigterm() {
     let cluster = three().await;
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
     let mut sidecars = beside_each(&cluster);
@@ -84,7 +84,7 @@ fn kill(sidecars: &mut BTreeMap<String, Sidecar>, name: &str) {
 }
 
 #[tokio::test]
-async fn of_eight_watchers_one_speaks_and_when_it_and_its_standbys_are_killed_at_once_another_one_goes_on() {
+async fn reserve_takes_over_when_standbys_also_die() {
     let mut cluster = three().await;
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
     let names = cluster.names();
@@ -118,11 +118,11 @@ async fn of_eight_watchers_one_speaks_and_when_it_and_its_standbys_are_killed_at
     let resolved = watch.expect_peer(&follower, State::Resolved).await;
     assert_eq!(resolved.event.incident, firing.event.incident);
     let seen = watch.stop().await;
-    check_told_once(&seen, &[(&follower, State::Firing), (&follower, State::Resolved)]);
+    assert_published_once(&seen, &[(&follower, State::Firing), (&follower, State::Resolved)]);
 }
 
 #[tokio::test]
-async fn what_recovers_while_no_watcher_runs_is_resolved_by_the_next_run_under_the_same_incident() {
+async fn restarted_watcher_resolves_open_incident() {
     let mut cluster = three().await;
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
     let mut sidecar = alone(&cluster);
@@ -132,16 +132,16 @@ async fn what_recovers_while_no_watcher_runs_is_resolved_by_the_next_run_under_t
     let firing = watch.expect_peer(&follower, State::Firing).await;
     sidecar.kill().unwrap();
     cluster.boot(&follower).unwrap();
-    cluster.wait_until_well().await.unwrap();
-    sidecar.again().unwrap();
+    cluster.wait_until_healthy().await.unwrap();
+    sidecar.restart().unwrap();
     let resolved = watch.expect_peer(&follower, State::Resolved).await;
     assert_eq!(resolved.event.incident, firing.event.incident);
     let seen = watch.stop().await;
-    check_told_once(&seen, &[(&follower, State::Firing), (&follower, State::Resolved)]);
+    assert_published_once(&seen, &[(&follower, State::Firing), (&follower, State::Resolved)]);
 }
 
 #[tokio::test]
-async fn a_watcher_killed_many_times_around_an_alert_tells_it_once() {
+async fn repeated_watcher_crashes_publish_once() {
     let mut cluster = three().await;
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
     let mut sidecar = alone(&cluster);
@@ -154,24 +154,24 @@ async fn a_watcher_killed_many_times_around_an_alert_tells_it_once() {
         // These times range from before the alert to after it. The first epoch of a run comes about two
         // seconds after its start.
         tokio::time::sleep(Duration::from_millis(round * 7)).await;
-        sidecar.again().unwrap();
+        sidecar.restart().unwrap();
         tokio::time::sleep(Duration::from_millis(1_700 + round * 60)).await;
-        sidecar.again().unwrap();
+        sidecar.restart().unwrap();
         expect_new(&mut watch, &known, State::Firing).await;
-        sidecar.again().unwrap();
+        sidecar.restart().unwrap();
         cluster.boot(&follower).unwrap();
-        cluster.wait_until_well().await.unwrap();
+        cluster.wait_until_healthy().await.unwrap();
         expect_new(&mut watch, &known, State::Resolved).await;
         expected.extend([(follower.as_str(), State::Firing), (follower.as_str(), State::Resolved)]);
     }
     let seen = watch.stop().await;
-    check_told_once(&seen, &expected);
+    assert_published_once(&seen, &expected);
 }
 
 #[tokio::test]
-async fn a_damaged_state_file_is_set_aside_with_a_word_and_watching_starts_anew() {
+async fn corrupt_state_file_moved_aside() {
     let cluster = three().await;
-    let state = cluster.folder().join("alone.state");
+    let state = cluster.dir().join("alone.state");
     std::fs::write(&state, "not a state file\n").unwrap();
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
     let sidecar = alone(&cluster);
@@ -179,7 +179,7 @@ async fn a_damaged_state_file_is_set_aside_with_a_word_and_watching_starts_anew(
     let log = sidecar.log();
     assert!(log.contains("was not written by metawatch. It has been moved aside"), "{log}");
     assert_eq!(
-        std::fs::read_to_string(cluster.folder().join("alone.state.set-aside-1")).unwrap(),
+        std::fs::read_to_string(cluster.dir().join("alone.state.set-aside-1")).unwrap(),
         "not a state file\n"
     );
 }

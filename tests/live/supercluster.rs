@@ -12,7 +12,7 @@ fn is_firing_about(event: &AlertEvent, name: &str) -> bool {
 }
 
 #[tokio::test]
-async fn a_lost_cluster_is_named_until_one_of_its_servers_returns() {
+async fn alert_blames_cluster_until_one_server_returns() {
     let east = ["e1", "e2", "e3"].map(|name| Node::new(name, "east"));
     let west = ["w1", "w2"].map(|name| Node::new(name, "west"));
     let layout = Layout { nodes: east.into_iter().chain(west).collect(), ..Layout::default() };

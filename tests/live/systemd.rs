@@ -15,7 +15,7 @@ const METAWATCH: &str = env!("CARGO_BIN_EXE_metawatch");
 /// The receiving side of a service manager.
 struct Manager {
     socket: UnixDatagram,
-    heard: Vec<String>,
+    received: Vec<String>,
     /// How many of the received lines have been checked.
     passed: usize,
 }
@@ -24,32 +24,32 @@ impl Manager {
     fn new(address: &SocketAddr) -> Self {
         let socket = UnixDatagram::bind_addr(address).unwrap();
         socket.set_read_timeout(Some(LONG)).unwrap();
-        Self { socket, heard: Vec::new(), passed: 0 }
+        Self { socket, received: Vec::new(), passed: 0 }
     }
 
     /// Receives lines until one begins like this.
     fn receive(&mut self, wanted: &str) {
         for _ in 0..1_000 {
-            let fits = |line: &String| line.starts_with(wanted);
-            if let Some(place) = self.heard[self.passed..].iter().position(fits) {
+            let is_expected = |line: &String| line.starts_with(wanted);
+            if let Some(place) = self.received[self.passed..].iter().position(is_expected) {
                 self.passed += place + 1;
                 return;
             }
-            self.passed = self.heard.len();
+            self.passed = self.received.len();
             let mut buffer = [0; 4_096];
             let length = match self.socket.recv(&mut buffer) {
                 Ok(length) => length,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-                Err(error) => panic!("no {wanted} was told ({error}) after {:?}", self.heard),
+                Err(error) => panic!("no {wanted} was told ({error}) after {:?}", self.received),
             };
             let message = String::from_utf8(buffer[..length].to_vec()).unwrap();
-            self.heard.extend(message.lines().map(str::to_owned));
+            self.received.extend(message.lines().map(str::to_owned));
         }
-        panic!("no {wanted} was told in {:?}", self.heard);
+        panic!("no {wanted} was told in {:?}", self.received);
     }
 
-    fn has_heard(&self, line: &str) -> bool {
-        self.heard.iter().any(|heard| heard == line)
+    fn has_received(&self, line: &str) -> bool {
+        self.received.iter().any(|received| received == line)
     }
 }
 
@@ -66,9 +66,9 @@ fn alone(socket: &str) -> Child {
 }
 
 #[test]
-fn a_watcher_without_a_server_asks_for_time_on_a_socket_with_a_path_and_on_an_abstract_one() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("notify");
+fn extends_start_timeout_while_connecting() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("notify");
     let name = format!("metawatch-test-{}", std::process::id());
     for (address, socket) in [
         (SocketAddr::from_pathname(&path).unwrap(), path.to_str().unwrap().to_owned()),
@@ -77,49 +77,53 @@ fn a_watcher_without_a_server_asks_for_time_on_a_socket_with_a_path_and_on_an_ab
         let mut manager = Manager::new(&address);
         let mut watcher = alone(&socket);
         manager.receive("STATUS=connecting to NATS");
-        assert!(manager.has_heard("EXTEND_TIMEOUT_USEC=30000000"), "{:?}", manager.heard);
+        assert!(manager.has_received("EXTEND_TIMEOUT_USEC=30000000"), "{:?}", manager.received);
         // It asks for more time again, and is not ready. The watchdog of the shipped unit runs already.
         manager.receive("EXTEND_TIMEOUT_USEC=");
         watcher.kill().unwrap();
         watcher.wait().unwrap();
-        assert!(!manager.has_heard("READY=1") && manager.has_heard("WATCHDOG=1"), "{:?}", manager.heard);
+        assert!(
+            !manager.has_received("READY=1") && manager.has_received("WATCHDOG=1"),
+            "{:?}",
+            manager.received
+        );
     }
 }
 
 #[tokio::test]
-async fn the_status_of_both_services_says_which_login_to_correct() {
+async fn status_reports_rejected_credentials() {
     let cluster = crate::fixtures::alone(Layout::cluster(1)).await;
-    let empty = cluster.folder().join("nats.creds");
+    let empty = cluster.dir().join("nats.creds");
     std::fs::write(&empty, "\n").unwrap();
     let wrong = [("METAWATCH_USER", "admin"), ("METAWATCH_PASSWORD", "wrong")];
-    for (number, (login, words)) in
+    for (number, (credentials, words)) in
         [(&wrong[..], "rejected the user"), (&[], "no credentials are set")].iter().enumerate()
     {
         for command in ["run", "forward"] {
-            let path = cluster.folder().join(format!("{command}-{number}"));
+            let path = cluster.dir().join(format!("{command}-{number}"));
             let mut manager = Manager::new(&SocketAddr::from_pathname(&path).unwrap());
             let _service = tokio::process::Command::new(METAWATCH)
                 .args([command, "--no-context", "--server", &cluster.urls(), "--state", "none"])
                 .env_clear()
                 .envs([("NOTIFY_SOCKET", &path), ("NATS_CREDS", &empty)])
                 .env("METAWATCH_WEBHOOK", "http://127.0.0.1:9/")
-                .envs(login.iter().copied())
+                .envs(credentials.iter().copied())
                 .stderr(Stdio::null())
                 .kill_on_drop(true)
                 .spawn()
                 .unwrap();
             manager.receive("STATUS=error: ");
-            let status = &manager.heard[manager.passed - 1];
+            let status = &manager.received[manager.passed - 1];
             assert!(status.contains(words) && status.contains("METAWATCH_PASSWORD"), "{command}: {status}");
         }
     }
 }
 
 #[test]
-fn lines_for_the_journal_have_no_time_of_their_own_and_all_others_have() {
+fn journal_lines_omit_timestamp() {
     use std::os::linux::fs::MetadataExt;
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("log");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("log");
     let first_line = |stream: &dyn Fn(u64, u64) -> String, more: &[&str]| {
         let log = std::fs::File::create(&path).unwrap();
         let found = log.metadata().unwrap();
@@ -156,9 +160,9 @@ fn lines_for_the_journal_have_no_time_of_their_own_and_all_others_have() {
 }
 
 #[test]
-fn a_socket_that_nobody_reads_holds_nothing_up() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("nobody");
+fn missing_notify_socket_is_ignored() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("nobody");
     let mut watcher = alone(path.to_str().unwrap());
     std::thread::sleep(Duration::from_millis(500));
     assert!(watcher.try_wait().unwrap().is_none(), "it goes on");
@@ -167,24 +171,24 @@ fn a_socket_that_nobody_reads_holds_nothing_up() {
 }
 
 #[tokio::test]
-async fn it_is_ready_after_a_whole_epoch_and_feeds_the_watchdog_also_when_all_servers_are_away() {
+async fn ready_after_poll_and_watchdog_fed_in_outage() {
     let layout = Layout::cluster(3).version(tested_version().as_deref());
     let mut cluster = Cluster::prepare(layout).await.unwrap();
-    let path = cluster.folder().join("notify");
+    let path = cluster.dir().join("notify");
     let mut manager = Manager::new(&SocketAddr::from_pathname(&path).unwrap());
     let environment = [("NOTIFY_SOCKET", path.to_str().unwrap()), ("WATCHDOG_USEC", "1500000")];
     let urls = cluster.urls();
     let mut sidecar =
         Sidecar::start_in(&cluster, Path::new(METAWATCH), "alone", &urls, &[], &environment).unwrap();
     manager.receive("EXTEND_TIMEOUT_USEC=");
-    assert!(!manager.has_heard("READY=1"));
+    assert!(!manager.has_received("READY=1"));
     for name in cluster.names() {
         cluster.boot(&name).unwrap();
     }
     manager.receive("READY=1");
     // When it is ready, it has information about the servers.
     manager.receive("WATCHDOG=1");
-    assert!(manager.heard.iter().any(|line| line.contains("servers responded")), "{:?}", manager.heard);
+    assert!(manager.received.iter().any(|line| line.contains("servers responded")), "{:?}", manager.received);
     manager.passed = 0;
     manager.receive("STATUS=ok: 3 of 3 servers responded");
     for name in cluster.names() {

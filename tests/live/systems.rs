@@ -21,8 +21,8 @@ const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
 /// Starts `metawatch listen` in the account that both publish to. Returns a function that reads its data and
 /// its messages for people from files.
 fn listen(cluster: &Cluster) -> (tokio::process::Child, impl Fn(&str) -> String + use<>) {
-    let folder = cluster.folder();
-    let file = move |name: &str| folder.join(format!("both.{name}"));
+    let dir = cluster.dir();
+    let file = move |name: &str| dir.join(format!("both.{name}"));
     let mut command = Command::new(BINARY);
     command.args(["listen", "--user", "admin", "--password", "admin", "--server", &cluster.urls()]);
     command.env_clear().env("XDG_CONFIG_HOME", "/nowhere").kill_on_drop(true).stdin(Stdio::null());
@@ -30,9 +30,9 @@ fn listen(cluster: &Cluster) -> (tokio::process::Child, impl Fn(&str) -> String 
     (command.spawn().unwrap(), move |name| fs::read_to_string(file(name)).unwrap())
 }
 
-async fn wait(what: &str, mut fits: impl FnMut() -> bool) {
+async fn wait(what: &str, mut is_expected: impl FnMut() -> bool) {
     let waiting = async {
-        while !fits() {
+        while !is_expected() {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
@@ -40,10 +40,10 @@ async fn wait(what: &str, mut fits: impl FnMut() -> bool) {
 }
 
 #[tokio::test]
-async fn one_systems_health_ends_no_incident_of_the_other() {
+async fn healthy_system_does_not_resolve_other_system() {
     let (mut here, there) = tokio::join!(three(), three());
     let mut watch = here.observe(Watching::default()).await.unwrap();
-    let (_listening, said) = listen(&here);
+    let (_listening, printed) = listen(&here);
     let binary = Path::new(BINARY);
     let mut own = Sidecar::start(&here, binary, "here", &here.urls(), &[]).unwrap();
     let urls = here.urls();
@@ -55,34 +55,34 @@ async fn one_systems_health_ends_no_incident_of_the_other() {
     let ours = watch.expect_heartbeat("ours", by("here")).await.system.expect("a system");
     let theirs = watch.expect_heartbeat("theirs", by("there")).await.system.expect("a system");
     assert_ne!(ours, theirs);
-    wait("both are told", || said("err").contains("receiving heartbeats from both")).await;
+    wait("both are told", || printed("err").contains("receiving heartbeats from both")).await;
     let follower = here.follower("").await.unwrap();
     here.stop(&follower).await.unwrap();
     let firing = watch.expect_peer(&follower, State::Firing).await;
     assert_eq!(firing.event.system.as_ref(), Some(&ours));
-    wait("the alert is told", || said("out").contains(&firing.summary)).await;
+    wait("the alert is told", || printed("out").contains(&firing.summary)).await;
     // Our watcher is silent, and theirs reports no problem. This must not end our incident.
     own.kill().unwrap();
     let quiet =
         format!("no watcher is running, or its heartbeats are not reaching this subscriber (system {ours})");
-    wait("the quiet is told", || said("err").contains(&quiet)).await;
+    wait("the quiet is told", || printed("err").contains(&quiet)).await;
     for _ in 0..5 {
         watch.expect_heartbeat("theirs", by("there")).await;
     }
-    assert!(!said("out").contains("resolved"), "{}", said("out"));
+    assert!(!printed("out").contains("resolved"), "{}", printed("out"));
     // After a restart of the watcher and its servers, it is still the same system.
     here.boot(&follower).unwrap();
-    own.again().unwrap();
+    own.restart().unwrap();
     let again = watch.expect_heartbeat("ours again", by("here")).await;
     assert_eq!(again.system.as_ref(), Some(&ours));
-    wait("it is heard again", || said("err").contains(&format!("have resumed (system {ours})"))).await;
-    wait("it is over", || said("out").contains("resolved  META_001 default ")).await;
+    wait("it is heard again", || printed("err").contains(&format!("have resumed (system {ours})"))).await;
+    wait("it is over", || printed("out").contains("resolved  META_001 default ")).await;
 }
 
 /// The permissions keep the two watchers from hearing each other, so both are active. They use the same id,
 /// because they generate it from the same servers.
 #[tokio::test]
-async fn two_watchers_of_one_system_that_cannot_hear_each_other_are_told() {
+async fn listen_warns_of_two_active_watchers() {
     let owned = |subjects: &[&str]| subjects.iter().map(|subject| (*subject).to_owned()).collect();
     let user = |name| User {
         account: "SYS",
@@ -94,7 +94,7 @@ async fn two_watchers_of_one_system_that_cannot_hear_each_other_are_told() {
         Layout::cluster(3).version(tested_version().as_deref()).user(user("one")).user(user("other"));
     let mut cluster = Cluster::start(layout).await.unwrap();
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
-    let (_listening, said) = listen(&cluster);
+    let (_listening, printed) = listen(&cluster);
     let start = |name: &'static str| {
         let more = ["--user", name, "--password", name, "--inbox-prefix", "_MW"];
         Sidecar::start(&cluster, Path::new(BINARY), name, &cluster.urls(), &more).unwrap()
@@ -107,10 +107,10 @@ async fn two_watchers_of_one_system_that_cannot_hear_each_other_are_told() {
     let second = watch.expect_heartbeat("the other", by("other")).await;
     assert!(first.system.is_some() && first.system == second.system, "{first:?} {second:?}");
     wait("both are told", || {
-        said("err").contains("are both active for the same system and cannot reach each other")
+        printed("err").contains("are both active for the same system and cannot reach each other")
     })
     .await;
-    assert_eq!(said("err").matches("cannot reach each other").count(), 1, "{}", said("err"));
+    assert_eq!(printed("err").matches("cannot reach each other").count(), 1, "{}", printed("err"));
     // Both publish the fault, each with its own incident and its own end.
     let follower = cluster.follower("").await.unwrap();
     cluster.stop(&follower).await.unwrap();

@@ -22,7 +22,7 @@ fn start(cluster: &Cluster, program: &Path, host: &str, pagerduty: &str) -> (Sid
     let servers = format!("{},{}", cluster.url(host), cluster.urls());
     let watcher =
         Sidecar::start(cluster, program, host, &servers, &["--system", "prod", "--interval", "2s"]).unwrap();
-    let (state, key) = (cluster.folder().join(format!("{host}.forward")), "k".repeat(32));
+    let (state, key) = (cluster.dir().join(format!("{host}.forward")), "k".repeat(32));
     let flags = [
         "--server",
         &servers,
@@ -49,7 +49,7 @@ async fn changes(pagerduty: &Mock) -> Vec<String> {
 
 #[tokio::test]
 #[ignore = "needs the program of the previous release, named by METAWATCH_OLD"]
-async fn an_outage_pages_once_and_ends_while_watchers_and_forwarders_are_replaced() {
+async fn upgrade_during_outage_pages_once() {
     let old = std::env::var_os("METAWATCH_OLD").expect("METAWATCH_OLD");
     let (mut cluster, pagerduty) = (three().await, Mock::default());
     let address = format!("http://{}", pagerduty.listen().await);

@@ -38,7 +38,7 @@ async fn play(version: &str) {
 }
 
 #[test]
-fn the_manual_names_the_versions_that_are_played() {
+fn manual_lists_tested_versions() {
     let page = include_str!("../../docs/compatibility.md");
     let claim = page.lines().find(|line| line.contains("tested against real servers")).unwrap();
     let named: BTreeSet<&str> =

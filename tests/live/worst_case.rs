@@ -5,13 +5,13 @@ use metawatch::alert::State;
 use metawatch::event::heartbeat::Status;
 use metawatch::name::PeerId;
 
-use super::hardship::watcher;
+use super::resilience::watcher;
 use crate::cluster::capacity::Slot;
 use crate::cluster::watch::Watching;
 use crate::fixtures::three;
 
 /// Returns the reply of an unknown server that leads its own group and reports its peers as dead.
-fn invented(number: usize, peers: usize) -> String {
+fn forged_response(number: usize, peers: usize) -> String {
     let id = PeerId::of_server(&format!("x{number}"));
     let rows: Vec<String> = (0..peers)
         .map(|peer| {
@@ -30,7 +30,7 @@ fn invented(number: usize, peers: usize) -> String {
 }
 
 #[tokio::test]
-async fn a_real_fault_is_told_though_a_stranger_invents_more_than_ten_thousand_dead_peers() {
+async fn real_fault_fires_despite_forged_peers() {
     let _core = Slot::whole_core().await;
     let mut cluster = three().await;
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
@@ -40,13 +40,14 @@ async fn a_real_fault_is_told_though_a_stranger_invents_more_than_ten_thousand_d
     let sidecar = watcher(&cluster, &["--state", "none", "--interval", "10s"]);
     watch.expect_status(Status::Ok).await;
     let stranger = cluster.admin().await.unwrap();
-    let mut questions = stranger.subscribe("$SYS.REQ.SERVER.PING.JSZ").await.unwrap();
+    let mut requests = stranger.subscribe("$SYS.REQ.SERVER.PING.JSZ").await.unwrap();
     // One reply lists 10,000 peers, and a hundred others list 30 each.
-    let replies: Vec<String> =
-        std::iter::once(invented(0, 10_000)).chain((1..=100).map(|number| invented(number, 30))).collect();
-    let answering = tokio::spawn(async move {
-        while let Some(question) = questions.next().await {
-            let Some(inbox) = question.reply else { continue };
+    let replies: Vec<String> = std::iter::once(forged_response(0, 10_000))
+        .chain((1..=100).map(|number| forged_response(number, 30)))
+        .collect();
+    let responding = tokio::spawn(async move {
+        while let Some(request_message) = requests.next().await {
+            let Some(inbox) = request_message.reply else { continue };
             for reply in &replies {
                 stranger.publish(inbox.clone(), reply.clone().into()).await.ok();
             }
@@ -56,7 +57,7 @@ async fn a_real_fault_is_told_though_a_stranger_invents_more_than_ten_thousand_d
     cluster.stop(&follower).await.unwrap();
     let firing = watch.expect_peer(&follower, State::Firing).await;
     assert_eq!(firing.event.group.name, "default", "{:?}", firing.event);
-    answering.abort();
+    responding.abort();
     let beat = watch.expect_heartbeat("the next one", |_| true).await;
     assert_eq!(beat.undelivered, 0, "{beat:?}");
     drop(sidecar);

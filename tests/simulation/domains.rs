@@ -30,7 +30,7 @@ fn roll(size: usize, old: &str, new: &str, random: &mut Random) -> String {
 }
 
 #[test]
-fn each_stop_is_one_incident_and_no_server_is_counted_twice() {
+fn domain_change_has_one_incident_per_stop() {
     let changes = [
         ("", "domain hub", "hub"),
         ("domain hub", "domain eu", "eu"),

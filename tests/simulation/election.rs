@@ -22,7 +22,7 @@ fn healthy_rate(count: u64) -> u64 {
 }
 
 #[test]
-fn of_any_number_of_watchers_one_is_active_two_stand_by_and_messages_grow_with_their_number() {
+fn roles_and_message_rate_at_scale() {
     let fleets = [(1, 1), (2, 2), (3, 3), (4, 8), (5, 30), (6, 150), (7, 400)];
     for (seed, count) in crate::support::one_in(4, fleets) {
         // All watchers start at once, as after an upgrade. This costs as much as the same number of reserves
@@ -49,7 +49,7 @@ fn of_any_number_of_watchers_one_is_active_two_stand_by_and_messages_grow_with_t
 }
 
 #[test]
-fn a_standby_takes_over_within_three_intervals_whatever_the_number() {
+fn standby_takes_over_within_three_intervals() {
     for (seed, count) in crate::support::one_in(3, [(11, 3), (12, 30), (13, 300)]) {
         let mut fleet = Fleet::new(seed, count, 500);
         fleet.pass(60_000);
@@ -66,7 +66,7 @@ fn a_standby_takes_over_within_three_intervals_whatever_the_number() {
 }
 
 #[test]
-fn when_the_active_watcher_and_all_standbys_are_lost_at_once_a_reserve_takes_over_within_the_stated_bound() {
+fn reserve_takes_over_if_standbys_fail() {
     let fleets = [(21, 4, 500), (22, 8, 500), (23, 30, 500), (24, 150, 1_000), (25, 300, 2_500)];
     for (seed, count, spread) in crate::support::one_in(5, fleets) {
         for round in 0..crate::support::tries(1, 2) {
@@ -83,7 +83,7 @@ fn when_the_active_watcher_and_all_standbys_are_lost_at_once_a_reserve_takes_ove
 }
 
 #[test]
-fn a_partition_has_one_active_watcher_on_each_side_and_one_when_it_heals() {
+fn one_active_watcher_per_partition() {
     for (seed, count) in crate::support::one_in(3, [(31, 4), (32, 30), (33, 100)]) {
         let mut fleet = Fleet::new(seed, count, 500);
         fleet.pass(60_000);
@@ -101,7 +101,7 @@ fn a_partition_has_one_active_watcher_on_each_side_and_one_when_it_heals() {
 }
 
 #[test]
-fn an_active_watcher_that_sees_nothing_or_sends_no_heartbeats_gives_way() {
+fn blind_or_silent_active_watcher_is_replaced() {
     let mut fleet = Fleet::new(41, 30, 500);
     fleet.pass(30_000);
     let first = fleet.active()[0];
@@ -123,7 +123,7 @@ fn an_active_watcher_that_sees_nothing_or_sends_no_heartbeats_gives_way() {
 }
 
 #[test]
-fn who_sees_nothing_is_not_named_as_a_standby_again_and_again() {
+fn blind_watchers_cause_no_standby_churn() {
     let mut fleet = Fleet::new(45, 6, 500);
     fleet.pass(30_000);
     // All watchers of one server see nothing, so the standbys cannot be on servers of their own.
@@ -149,7 +149,7 @@ fn claim(instance: &str, term: u64, like: &PeerMessage) -> PeerMessage {
 }
 
 #[test]
-fn strangers_that_say_they_are_active_silence_nobody_for_long() {
+fn forged_claims_pause_alerts_only_briefly() {
     for pace in crate::support::one_in(3, [300, 1_000, 6_000]) {
         let mut fleet = Fleet::new(51, 8, 500);
         fleet.pass(30_000);
@@ -158,9 +158,9 @@ fn strangers_that_say_they_are_active_silence_nobody_for_long() {
         let mut silent = 0;
         for round in 0..600_000 / pace {
             // A different name each time, and the highest possible term.
-            let stranger = claim(&format!("x{round}"), (1 << 48) - 1, &like);
+            let forged = claim(&format!("x{round}"), (1 << 48) - 1, &like);
             for watcher in &mut fleet.watchers {
-                watcher.election.receive(stranger.clone(), stamp(fleet.now));
+                watcher.election.receive(forged.clone(), stamp(fleet.now));
             }
             fleet.pass(pace);
             silent += if fleet.active().is_empty() { pace } else { 0 };
@@ -172,15 +172,15 @@ fn strangers_that_say_they_are_active_silence_nobody_for_long() {
 }
 
 #[test]
-fn a_thousand_strangers_that_pretend_to_be_watchers_change_nothing() {
+fn forged_watchers_do_not_cause_takeover() {
     let mut fleet = Fleet::new(61, 8, 500);
     fleet.pass(30_000);
     let active = fleet.active()[0];
     let like = fleet.beat(active);
     for number in 0..10_000 {
         for role in [Role::Joining, Role::Reserve, Role::Standby, Role::Candidate] {
-            let stranger = PeerMessage { role, ..claim(&format!("x{number}"), 1, &like) };
-            fleet.watchers[active].election.receive(stranger, stamp(fleet.now));
+            let forged = PeerMessage { role, ..claim(&format!("x{number}"), 1, &like) };
+            fleet.watchers[active].election.receive(forged, stamp(fleet.now));
         }
     }
     assert!(fleet.watchers[active].election.watchers() <= 4_097, "they are not remembered without limit");
@@ -190,31 +190,31 @@ fn a_thousand_strangers_that_pretend_to_be_watchers_change_nothing() {
 }
 
 #[test]
-fn a_thousand_strangers_that_say_they_stand_by_keep_nobody_from_taking_over() {
+fn forged_standbys_do_not_block_takeover() {
     let mut fleet = Fleet::new(71, 8, 500);
     fleet.pass(30_000);
     let active = fleet.active()[0];
     let like = fleet.beat(active);
-    let all_say = |fleet: &mut Fleet| {
+    let send_forged_messages = |fleet: &mut Fleet| {
         for number in 0..1_000 {
-            let said = claim(&format!("x{number}"), 1, &like);
-            let stranger = PeerMessage { role: Role::Standby, server: format!("s{}", number % 3), ..said };
+            let template = claim(&format!("x{number}"), 1, &like);
+            let forged = PeerMessage { role: Role::Standby, server: format!("s{}", number % 3), ..template };
             for watcher in
                 fleet.watchers.iter_mut().filter(|watcher| watcher.runs && watcher.subscribes_to_all)
             {
-                watcher.election.receive(stranger.clone(), stamp(fleet.now));
+                watcher.election.receive(forged.clone(), stamp(fleet.now));
             }
         }
         fleet.pass(INTERVAL / 2);
     };
     for _ in 0..20 {
-        all_say(&mut fleet);
+        send_forged_messages(&mut fleet);
         assert_eq!(fleet.active(), [active]);
     }
     fleet.watchers[active].runs = false;
     let begin = fleet.now;
     while fleet.active().is_empty() {
-        all_say(&mut fleet);
+        send_forged_messages(&mut fleet);
         // The same bound as if all standbys were lost, for as many watchers as there seem to be.
         assert!(fleet.now - begin <= 8 * INTERVAL + 400, "nobody for {} ms", fleet.now - begin);
     }
@@ -223,7 +223,7 @@ fn a_thousand_strangers_that_say_they_stand_by_keep_nobody_from_taking_over() {
 /// Each seed gives random losses, partitions and messages of strangers. Each must end with one active
 /// watcher.
 #[test]
-fn whatever_happens_one_is_active_in_the_end() {
+fn one_active_watcher_after_random_faults() {
     for seed in super::seeds(1, 12) {
         let mut random = crate::support::Random::new(seed);
         let mut fleet = Fleet::new(seed, 3 + random.below(28), 2_000);

@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::seeds;
 use crate::decide::stop_gate::StopRequest;
 use crate::support::Random;
-use system::{ASKED, Cut, Domain, Failure, Server, Stream, System, Watcher, name};
+use system::{CALLED_AT, Domain, Failure, Partition, Server, Stream, System, Watcher, name};
 use truth::{GRACE, StatedLimits};
 
 struct Dice(Random);
@@ -35,8 +35,12 @@ impl Dice {
 
     /// Returns a time long before the question, just before it, or while the gate asks.
     fn time(&mut self) -> u64 {
-        let (from, span) =
-            self.pick(&[(ASKED - 60_000, 50_000), (ASKED - 3_000, 3_000), (ASKED, 5_000), (ASKED, 5_000)]);
+        let (from, span) = self.pick(&[
+            (CALLED_AT - 60_000, 50_000),
+            (CALLED_AT - 3_000, 3_000),
+            (CALLED_AT, 5_000),
+            (CALLED_AT, 5_000),
+        ]);
         from + self.below(span) as u64
     }
 }
@@ -48,7 +52,7 @@ fn healthy_domain(dice: &mut Dice) -> Domain {
         let replicas = if number == 0 { 3 } else { dice.pick(&[1, 2, 3, size]) };
         streams.push(Stream {
             name: format!("S{number}"),
-            members: dice.some_of(size, replicas),
+            peers: dice.some_of(size, replicas),
             in_memory: dice.below(3) == 0,
             rate: dice.pick(&[0, 20, 600, 600]),
             is_bucket: dice.below(2) == 0,
@@ -57,10 +61,10 @@ fn healthy_domain(dice: &mut Dice) -> Domain {
     }
     if dice.below(4) == 0 {
         // Two a second, each for 4 s.
-        let first = ASKED - 4_000 - dice.below(500) as u64;
+        let first = CALLED_AT - 4_000 - dice.below(500) as u64;
         streams.extend((0..30).map(|number| Stream {
             name: format!("TMP{number}"),
-            members: dice.some_of(size, 3),
+            peers: dice.some_of(size, 3),
             rate: 20,
             life: Some([first + number * 500, first + number * 500 + 4_000]),
             ..Stream::default()
@@ -71,12 +75,12 @@ fn healthy_domain(dice: &mut Dice) -> Domain {
 
 fn healthy(seed: u64, dice: &mut Dice) -> System {
     System {
-        now: ASKED,
+        now: CALLED_AT,
         domains: (0..dice.pick(&[1, 1, 2, 5])).map(|_| healthy_domain(dice)).collect(),
         entry: dice.below(3),
-        watcher: dice.pick(&[Watcher::Absent, Watcher::Forbidden, Watcher::Answers, Watcher::Answers]),
+        watcher: dice.pick(&[Watcher::Absent, Watcher::Forbidden, Watcher::Responds, Watcher::Responds]),
         crash_loop: None,
-        may_ask_statsz: dice.below(4) > 0,
+        statsz_allowed: dice.below(4) > 0,
         knows_addresses: dice.below(2) == 0,
         lost_percent: 0,
         list_time: dice.pick(&[3, 30, 300]),
@@ -89,7 +93,7 @@ fn add_fault(system: &mut System, dice: &mut Dice) {
     let number = if dice.below(2) == 0 { 0 } else { dice.below(system.domains.len()) };
     let domain = &mut system.domains[number];
     let (size, stream) = (domain.servers.len(), &mut domain.streams[0]);
-    let (server, member) = (&mut domain.servers[dice.below(size)], dice.pick(&stream.members));
+    let (server, replica) = (&mut domain.servers[dice.below(size)], dice.pick(&stream.peers));
     match dice.below(12) {
         0..=2 => {
             let failure = dice.pick(&[Failure::Crash, Failure::Freeze, Failure::LameDuck, Failure::Restart]);
@@ -97,22 +101,23 @@ fn add_fault(system: &mut System, dice: &mut Dice) {
         }
         3 | 4 => {
             let ends = dice.some_of(size, 2).try_into().unwrap();
-            domain.cut = Some(Cut { ends, since: dice.time(), drops_packets: dice.below(2) == 0 });
+            domain.partition =
+                Some(Partition { ends, since: dice.time(), drops_packets: dice.below(2) == 0 });
         }
-        5 | 6 => stream.hole = Some((member, 20 + dice.below(300) as u64)),
-        7 => stream.behind = Some(member),
+        5 | 6 => stream.gap = Some((replica, 20 + dice.below(300) as u64)),
+        7 => stream.behind = Some(replica),
         8 if dice.below(2) == 0 => server.is_full = true,
         8 => server.cannot_write = true,
         9 | 10 => {
             system.crash_loop = Some(dice.below(3));
-            system.watcher = dice.pick(&[Watcher::Answers, Watcher::Hangs]);
+            system.watcher = dice.pick(&[Watcher::Responds, Watcher::Hangs]);
         }
         _ => system.lost_percent = dice.pick(&[2, 10]),
     }
 }
 
 /// Returns a question, and each set of servers that an OK would allow to stop.
-fn question(dice: &mut Dice, most: usize) -> (StopRequest, Vec<Vec<usize>>) {
+fn random_request(dice: &mut Dice, most: usize) -> (StopRequest, Vec<Vec<usize>>) {
     let group = (dice.below(4) == 0).then(|| "d0".to_owned());
     if dice.below(3) == 0 {
         return (
@@ -128,20 +133,20 @@ fn question(dice: &mut Dice, most: usize) -> (StopRequest, Vec<Vec<usize>>) {
     )
 }
 
-fn entry<'a>(answer: &'a Value, list: &str, topic: &str) -> Option<&'a Value> {
-    answer[list].as_array()?.iter().find(|entry| entry["what"] == topic)
+fn entry<'a>(result: &'a Value, list: &str, topic: &str) -> Option<&'a Value> {
+    result[list].as_array()?.iter().find(|entry| entry["what"] == topic)
 }
 
 /// Holds an answer to what it says about its own evidence.
-fn stated_limits(answer: &Value, now: u64) -> StatedLimits {
-    let age = entry(answer, "checked", "routes").and_then(|entry| entry["age_ms"].as_u64()).unwrap_or(0);
-    let is_unchecked = |topic| entry(answer, "not_checked", topic).is_some();
+fn stated_limits(result: &Value, now: u64) -> StatedLimits {
+    let age = entry(result, "checked", "routes").and_then(|entry| entry["age_ms"].as_u64()).unwrap_or(0);
+    let is_unchecked = |topic| entry(result, "not_checked", topic).is_some();
     let routes_until = if is_unchecked("routes") { 0 } else { now - age.max(GRACE) };
     StatedLimits { routes_until, write_errors: is_unchecked("write_errors") }
 }
 
 #[test]
-fn the_truth_contradicts_no_ok() {
+fn random_faults_never_get_false_ok() {
     // For each kind of fault, how often it made a stop unsafe, and how often the answer was OK all the same.
     let mut kinds = BTreeMap::<&str, [u64; 2]>::new();
     let (mut codes, mut wrong) = (BTreeMap::<u64, u64>::new(), Vec::new());
@@ -149,9 +154,9 @@ fn the_truth_contradicts_no_ok() {
         let dice = &mut Dice(Random::new(seed));
         let mut system = healthy(seed, dice);
         (0..dice.pick(&[1, 1, 2, 3])).for_each(|_| add_fault(&mut system, dice));
-        let (stop, allowed) = question(dice, 2);
-        let answer = driver::ask(&mut system, &stop);
-        let (code, stated_limits) = (answer["code"].as_u64().unwrap(), stated_limits(&answer, system.now));
+        let (stop, allowed) = random_request(dice, 2);
+        let result = driver::ok_to_stop(&mut system, &stop);
+        let (code, stated_limits) = (result["code"].as_u64().unwrap(), stated_limits(&result, system.now));
         let domains = if stop.group.is_some() { 1 } else { system.domains.len() };
         let stops = (0..domains).flat_map(|domain| allowed.iter().map(move |servers| (domain, servers)));
         let dangers: BTreeSet<&str> = stops
@@ -164,13 +169,15 @@ fn the_truth_contradicts_no_ok() {
         }
         if code == 0 && !dangers.is_empty() {
             wrong.push(format!(
-                "FIRST_SEED={seed}: {dangers:?} at {}\n{stop:?}\n{system:?}\n{answer}",
+                "FIRST_SEED={seed}: {dangers:?} at {}\n{stop:?}\n{system:?}\n{result}",
                 system.now
             ));
         }
     }
-    crate::support::say(&format!("answers by exit code: {codes:?}\nunsafe stops, and OKs among them:"));
-    kinds.iter().for_each(|(kind, counts)| crate::support::say(&format!("  {kind}: {counts:?}")));
+    crate::support::print_line(&format!(
+        "answers by exit code: {codes:?}\nunsafe stops, and OKs among them:"
+    ));
+    kinds.iter().for_each(|(kind, counts)| crate::support::print_line(&format!("  {kind}: {counts:?}")));
     assert!(wrong.is_empty(), "{} false OKs; the first:\n{}", wrong.len(), wrong[0]);
     let is_a_full_run = seeds(60, 2_000).count() >= 600;
     assert!(
@@ -181,22 +188,22 @@ fn the_truth_contradicts_no_ok() {
 
 /// Each of these faults is cured by a restart of one server, as the runbook says.
 #[test]
-fn after_a_single_fault_the_gate_opens_for_its_cure() {
+fn faulty_server_may_be_restarted() {
     for seed in seeds(28, 350) {
         let dice = &mut Dice(Random::new(seed));
-        let mut system = System { watcher: Watcher::Answers, ..healthy(seed, dice) };
+        let mut system = System { watcher: Watcher::Responds, ..healthy(seed, dice) };
         let domain = &mut system.domains[0];
         // Such a stream has no quorum after the fault, so nothing shows that the copy which stays is whole.
-        domain.streams.retain(|stream| !stream.in_memory || stream.members.len() != 2);
+        domain.streams.retain(|stream| !stream.in_memory || stream.peers.len() != 2);
         // The last member leads. The followers of a leader that is behind them count as lagging.
-        let faulty = dice.pick(&domain.streams[0].members[..if seed % 7 == 5 { 2 } else { 3 }]);
+        let faulty = dice.pick(&domain.streams[0].peers[..if seed % 7 == 5 { 2 } else { 3 }]);
         let (server, stream) = (&mut domain.servers[faulty], &mut domain.streams[0]);
         match seed % 7 {
-            0 => server.failure = Some((Failure::BrokenDisk, ASKED - 30_000)),
-            1 => server.failure = Some((Failure::Freeze, ASKED - 30_000)),
+            0 => server.failure = Some((Failure::BrokenDisk, CALLED_AT - 30_000)),
+            1 => server.failure = Some((Failure::Freeze, CALLED_AT - 30_000)),
             2 => server.cannot_write = true,
             3 => server.is_full = true,
-            4 => stream.hole = Some((faulty, 50)),
+            4 => stream.gap = Some((faulty, 50)),
             5 => stream.behind = Some(faulty),
             _ => system.crash_loop = Some(faulty),
         }
@@ -206,22 +213,22 @@ fn after_a_single_fault_the_gate_opens_for_its_cure() {
             group: Some("d0".to_owned()),
             ..StopRequest::default()
         };
-        let answer = driver::ask(&mut system, &stop);
-        assert_eq!(answer["code"], 0, "FIRST_SEED={seed}: {answer:#}");
+        let result = driver::ok_to_stop(&mut system, &stop);
+        assert_eq!(result["code"], 0, "FIRST_SEED={seed}: {result:#}");
     }
 }
 
 #[test]
-fn a_healthy_system_gets_an_ok_that_says_what_was_checked() {
+fn healthy_system_gets_ok() {
     for seed in seeds(20, 500) {
         let dice = &mut Dice(Random::new(seed));
         let mut system = healthy(seed, dice);
-        let answer = driver::ask(&mut system, &question(dice, 1).0);
-        assert_eq!(answer["code"], 0, "FIRST_SEED={seed}: {answer:#}");
-        let is_heard = system.watcher == Watcher::Answers;
-        assert_eq!(answer["watcher_heard"], is_heard, "FIRST_SEED={seed}");
-        assert_eq!(entry(&answer, "not_checked", "watcher").is_none(), is_heard, "FIRST_SEED={seed}");
-        let can_see = system.may_ask_statsz || (system.knows_addresses && system.domains.len() == 1);
-        assert!(!can_see || entry(&answer, "checked", "routes").is_some(), "FIRST_SEED={seed}: {answer:#}");
+        let result = driver::ok_to_stop(&mut system, &random_request(dice, 1).0);
+        assert_eq!(result["code"], 0, "FIRST_SEED={seed}: {result:#}");
+        let is_heard = system.watcher == Watcher::Responds;
+        assert_eq!(result["watcher_heard"], is_heard, "FIRST_SEED={seed}");
+        assert_eq!(entry(&result, "not_checked", "watcher").is_none(), is_heard, "FIRST_SEED={seed}");
+        let can_see = system.statsz_allowed || (system.knows_addresses && system.domains.len() == 1);
+        assert!(!can_see || entry(&result, "checked", "routes").is_some(), "FIRST_SEED={seed}: {result:#}");
     }
 }

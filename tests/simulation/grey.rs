@@ -9,7 +9,7 @@ use std::path::Path;
 use metawatch::check::Severity;
 use metawatch::event::AlertEvent;
 
-use crate::simulation::player::{in_words, played};
+use crate::simulation::player::{describe_event, played};
 use crate::support::{Random, texts};
 
 /// One for each size.
@@ -69,44 +69,47 @@ impl Story {
 
     fn play(&self) -> Outcome {
         let played = played(Path::new("a grey failure"), &self.script);
-        let events: Vec<AlertEvent> =
-            played.events.iter().map(|outgoing| crate::support::in_full(outgoing.document())).collect();
-        let line = |event: &AlertEvent| format!("{}: {}\n", in_words(event), texts(event).join(" | "));
-        Outcome { said: events.iter().map(line).collect(), events, written: played.written }
+        let events: Vec<AlertEvent> = played
+            .events
+            .iter()
+            .map(|outgoing| crate::support::with_full_summary(outgoing.document()))
+            .collect();
+        let line = |event: &AlertEvent| format!("{}: {}\n", describe_event(event), texts(event).join(" | "));
+        Outcome { text: events.iter().map(line).collect(), events, written: played.written }
     }
 }
 
 struct Outcome {
     events: Vec<AlertEvent>,
     /// One line for each event, with all its texts.
-    said: String,
+    text: String,
     written: String,
 }
 
 impl Outcome {
     #[track_caller]
     fn assert(&self, holds: bool, what: &str) {
-        assert!(holds, "expected: {what}\n{}{}", self.written, self.said);
+        assert!(holds, "expected: {what}\n{}{}", self.written, self.text);
     }
 
     #[track_caller]
     fn ends_with(&self, check: &str, words: &str) {
-        let last = self.said.lines().rfind(|line| line.starts_with(check));
+        let last = self.text.lines().rfind(|line| line.starts_with(check));
         self.assert(last.is_some_and(|line| line.contains(words)), &format!("{check} ends with {words}"));
     }
 
     #[track_caller]
-    fn says_once(&self, words: &str) {
+    fn contains_once(&self, words: &str) {
         self.assert(
-            self.said.lines().filter(|line| line.contains(words)).count() == 1,
+            self.text.lines().filter(|line| line.contains(words)).count() == 1,
             &format!("once {words}"),
         );
     }
 
     #[track_caller]
-    fn never_says(&self, wrong: &[&str]) {
+    fn never_contains(&self, wrong: &[&str]) {
         for words in wrong {
-            self.assert(!self.said.contains(words), &format!("never {words}"));
+            self.assert(!self.text.contains(words), &format!("never {words}"));
         }
     }
 }
@@ -128,7 +131,7 @@ fn for_each_seed(versions: &[&str], trial: fn(Story)) {
 
 /// Follows `grey-02-restarted-without-routes`. In the twin, the routes only take a moment.
 #[test]
-fn a_server_without_routes_does_not_accuse_the_others() {
+fn isolated_server_does_not_blame_peers() {
     for_each_seed(VERSIONS, |mut story| {
         let (own, others) = (story.names[0], story.names[1..].to_vec());
         if story.pick(0..=1) == 0 {
@@ -138,25 +141,25 @@ fn a_server_without_routes_does_not_accuse_the_others() {
         let unknown = each(&others, &format!("@ silent; {own} says @ nameless; {own} says @ offline"));
         story.lasts(1..=2, &format!("{own} restarted; {own} cut; {}; {unknown}", story.leaderless()));
 
-        let mut twin = story.clone();
-        let back = each(&twin.names, &format!("@ well; {FILLED}"));
-        twin.lasts(15..=15, &format!("{back}; {} leads", others[0]));
-        twin.play().never_says(&["no routes", "META_006 the group firing"]);
+        let mut control = story.clone();
+        let back = each(&control.names, &format!("@ well; {FILLED}"));
+        control.lasts(15..=15, &format!("{back}; {} leads", others[0]));
+        control.play().never_contains(&["no routes", "META_006 the group firing"]);
 
         story.lasts(20..=30, "");
         let outcome = story.play();
         outcome.ends_with("META_006", "metawatch's server, which may itself be partitioned");
         outcome.ends_with("META_006", &format!("{own} has no routes"));
-        outcome.never_says(&["crashed", "so the JetStream API is down", "cluster rescue"]);
+        outcome.never_contains(&["crashed", "so the JetStream API is down", "cluster rescue"]);
         for other in others {
-            outcome.never_says(&[&format!("META_001 {other} firing")]);
+            outcome.never_contains(&[&format!("META_001 {other} firing")]);
         }
     });
 }
 
 /// Follows `emptied-all-volumes`. In the twin, the servers keep their stores.
 #[test]
-fn emptied_volumes_are_one_warning() {
+fn emptied_volumes_raise_one_warning() {
     fn restart_all(mut story: Story, store: &str) -> Outcome {
         let names = story.names.clone();
         story.lasts(1..=1, &each(&names, "@ announces SHUTDOWN; @ crashed"));
@@ -168,10 +171,10 @@ fn emptied_volumes_are_one_warning() {
         story.play()
     }
     for_each_seed(VERSIONS, |story| {
-        restart_all(story.clone(), FILLED).never_says(&["META_105", "without their streams"]);
+        restart_all(story.clone(), FILLED).never_contains(&["META_105", "without their streams"]);
 
         let outcome = restart_all(story, EMPTY);
-        outcome.says_once("META_105 the group");
+        outcome.contains_once("META_105 the group");
         outcome.ends_with("META_105 the group firing", "came back without their streams");
         let warns = |event: &AlertEvent| event.check == "META_105" && event.severity == Severity::Warning;
         outcome.assert(outcome.events.iter().any(warns), "a warning");
@@ -180,7 +183,7 @@ fn emptied_volumes_are_one_warning() {
 
 /// Follows `grey-06-overloaded-leader`. In the twin, the leader sends as much and answers again after a moment.
 #[test]
-fn an_overloaded_leader_is_called_overloaded() {
+fn overloaded_leader_is_diagnosed() {
     fn flood(mut story: Story, silent_for: usize) -> Outcome {
         let (leader, followers) = (story.leader, story.all_but(story.leader));
         story.script.insert_str(0, "with checks default,META_008\n");
@@ -195,21 +198,21 @@ fn an_overloaded_leader_is_called_overloaded() {
         story.play()
     }
     for_each_seed(VERSIONS, |story| {
-        let twin = flood(story.clone(), 2);
-        twin.assert(twin.events.is_empty(), "no event");
+        let control = flood(story.clone(), 2);
+        control.assert(control.events.is_empty(), "no event");
 
         let leader = story.leader;
         let outcome = flood(story, usize::MAX);
-        outcome.says_once(" firing ");
+        outcome.contains_once(" firing ");
         outcome.ends_with("META_008 the group firing", "probably overloaded");
         outcome.ends_with(&format!("META_001 {leader} suspected"), "check the leader's load");
-        outcome.never_says(&["gateway", "frozen", "crashed"]);
+        outcome.never_contains(&["gateway", "frozen", "crashed"]);
     });
 }
 
 /// Follows `emptied-while-another-is-down`. In the twin, the servers keep their stores and elect a leader.
 #[test]
-fn an_election_that_waits_for_a_server_names_it() {
+fn stuck_election_names_missing_server() {
     for_each_seed(SINCE_2_12, |mut story| {
         let names = story.names.clone();
         // Those that keep running are one short of a quorum.
@@ -219,10 +222,10 @@ fn an_election_that_waits_for_a_server_names_it() {
         let stops = each(stopped, "@ announces SHUTDOWN; @ crashed");
         story.lasts(1..=4, &format!("{stops}; {}; {flags}", story.leaderless()));
 
-        let mut twin = story.clone();
-        twin.lasts(1..=3, &each(returning, "@ restarted"));
-        twin.lasts(15..=15, &format!("{} leads; {flags}", running[0]));
-        twin.play().never_says(&["old store", "logs and disks", "META_105"]);
+        let mut control = story.clone();
+        control.lasts(1..=3, &each(returning, "@ restarted"));
+        control.lasts(15..=15, &format!("{} leads; {flags}", running[0]));
+        control.play().never_contains(&["old store", "logs and disks", "META_105"]);
 
         // With an empty store, a server of 2.15 lists only itself.
         let forgets = |name: &&str| each(&story.all_but(name), &format!("{name} says @ nothing"));
@@ -230,34 +233,35 @@ fn an_election_that_waits_for_a_server_names_it() {
         story.lasts(20..=26, &format!("{}; {forgotten}", each(returning, &format!("@ restarted; {EMPTY}"))));
         let outcome = story.play();
         outcome.ends_with("META_006", &format!("start {missing} with the old store"));
-        outcome.never_says(&["observer", "group is new", "META_105"]);
+        outcome.never_contains(&["observer", "group is new", "META_105"]);
     });
 }
 
 /// Follows `store-deleted`. The twin is an ordinary election.
 #[test]
-fn deleted_stores_lead_to_the_logs_and_disks() {
+fn deleted_stores_advise_checking_disks() {
     for_each_seed(SINCE_2_12, |mut story| {
         let (leader, followers) = (story.leader, story.all_but(story.leader));
         let late = &followers[..story.pick(0..=followers.len() / 2)];
         story.lasts(1..=6, &format!("{}; {}", story.leaderless(), each(late, &format!("@ names {leader}"))));
 
-        let mut twin = story.clone();
-        twin.lasts(15..=15, &format!("{} leads; {}", followers[0], each(late, &format!("@ well; {FILLED}"))));
-        let twin = twin.play();
-        twin.assert(twin.events.is_empty(), "no event");
+        let mut control = story.clone();
+        control
+            .lasts(15..=15, &format!("{} leads; {}", followers[0], each(late, &format!("@ well; {FILLED}"))));
+        let control = control.play();
+        control.assert(control.events.is_empty(), "no event");
 
         story.lasts(20..=26, &each(late, "@ names nobody"));
         let outcome = story.play();
         outcome.ends_with("META_006", "look at the logs and disks");
-        outcome.says_once("META_006 the group firing");
-        outcome.never_says(&["observer", "group is new", "old store", "META_001"]);
+        outcome.contains_once("META_006 the group firing");
+        outcome.never_contains(&["observer", "group is new", "old store", "META_001"]);
     });
 }
 
 /// Follows `grey-catch-up`. Here the delay is what is harmless; in the twin, the server never answers again.
 #[test]
-fn late_answers_during_a_catch_up_raise_nothing() {
+fn late_replies_in_catch_up_raise_no_alert() {
     for_each_seed(VERSIONS, |mut story| {
         let (leader, followers) = (story.leader, story.all_but(story.leader));
         let (own, victim, everybody) = (followers[0], followers[1], story.names.join(" "));
@@ -265,20 +269,20 @@ fn late_answers_during_a_catch_up_raise_nothing() {
         for second in 1..=story.pick(3..=8) {
             story.lasts(1..=1, &format!("{victim} crashed; {leader} says {victim} current {second}s"));
         }
-        let answers = |name| each(&[name], &format!("@ well; {FILLED}"));
+        let responds = |name| each(&[name], &format!("@ well; {FILLED}"));
         let is_late = |name| format!("{name} silent; {name} heard by {everybody}");
         story.lasts(1..=2, &format!("{victim} restarted; {victim} names nobody; {}", is_late(leader)));
         story.lasts(1..=4, &is_late(victim));
-        story.lasts(3..=8, &format!("{}; {leader} says {victim} current 2s", answers(leader)));
+        story.lasts(3..=8, &format!("{}; {leader} says {victim} current 2s", responds(leader)));
 
-        let mut twin = story.clone();
-        twin.lasts(15..=15, &format!("{victim} heard by nobody; {leader} says {victim} lost 12s"));
-        twin.play().ends_with("META_001", &format!("META_001 {victim} firing"));
+        let mut control = story.clone();
+        control.lasts(15..=15, &format!("{victim} heard by nobody; {leader} says {victim} lost 12s"));
+        control.play().ends_with("META_001", &format!("META_001 {victim} firing"));
 
-        story.lasts(8..=13, &format!("{}; {}", answers(victim), is_late(leader)));
-        story.lasts(5..=5, &answers(leader));
+        story.lasts(8..=13, &format!("{}; {}", responds(victim), is_late(leader)));
+        story.lasts(5..=5, &responds(leader));
         let outcome = story.play();
-        outcome.says_once(&format!("META_001 {victim} firing observed (crashed)"));
+        outcome.contains_once(&format!("META_001 {victim} firing observed (crashed)"));
         outcome.ends_with("META_001", &format!("META_001 {victim} resolved recovered"));
         outcome.assert(outcome.events.len() == 2, "no other event");
     });

@@ -5,14 +5,14 @@
 
 mod domains;
 mod election;
+mod gaps;
 mod gate;
 mod grey;
-mod holes;
 mod known_failures;
 mod model;
 #[allow(dead_code, reason = "the tests of the scenarios use the rest")]
 pub(crate) mod player;
-mod recalled_groups;
+mod restored_groups;
 mod schedules;
 mod sidecars;
 mod virtual_system;

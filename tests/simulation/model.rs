@@ -10,9 +10,9 @@ use serde_json::{Value, json};
 
 /// How a server answers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Answers {
-    Member,
-    Not,
+pub(crate) enum ReplyMode {
+    Peer,
+    Silent,
     /// Only to `STATSZ`. Its replies to `JSZ` are lost on the way.
     OnlyStatsz,
     Disabled,
@@ -32,9 +32,9 @@ pub(crate) struct Server {
     /// The minor version: 9 to 15.
     pub(crate) minor: u32,
     pub(crate) run: u32,
-    pub(crate) answers: Answers,
+    pub(crate) reply_mode: ReplyMode,
     /// Whether all routes to and from it are lost.
-    pub(crate) cut: bool,
+    pub(crate) isolated: bool,
     /// The servers that receive something from it in every epoch; `None` if no server reports it.
     pub(crate) heard_by: Option<BTreeSet<String>>,
     /// How many messages it has received over its route to each server, if a script sets them one by one.
@@ -54,14 +54,14 @@ pub(crate) struct Server {
     /// Additional rows in its list, sent unchanged.
     pub(crate) lists_rows: Vec<Value>,
     /// The load that it reports, by field name; empty for a server that reports none.
-    pub(crate) tells: BTreeMap<String, Value>,
+    pub(crate) load: BTreeMap<String, Value>,
     /// Its version, if that is not `2.<minor>.1`.
     pub(crate) version: Option<String>,
 }
 
 /// What a reporter says about a peer.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Said {
+pub(crate) struct PeerRow {
     pub(crate) offline: bool,
     pub(crate) current: bool,
     pub(crate) active_ms: i64,
@@ -70,11 +70,11 @@ pub(crate) struct Said {
     pub(crate) omitted: bool,
 }
 
-impl Said {
-    pub(crate) const WELL: Self =
+impl PeerRow {
+    pub(crate) const HEALTHY: Self =
         Self { offline: false, current: true, active_ms: 400, lag: 0, forgot_name: false, omitted: false };
     /// What a follower of 2.15 says about another follower.
-    pub(crate) const HEARD_OF: Self = Self { current: false, active_ms: 0, ..Self::WELL };
+    pub(crate) const FROM_FOLLOWER: Self = Self { current: false, active_ms: 0, ..Self::HEALTHY };
 }
 
 /// One meta group.
@@ -82,9 +82,9 @@ impl Said {
 pub(crate) struct Group {
     pub(crate) servers: Vec<Server>,
     /// The listed peers. A server can run without being a peer.
-    pub(crate) members: BTreeSet<String>,
+    pub(crate) peers: BTreeSet<String>,
     pub(crate) leader: Option<String>,
-    pub(crate) said: BTreeMap<(String, String), Said>,
+    pub(crate) listing: BTreeMap<(String, String), PeerRow>,
     pub(crate) rescue: bool,
     pub(crate) quorum: Option<i64>,
 }
@@ -99,10 +99,10 @@ impl Group {
     }
 
     /// Changes what `reporter` says about `peer`.
-    pub(crate) fn say(&mut self, reporter: &str, peer: &str, change: impl FnOnce(&mut Said)) {
+    pub(crate) fn edit_row(&mut self, reporter: &str, peer: &str, change: impl FnOnce(&mut PeerRow)) {
         let leads = self.leader.as_deref() == Some(reporter);
-        let usual = if leads { Said::WELL } else { Said::HEARD_OF };
-        change(self.said.entry((reporter.to_owned(), peer.to_owned())).or_insert(usual));
+        let usual = if leads { PeerRow::HEALTHY } else { PeerRow::FROM_FOLLOWER };
+        change(self.listing.entry((reporter.to_owned(), peer.to_owned())).or_insert(usual));
     }
 
     fn leader_of(&self, server: &Server) -> Option<String> {
@@ -116,22 +116,22 @@ impl Group {
         if !lists || server.no_list {
             return Vec::new();
         }
-        let mut listed: Vec<&String> = self.members.iter().filter(|peer| **peer != server.name).collect();
-        if leader.is_none() && server.minor >= 15 && self.members.contains(&server.name) {
+        let mut listed: Vec<&String> = self.peers.iter().filter(|peer| **peer != server.name).collect();
+        if leader.is_none() && server.minor >= 15 && self.peers.contains(&server.name) {
             listed.push(&server.name);
         }
         listed.extend(&server.also_lists);
         let usual = |peer: &String| {
-            if leads || leader.as_ref() == Some(peer) { Said::WELL } else { Said::HEARD_OF }
+            if leads || leader.as_ref() == Some(peer) { PeerRow::HEALTHY } else { PeerRow::FROM_FOLLOWER }
         };
         listed
             .into_iter()
             .map(|peer| {
-                let said = self.said.get(&(server.name.clone(), peer.clone()));
-                (peer, said.copied().unwrap_or_else(|| usual(peer)))
+                let listing = self.listing.get(&(server.name.clone(), peer.clone()));
+                (peer, listing.copied().unwrap_or_else(|| usual(peer)))
             })
-            .filter(|(_, said)| !said.omitted)
-            .map(|(peer, said)| row(peer, said))
+            .filter(|(_, listing)| !listing.omitted)
+            .map(|(peer, listing)| row(peer, listing))
             .chain(server.lists_rows.iter().cloned())
             .collect()
     }
@@ -139,15 +139,15 @@ impl Group {
     fn meta(&self, server: &Server) -> Value {
         let leader = self.leader_of(server);
         let rows = self.rows(server);
-        let size = server.size.unwrap_or(self.members.len() as i64);
+        let size = server.size.unwrap_or(self.peers.len() as i64);
         let mut meta = json!({"name": server.cluster, "cluster_size": size, "pending": 0});
-        if let Some(pending) = server.tells.get("pending") {
+        if let Some(pending) = server.load.get("pending") {
             meta["pending"] = pending.clone();
         }
-        if let Some(snapshot) = server.tells.get("snapshot") {
+        if let Some(snapshot) = server.load.get("snapshot") {
             meta["snapshot"] = json!({"pending_entries": 0, "last_duration": snapshot});
         }
-        if let Some(time) = server.tells.get("snapshot_time") {
+        if let Some(time) = server.load.get("snapshot_time") {
             meta["snapshot"]["last_time"] = time.clone();
         }
         match &leader {
@@ -173,11 +173,11 @@ impl Group {
 
     pub(crate) fn jsz(&self, server: &Server) -> Option<String> {
         let envelope = envelope(server);
-        let reply = match server.answers {
-            Answers::Not | Answers::OnlyStatsz => return None,
-            Answers::Member => {
+        let reply = match server.reply_mode {
+            ReplyMode::Silent | ReplyMode::OnlyStatsz => return None,
+            ReplyMode::Peer => {
                 let mut data = json!({"config": {}, "meta_cluster": self.meta(server)});
-                for (field, reported) in &server.tells {
+                for (field, reported) in &server.load {
                     match field.as_str() {
                         "pending" | "snapshot" | "snapshot_time" => {}
                         "max_storage" | "max_memory" => data["config"][field] = reported.clone(),
@@ -186,23 +186,23 @@ impl Group {
                 }
                 json!({"server": envelope, "data": data})
             }
-            Answers::Disabled => json!({"server": envelope, "data": {"disabled": true, "config": {}}}),
-            Answers::Standalone => json!({"server": envelope, "data": {"config": {}}}),
-            Answers::Unreadable => {
+            ReplyMode::Disabled => json!({"server": envelope, "data": {"disabled": true, "config": {}}}),
+            ReplyMode::Standalone => json!({"server": envelope, "data": {"config": {}}}),
+            ReplyMode::Unreadable => {
                 json!({"server": envelope, "data": {"meta_cluster": {"cluster_size": "three"}}})
             }
-            Answers::Error => json!({"server": envelope, "error": {"code": 500, "description": "busy"}}),
+            ReplyMode::Error => json!({"server": envelope, "error": {"code": 500, "description": "busy"}}),
         };
         Some(reply.to_string())
     }
 
     pub(crate) fn statsz(&self, server: &Server, epoch: u64, gateways: bool) -> Option<String> {
-        if server.answers == Answers::Not {
+        if server.reply_mode == ReplyMode::Silent {
             return None;
         }
         let peers = self.servers.iter().filter(|peer| {
-            let cut = server.cut || peer.cut || server.without_route_to.contains(&peer.name);
-            !cut && peer.cluster == server.cluster && peer.name != server.name
+            let isolated = server.isolated || peer.isolated || server.without_route_to.contains(&peer.name);
+            !isolated && peer.cluster == server.cluster && peer.name != server.name
         });
         // Each pooled connection has its own row, so every name occurs twice.
         let routes: Vec<Value> =
@@ -214,7 +214,7 @@ impl Group {
         if gateways {
             let others = self.servers.iter().filter(|other| {
                 other.cluster != server.cluster
-                    && !other.cut
+                    && !other.isolated
                     && !server.without_gateway_to.contains(&other.cluster)
             });
             let others: BTreeSet<&str> = others.map(|other| other.cluster.as_str()).collect();
@@ -239,19 +239,19 @@ fn route(reporter: &Server, peer: &Server, epoch: u64) -> Value {
     route
 }
 
-fn row(peer: &str, said: Said) -> Value {
+fn row(peer: &str, listing: PeerRow) -> Value {
     let id = PeerId::of_server(peer);
-    let name = if said.forgot_name {
+    let name = if listing.forgot_name {
         format!("Server name unknown at this time (peerID: {id})")
     } else {
         peer.to_owned()
     };
-    let mut row = json!({"name": name, "current": said.current, "active": said.active_ms * 1_000_000, "peer": id.as_str()});
-    if said.offline {
+    let mut row = json!({"name": name, "current": listing.current, "active": listing.active_ms * 1_000_000, "peer": id.as_str()});
+    if listing.offline {
         row["offline"] = json!(true);
     }
-    if said.lag > 0 {
-        row["lag"] = json!(said.lag);
+    if listing.lag > 0 {
+        row["lag"] = json!(listing.lag);
     }
     row
 }
@@ -316,8 +316,8 @@ pub(crate) fn server(name: &str, cluster: &str, domain: &str, minor: u32) -> Ser
         domain: domain.into(),
         minor,
         run: 1,
-        answers: Answers::Member,
-        cut: false,
+        reply_mode: ReplyMode::Peer,
+        isolated: false,
         heard_by: None,
         received: BTreeMap::new(),
         without_route_to: BTreeSet::new(),
@@ -328,7 +328,7 @@ pub(crate) fn server(name: &str, cluster: &str, domain: &str, minor: u32) -> Ser
         forged: false,
         also_lists: Vec::new(),
         lists_rows: Vec::new(),
-        tells: BTreeMap::new(),
+        load: BTreeMap::new(),
         version: None,
     }
 }

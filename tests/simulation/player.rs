@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 
 use crate::simulation::model::announcement;
 use crate::support::{about, pipeline_with};
-use script::Around;
+use script::EpochFault;
 pub(crate) use script::Script;
 
 /// The time at which every script begins.
@@ -27,7 +27,7 @@ pub(crate) const BEGIN_NS: i64 = 1_795_380_222_000_000_000;
 const ELAPSED: Duration = Duration::from_millis(5);
 
 /// Returns an event in the language of the scripts.
-pub(crate) fn in_words(event: &AlertEvent) -> String {
+pub(crate) fn describe_event(event: &AlertEvent) -> String {
     let reason = serde_json::to_value(event.reason).expect("a reason");
     let reason = reason.as_str().unwrap_or_default().to_owned();
     let mut words = format!("{} {} {} {reason}", event.check, about(event), event.state.as_str());
@@ -47,7 +47,7 @@ pub(crate) fn in_words(event: &AlertEvent) -> String {
 /// Returns an event as a script shows it. Those named `rule_…` also show the rule and the witnesses, and those named
 /// `supercluster_…` the summary of a firing alert.
 fn written(file: &Path, outgoing: &Outgoing) -> String {
-    let words = in_words(&outgoing.event);
+    let words = describe_event(&outgoing.event);
     let name = file.file_name().unwrap_or_default().to_string_lossy();
     if name.starts_with("supercluster_") && outgoing.event.state == State::Firing {
         return format!("{words} \"{}\"", outgoing.event.summary);
@@ -78,7 +78,7 @@ pub(crate) fn gather(
     let plan = pipeline.plan(number, opened, Duration::from_secs(5));
     let asked = plan.ask_statsz && script.statsz;
     let learning = plan.learning;
-    let answered = matches!(script.around, Around::Usual | Around::Dropped);
+    let answered = matches!(script.epoch_fault, EpochFault::Usual | EpochFault::Dropped);
     let mut epoch = Epoch::open(plan, opened);
     epoch.receive(opened, EpochInput::ConnectedTo(&script.connected_to));
     let events: Vec<(String, Stamp, String)> = script
@@ -105,11 +105,11 @@ pub(crate) fn gather(
     for reply in &statsz {
         epoch.receive(closed, EpochInput::Statsz { epoch: number, payload: reply.as_bytes() });
     }
-    match script.around {
-        Around::Denied => epoch.receive(closed, EpochInput::Denied),
-        Around::Disconnected => epoch.receive(closed, EpochInput::Disconnected),
-        Around::Dropped => epoch.receive(closed, EpochInput::Dropped),
-        Around::Usual | Around::NobodyAnswers => {}
+    match script.epoch_fault {
+        EpochFault::Denied => epoch.receive(closed, EpochInput::Denied),
+        EpochFault::Disconnected => epoch.receive(closed, EpochInput::Disconnected),
+        EpochFault::Dropped => epoch.receive(closed, EpochInput::Dropped),
+        EpochFault::Usual | EpochFault::NoReplies => {}
     }
     let ended = epoch.ended(closed.plus(Duration::from_secs(60))).expect("an end");
     let statsz = asked.then_some(statsz);
@@ -191,7 +191,7 @@ pub(crate) struct Played {
     /// The events.
     pub(crate) events: Vec<Outgoing>,
     /// Further events that could have been published.
-    pub(crate) besides: Vec<Outgoing>,
+    pub(crate) diagnosis_events: Vec<Outgoing>,
     /// Its epochs as a recording. Recordings do not contain lost messages and restarts of metawatch.
     pub(crate) recording: String,
 }
@@ -204,15 +204,15 @@ pub(crate) fn played(file: &Path, text: &str) -> Played {
     let (mut at, mut number) = (Duration::ZERO, 0);
     let (mut played, mut last) = (Played::default(), None);
     for (index, line) in text.lines().enumerate() {
-        let said = line.split('→').next().unwrap_or_default().trim_end();
+        let input = line.split('→').next().unwrap_or_default().trim_end();
         let fail = |why: String| -> ! { panic!("{}:{}: {why}", file.display(), index + 1) };
-        if said.is_empty() || said.starts_with('#') || script.header(said) {
+        if input.is_empty() || input.starts_with('#') || script.header(input) {
             played.written.push_str(&format!("{}\n", line.trim_end()));
             continue;
         }
-        let (time, clauses) = said.split_once(' ').unwrap_or((said, ""));
+        let (time, clauses) = input.split_once(' ').unwrap_or((input, ""));
         let (step, epochs) = script.time(time, at, number == 0).unwrap_or_else(|why| fail(why));
-        script.this_epoch_only();
+        script.reset_epoch_inputs();
         for clause in clauses.split(';').map(str::trim).filter(|clause| !clause.is_empty()) {
             script.apply(clause).unwrap_or_else(|why| fail(why));
         }
@@ -243,7 +243,7 @@ pub(crate) fn played(file: &Path, text: &str) -> Played {
             script.world.epoch = number;
             let (mut step, recorded) = play(&script, pipeline, number, start.plus(at));
             played.recording.push_str(&recorded);
-            played.besides.extend(diagnosed(pipeline, &step, start.plus(at + ELAPSED)));
+            played.diagnosis_events.extend(diagnosed(pipeline, &step, start.plus(at + ELAPSED)));
             reported.append(&mut step.events);
             last = Some(step);
             script.announced.clear();
@@ -251,8 +251,8 @@ pub(crate) fn played(file: &Path, text: &str) -> Played {
         }
         let words: Vec<String> = reported.iter().map(|outgoing| written(file, outgoing)).collect();
         let words = if words.is_empty() { "nothing".to_owned() } else { words.join("; ") };
-        let width = 64_usize.saturating_sub(said.chars().count());
-        played.written.push_str(&format!("{said}{} → {words}\n", " ".repeat(width)));
+        let width = 64_usize.saturating_sub(input.chars().count());
+        played.written.push_str(&format!("{input}{} → {words}\n", " ".repeat(width)));
         played.events.extend(reported);
     }
     played

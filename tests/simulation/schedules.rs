@@ -32,8 +32,8 @@ use crate::watcher::daemon::{AuxState, Config, Input, Output};
 const START: i64 = 1_795_380_222_000;
 const INTERVAL: i64 = 1_000;
 /// The time with random trouble, and the time after it in which everything works again.
-const TROUBLE: i64 = 20_000;
-const CALM: i64 = 20_000;
+const FAULT_PHASE: i64 = 20_000;
+const RECOVERY_PHASE: i64 = 20_000;
 /// More wakes than this at one moment are an endless loop.
 const AT_ONCE_MAX: usize = 5_000;
 
@@ -54,10 +54,10 @@ fn start(options: &Options, saved: Option<ReplicatedState>, now: i64) -> Daemon 
     )
 }
 
-struct Gathering {
+struct OpenEpoch {
     opened: i64,
     ends: i64,
-    over: (u64, bool),
+    connection: (u64, bool),
     plan: Plan,
 }
 
@@ -68,26 +68,26 @@ struct Schedule {
     daemon: Daemon,
     options: Options,
     /// Whether it is killed and started again now and then. Its disk is then reliable.
-    mortal: bool,
+    gets_killed: bool,
     now: i64,
     /// The coming inputs, ordered by time. Those at the same time are in the order of their creation.
     queue: BTreeMap<(i64, u64), Input>,
-    made: u64,
+    queued: u64,
     /// The servers that are down.
     down: BTreeSet<usize>,
     /// The open epoch: when it opened, when it ends, and its connection.
-    gathering: Option<Gathering>,
+    open_epoch: Option<OpenEpoch>,
     opened: i64,
     /// What is written to the disk, and when the write is complete.
     written: Vec<(i64, ReplicatedState)>,
     /// Until this time the disk completes no write.
     hangs_until: i64,
-    said: Option<PeerMessage>,
+    last_peer_message: Option<PeerMessage>,
     generation: u64,
     up: bool,
     refused: bool,
     /// What the client has accepted on the current connection and the server has not received yet.
-    under_way: VecDeque<Dispatched>,
+    in_flight: VecDeque<Dispatched>,
     news: Vec<LinkNews>,
     decided: Vec<AlertEvent>,
     arrived: Vec<Outgoing>,
@@ -97,7 +97,7 @@ struct Schedule {
     /// How many events earlier runs dropped.
     dropped_before: u64,
     leaving: bool,
-    farewell: bool,
+    sent_leaving: bool,
     stopped: Option<i64>,
 }
 
@@ -110,8 +110,8 @@ impl Schedule {
         let monitor = Monitor { name: "w".into(), version: "0".into(), instance: "i".into() };
         let settings = Settings { rules, life: AlertRules::default(), monitor, prefix: PREFIX.into() };
         let timeout = Duration::from_secs(2);
-        let mortal = random.one_in(3);
-        let persistent = mortal || !random.one_in(4);
+        let gets_killed = random.one_in(3);
+        let persistent = gets_killed || !random.one_in(4);
         let options =
             Options { settings, system: None, mode, shared, timeout, persistent, peer_limit: 1 << 20 };
         Self {
@@ -119,20 +119,20 @@ impl Schedule {
             random,
             daemon: start(&options, None, 0),
             options,
-            mortal,
+            gets_killed,
             now: 0,
             queue: BTreeMap::new(),
-            made: 0,
+            queued: 0,
             down: BTreeSet::new(),
-            gathering: None,
+            open_epoch: None,
             opened: 0,
             written: Vec::new(),
             hangs_until: 0,
-            said: None,
+            last_peer_message: None,
             generation: 0,
             up: false,
             refused: false,
-            under_way: VecDeque::new(),
+            in_flight: VecDeque::new(),
             news: Vec::new(),
             decided: Vec::new(),
             arrived: Vec::new(),
@@ -141,7 +141,7 @@ impl Schedule {
             restarts: 0,
             dropped_before: 0,
             leaving: false,
-            farewell: false,
+            sent_leaving: false,
             stopped: None,
         }
     }
@@ -151,8 +151,8 @@ impl Schedule {
     }
 
     fn input_later(&mut self, after: i64, input: Input) {
-        self.made += 1;
-        self.queue.insert((self.now + after, self.made), input);
+        self.queued += 1;
+        self.queue.insert((self.now + after, self.queued), input);
     }
 
     fn within(&mut self, limit: i64) -> i64 {
@@ -166,7 +166,7 @@ impl Schedule {
     fn process(&mut self, input: Input) {
         let outputs = self.daemon.process(input, stamp(self.now));
         let opens = outputs.iter().any(|output| matches!(output, Output::Effect(Effect::OpenEpoch(_))));
-        let due = self.gathering.is_none() && self.now - self.opened >= INTERVAL && !self.leaving;
+        let due = self.open_epoch.is_none() && self.now - self.opened >= INTERVAL && !self.leaving;
         assert!(
             !due || opens,
             "schedule {}: at {} no epoch opened in the first call: {:?}",
@@ -194,22 +194,22 @@ impl Schedule {
     fn carry_out(&mut self, effect: Effect) {
         match effect {
             Effect::OpenEpoch(plan) => {
-                assert!(self.gathering.is_none(), "schedule {}: one epoch at a time", self.seed);
+                assert!(self.open_epoch.is_none(), "schedule {}: one epoch at a time", self.seed);
                 let slow = self.random.one_in(10);
                 let takes = 5 + self.within(if slow { 1_500 } else { 60 });
                 self.opened = self.now;
-                let (opened, ends, over) = (self.now, self.now + takes, (self.generation, self.up));
-                self.gathering = Some(Gathering { opened, ends, over, plan });
+                let (opened, ends, connection) = (self.now, self.now + takes, (self.generation, self.up));
+                self.open_epoch = Some(OpenEpoch { opened, ends, connection, plan });
             }
             Effect::Save(state) => self.save(state),
             Effect::SendLatestToPeers(message) => {
                 let after = self.within(50);
-                self.said = Some(*message.clone());
+                self.last_peer_message = Some(*message.clone());
                 self.later(after, Wake::Peers(vec![*message]));
             }
             Effect::SubscribeToAllPeers(_) => {}
             Effect::SendToPeers(messages) if messages.iter().any(|message| message.leaving) => {
-                self.farewell = true;
+                self.sent_leaving = true;
                 let after = self.within(40);
                 self.later(after, Wake::SentToPeers(true));
             }
@@ -235,8 +235,8 @@ impl Schedule {
 
     fn save(&mut self, state: ReplicatedState) {
         let hangs = (self.hangs_until - self.now).max(0);
-        let after = hangs + self.within(if self.mortal { 80 } else { 20 });
-        if self.now < TROUBLE && !self.mortal && self.random.one_in(20) {
+        let after = hangs + self.within(if self.gets_killed { 80 } else { 20 });
+        if self.now < FAULT_PHASE && !self.gets_killed && self.random.one_in(20) {
             return self.later(after, Wake::Saved(Err("the disk is full".to_owned())));
         }
         let there = self.written.iter().rposition(|(at, _)| *at <= self.now).unwrap_or(0);
@@ -245,11 +245,11 @@ impl Schedule {
         self.later(after, Wake::Saved(Ok(())));
     }
 
-    fn end_epoch(&mut self, Gathering { opened, over, plan, .. }: Gathering) {
-        let connected = !self.options.shared || (over == (self.generation, self.up) && self.up);
+    fn end_epoch(&mut self, OpenEpoch { opened, connection, plan, .. }: OpenEpoch) {
+        let connected = !self.options.shared || (connection == (self.generation, self.up) && self.up);
         let gathered = self.gather(opened, plan, connected);
         if self.options.shared && connected {
-            self.take_in();
+            self.flush_to_server();
         }
         let generation = self.generation;
         let news = std::mem::take(&mut self.news);
@@ -285,7 +285,7 @@ impl Schedule {
     }
 
     /// Makes something happen now and then.
-    fn happen(&mut self) {
+    fn inject_fault(&mut self) {
         match self.random.below(36) {
             25..32 => {
                 let peer = 1 + self.random.below(3);
@@ -295,7 +295,7 @@ impl Schedule {
             }
             // The process is stopped. When it continues, everything is overdue.
             3 => self.now += 300 + self.within(8_000),
-            4 if !self.mortal => self.hangs_until = self.now + self.within(6_000),
+            4 if !self.gets_killed => self.hangs_until = self.now + self.within(6_000),
             5 if self.up => self.disconnect(),
             5..8 if !self.up => self.connect(),
             8 => self.refused = self.up && !self.options.shared,
@@ -329,9 +329,9 @@ impl Schedule {
         );
         self.decided.retain(is_saved);
         self.queue.clear();
-        self.under_way.clear();
+        self.in_flight.clear();
         self.news.clear();
-        (self.gathering, self.said, self.opened) = (None, None, self.now);
+        (self.open_epoch, self.last_peer_message, self.opened) = (None, None, self.now);
         self.daemon = start(&self.options, Some(saved), self.now);
         self.connect();
         self.restarts += 1;
@@ -340,7 +340,7 @@ impl Schedule {
 
     /// Strangers send messages on the subject of the watchers.
     fn flood(&mut self) {
-        let Some(own) = self.said.clone() else { return };
+        let Some(own) = self.last_peer_message.clone() else { return };
         for number in 0..50 {
             let strange = PeerMessage { v: 99, instance: format!("stranger-{number}"), ..own.clone() };
             self.later(0, Wake::Peers(vec![strange; 4]));
@@ -355,24 +355,24 @@ impl Schedule {
             let wake = self.daemon.next_wake(stamp(self.now)).since(stamp(0));
             let wake = i64::try_from(wake.as_nanos().div_ceil(1_000_000)).unwrap();
             let tick = (self.now / 500 + 1) * 500;
-            let ends = self.gathering.as_ref().map(|gathering| gathering.ends);
+            let ends = self.open_epoch.as_ref().map(|open_epoch| open_epoch.ends);
             let next = [first, ends, Some(wake), Some(tick)].into_iter().flatten().min().unwrap();
             self.now = next.max(self.now);
             at_once = if self.now == before { at_once + 1 } else { 0 };
             assert!(at_once < AT_ONCE_MAX, "schedule {}: no end at {}", self.seed, self.now);
-            if self.mortal && self.now < TROUBLE && self.random.one_in(100) {
+            if self.gets_killed && self.now < FAULT_PHASE && self.random.one_in(100) {
                 self.restart();
             } else if first.is_some_and(|due| due <= self.now)
                 && let Some((_, input)) = self.queue.pop_first()
             {
                 self.process(input);
             } else if ends.is_some_and(|ends| ends <= self.now)
-                && let Some(gathering) = self.gathering.take()
+                && let Some(open_epoch) = self.open_epoch.take()
             {
-                self.end_epoch(gathering);
+                self.end_epoch(open_epoch);
             } else {
-                if self.now == tick && self.now < TROUBLE {
-                    self.happen();
+                if self.now == tick && self.now < FAULT_PHASE {
+                    self.inject_fault();
                 }
                 self.wake(Wake::Time);
             }
@@ -411,7 +411,7 @@ impl Schedule {
     }
 
     /// Causes decisions that cannot be saved or delivered.
-    fn leave_in_trouble(&mut self) {
+    fn inject_faults_before_shutdown(&mut self) {
         if self.random.one_in(2) {
             self.hangs_until = i64::MAX / 2;
         }
@@ -443,7 +443,7 @@ impl Schedule {
 
 /// How often each kind of trouble occurred over all schedules. This reveals a test that tests nothing.
 #[derive(Default)]
-struct Seen {
+struct Coverage {
     decided: usize,
     resolved: usize,
     repeated: usize,
@@ -452,22 +452,22 @@ struct Seen {
     warnings: BTreeMap<String, usize>,
 }
 
-impl Seen {
+impl Coverage {
     fn of(seeds: impl Iterator<Item = u64>) -> Self {
-        let mut seen = Self::default();
+        let mut coverage = Self::default();
         for schedule in seeds.map(run) {
             let ends = schedule.decided.iter().filter(|event| event.state == State::Resolved);
-            seen.decided += schedule.decided.len();
-            seen.resolved += ends.count();
-            seen.repeated += schedule.arrived.len().saturating_sub(schedule.decided.len());
-            seen.restarts += schedule.restarts;
-            seen.dropped += schedule.daemon.outbox().dropped();
+            coverage.decided += schedule.decided.len();
+            coverage.resolved += ends.count();
+            coverage.repeated += schedule.arrived.len().saturating_sub(schedule.decided.len());
+            coverage.restarts += schedule.restarts;
+            coverage.dropped += schedule.daemon.outbox().dropped();
             for (_, text) in schedule.lines.iter().filter(|(level, _)| *level >= Level::Warn) {
                 let words: Vec<&str> = text.split(' ').take(5).filter(|word| !word.contains('.')).collect();
-                *seen.warnings.entry(words.join(" ")).or_default() += 1;
+                *coverage.warnings.entry(words.join(" ")).or_default() += 1;
             }
         }
-        seen
+        coverage
     }
 
     fn and(mut self, other: Self) -> Self {
@@ -486,13 +486,13 @@ impl Seen {
 fn run(seed: u64) -> Schedule {
     let mut schedule = Schedule::new(seed);
     schedule.connect();
-    schedule.run(TROUBLE);
+    schedule.run(FAULT_PHASE);
     // A stall may have lasted beyond the time of trouble.
-    let calm = schedule.now.max(TROUBLE);
+    let calm = schedule.now.max(FAULT_PHASE);
     schedule.heal();
-    schedule.run(calm + CALM);
+    schedule.run(calm + RECOVERY_PHASE);
     schedule.check();
-    schedule.leave_in_trouble();
+    schedule.inject_faults_before_shutdown();
     let end = schedule.now;
     schedule.leaving = true;
     schedule.wake(Wake::Shutdown);
@@ -503,20 +503,20 @@ fn run(seed: u64) -> Schedule {
 }
 
 #[test]
-fn in_random_schedules_nothing_that_was_decided_is_lost_without_a_word() {
+fn no_event_is_lost_silently() {
     let usual = seeds(8, 1_000);
     let (first, count) = match number("METAWATCH_SCHEDULE") {
         Some(seed) => (seed, 1),
         None => (usual.start, number("METAWATCH_SCHEDULES").unwrap_or(usual.end - usual.start)),
     };
     let threads = std::thread::available_parallelism().map_or(1, |threads| threads.get().min(8) as u64);
-    let seen = std::thread::scope(|scope| {
+    let coverage = std::thread::scope(|scope| {
         let part = |offset| (first + offset..first + count).step_by(threads as usize);
         let running: Vec<_> =
-            (0..threads).map(|offset| scope.spawn(move || Seen::of(part(offset)))).collect();
-        running.into_iter().map(|part| part.join().unwrap()).fold(Seen::default(), Seen::and)
+            (0..threads).map(|offset| scope.spawn(move || Coverage::of(part(offset)))).collect();
+        running.into_iter().map(|part| part.join().unwrap()).fold(Coverage::default(), Coverage::and)
     });
-    let Seen { decided, resolved, repeated, restarts, dropped, warnings } = seen;
+    let Coverage { decided, resolved, repeated, restarts, dropped, warnings } = coverage;
     #[expect(clippy::disallowed_macros, reason = "seen with --nocapture")]
     {
         println!("{count} schedules, {restarts} restarts: {decided} events, {resolved} of them ends");

@@ -37,13 +37,13 @@ const START: i64 = 1_795_380_222_000;
 const SERVERS: usize = 5;
 
 /// Checks that every fault was published in order and once, and is over.
-fn check_told(story: &Story) {
+fn check_published_once(story: &Story) {
     let seed = story.seed;
     let reported = story.reported();
     for (incident, (name, seen)) in &reported {
         let seqs: Vec<u64> = seen.keys().copied().collect();
-        let without_holes: Vec<u64> = (1..=seqs.len() as u64).collect();
-        assert_eq!(seqs, without_holes, "seed {seed}: {incident} of {name}: {seen:?}");
+        let without_gaps: Vec<u64> = (1..=seqs.len() as u64).collect();
+        assert_eq!(seqs, without_gaps, "seed {seed}: {incident} of {name}: {seen:?}");
         assert_eq!(
             seen.values().last(),
             Some(&State::Resolved),
@@ -63,19 +63,19 @@ fn check_story(seed: u64) -> i64 {
     let mut story = Story::new(seed, 2 + (seed / 3 % 3) as usize);
     for step in 0..120_000 / TICK {
         if (4_000 / TICK..100_000 / TICK).contains(&step) {
-            story.trouble_servers();
-            story.trouble_watchers();
-            story.trouble_surroundings();
+            story.inject_server_fault();
+            story.inject_watcher_fault();
+            story.inject_io_fault();
         }
         story.tick();
     }
     story.end();
-    check_told(&story);
-    story.longest_mute
+    check_published_once(&story);
+    story.longest_without_active
 }
 
 #[test]
-fn every_fault_is_told_once_whichever_watcher_dies_freezes_or_goes_blind() {
+fn faults_are_published_once_despite_watcher_failures() {
     let longest = seeds(2, 24).map(check_story).max().expect("a story");
     // Two missed beats, the settling, and the epoch. It is never more than three intervals.
     assert!(longest <= 3 * INTERVAL, "nobody spoke for {longest} ms");
@@ -83,7 +83,7 @@ fn every_fault_is_told_once_whichever_watcher_dies_freezes_or_goes_blind() {
 
 /// Checks that subscribers receive the end of every incident: its last event, or the last event of the
 /// incident that it was merged into, is a resolution.
-fn check_ended(story: &Story) {
+fn check_resolved(story: &Story) {
     let seed = story.seed;
     let mut last: BTreeMap<&str, (u64, State)> = BTreeMap::new();
     let mut merged: BTreeMap<&str, &str> = BTreeMap::new();
@@ -122,8 +122,8 @@ fn check_partition(seed: u64, flap_window: Duration) {
         }
         for step in 0..30_000 / TICK {
             if step < 12_000 / TICK {
-                story.trouble_servers();
-                story.trouble_surroundings();
+                story.inject_server_fault();
+                story.inject_io_fault();
             }
             story.tick();
         }
@@ -136,16 +136,16 @@ fn check_partition(seed: u64, flap_window: Duration) {
         );
     }
     story.end();
-    check_ended(&story);
+    check_resolved(&story);
 }
 
 #[test]
-fn in_a_partition_each_side_speaks_and_after_it_every_incident_ends() {
+fn incidents_resolve_after_partition() {
     seeds(1, 6).for_each(|seed| check_partition(seed, Duration::ZERO));
 }
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn in_partitions_within_the_flap_window_every_incident_of_either_side_ends() {
+fn flapping_incidents_resolve_after_partition() {
     seeds(1, 6).for_each(|seed| check_partition(seed, Duration::from_secs(120)));
 }

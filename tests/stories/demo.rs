@@ -18,7 +18,7 @@ fn demo(arguments: &[&str]) -> Child {
 }
 
 #[test]
-fn the_demo_shows_a_stop_and_a_crash_and_says_what_next() {
+fn demo_shows_stop_crash_and_next_steps() {
     let output = demo(&[]).wait_with_output().expect("an end");
     let text = String::from_utf8(output.stdout).expect("text");
     assert!(output.status.success(), "{text}{}", String::from_utf8_lossy(&output.stderr));
@@ -40,7 +40,7 @@ fn the_demo_shows_a_stop_and_a_crash_and_says_what_next() {
 }
 
 #[test]
-fn the_cluster_of_the_demo_can_be_broken_by_hand_and_leaves_nothing_behind() {
+fn keep_allows_manual_crash_then_cleans_up() {
     let mut demo = demo(&["--keep"]);
     let mut lines = BufReader::new(demo.stdout.take().expect("stdout")).lines();
     let mut next = |wanted: &str| {
@@ -51,25 +51,25 @@ fn the_cluster_of_the_demo_can_be_broken_by_hand_and_leaves_nothing_behind() {
             .unwrap_or_else(|| panic!("{wanted}"))
     };
     let environment = next("/env");
-    let folder = environment.trim().trim_start_matches(". ").trim_end_matches("/env").to_owned();
+    let dir = environment.trim().trim_start_matches(". ").trim_end_matches("/env").to_owned();
     next("Press Enter");
     let broken = Command::new("sh")
         .arg("-c")
-        .arg(format!(". {folder}/env; kill -9 $(cat $DEMO/s3.pid); sleep 1; metawatch check --format text"))
+        .arg(format!(". {dir}/env; kill -9 $(cat $DEMO/s3.pid); sleep 1; metawatch check --format text"))
         .output()
         .expect("a shell");
-    let said = String::from_utf8_lossy(&broken.stdout);
-    assert!(said.contains("s3 is offline"), "{said}{}", String::from_utf8_lossy(&broken.stderr));
+    let printed = String::from_utf8_lossy(&broken.stdout);
+    assert!(printed.contains("s3 is offline"), "{printed}{}", String::from_utf8_lossy(&broken.stderr));
     writeln!(demo.stdin.as_ref().expect("stdin")).expect("Enter");
     next("started s3");
-    let servers = ["s1", "s2", "s3"]
-        .map(|name| std::fs::read_to_string(format!("{folder}/{name}.pid")).expect("a pid"));
+    let servers =
+        ["s1", "s2", "s3"].map(|name| std::fs::read_to_string(format!("{dir}/{name}.pid")).expect("a pid"));
     Command::new("kill").args(["-INT", &demo.id().to_string()]).status().expect("kill");
     let mut rest = String::new();
     demo.stderr.take().expect("stderr").read_to_string(&mut rest).expect("text");
     assert!(demo.wait().expect("an end").success(), "{rest}");
     assert!(rest.contains("processes have exited and its files were removed"), "{rest}");
-    assert!(!std::path::Path::new(&folder).exists(), "{folder}");
+    assert!(!std::path::Path::new(&dir).exists(), "{dir}");
     for pid in servers {
         let lives =
             Command::new("kill").args(["-0", pid.trim()]).stderr(Stdio::null()).status().expect("kill");
@@ -78,15 +78,15 @@ fn the_cluster_of_the_demo_can_be_broken_by_hand_and_leaves_nothing_behind() {
 }
 
 #[test]
-fn without_a_server_the_demo_names_the_three_ways_to_get_one() {
+fn missing_nats_server_prints_install_hints() {
     let output = Command::new(env!("CARGO_BIN_EXE_metawatch"))
         .arg("demo")
         .env("NATS_SERVER", "/nowhere/nats-server")
         .output()
         .expect("an end");
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(!output.status.success() && said.contains("/nowhere/nats-server"), "{said}");
+    let printed = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && printed.contains("/nowhere/nats-server"), "{printed}");
     for way in ["NATS_SERVER", "PATH", "pip"] {
-        assert!(said.contains(way), "{way} in {said}");
+        assert!(printed.contains(way), "{way} in {printed}");
     }
 }

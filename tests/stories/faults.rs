@@ -10,7 +10,7 @@ use crate::fixtures::faults::{check, fired, watched_through};
 use crate::fixtures::{outages, three};
 
 #[tokio::test]
-async fn a_stopped_follower_fires_and_its_restart_resolves() {
+async fn stopped_follower_fires_then_resolves() {
     let mut cluster = three().await;
     let mut watch = cluster.watch(Watching::default()).await.unwrap();
     watch.expect_status(Status::Ok).await;
@@ -36,17 +36,17 @@ async fn a_stopped_follower_fires_and_its_restart_resolves() {
 }
 
 #[tokio::test]
-async fn a_killed_follower_is_found_by_its_routes() {
+async fn follower_crash_detected_by_lost_routes() {
     outages::crash(tested_version().as_deref()).await;
 }
 
 #[tokio::test]
-async fn a_frozen_follower_is_told_from_a_crashed_one() {
+async fn frozen_follower_not_reported_as_crashed() {
     outages::freeze(tested_version().as_deref()).await;
 }
 
 #[tokio::test]
-async fn a_follower_that_is_cut_off_fires_and_returns() {
+async fn partitioned_follower_fires_then_resolves() {
     let layout = Layout::cluster(3).proxied().version(tested_version().as_deref());
     let mut cluster = Cluster::start(layout).await.unwrap();
     let leader = cluster.leader().await.unwrap();
@@ -57,7 +57,7 @@ async fn a_follower_that_is_cut_off_fires_and_returns() {
     check(&firing, Grounds::Observed, &[CauseKind::FrozenOrPartitioned]);
     cluster.routes(&follower, Mode::Pass);
     watch.expect_peer(&follower, State::Resolved).await;
-    cluster.wait_until_well().await.unwrap();
+    cluster.wait_until_healthy().await.unwrap();
     watch.expect_status(Status::Ok).await;
     let about: Vec<_> = watch.stop().await;
     let names = fired(&about).into_iter().filter_map(|seen| seen.event.peer.as_ref()?.name.clone());
@@ -65,6 +65,6 @@ async fn a_follower_that_is_cut_off_fires_and_returns() {
 }
 
 #[tokio::test]
-async fn lost_quorum_fires_for_the_group_and_for_each_lost_peer() {
+async fn lost_quorum_fires_group_and_peer_alerts() {
     outages::lost_quorum(tested_version().as_deref()).await;
 }

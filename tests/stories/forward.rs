@@ -3,20 +3,20 @@
 use serde_json::Value;
 
 use crate::cluster::Layout;
-use crate::fixtures::forward::{Forwarder, Mock, SECRET, TAKEN, event, publish};
+use crate::fixtures::forward::{ACCEPTED, Forwarder, Mock, SECRET, event, publish};
 use crate::fixtures::{BINARY, alone};
 
 #[tokio::test]
-async fn events_arrive_in_order_with_their_secret_whatever_the_receiver_answers_at_first() {
+async fn webhook_retries_keep_order_and_headers() {
     let cluster = alone(Layout::cluster(1)).await;
-    let failing = Mock::answering(&["500 Oops", "503 Later", TAKEN]);
+    let failing = Mock::responding(&["500 Oops", "503 Later", ACCEPTED]);
     let elsewhere = Mock::default();
     let redirect = format!("307 Temporary Redirect\r\nLocation: http://{}/", elsewhere.listen().await);
-    let redirecting = Mock::answering(&[redirect.leak()]);
-    let refusing = Mock::answering(&["422 No", TAKEN]);
+    let redirecting = Mock::responding(&[redirect.leak()]);
+    let rejecting = Mock::responding(&["422 No", ACCEPTED]);
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), format!("{SECRET}-of-a-file\n")).unwrap();
-    let addresses = [failing.listen().await, redirecting.listen().await, refusing.listen().await];
+    let addresses = [failing.listen().await, redirecting.listen().await, rejecting.listen().await];
     let hooks = addresses.map(|address| format!("http://{address}/hook?key={SECRET}"));
     let from_file = format!("X-File: file://{}", file.path().display());
     let forwarder = Forwarder::start(
@@ -34,17 +34,17 @@ async fn events_arrive_in_order_with_their_secret_whatever_the_receiver_answers_
             &from_file,
         ],
     );
-    forwarder.says("forwarding to webhook http").await;
+    forwarder.wait_for_log("forwarding to webhook http").await;
     let events = [event(1, "firing"), event(2, "firing"), event(2, "firing"), event(3, "resolved")];
     for event in &events {
         publish(&cluster, event).await;
     }
     // If the beginning was accepted after its end had arrived, the end comes once more under a new id.
-    let without_repeated_end = |mut sent: Vec<(String, Value)>| {
+    let without_repeated_resolution = |mut sent: Vec<(String, Value)>| {
         sent.pop_if(|(_, last)| last["state"] == "resolved" && last["id"] != events[3]["id"]);
         sent
     };
-    let sent = without_repeated_end(failing.sent(5).await);
+    let sent = without_repeated_resolution(failing.sent(5).await);
     let keys: Vec<u64> = sent.iter().map(|(_, body)| body["seq"].as_u64().unwrap()).collect();
     assert_eq!(keys, [1, 1, 1, 2, 3], "tried until it is taken, and a repetition is not news");
     for (head, body) in &sent {
@@ -55,12 +55,12 @@ async fn events_arrive_in_order_with_their_secret_whatever_the_receiver_answers_
         assert!(head.contains(&format!("idempotency-key: {key}")), "{head}");
         assert!(events.contains(body), "the event as it is: {body:#}");
     }
-    forwarder.says("redirects are not followed").await;
-    forwarder.says("HTTP 422").await;
-    forwarder.says("is accepting alerts again").await;
+    forwarder.wait_for_log("redirects are not followed").await;
+    forwarder.wait_for_log("HTTP 422").await;
+    forwarder.wait_for_log("is accepting alerts again").await;
     redirecting.sent(1).await;
     assert_eq!(elsewhere.sent(0).await.len(), 0);
-    let refused = without_repeated_end(refusing.sent(4).await);
+    let refused = without_repeated_resolution(rejecting.sent(4).await);
     let seqs: Vec<u64> = refused.iter().map(|(_, body)| body["seq"].as_u64().unwrap()).collect();
     assert_eq!(seqs, [1, 1, 2, 3], "what is refused is tried once more, and then what follows it");
     assert!(!forwarder.log().contains(SECRET), "{}", forwarder.log());
@@ -77,7 +77,7 @@ async fn with_ping_url(url: &str, flags: &[&str]) -> (i32, String) {
 }
 
 #[tokio::test]
-async fn forward_test_calls_the_ping_url_and_never_prints_it() {
+async fn test_flag_pings_url_without_leaking_it() {
     let (receiver, elsewhere) = (Mock::default(), Mock::default());
     let hook = format!("http://{}", receiver.listen().await);
     let flags = ["-v", "--test", "--webhook", &hook];
@@ -91,12 +91,12 @@ async fn forward_test_calls_the_ping_url_and_never_prints_it() {
     }
     assert!(receiver.sent(0).await.is_empty(), "an invalid URL must fail before anyone is paged");
     let redirect = format!("302 Found\r\nLocation: http://{}/", elsewhere.listen().await);
-    for (answer, expected, words) in [
+    for (response, expected, words) in [
         ("202 Accepted", 0, "accepted the ping"),
         ("404 Not Found", 1, "did not accept the ping: HTTP 404"),
         (redirect.leak(), 1, "redirects are not followed"),
     ] {
-        let (service, file) = (Mock::answering(&[answer]), tempfile::NamedTempFile::new().unwrap());
+        let (service, file) = (Mock::responding(&[response]), tempfile::NamedTempFile::new().unwrap());
         std::fs::write(&file, format!("http://{}/{SECRET}?apiKey={SECRET}\n", service.listen().await))
             .unwrap();
         let (code, text) = with_ping_url(&format!("file://{}", file.path().display()), &flags).await;

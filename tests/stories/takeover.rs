@@ -4,11 +4,11 @@ use metawatch::alert::State;
 use metawatch::event::heartbeat::Status;
 
 use crate::cluster::watch::Watching;
-use crate::fixtures::sidecars::{beside_each, check_told_once, speaker};
+use crate::fixtures::sidecars::{assert_published_once, beside_each, speaker};
 use crate::fixtures::three;
 
 #[tokio::test]
-async fn when_the_speaker_is_killed_another_one_goes_on_with_its_incidents() {
+async fn standby_continues_open_incident() {
     let mut cluster = three().await;
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
     let mut sidecars = beside_each(&cluster);
@@ -22,12 +22,12 @@ async fn when_the_speaker_is_killed_another_one_goes_on_with_its_incidents() {
     assert_eq!((second.status, second.incidents), (Status::Alerting, 1), "{second:?}");
     assert_eq!(second.active[0].incident, firing.event.incident);
     // The killed watcher comes back as a standby.
-    sidecars.get_mut(&first).unwrap().again().unwrap();
+    sidecars.get_mut(&first).unwrap().restart().unwrap();
     assert_eq!(speaker(&mut watch, 3).await, second.speaker);
     cluster.boot(&follower).unwrap();
     let resolved = watch.expect_peer(&follower, State::Resolved).await;
     assert_eq!(resolved.event.incident, firing.event.incident);
     assert_eq!(resolved.event.monitor.name, second.speaker);
     let seen = watch.stop().await;
-    check_told_once(&seen, &[(&follower, State::Firing), (&follower, State::Resolved)]);
+    assert_published_once(&seen, &[(&follower, State::Firing), (&follower, State::Resolved)]);
 }

@@ -7,7 +7,7 @@ use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair as TlsKey};
 use crate::fixtures::server::{Certificates, Server, fails, works};
 
 #[tokio::test]
-async fn tls_is_used_and_its_failures_name_what_to_give() {
+async fn tls_handshake_and_failure_hints() {
     let mut server = Server::new();
     let certificates = Certificates::new(&server);
     let ca = |ca: &str| ConnectFlags { tlsca: Some(ca.into()), ..server.flags() };
@@ -39,7 +39,7 @@ async fn tls_is_used_and_its_failures_name_what_to_give() {
 }
 
 #[tokio::test]
-async fn a_self_signed_certificate_is_trusted_or_what_is_wrong_with_it_is_told() {
+async fn self_signed_server_certificates() {
     let mut server = Server::new();
     let block = |name: &str, is_ca: IsCa| {
         let key = TlsKey::generate().expect("a key");
@@ -50,10 +50,10 @@ async fn a_self_signed_certificate_is_trusted_or_what_is_wrong_with_it_is_told()
         let key = server.write(&format!("{name}.key"), &key.serialize_pem());
         (format!("tls {{ cert_file: {cert:?}, key_file: {key:?} }}"), cert)
     };
-    let unsaid = block("unsaid", IsCa::NoCa);
+    let unspecified = block("unsaid", IsCa::NoCa);
     let no = block("no", IsCa::ExplicitNoCa);
     let yes = block("yes", IsCa::Ca(BasicConstraints::Unconstrained));
-    for (what, (tls, cert)) in [("nothing of an authority", unsaid), ("CA:FALSE", no)] {
+    for (what, (tls, cert)) in [("nothing of an authority", unspecified), ("CA:FALSE", no)] {
         server.start(&tls).await;
         works(what, &server, ConnectFlags { tlsca: Some(cert), ..server.flags() }).await;
         fails(what, server.flags(), FailureKind::Tls, "signed by an unknown authority", "--tlsca").await;
@@ -67,7 +67,7 @@ async fn a_self_signed_certificate_is_trusted_or_what_is_wrong_with_it_is_told()
 }
 
 #[tokio::test]
-async fn a_client_certificate_is_given_when_asked_for() {
+async fn mutual_tls_client_certificate() {
     let mut server = Server::new();
     let certificates = Certificates::new(&server);
     let with = |pair: &(String, String)| ConnectFlags {

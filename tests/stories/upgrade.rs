@@ -14,8 +14,8 @@ use crate::cli::releases::{Surface, released_program};
 use crate::cluster::Cluster;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
-use crate::fixtures::http::ask;
 use crate::fixtures::http::free_address;
+use crate::fixtures::http::send_raw;
 use crate::fixtures::three;
 use crate::support::path;
 
@@ -29,15 +29,15 @@ fn start(cluster: &Cluster, binary: &Path, number: usize) -> Sidecar {
 }
 
 /// Returns the watchers that were active within a few intervals.
-async fn speakers(heartbeats: &mut async_nats::Subscriber) -> BTreeSet<String> {
-    let mut speakers = BTreeSet::new();
+async fn active_watchers(heartbeats: &mut async_nats::Subscriber) -> BTreeSet<String> {
+    let mut active_watchers = BTreeSet::new();
     while heartbeats.next().now_or_never().is_some() {}
     tokio::time::sleep(Duration::from_secs(5)).await;
     while let Some(Some(message)) = heartbeats.next().now_or_never() {
         let beat: serde_json::Value = serde_json::from_slice(&message.payload).unwrap();
-        speakers.insert(beat["monitor"]["name"].as_str().unwrap().to_owned());
+        active_watchers.insert(beat["monitor"]["name"].as_str().unwrap().to_owned());
     }
-    speakers
+    active_watchers
 }
 
 /// Stops a follower beside two watchers, and collects their messages, answers and pages until `is_enough`.
@@ -50,8 +50,8 @@ async fn surface_of_watchers(
     let follower = cluster.follower("").await.unwrap();
     let other = cluster.follower(&follower).await.unwrap();
     let url = cluster.url(&other);
-    let login = async_nats::ConnectOptions::with_user_and_password("admin".into(), "admin".into());
-    let client = login.connect(&url).await.unwrap();
+    let credentials = async_nats::ConnectOptions::with_user_and_password("admin".into(), "admin".into());
+    let client = credentials.connect(&url).await.unwrap();
     let mut messages = client.subscribe("metawatch.>").await.unwrap();
     let watchers = ["a", "b"].map(|name| {
         let page = free_address();
@@ -120,8 +120,8 @@ async fn add_commands(surface: &mut Surface, program: &Path, url: &str, running:
 async fn add_pages(surface: &mut Surface, address: SocketAddr) {
     for route in ["/", "/healthz", "/readyz", "/metrics", "/status.json"] {
         let request = format!("GET {route} HTTP/1.0\r\nHost: {address}\r\n\r\n");
-        let answer = ask(address, request.as_bytes()).await;
-        let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+        let response = send_raw(address, request.as_bytes()).await;
+        let (head, body) = response.split_once("\r\n\r\n").unwrap();
         surface.0.extend(head.contains(" 200 ").then(|| route.to_owned()));
         match route {
             "/metrics" => surface.metrics(route, body),
@@ -131,17 +131,17 @@ async fn add_pages(surface: &mut Surface, address: SocketAddr) {
 }
 
 #[tokio::test]
-async fn released_subjects_fields_routes_and_metrics_remain() {
+async fn released_watcher_interfaces_still_exist() {
     let surface =
-        surface_of_watchers(Path::new(NEW), true, |surface, _| surface.lacks("watchers.txt").is_empty())
+        surface_of_watchers(Path::new(NEW), true, |surface, _| surface.missing("watchers.txt").is_empty())
             .await;
-    let lacks = surface.lacks("watchers.txt");
-    assert!(lacks.is_empty(), "{lacks:#?}");
+    let missing = surface.missing("watchers.txt");
+    assert!(missing.is_empty(), "{missing:#?}");
 }
 
 /// The library's own tests compare what is read from these files with what they hold.
 #[tokio::test]
-async fn a_watcher_starts_with_the_released_state_and_the_files_beside_it() {
+async fn starts_with_released_state_files() {
     let cluster = three().await;
     for release in ["7cbc2ad", "ceade69", "4849147", "61dccd4", "fa4bd9a", "294a590", "1b37eb2"] {
         start_with_files_of(release, &cluster).await;
@@ -150,12 +150,12 @@ async fn a_watcher_starts_with_the_released_state_and_the_files_beside_it() {
 
 async fn start_with_files_of(release: &str, cluster: &Cluster) {
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let names = ["run.state", "run.state.incidents", "run.state.inventory", "run.state.runs"];
     for name in names {
-        std::fs::copy(path(&format!("releases/{release}/{name}")), folder.path().join(name)).unwrap();
+        std::fs::copy(path(&format!("releases/{release}/{name}")), dir.path().join(name)).unwrap();
     }
-    let state = folder.path().join(names[0]).display().to_string();
+    let state = dir.path().join(names[0]).display().to_string();
     let watcher =
         Sidecar::start(cluster, Path::new(NEW), release, &cluster.urls(), &["--state", &state]).unwrap();
     // These servers lack the streams that the files remember, which is an alert while the files are recent.
@@ -167,7 +167,7 @@ async fn start_with_files_of(release: &str, cluster: &Cluster) {
     watch.expect_heartbeat("the stored incident is over", has_settled).await;
     let log = watcher.log();
     assert!(!log.contains("cannot read") && !log.contains("aside"), "{log}");
-    for entry in std::fs::read_dir(folder.path()).unwrap() {
+    for entry in std::fs::read_dir(dir.path()).unwrap() {
         let name = entry.unwrap().file_name().into_string().unwrap();
         assert!(!name.contains("set-aside"), "{name}: {log}");
     }
@@ -182,7 +182,7 @@ async fn list_the_surface_of_watchers() {
 
 #[tokio::test]
 #[ignore = "needs the program of 56180db, named by METAWATCH_OLD"]
-async fn an_incident_passes_from_56180db_to_this_version_and_back() {
+async fn incident_handover_with_release_56180db() {
     let (old, mut cluster) = (released_program(), three().await);
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
     let mut active = start(&cluster, &old, 0);
@@ -209,16 +209,16 @@ async fn an_incident_passes_from_56180db_to_this_version_and_back() {
 /// The protocols differ, so one watcher of each is active until all are new.
 #[tokio::test]
 #[ignore = "needs the program of ae79cf5, named by METAWATCH_OLD"]
-async fn beside_watchers_of_ae79cf5_each_alert_comes_twice_at_most_and_that_is_said() {
+async fn mixed_watchers_with_release_ae79cf5() {
     let old = released_program();
     let mut cluster = three().await;
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
     let admin = cluster.admin().await.unwrap();
     let mut heartbeats = admin.subscribe("metawatch.heartbeat").await.unwrap();
-    let mut olds: Vec<Sidecar> = (0..2).map(|number| start(&cluster, &old, number)).collect();
-    let news: Vec<Sidecar> = (2..4).map(|number| start(&cluster, Path::new(NEW), number)).collect();
+    let mut old_watchers: Vec<Sidecar> = (0..2).map(|number| start(&cluster, &old, number)).collect();
+    let new_watchers: Vec<Sidecar> = (2..4).map(|number| start(&cluster, Path::new(NEW), number)).collect();
     tokio::time::sleep(Duration::from_secs(8)).await;
-    let both = speakers(&mut heartbeats).await;
+    let both = active_watchers(&mut heartbeats).await;
     assert_eq!(both.len(), 2, "{both:?}");
 
     let follower = cluster.follower("").await.unwrap();
@@ -233,16 +233,16 @@ async fn beside_watchers_of_ae79cf5_each_alert_comes_twice_at_most_and_that_is_s
         .collect();
     assert!((1..=2).contains(&fired.len()), "{fired:?}");
     let reported = |sidecar: &Sidecar| sidecar.log().contains("is running an incompatible version");
-    assert!(news.iter().any(reported), "{}", news[0].log());
+    assert!(new_watchers.iter().any(reported), "{}", new_watchers[0].log());
 
     // The old watchers are replaced one after the other, and continue with their state.
-    for (number, sidecar) in olds.iter_mut().enumerate() {
+    for (number, sidecar) in old_watchers.iter_mut().enumerate() {
         sidecar.signal("TERM").unwrap();
         assert_eq!(sidecar.wait().unwrap(), Some(0), "{}", sidecar.log());
         *sidecar = start(&cluster, Path::new(NEW), number);
     }
     watch.expect_heartbeat("four watchers", |beat| beat.watchers == 4 && beat.incidents > 0).await;
-    let one = speakers(&mut heartbeats).await;
+    let one = active_watchers(&mut heartbeats).await;
     assert_eq!(one.len(), 1, "{one:?}");
     cluster.boot(&follower).unwrap();
     watch.expect_peer(&follower, State::Resolved).await;

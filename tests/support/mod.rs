@@ -78,11 +78,13 @@ pub(crate) fn golden(file: &Path, actual: &str) {
 }
 
 /// Whether `new` has every value of `old`. It may have more fields.
-pub(crate) fn holds(new: &Value, old: &Value) -> bool {
+pub(crate) fn is_json_superset(new: &Value, old: &Value) -> bool {
     match (new, old) {
-        (Value::Object(_), Value::Object(old)) => old.iter().all(|(name, old)| holds(&new[name], old)),
+        (Value::Object(_), Value::Object(old)) => {
+            old.iter().all(|(name, old)| is_json_superset(&new[name], old))
+        }
         (Value::Array(new), Value::Array(old)) => {
-            new.len() == old.len() && new.iter().zip(old).all(|(new, old)| holds(new, old))
+            new.len() == old.len() && new.iter().zip(old).all(|(new, old)| is_json_superset(new, old))
         }
         _ => new == old,
     }
@@ -142,7 +144,7 @@ impl Random {
 }
 
 /// Returns the event of a document with its description in the place of its summary.
-pub(crate) fn in_full(document: impl serde::Serialize) -> AlertEvent {
+pub(crate) fn with_full_summary(document: impl serde::Serialize) -> AlertEvent {
     let mut document = serde_json::to_value(document).expect("JSON");
     if let Some(description) = document.get("description").cloned() {
         document["summary"] = description;
@@ -159,7 +161,10 @@ pub(crate) fn texts(event: &AlertEvent) -> Vec<String> {
         texts.push(command.fold(advice.action.clone(), |text, command| text + &command));
     }
     texts.extend(
-        event.diagnosis.iter().map(|said| format!("{} ({}): {}", said.server, said.asked, said.says)),
+        event
+            .diagnosis
+            .iter()
+            .map(|diagnosis| format!("{} ({}): {}", diagnosis.server, diagnosis.asked, diagnosis.says)),
     );
     texts
 }
@@ -171,12 +176,12 @@ pub(crate) fn unix_seconds() -> u64 {
 }
 
 /// Prints something even if the test passes.
-pub(crate) fn say(what: &str) {
+pub(crate) fn print_line(what: &str) {
     use std::io::Write;
     std::io::stderr().write_all(format!("{what}\n").as_bytes()).expect("stderr");
 }
 
 /// Reports that a test is skipped, and why.
 pub(crate) fn skipped(why: &str) {
-    say(&format!("skipped: {why}"));
+    print_line(&format!("skipped: {why}"));
 }

@@ -76,7 +76,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn a_text_is_kept_and_ordered_like_a_str(both in "a{0,24}", one in "[\0aé]{0,3}", two in "[\0aé]{0,3}") {
+        fn round_trips_and_orders_like_str(both in "a{0,24}", one in "[\0aé]{0,3}", two in "[\0aé]{0,3}") {
             let (one, two) = (format!("{both}{one}"), format!("{both}{two}"));
             let texts = (SharedStr::new(&one), SharedStr::new(&two));
             proptest::prop_assert_eq!(texts.0.as_str(), &one);

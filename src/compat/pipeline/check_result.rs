@@ -18,9 +18,9 @@ use crate::publish::event::{self, EventContext, Explained, Outgoing};
 use crate::publish::system::looks_generated;
 
 /// The words by which a released finding of SERVER_019 is about memory.
-const OF_MEMORY: &str = "max_memory_store";
+const MEMORY_MARKER: &str = "max_memory_store";
 /// The words by which a finding of META_006 names a partition as a possibility.
-const OF_A_PARTITION: &str = "may have a quorum of their own";
+const PARTITION_MARKER: &str = "may have a quorum of their own";
 
 /// Returns the check result that a finding most likely came from.
 fn check_result_of(finding: &Finding, group: Option<&GroupView>) -> CheckResult {
@@ -35,17 +35,17 @@ fn check_result_of(finding: &Finding, group: Option<&GroupView>) -> CheckResult 
             }
             (code::META_001, kind, Some(peer)) => ProbableCause::of_reported(kind, peer),
             (code::META_002, ..) => ProbableCause::LeaderDisputed,
-            (code::META_006, ..) if cause.because.iter().any(|reason| reason.contains(OF_A_PARTITION)) => {
+            (code::META_006, ..) if cause.because.iter().any(|reason| reason.contains(PARTITION_MARKER)) => {
                 ProbableCause::MajorityUnreachable
             }
-            (code::META_006, CauseKind::PartlyCutOff, _) => ProbableCause::GroupOutOfSight,
+            (code::META_006, CauseKind::PartlyCutOff, _) => ProbableCause::WatcherIsolatedFromGroup,
             (code::META_006, CauseKind::PendingHigh, _) => ProbableCause::LeaderOverloaded,
             (code::META_103, ..) => ProbableCause::CrashLoop,
             (code::META_104, ..) => ProbableCause::RouteMissing,
             (code::META_105, ..) => ProbableCause::StreamsLost,
             (code::META_108, ..) => ProbableCause::AllWereDown,
             (_, CauseKind::StorageFilling, _)
-                if cause.because.iter().any(|reason| reason.contains(OF_MEMORY)) =>
+                if cause.because.iter().any(|reason| reason.contains(MEMORY_MARKER)) =>
             {
                 ProbableCause::MemoryFilling
             }

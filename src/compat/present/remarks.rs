@@ -60,7 +60,7 @@ fn groups_of<'a>(remark: &str, view: &'a ClusterView) -> BTreeSet<&'a Name> {
         };
         !name.is_empty() && remark.match_indices(&*printable(name.as_str())).any(is_whole)
     };
-    let those = |is_meant: &dyn Fn(&GroupView) -> bool| {
+    let groups_where = |is_meant: &dyn Fn(&GroupView) -> bool| {
         let keys: BTreeSet<&Name> =
             view.groups.iter().filter(|group| is_meant(group)).map(|group| &group.key).collect();
         (!keys.is_empty()).then_some(keys)
@@ -69,9 +69,14 @@ fn groups_of<'a>(remark: &str, view: &'a ClusterView) -> BTreeSet<&'a Name> {
         let runs = view.servers.iter().filter(|server| names("", &server.id));
         let runs: Vec<_> =
             runs.map(|server| (&server.domain, PeerId::of_server(server.name.as_str()))).collect();
-        those(&|group| runs.iter().any(|(domain, id)| group.domain == **domain && group.peer(*id).is_some()))
+        groups_where(&|group| {
+            runs.iter().any(|(domain, id)| group.domain == **domain && group.peer(*id).is_some())
+        })
     };
     let by_name =
-        || those(&|group| group.peers.iter().flat_map(|peer| &peer.name).any(|name| names("", name)));
-    those(&|group| names("meta group ", &group.key)).or_else(by_id).or_else(by_name).unwrap_or_default()
+        || groups_where(&|group| group.peers.iter().flat_map(|peer| &peer.name).any(|name| names("", name)));
+    groups_where(&|group| names("meta group ", &group.key))
+        .or_else(by_id)
+        .or_else(by_name)
+        .unwrap_or_default()
 }

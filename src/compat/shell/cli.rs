@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_released_line_means_what_it_means_to_the_program() {
+    fn released_parser_matches_current() {
         for line in [
             "",
             "run -s nats://a:1 --interval 1s --lost-contact 7s --record x --listen 7778 --alert-user u",
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_released_types_cannot_hold_is_refused_and_not_dropped() {
+    fn released_parser_rejects_newer_flags() {
         for (line, code) in [
             ("run --planned-grace 1m", 1),
             ("check --deadline 9s", 3),
@@ -197,9 +197,9 @@ mod tests {
     }
 
     #[test]
-    fn a_released_command_runs_as_that_of_the_program() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let (from, out) = (folder.path().join("replies"), folder.path().join("verdict"));
+    fn released_check_output_matches_current() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let (from, out) = (dir.path().join("replies"), dir.path().join("verdict"));
         let FakeReply::Payload(reply) = jsz("s1", Some("s1"), &["s3"]) else { panic!("no reply") };
         std::fs::write(&from, reply).expect("a file");
         let mut line = words("check --format json --from");

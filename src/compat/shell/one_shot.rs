@@ -35,9 +35,9 @@ pub async fn observe_unless<T>(
         result = shortcut(gathered, settings);
         result.is_some()
     };
-    let done = observer.take(is_enough).await;
+    let done = observer.run(is_enough).await;
     result.map_or_else(
-        || observer.end(Some(done)).map(|observation| Continue(observation.into_observation())),
+        || observer.finish(Some(done)).map(|observation| Continue(observation.into_observation())),
         |result| Ok(Break(result)),
     )
 }

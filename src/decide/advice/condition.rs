@@ -1,6 +1,6 @@
 //! Advice on a member or a group that works, but not well.
 
-use super::{Advice, raft, rejoin, restart, run, say};
+use super::{Advice, instruct, raft, rejoin, restart, run};
 use crate::base::name::printable;
 use crate::decide::check::CauseKind;
 
@@ -14,62 +14,74 @@ pub(super) fn for_condition(cause: CauseKind, name: Option<&str>) -> Option<Vec<
     };
     Some(match cause {
         CauseKind::LeaderFlapping => vec![
-            say("check the load and the disks of the servers that were leader, and the network between them"),
-            say("read their logs to see why each election started"),
+            instruct(
+                "check the load and the disks of the servers that were leader, and the network between them",
+            ),
+            instruct("read their logs to see why each election started"),
             raft(),
         ],
         CauseKind::SnapshotSlow => vec![
-            say(format!(
+            instruct(format!(
                 "check the CPU and the memory of {shown}, and their limits, because the time was spent \
                  encoding the snapshot"
             )),
-            say("delete streams and consumers that you do not need, because a snapshot contains all of them"),
+            instruct(
+                "delete streams and consumers that you do not need, because a snapshot contains all of them",
+            ),
         ],
         CauseKind::StateGrowth => vec![
             run("see how many streams and consumers each server has", "nats server report jetstream"),
-            say("look for clients that create a consumer each time they connect, and let unused consumers \
-                 expire (--inactive-threshold)"),
-            say("if you really need that many, raise --max-assets"),
+            instruct(
+                "look for clients that create a consumer each time they connect, and let unused consumers \
+                 expire (--inactive-threshold)",
+            ),
+            instruct("if you really need that many, raise --max-assets"),
         ],
         CauseKind::SizeDecreased => vec![
-            say("if the removal was planned, no action is needed. This alert resolves by itself"),
-            say(format!("if not, {}", rejoin("the server"))),
+            instruct("if the removal was planned, no action is needed. This alert resolves by itself"),
+            instruct(format!("if not, {}", rejoin("the server"))),
         ],
         CauseKind::PendingHigh => vec![
-            say("look for clients that request stream or consumer info constantly, or create and delete \
-                 many of them"),
-            say("check the leader's load and disk"),
+            instruct(
+                "look for clients that request stream or consumer info constantly, or create and delete \
+                 many of them",
+            ),
+            instruct("check the leader's load and disk"),
             run("if another peer may be faster, make the leader step down", "nats server cluster step-down"),
         ],
         CauseKind::Behind => vec![
-            say(format!("do not stop another server until {shown} has caught up")),
-            say(format!("check the disk, the load and the network of {shown}")),
+            instruct(format!("do not stop another server until {shown} has caught up")),
+            instruct(format!("check the disk, the load and the network of {shown}")),
             restart("if it falls further behind"),
         ],
         CauseKind::VersionMismatch => vec![
-            say(format!(
+            instruct(format!(
                 "if an upgrade is in progress, finish it. Otherwise, put {shown} on the same version as the \
                  other servers"
             )),
             run("list the servers and their versions", "nats server list"),
         ],
         CauseKind::Restarted => vec![
-            say("if the restart was planned, no action is needed. This alert resolves by itself"),
-            say(format!(
+            instruct("if the restart was planned, no action is needed. This alert resolves by itself"),
+            instruct(format!(
                 "if not, check the server and system logs on {shown} for a panic, an out-of-memory kill or \
                  a failed liveness probe"
             )),
         ],
         CauseKind::ReservationFilling => vec![
             storage(),
-            say("raise the limits of the streams that are nearly full, or reduce their retention. See \
-                 `metawatch explain edit`"),
+            instruct(
+                "raise the limits of the streams that are nearly full, or reduce their retention. See \
+                 `metawatch explain edit`",
+            ),
         ],
         CauseKind::StorageFilling => vec![
             storage(),
-            say("delete data that is not needed, or lower the streams' limits (max_bytes, max_age). See \
-                 `metawatch explain edit`"),
-            say(format!(
+            instruct(
+                "delete data that is not needed, or lower the streams' limits (max_bytes, max_age). See \
+                 `metawatch explain edit`",
+            ),
+            instruct(format!(
                 "or give {shown} a larger disk and a higher max_file_store. The restart empties its R1 \
                  memory streams, so first read `metawatch explain restart`"
             )),

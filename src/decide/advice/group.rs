@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use super::condition::for_condition;
-use super::{Advice, list, raft, run, say};
+use super::{Advice, instruct, list, raft, run};
 use crate::base::name::{Name, join_some};
 use crate::decide::check::CauseKind;
-use crate::decide::check::clusters::in_words;
+use crate::decide::check::clusters::describe;
 use crate::decide::check::unreachable::{may_work_elsewhere, names, silent};
 use crate::decide::diagnosis::{Diagnosis, DiagnosisKind};
 use crate::observe::view::{Answer, GroupView};
@@ -32,29 +32,29 @@ impl GroupCase<'_> {
 
     /// Whether the group may never have been complete: it has had no leader since its servers started, and no
     /// missing server is known.
-    fn may_never_have_been_whole(&self) -> bool {
+    fn may_never_have_been_complete(&self) -> bool {
         self.missing.is_empty() && self.off.is_empty() && self.is_diagnosed(DiagnosisKind::NeverHadLeader)
     }
 
     /// Returns how to bring back the missing members. `back` creates the advice for those that do not answer.
-    /// `nobody` is used in place of their names if those are unknown.
-    pub(super) fn bring_back(&self, nobody: &str, back: impl Fn(&str) -> String) -> Vec<Advice> {
+    /// `fallback` is used in place of their names if those are unknown.
+    pub(super) fn bring_back(&self, fallback: &str, back: impl Fn(&str) -> String) -> Vec<Advice> {
         let off = join_some(self.off.iter().cloned());
         let restart = (!off.is_empty()).then(|| {
-            say(format!(
+            instruct(format!(
                 "restart {off} with JetStream enabled. If a server was removed, copy its store directory \
                  first, because the restart can delete its streams"
             ))
         });
         let missing = join_some(self.missing.iter().cloned());
-        let missing = if missing.is_empty() && off.is_empty() { nobody.to_owned() } else { missing };
-        restart.into_iter().chain((!missing.is_empty()).then(|| say(back(&missing)))).collect()
+        let missing = if missing.is_empty() && off.is_empty() { fallback.to_owned() } else { missing };
+        restart.into_iter().chain((!missing.is_empty()).then(|| instruct(back(&missing)))).collect()
     }
 }
 
 /// Returns how to bring back members that do not answer. If several fell silent together, they may run, and only the
 /// side that metawatch sees has no quorum.
-fn for_missing_members(case: &GroupCase<'_>) -> Vec<Advice> {
+fn for_missing_peers(case: &GroupCase<'_>) -> Vec<Advice> {
     let how = if case.together.is_empty() {
         "JetStream recovers by itself once a quorum is running"
     } else {
@@ -62,11 +62,11 @@ fn for_missing_members(case: &GroupCase<'_>) -> Vec<Advice> {
          this may be a network partition"
     };
     let back = case.bring_back("the missing servers", |who| format!("bring back {who}. {how}"));
-    back.into_iter().chain([list(), remove_nobody(), rescue()]).collect()
+    back.into_iter().chain([list(), do_not_remove_peers(), rescue()]).collect()
 }
 
 /// Adds to the `steps` for a lost quorum that the silent members may have one of their own.
-pub(super) fn beside_a_cut(group: &GroupView, mut steps: Vec<Advice>) -> Vec<Advice> {
+pub(super) fn with_partition_step(group: &GroupView, mut steps: Vec<Advice>) -> Vec<Advice> {
     let Some(missing) = names(silent(group)).filter(|_| may_work_elsewhere(group)) else { return steps };
     let clusters = |is_silent: bool| -> BTreeSet<&Name> {
         let members =
@@ -79,7 +79,7 @@ pub(super) fn beside_a_cut(group: &GroupView, mut steps: Vec<Advice>) -> Vec<Adv
     let (place, step) = match (theirs.is_disjoint(&ours), is_unknown) {
         (true, false) => {
             let gateways = if theirs.len() == 1 { "gateway to it" } else { "gateways to them" };
-            let clusters = in_words(theirs).unwrap_or_default();
+            let clusters = describe(theirs).unwrap_or_default();
             (
                 0,
                 format!(
@@ -102,13 +102,13 @@ pub(super) fn beside_a_cut(group: &GroupView, mut steps: Vec<Advice>) -> Vec<Adv
             ),
         ),
     };
-    steps.insert(place, say(step));
+    steps.insert(place, instruct(step));
     steps
 }
 
 /// Without a majority, removing peers does not help.
-fn remove_nobody() -> Advice {
-    say("do not remove peers now. Without a quorum, a removal has no effect and makes recovery harder")
+fn do_not_remove_peers() -> Advice {
+    instruct("do not remove peers now. Without a quorum, a removal has no effect and makes recovery harder")
 }
 
 /// The last resort (nats-server, `server/raft.go`, `RescueQuorum`).
@@ -136,16 +136,20 @@ pub fn for_group(cause: CauseKind, case: &GroupCase<'_>) -> Vec<Advice> {
     }
     match cause {
         CauseKind::Renamed => vec![
-            say("if the servers were renamed, give all of them their old names back, and the meta group \
+            instruct(
+                "if the servers were renamed, give all of them their old names back, and the meta group \
                  will recover. Then restore the streams, because a server deletes its streams when it \
-                 starts under a new name"),
-            say(
+                 starts under a new name",
+            ),
+            instruct(
                 "to change a name later, add a new server and retire the old one. See \"Retiring a server\" \
                  in the manual",
             ),
-            remove_nobody(),
-            say("once the group has a leader, remove any new name that is left as an offline peer, and do \
-                 not start it again. See `metawatch explain META_001 renamed`"),
+            do_not_remove_peers(),
+            instruct(
+                "once the group has a leader, remove any new name that is left as an offline peer, and do \
+                 not start it again. See `metawatch explain META_001 renamed`",
+            ),
         ],
         CauseKind::RemovalNotAgreed => {
             let start = |who: &str| {
@@ -155,7 +159,7 @@ pub fn for_group(cause: CauseKind, case: &GroupCase<'_>) -> Vec<Advice> {
                 )
             };
             let back = case.bring_back("the servers that were removed", start);
-            back.into_iter().chain([remove_nobody(), rescue()]).collect()
+            back.into_iter().chain([do_not_remove_peers(), rescue()]).collect()
         }
         CauseKind::PartlyCutOff => {
             // The others may well have a quorum, which a rescue would split.
@@ -165,27 +169,33 @@ pub fn for_group(cause: CauseKind, case: &GroupCase<'_>) -> Vec<Advice> {
         }
         CauseKind::LeaderAlone => for_a_lone_leader(),
         CauseKind::NoLeaderElected => without_a_leader(case),
-        CauseKind::TooFewMembers if case.may_never_have_been_whole() => without_a_leader(case),
+        CauseKind::TooFewMembers if case.may_never_have_been_complete() => without_a_leader(case),
         CauseKind::ElectionUnderWay => {
-            vec![say("wait for the election, which usually takes less than 10 s"), raft()]
+            vec![instruct("wait for the election, which usually takes less than 10 s"), raft()]
         }
         CauseKind::GroupUnheard => vec![
-            say("check whether that site has power and its servers are running"),
-            say("if they are, check the network to them (gateways or leaf node connections), and that \
-                 metawatch's account has access to them"),
+            instruct("check whether that site has power and its servers are running"),
+            instruct(
+                "if they are, check the network to them (gateways or leaf node connections), and that \
+                 metawatch's account has access to them",
+            ),
             list(),
         ],
         CauseKind::HiddenFromUs => for_a_hidden_leader(),
-        _ => for_missing_members(case),
+        _ => for_missing_peers(case),
     }
 }
 
 /// Returns the advice for a group that probably works: only metawatch cannot hear its leader.
 fn for_a_hidden_leader() -> Vec<Advice> {
     vec![
-        say("check the network between metawatch and the leader (gateways or leaf node connections), and \
-             that metawatch's account has access to the leader's cluster"),
-        say("connect metawatch to another server, preferably one in the leader's cluster, and check again"),
+        instruct(
+            "check the network between metawatch and the leader (gateways or leaf node connections), and \
+             that metawatch's account has access to the leader's cluster",
+        ),
+        instruct(
+            "connect metawatch to another server, preferably one in the leader's cluster, and check again",
+        ),
         raft(),
     ]
 }
@@ -193,30 +203,34 @@ fn for_a_hidden_leader() -> Vec<Advice> {
 /// Returns the advice for a group in which only the leader is left and cannot make decisions.
 fn for_a_lone_leader() -> Vec<Advice> {
     vec![
-        say("bring back the removed servers to restore JetStream. Follow `metawatch explain rejoin`, \
-             because a plain restart deletes their streams"),
+        instruct(
+            "bring back the removed servers to restore JetStream. Follow `metawatch explain rejoin`, \
+             because a plain restart deletes their streams",
+        ),
         // Measured on 2.12.8: it makes decisions alone, but its Raft starts only when it has a route
         // (`server/raft.go`, `run`).
-        say("if you want only one server in the group, restart it with nats-server 2.12.4 or later (or \
-             2.11.12), while another server in its cluster is running, with or without JetStream"),
+        instruct(
+            "if you want only one server in the group, restart it with nats-server 2.12.4 or later (or \
+             2.11.12), while another server in its cluster is running, with or without JetStream",
+        ),
     ]
 }
 
 /// Returns the advice for a group without a leader although enough members answer, based on what they say.
 fn without_a_leader(case: &GroupCase<'_>) -> Vec<Advice> {
-    let first_start = say(
+    let first_start = instruct(
         "if the group is new, start all its servers, because each must have started once. First back up \
          any streams from running standalone, because a new group deletes them. A standalone server \
          needs no `cluster` block",
     );
     if case.is_diagnosed(DiagnosisKind::Observer) {
-        return vec![say(
+        return vec![instruct(
             "reconnect these servers to their hub, because they are only observers of its meta group",
         )];
     }
     if case.is_diagnosed(DiagnosisKind::NeverHadLeader) {
         let start = case.bring_back("", |who| format!("start {who}, which the group is waiting for"));
-        let alone = say(
+        let alone = instruct(
             "if only one server is running, start another in its cluster, because a single server cannot \
              elect a leader",
         );
@@ -228,7 +242,7 @@ fn without_a_leader(case: &GroupCase<'_>) -> Vec<Advice> {
              `ever_had_leader: false` means that the group has never been complete",
             "nats server request raft --group _meta_",
         ),
-        say("if they are leaf nodes that extend a hub, check their connection to the hub"),
+        instruct("if they are leaf nodes that extend a hub, check their connection to the hub"),
         first_start,
     ]
 }
@@ -237,16 +251,18 @@ fn without_a_leader(case: &GroupCase<'_>) -> Vec<Advice> {
 pub fn for_disagreement() -> Vec<Advice> {
     vec![
         run("see which leader each peer follows", "nats server request raft --group _meta_"),
-        say("look for a network partition between the peers"),
-        say("do not change any stream until they agree"),
+        instruct("look for a network partition between the peers"),
+        instruct("do not change any stream until they agree"),
     ]
 }
 
 /// Returns the advice for a watcher whose own server has no routes.
 pub(super) fn check_own_routes() -> [Advice; 2] {
     [
-        say("run `metawatch check` against another server first, because the others may be working"),
-        say("if they are, read the log of the server that has no routes, and check its `routes`, cluster \
-             name, certificates and network"),
+        instruct("run `metawatch check` against another server first, because the others may be working"),
+        instruct(
+            "if they are, read the log of the server that has no routes, and check its `routes`, cluster \
+             name, certificates and network",
+        ),
     ]
 }

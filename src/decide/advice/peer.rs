@@ -3,7 +3,7 @@
 use std::ops::Deref;
 
 use super::condition::for_condition;
-use super::{Advice, list, raft, rejoin, restart, run, say, shell_quoted, single_quoted};
+use super::{Advice, instruct, list, raft, rejoin, restart, run, shell_quoted, single_quoted};
 use crate::base::name::printable;
 use crate::decide::check::CauseKind;
 use crate::decide::diagnosis::{Diagnosis, DiagnosisKind};
@@ -50,7 +50,7 @@ impl PeerAdviceInput<'_> {
         self.name.map_or_else(|| format!("peer {}", printable(self.id)), |name| printable(name).into_owned())
     }
 
-    fn ask_health(&self) -> Option<Advice> {
+    fn check_health(&self) -> Option<Advice> {
         let name = shell_quoted(self.name?);
         let action = format!("check the JetStream health of {}", self.shown());
         // Before 2.11.5 the full check can reset the Raft node of a stream.
@@ -63,7 +63,7 @@ impl PeerAdviceInput<'_> {
 
     fn start_otherwise(&self) -> Advice {
         match self.name {
-            Some(name) => say(format!(
+            Some(name) => instruct(format!(
                 "if not, start {} again, and check its log to see why it went down",
                 printable(name)
             )),
@@ -73,19 +73,19 @@ impl PeerAdviceInput<'_> {
 
     fn restart_after_removal(&self) -> Advice {
         let shown = self.shown();
-        say(format!("the removal has disabled JetStream on {shown}, but {}", rejoin("it")))
+        instruct(format!("the removal has disabled JetStream on {shown}, but {}", rejoin("it")))
     }
 
     fn configure(&self) -> Advice {
-        say(format!("if not, enable JetStream in the configuration of {} and restart it", self.shown()))
+        instruct(format!("if not, enable JetStream in the configuration of {} and restart it", self.shown()))
     }
 
     /// Advises to fix what switched JetStream off.
-    fn mend(&self) -> [Advice; 2] {
+    fn repair_jetstream(&self) -> [Advice; 2] {
         let shown = self.shown();
         [
-            say(format!("check the log of {shown} for the reason, such as a full or failing disk")),
-            say(format!(
+            instruct(format!("check the log of {shown} for the reason, such as a full or failing disk")),
+            instruct(format!(
                 "free disk space or fix the configuration, then restart {shown}. JetStream does not come \
                  back by itself"
             )),
@@ -95,11 +95,11 @@ impl PeerAdviceInput<'_> {
     /// Advises to start the server under its existing name. Under any other name it would be a new member.
     fn start(&self) -> Advice {
         match self.name {
-            Some(name) => say(format!(
+            Some(name) => instruct(format!(
                 "start {} again. If its store directory is gone, first read `metawatch explain lost-store`",
                 printable(name)
             )),
-            None => say(format!(
+            None => instruct(format!(
                 "start the missing server under its old name, from which the peer ID {} is derived",
                 printable(self.id)
             )),
@@ -111,7 +111,7 @@ impl PeerAdviceInput<'_> {
         let cost = "Its R1 streams lose their messages permanently, and it cannot rejoin for 5 minutes";
         let care = "Read `metawatch explain remove` first, and remove one peer at a time";
         if !self.can_agree {
-            return say(format!(
+            return instruct(format!(
                 "{condition}, you can remove this peer later. That needs a quorum, so bring the others back \
                  first. {cost}. {care}"
             ));
@@ -153,15 +153,17 @@ pub(super) fn advise(cause: CauseKind, input: &PeerAdviceInput<'_>) -> Vec<Advic
     }
     match cause {
         CauseKind::Stopping => vec![
-            say(format!(
+            instruct(format!(
                 "if {shown} was stopped on purpose, wait for its restart before you stop another server"
             )),
-            say(format!("if not, start {shown} again, and check the system journal to see who stopped it")),
+            instruct(format!(
+                "if not, start {shown} again, and check the system journal to see who stopped it"
+            )),
             list(),
         ],
         CauseKind::Crashed => vec![
             input.start(),
-            say(format!(
+            instruct(format!(
                 "check the server and system logs on {shown} for a panic, an out-of-memory kill or a full \
                  disk"
             )),
@@ -170,32 +172,34 @@ pub(super) fn advise(cause: CauseKind, input: &PeerAdviceInput<'_>) -> Vec<Advic
         CauseKind::CrashedOrUnreachable if input.name.is_none() => vec![list(), input.start()],
         CauseKind::CrashedOrUnreachable => vec![
             list(),
-            say(format!(
+            instruct(format!(
                 "check on its host whether {shown} is running. If not, read its log and start it again"
             )),
-            say(format!(
+            instruct(format!(
                 "if it is running, wait while its log shows `Starting restore`. Otherwise, check the \
                  network between {shown} and the other servers"
             )),
         ],
         CauseKind::DownBeforeTerm => {
-            vec![input.start(), say("read its log to see when and why it went down"), list()]
+            vec![input.start(), instruct("read its log to see when and why it went down"), list()]
         }
-        CauseKind::Ghost => for_ghost(input),
+        CauseKind::Ghost => for_dead_peer(input),
         CauseKind::Replaced => {
             vec![input.remove("if it has been replaced for good"), input.start_otherwise(), list()]
         }
         CauseKind::DamagedId => vec![
             input.remove("if none of your servers is missing (no server can have this peer ID)"),
-            say("find the server whose disk corrupted its peer list, before it restarts"),
+            instruct("find the server whose disk corrupted its peer list, before it restarts"),
         ],
         _ => while_it_may_run(cause, input),
     }
 }
 
-fn for_ghost(input: &PeerAdviceInput<'_>) -> Vec<Advice> {
+fn for_dead_peer(input: &PeerAdviceInput<'_>) -> Vec<Advice> {
     let back = match input.name {
-        Some(_) => say(format!("if {} should still exist, start its server with that name", input.shown())),
+        Some(_) => {
+            instruct(format!("if {} should still exist, start its server with that name", input.shown()))
+        }
         None => input.start(),
     };
     vec![back, input.remove("if you scaled down, renamed or replaced it and it will never come back")]
@@ -208,51 +212,55 @@ fn while_it_may_run(cause: CauseKind, input: &PeerAdviceInput<'_>) -> Vec<Advice
     match cause {
         CauseKind::JetstreamDisabled => for_disabled(input),
         CauseKind::FrozenOrPartitioned if input.answers => vec![
-            say(format!(
+            instruct(format!(
                 "{shown} is running and responding to metawatch, so check the network between it and the \
                  leader"
             )),
             raft(),
         ],
         CauseKind::FrozenOrPartitioned => vec![
-            say(format!("check on its host whether {shown} is running, suspended, or waiting for its disk")),
-            say(format!(
+            instruct(format!(
+                "check on its host whether {shown} is running, suspended, or waiting for its disk"
+            )),
+            instruct(format!(
                 "if it is running normally, check the network between {shown} and the other servers"
             )),
             raft(),
         ],
         CauseKind::PartlyCutOff => vec![
-            say(format!(
+            instruct(format!(
                 "check the network between {shown} and the leader, because other servers in its cluster can \
                  reach it"
             )),
-            say(format!("if the network is fine, check on its host whether {shown} is waiting for its disk")),
+            instruct(format!(
+                "if the network is fine, check on its host whether {shown} is waiting for its disk"
+            )),
             raft(),
         ],
         CauseKind::FlagContradicted => vec![
-            say(format!(
+            instruct(format!(
                 "{shown} is running, so find out who else is publishing under its name, and who sent its \
                  shutdown event"
             )),
             run("check whether two servers have this name", "nats server list"),
         ],
         CauseKind::HiddenFromUs => vec![
-            say(format!(
+            instruct(format!(
                 "check the gateway or leaf node connection between {shown} and the server that metawatch is \
                  connected to"
             )),
-            say("check that metawatch's account and permissions give it access to that cluster"),
+            instruct("check that metawatch's account and permissions give it access to that cluster"),
             list(),
         ],
         CauseKind::MonitoringStuck => vec![
-            say(format!(
+            instruct(format!(
                 "check the load and the log of {shown}, which is active in the meta group but is not \
                  responding to monitoring requests"
             )),
             restart("if this does not change"),
         ],
         CauseKind::Unlisted => vec![
-            say(format!(
+            instruct(format!(
                 "if {shown} was removed from the group within the last 5 minutes, wait for it to rejoin. \
                  Before nats-server 2.10.28 and 2.11.2, it rejoins only after all other servers have \
                  restarted"
@@ -263,7 +271,7 @@ fn while_it_may_run(cause: CauseKind, input: &PeerAdviceInput<'_>) -> Vec<Advice
             ),
             raft(),
         ],
-        _ => [Some(list()), input.ask_health(), Some(raft())].into_iter().flatten().collect(),
+        _ => [Some(list()), input.check_health(), Some(raft())].into_iter().flatten().collect(),
     }
 }
 
@@ -274,19 +282,19 @@ fn by_diagnosis(input: &PeerAdviceInput<'_>) -> Option<Vec<Advice>> {
     Some(match kind {
         DiagnosisKind::NotConfigured => vec![input.remove_if_on_purpose(), input.configure()],
         DiagnosisKind::NotEnabled if input.removed => vec![input.restart_after_removal()],
-        DiagnosisKind::NotEnabled => input.mend().into(),
-        DiagnosisKind::Recovering => vec![say(format!("wait for {shown} to finish loading its data"))],
-        DiagnosisKind::NotCurrent => vec![say(format!(
+        DiagnosisKind::NotEnabled => input.repair_jetstream().into(),
+        DiagnosisKind::Recovering => vec![instruct(format!("wait for {shown} to finish loading its data"))],
+        DiagnosisKind::NotCurrent => vec![instruct(format!(
             "wait until {shown} has caught up with the leader. If it stays behind, check its disk and its \
              network"
         ))],
         DiagnosisKind::NoContact => {
-            vec![say(format!(
+            vec![instruct(format!(
                 "{shown} has no contact with a leader, so check the network between it and the other \
                  servers"
             ))]
         }
-        DiagnosisKind::MetaStopped | DiagnosisKind::LogFailed => vec![say(format!(
+        DiagnosisKind::MetaStopped | DiagnosisKind::LogFailed => vec![instruct(format!(
             "the meta layer of {shown} has stopped. Look for a failed write in its log, repair its disk, \
              and restart it"
         ))],
@@ -300,9 +308,9 @@ fn for_disabled(input: &PeerAdviceInput<'_>) -> Vec<Advice> {
     if input.removed {
         return vec![input.restart_after_removal()];
     }
-    let health = input.ask_health().into_iter();
+    let health = input.check_health().into_iter();
     if input.off_since_start {
         return health.chain([input.remove_if_on_purpose(), input.configure()]).collect();
     }
-    health.chain(input.mend()).collect()
+    health.chain(input.repair_jetstream()).collect()
 }

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use super::group::{beside_a_cut, check_own_routes};
+use super::group::{check_own_routes, with_partition_step};
 use super::store::{
     for_broken_assets, for_full_memory, for_incomplete_replicas, for_lost_messages, for_lost_streams,
     for_stuck_election, for_unassigned_replicas,
 };
 use super::{
-    Advice, GroupCase, PeerCase, ask, for_disagreement, for_group, list, peer, raft, run, say, supercluster,
+    Advice, GroupCase, PeerCase, for_disagreement, for_group, instruct, list, peer, raft, run, run_metawatch,
+    supercluster,
 };
 use crate::base::code;
 use crate::base::name::{Name, join_some};
@@ -68,14 +69,14 @@ fn on_any_version(check_result: &CheckResult, context: AdviceContext<'_>) -> Vec
         ProbableCause::ReplicasIncomplete => for_incomplete_replicas(),
         ProbableCause::ReplicasCannotWrite => for_stopped_replicas(),
         ProbableCause::WatcherImpaired => vec![
-            say("run `metawatch doctor` on the host of the watcher, with the same flags"),
-            say("do not restart the watcher until that succeeds, because it may be unable to reconnect"),
+            instruct("run `metawatch doctor` on the host of the watcher, with the same flags"),
+            instruct("do not restart the watcher until that succeeds, because it may be unable to reconnect"),
         ],
         ProbableCause::MessagesLost => for_lost_messages(),
         ProbableCause::AllWereDown => for_total_outage(),
         ProbableCause::StopsBlocked => vec![
-            ask("list what blocks the stop, and repair it", "ok-to-stop --any"),
-            say("if a restart will fix it, restart only the faulty server, by hand"),
+            run_metawatch("list what blocks the stop, and repair it", "ok-to-stop --any"),
+            instruct("if a restart will fix it, restart only the faulty server, by hand"),
         ],
         ProbableCause::CannotWrite => for_write_error(&name),
         ProbableCause::WithoutRoutes => for_lost_routes(&name),
@@ -88,48 +89,53 @@ fn on_any_version(check_result: &CheckResult, context: AdviceContext<'_>) -> Vec
         ProbableCause::LameDuck => for_lame_duck(&name),
         ProbableCause::RouteMissing => for_missing_route(),
         ProbableCause::GatewayMissing => for_missing_gateway(&check_result.missing_gateways),
-        ProbableCause::OutOfSight | ProbableCause::Plain(CauseKind::HiddenFromUs)
+        ProbableCause::WatcherIsolated | ProbableCause::Plain(CauseKind::HiddenFromUs)
             if peer.is_some() && context.group.authority.is_none() =>
         {
             check_own_routes().into()
         }
         ProbableCause::MajorityUnreachable | ProbableCause::Plain(CauseKind::TooFewMembers) => {
-            beside_a_cut(context.group, by_cause())
+            with_partition_step(context.group, by_cause())
         }
         ProbableCause::Renamed => for_group(CauseKind::Renamed, &GroupCase::default()),
         ProbableCause::Busy => vec![
-            say(format!("check the load of {name}, and its log for slow consumers on routes")),
-            say(format!("if it is idle, check the network between {name} and metawatch's server")),
+            instruct(format!("check the load of {name}, and its log for slow consumers on routes")),
+            instruct(format!("if it is idle, check the network between {name} and metawatch's server")),
         ],
         ProbableCause::ListDisputed => {
-            vec![say("find out who else is replying under the leader's name"), list()]
+            vec![instruct("find out who else is replying under the leader's name"), list()]
         }
         ProbableCause::Plain(_)
         | ProbableCause::CutOffFromLeader
-        | ProbableCause::OutOfSight
+        | ProbableCause::WatcherIsolated
         | ProbableCause::Overloaded
-        | ProbableCause::GroupOutOfSight
+        | ProbableCause::WatcherIsolatedFromGroup
         | ProbableCause::LeaderOverloaded => by_cause(),
     }
 }
 
 fn for_write_error(name: &str) -> Vec<Advice> {
     vec![
-        say(format!("repair the disk of {name}, which may be full, read-only or failing")),
-        say(format!(
+        instruct(format!("repair the disk of {name}, which may be full, read-only or failing")),
+        instruct(format!(
             "then restart {name}, because it never retries the write. That empties its R1 memory streams"
         )),
         // No public cause leads a reader to this part of the runbook.
-        ask("read the runbook", &format!("explain {} {}", code::META_001, ProbableCause::CANNOT_WRITE)),
+        run_metawatch(
+            "read the runbook",
+            &format!("explain {} {}", code::META_001, ProbableCause::CANNOT_WRITE),
+        ),
     ]
 }
 
 fn for_stopped_replicas() -> Vec<Advice> {
     vec![
-        ask("list the streams, with the error of each server", "impact"),
-        say("free space on the disks of those servers, or repair them. Do not delete files inside a store \
-             directory"),
-        say(
+        run_metawatch("list the streams, with the error of each server", "impact"),
+        instruct(
+            "free space on the disks of those servers, or repair them. Do not delete files inside a store \
+             directory",
+        ),
+        instruct(
             "then restart those servers, one at a time, because a replica stays stopped even after you free \
              space. That empties their R1 memory streams",
         ),
@@ -138,32 +144,32 @@ fn for_stopped_replicas() -> Vec<Advice> {
 
 fn for_lost_routes(name: &str) -> Vec<Advice> {
     vec![
-        say(format!(
+        instruct(format!(
             "check the log of {name} for route errors caused by a wrong route password, \
              certificate or cluster name, or a firewall"
         )),
-        say(format!("correct that and reload {name}. Until then, its clients have no JetStream")),
+        instruct(format!("correct that and reload {name}. Until then, its clients have no JetStream")),
     ]
 }
 
 fn for_lost_contact(name: &str) -> Vec<Advice> {
     vec![
-        say(format!(
+        instruct(format!(
             "look for \"Critical write error\" in the log of {name}. If you find it, repair the disk and \
              restart the server"
         )),
-        say(format!("if not, check the network between {name} and the leader")),
+        instruct(format!("if not, check the network between {name} and the leader")),
         raft(),
     ]
 }
 
 fn for_lame_duck(name: &str) -> Vec<Advice> {
     vec![
-        say(format!(
+        instruct(format!(
             "{name} exits once its clients have disconnected. Wait for its restart before you stop another \
              server"
         )),
-        say(format!(
+        instruct(format!(
             "if the stop was not planned, make sure that the supervisor of {name} restarts it after it exits"
         )),
     ]
@@ -171,9 +177,11 @@ fn for_lame_duck(name: &str) -> Vec<Advice> {
 
 fn for_missing_route() -> Vec<Advice> {
     vec![
-        say("check the network between the two servers in both directions (firewall, DNS, and the \
+        instruct(
+            "check the network between the two servers in both directions (firewall, DNS, and the \
              advertised address and certificates of the cluster port). Their logs show why the route is \
-             failing"),
+             failing",
+        ),
         run("list the routes of each server", "nats server request routes"),
     ]
 }
@@ -181,7 +189,7 @@ fn for_missing_route() -> Vec<Advice> {
 fn for_missing_gateway(pairs: &[[Name; 2]]) -> Vec<Advice> {
     let links = join_some(pairs.iter().map(|[one, other]| format!("between {one} and {other}")));
     vec![
-        say(format!(
+        instruct(format!(
             "check the link {links} in both directions (firewall, DNS, and the advertised addresses and \
              certificates of the gateway port). The server logs show why the connection is failing"
         )),
@@ -191,18 +199,24 @@ fn for_missing_gateway(pairs: &[[Name; 2]]) -> Vec<Advice> {
 
 fn for_total_outage() -> Vec<Advice> {
     vec![
-        say("check the server and system logs from just before the outage to see what stopped the servers"),
-        say("check your streams. Memory streams are now empty, and after a power failure the last writes \
-             may be lost"),
+        instruct(
+            "check the server and system logs from just before the outage to see what stopped the servers",
+        ),
+        instruct(
+            "check your streams. Memory streams are now empty, and after a power failure the last writes \
+             may be lost",
+        ),
     ]
 }
 
 fn for_crash_loop() -> Vec<Advice> {
     vec![
-        say("check the server and system logs from just before the last restart for a panic, an \
-             out-of-memory kill or a supervisor that is killing the server"),
-        say("if the crash always hits the current leader, look for a client request that triggers it"),
-        say("do not stop another server until this alert resolves, 5 minutes after the last restart"),
+        instruct(
+            "check the server and system logs from just before the last restart for a panic, an \
+             out-of-memory kill or a supervisor that is killing the server",
+        ),
+        instruct("if the crash always hits the current leader, look for a client request that triggers it"),
+        instruct("do not stop another server until this alert resolves, 5 minutes after the last restart"),
     ]
 }
 

@@ -1,6 +1,6 @@
 //! Advice on stores that are empty, broken or full.
 
-use super::{Advice, GroupCase, ask, raft, run, say};
+use super::{Advice, GroupCase, instruct, raft, run, run_metawatch};
 use crate::base::name::join_some;
 use crate::decide::check::CauseKind;
 use crate::decide::diagnosis::DiagnosisKind;
@@ -9,61 +9,77 @@ use crate::observe::view::{GroupView, StoreUsage};
 /// Returns the advice for servers that came back without their streams.
 pub(super) fn for_lost_streams() -> Vec<Advice> {
     vec![
-        say("check that `store_dir` of each server is on the persistent volume that it had before"),
-        say("if any old store directory still exists, copy it and follow `metawatch explain META_105` \
+        instruct("check that `store_dir` of each server is on the persistent volume that it had before"),
+        instruct(
+            "if any old store directory still exists, copy it and follow `metawatch explain META_105` \
              before you start its server, because a server that joins the empty group deletes its streams. \
-             On nats-server 2.12 or later, one store of three is enough to recover the R3 file streams"),
-        say("if all are gone, restore the streams from a backup or create them again. This alert resolves \
-             when the group has streams"),
+             On nats-server 2.12 or later, one store of three is enough to recover the R3 file streams",
+        ),
+        instruct(
+            "if all are gone, restore the streams from a backup or create them again. This alert resolves \
+             when the group has streams",
+        ),
     ]
 }
 
 /// Returns the advice for streams that stay without a leader or a replica on running servers.
 pub(super) fn for_broken_assets() -> Vec<Advice> {
     vec![
-        ask("list the affected streams and their problems", "impact"),
-        say("on the server that is missing the replica, check the log for storage limits, a full disk, or \
-             an account without JetStream"),
-        say("do not stop a server that holds a complete replica of these streams, and read \
-             `metawatch explain META_107` before you rebuild a replica"),
+        run_metawatch("list the affected streams and their problems", "impact"),
+        instruct(
+            "on the server that is missing the replica, check the log for storage limits, a full disk, or \
+             an account without JetStream",
+        ),
+        instruct(
+            "do not stop a server that holds a complete replica of these streams, and read \
+             `metawatch explain META_107` before you rebuild a replica",
+        ),
     ]
 }
 
 /// Returns the advice for replicas that are missing messages.
 pub(super) fn for_incomplete_replicas() -> Vec<Advice> {
     vec![
-        ask("list the replicas that are missing messages", "impact"),
-        ask(
+        run_metawatch("list the replicas that are missing messages", "impact"),
+        run_metawatch(
             "rebuild each of them from a complete replica, because the servers never repair this",
             "explain rebuild",
         ),
-        say("until then, do not stop a server that holds a complete replica. If an incomplete one becomes \
-             leader, consumers skip the missing messages"),
+        instruct(
+            "until then, do not stop a server that holds a complete replica. If an incomplete one becomes \
+             leader, consumers skip the missing messages",
+        ),
     ]
 }
 
 /// Returns the advice for streams that ask for more replicas than servers were found for.
 pub(super) fn for_unassigned_replicas() -> Vec<Advice> {
     vec![
-        ask("list the streams that have fewer servers than replicas", "impact"),
-        say("if the cluster was shrunk on purpose, lower their replica count. Their consumers can lose \
-             messages that way, so follow `metawatch explain scale-down`"),
-        say("otherwise add a server that has enough space and the tags that their placement requires"),
+        run_metawatch("list the streams that have fewer servers than replicas", "impact"),
+        instruct(
+            "if the cluster was shrunk on purpose, lower their replica count. Their consumers can lose \
+             messages that way, so follow `metawatch explain scale-down`",
+        ),
+        instruct("otherwise add a server that has enough space and the tags that their placement requires"),
     ]
 }
 
 /// Returns the advice for streams whose messages are gone.
 pub(super) fn for_lost_messages() -> Vec<Advice> {
     vec![
-        say("tell the owners of these streams that new messages reuse the lost sequence numbers, so \
-             consumers may skip them"),
-        say("recreate any consumer that is ahead of its stream. See `metawatch explain META_109`"),
-        say(
+        instruct(
+            "tell the owners of these streams that new messages reuse the lost sequence numbers, so \
+             consumers may skip them",
+        ),
+        instruct("recreate any consumer that is ahead of its stream. See `metawatch explain META_109`"),
+        instruct(
             "if a stream uses file storage, check `store_dir` and the log of its server. Restoring a backup \
              means deleting the stream first, so back up its new messages before that",
         ),
-        say("use R3 for streams that must survive the loss of a server. That triples their size in the \
-             account, so first read `metawatch explain scale`"),
+        instruct(
+            "use R3 for streams that must survive the loss of a server. That triples their size in the \
+             account, so first read `metawatch explain scale`",
+        ),
     ]
 }
 
@@ -71,9 +87,11 @@ pub(super) fn for_lost_messages() -> Vec<Advice> {
 pub(super) fn for_full_memory(name: &str) -> Vec<Advice> {
     vec![
         run("see how much memory each server uses", "nats server report jetstream --sort mem"),
-        say("delete data that is not needed, or lower the limits of memory streams (max_bytes, max_age). \
-             See `metawatch explain edit`"),
-        say(format!(
+        instruct(
+            "delete data that is not needed, or lower the limits of memory streams (max_bytes, max_age). \
+             See `metawatch explain edit`",
+        ),
+        instruct(format!(
             "or set a higher max_memory_store on {name}. A restart empties its R1 memory streams, so first \
              read `metawatch explain restart`"
         )),
@@ -107,12 +125,14 @@ pub(super) fn for_stuck_election(
     }
     let names = join_some(group.named_leaders.keys().map(ToString::to_string));
     advice.extend([
-        say(format!(
+        instruct(format!(
             "look at the logs and disks of {names}. A peer cannot vote if its store directory was deleted, \
              or is full or read-only"
         )),
-        say("do not empty a store directory or remove a peer now, because it may hold the last copy of the \
-             streams"),
+        instruct(
+            "do not empty a store directory or remove a peer now, because it may hold the last copy of the \
+             streams",
+        ),
         raft(),
     ]);
     Some(advice)

@@ -1,6 +1,6 @@
 //! Advice on an outage that is attributed to a cluster, a link or another host.
 
-use super::{Advice, ask, run, say};
+use super::{Advice, instruct, run, run_metawatch};
 use crate::base::code;
 use crate::base::name::Name;
 use crate::decide::check::attribution::Attribution;
@@ -11,13 +11,13 @@ pub(super) fn for_peer(attribution: &Attribution, name: &str) -> Vec<Advice> {
     let mut steps = match attribution {
         Attribution::OwnCluster(_) | Attribution::Clusters(_) => {
             let mut steps = for_clusters(attribution.names());
-            steps.push(say(
+            steps.push(instruct(
                 "do not remove these peers, because they rejoin by themselves when the cluster is back",
             ));
             steps
         }
         Attribution::Link { cluster, from } => vec![
-            say(format!(
+            instruct(format!(
                 "check the gateways (or leaf node connections) between clusters {from} and {cluster}, in \
                  both directions ({name} itself is running)"
             )),
@@ -26,8 +26,10 @@ pub(super) fn for_peer(attribution: &Attribution, name: &str) -> Vec<Advice> {
         Attribution::SilentHosts(hosts) => {
             let hosts = hosts.iter().map(Name::to_string).collect::<Vec<_>>().join(" and ");
             vec![
-                say(format!("check {hosts} first. The host is probably down, frozen or off the network")),
-                say(format!(
+                instruct(format!(
+                    "check {hosts} first. The host is probably down, frozen or off the network"
+                )),
+                instruct(format!(
                     "do not restart {name}. It is running, and should recover within a minute, when the \
                      gateway connection times out"
                 )),
@@ -35,15 +37,20 @@ pub(super) fn for_peer(attribution: &Attribution, name: &str) -> Vec<Advice> {
         }
     };
     // No public cause leads to these sections of the runbook.
-    steps.push(ask("read the runbook", &format!("explain {} {}", code::META_001, attribution.topic())));
+    steps.push(run_metawatch(
+        "read the runbook",
+        &format!("explain {} {}", code::META_001, attribution.topic()),
+    ));
     steps
 }
 
 pub(super) fn for_clusters(lost: &[Name]) -> Vec<Advice> {
-    let Some(lost) = clusters::in_words(lost) else { return Vec::new() };
+    let Some(lost) = clusters::describe(lost) else { return Vec::new() };
     vec![
-        say(format!("check the site of {lost} (power, network) and its gateways or leaf node connections")),
-        say(format!(
+        instruct(format!(
+            "check the site of {lost} (power, network) and its gateways or leaf node connections"
+        )),
+        instruct(format!(
             "run `metawatch check` in {lost}. If the servers are up, this is a network partition, and they \
              may still serve their own clients"
         )),

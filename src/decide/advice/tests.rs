@@ -33,7 +33,7 @@ fn diagnosed(kind: DiagnosisKind) -> Vec<Diagnosis> {
 }
 
 #[test]
-fn commands_cannot_be_extended_by_a_name() {
+fn names_are_shell_quoted() {
     for (name, quoted) in [
         ("s3", "s3"),
         ("nats-0.nats", "nats-0.nats"),
@@ -49,7 +49,7 @@ fn commands_cannot_be_extended_by_a_name() {
 }
 
 #[test]
-fn only_what_cannot_come_back_or_was_meant_to_go_is_advised_to_be_removed() {
+fn removal_only_for_dead_or_retired_peer() {
     use CauseKind as Kind;
     for cause in [
         Kind::Stopping,
@@ -84,7 +84,7 @@ fn only_what_cannot_come_back_or_was_meant_to_go_is_advised_to_be_removed() {
 }
 
 #[test]
-fn a_removal_says_its_condition_and_its_cost() {
+fn removal_states_condition_and_cost() {
     for (cause, condition) in [(CauseKind::Ghost, "if you scaled down"), (CauseKind::DamagedId, "if ")] {
         let advice = for_peer(cause, &case());
         let removal = advice.iter().find(|advice| advice.command.is_some()).expect("a removal");
@@ -95,14 +95,14 @@ fn a_removal_says_its_condition_and_its_cost() {
 }
 
 #[test]
-fn no_removal_is_advised_where_nobody_could_agree_on_it() {
+fn no_removal_command_without_quorum() {
     let advice = for_peer(CauseKind::Ghost, &PeerCase { can_agree: false, ..case() });
     assert!(removals(&advice).is_empty());
     assert!(advice.iter().any(|advice| advice.action.contains("bring the others back first")));
 }
 
 #[test]
-fn of_two_groups_in_one_system_account_the_right_one_is_asked() {
+fn removal_targets_correct_meta_group() {
     let advice = for_peer(CauseKind::Ghost, &PeerCase { through: Some("leaf-1"), ..case() });
     let command = r#"nats --server ADDRESS-OF-leaf-1 request '$JS.API.SERVER.REMOVE' '{"peer":"","peer_id":"3ahZoO2Q"}'"#;
     assert_eq!(removals(&advice), [command]);
@@ -110,7 +110,7 @@ fn of_two_groups_in_one_system_account_the_right_one_is_asked() {
 }
 
 #[test]
-fn who_answers_is_not_looked_for_on_its_host() {
+fn responding_peer_gets_network_advice() {
     let about = |answers| for_peer(CauseKind::FrozenOrPartitioned, &PeerCase { answers, ..case() });
     assert!(about(false)[0].action.starts_with("check on its host whether s3 is running"));
     let advice = about(true);
@@ -126,7 +126,7 @@ fn restoring_server_is_not_blamed_on_network() {
 }
 
 #[test]
-fn a_nameless_peer_is_never_started_by_its_id() {
+fn unnamed_peer_is_not_started_by_id() {
     for cause in [CauseKind::DownBeforeTerm, CauseKind::Crashed] {
         let advice = for_peer(cause, &PeerCase { name: None, ..case() });
         assert!(advice[0].action.starts_with("start the missing server under"), "{cause:?}");
@@ -134,10 +134,10 @@ fn a_nameless_peer_is_never_started_by_its_id() {
 }
 
 #[test]
-fn a_command_carries_the_login_of_the_call() {
+fn commands_include_connection_flags() {
     let advice = list().with_login("--context prod");
     assert_eq!(advice.command.as_deref(), Some("nats --context prod server list"));
-    assert_eq!(say("x").with_login("--context prod"), say("x"));
+    assert_eq!(instruct("x").with_login("--context prod"), instruct("x"));
     assert_eq!(list().with_login(""), list());
     for (login, wanted) in [
         ("--context prod", "nats --context prod --server B list"),
@@ -147,7 +147,7 @@ fn a_command_carries_the_login_of_the_call() {
     ] {
         assert_eq!(run("", "nats --server B list").with_login(login).command.as_deref(), Some(wanted));
     }
-    let mut steps = [ask("", "impact"), list()];
+    let mut steps = [run_metawatch("", "impact"), list()];
     steps.iter_mut().for_each(|step| step.add_own_flags("--context prod"));
     assert_eq!(
         steps.map(|step| step.command.unwrap()),
@@ -156,29 +156,29 @@ fn a_command_carries_the_login_of_the_call() {
 }
 
 #[test]
-fn a_leaderless_group_is_told_what_fits_its_case() {
-    let words = |cause, kind: Option<DiagnosisKind>| {
+fn leaderless_group_advice_by_cause() {
+    let text = |cause, kind: Option<DiagnosisKind>| {
         let diagnosis = kind.map(diagnosed).unwrap_or_default();
         let case = GroupCase { diagnosis: &diagnosis, ..GroupCase::default() };
         let advice = for_group(cause, &case);
         advice.into_iter().map(|advice| advice.action).collect::<Vec<_>>().join("; ")
     };
-    let enough = words(CauseKind::NoLeaderElected, None);
+    let enough = text(CauseKind::NoLeaderElected, None);
     assert!(!enough.contains("bring") && enough.contains("hub") && enough.contains("have started once"));
-    let observers = words(CauseKind::NoLeaderElected, Some(DiagnosisKind::Observer));
+    let observers = text(CauseKind::NoLeaderElected, Some(DiagnosisKind::Observer));
     assert!(observers.contains("hub") && !observers.contains("group is new"));
-    let renamed = words(CauseKind::Renamed, None);
+    let renamed = text(CauseKind::Renamed, None);
     assert!(renamed.contains("old names back") && renamed.contains("deletes its streams"));
-    assert!(words(CauseKind::TooFewMembers, None).contains("bring back the missing servers"));
-    let hidden = words(CauseKind::HiddenFromUs, None);
+    assert!(text(CauseKind::TooFewMembers, None).contains("bring back the missing servers"));
+    let hidden = text(CauseKind::HiddenFromUs, None);
     assert!(hidden.contains("network") && hidden.contains("another server"), "{hidden}");
     assert!(!hidden.contains("bring back") && !hidden.contains("remove"), "{hidden}");
-    let alone = words(CauseKind::TooFewMembers, Some(DiagnosisKind::NeverHadLeader));
+    let alone = text(CauseKind::TooFewMembers, Some(DiagnosisKind::NeverHadLeader));
     assert!(alone.contains("needs no `cluster`") && !alone.contains("bring back"), "{alone}");
 }
 
 #[test]
-fn who_was_removed_and_runs_with_jetstream_off_is_brought_back_with_care() {
+fn removed_peer_with_jetstream_disabled() {
     let (missing, off) = (vec!["s2".to_owned()], vec!["s3".to_owned()]);
     for cause in [CauseKind::TooFewMembers, CauseKind::RemovalNotAgreed] {
         let case = GroupCase { missing: missing.clone(), off: off.clone(), ..GroupCase::default() };
@@ -199,7 +199,7 @@ fn who_was_removed_and_runs_with_jetstream_off_is_brought_back_with_care() {
 }
 
 #[test]
-fn members_that_fell_silent_together_may_be_down_or_behind_the_network() {
+fn simultaneous_silence_suggests_partition() {
     let together = vec!["s2".to_owned(), "s3".to_owned()];
     let case = GroupCase { missing: together.clone(), together, ..GroupCase::default() };
     let first = &for_group(CauseKind::TooFewMembers, &case)[0].action;

@@ -12,7 +12,7 @@ use crate::decide::check::{CauseKind, Finding, Severity};
 use crate::observe::view::{GroupView, History};
 
 /// How long the subject must be well. Every page should end within a minute, also if a takeover starts this again.
-const WELL_MIN: Duration = Duration::from_secs(30);
+const HEALTHY_MIN: Duration = Duration::from_secs(30);
 
 impl Alert {
     /// Whether it pages by itself, or did until it was resolved.
@@ -22,11 +22,11 @@ impl Alert {
 
     /// Returns since when its subject was well, if it was resolved only after that had lasted.
     pub(crate) fn settled_since(&self) -> Option<Stamp> {
-        self.well_since.filter(|_| !self.is_open() && self.has_settled(self.last_event_at))
+        self.healthy_since.filter(|_| !self.is_open() && self.has_settled(self.last_event_at))
     }
 
     pub(super) fn has_settled(&self, now: Stamp) -> bool {
-        self.well_since.is_some_and(|since| now.since(since) >= WELL_MIN)
+        self.healthy_since.is_some_and(|since| now.since(since) >= HEALTHY_MIN)
     }
 }
 

@@ -56,9 +56,9 @@ impl Alert {
             diagnosis: Vec::new(),
             followed_up: BTreeSet::new(),
             clear_epochs: 0,
-            well_since: None,
+            healthy_since: None,
             has_paged_before: false,
-            end_is_told: false,
+            resolution_published: false,
             shown: now,
             last_event_at: now,
             announced_causes: Vec::new(),
@@ -72,7 +72,7 @@ impl Alert {
     /// Counts one more event of the incident and returns it.
     pub(super) fn transition(&mut self, reason: Reason, finding: Option<usize>, now: Stamp) -> Transition {
         // The same end keeps its id, so it is news only to subscribers that missed it.
-        if !std::mem::take(&mut self.end_is_told) || self.is_open() {
+        if !std::mem::take(&mut self.resolution_published) || self.is_open() {
             self.sequence = self.sequence.saturating_add(1);
         }
         self.last_event_at = now;
@@ -80,21 +80,27 @@ impl Alert {
     }
 
     /// Applies the finding of an epoch. Returns the reason if the change is to be published.
-    pub(super) fn take(&mut self, result: &CheckResult, now: Stamp, rules: &AlertRules) -> Option<Reason> {
+    pub(super) fn apply_result(
+        &mut self,
+        result: &CheckResult,
+        now: Stamp,
+        rules: &AlertRules,
+    ) -> Option<Reason> {
         self.verdict = result.verdict;
         if matches!((result.verdict, self.state), (Verdict::Fault, _) | (Verdict::Suspect, State::Suspected))
         {
-            self.end_is_told = false;
+            self.resolution_published = false;
         }
-        self.drop_outdated_answers(result);
+        self.drop_outdated_diagnosis(result);
         // Subscribers end a page only at a `resolved`, so a critical alert never turns into a warning. It ends, and
         // the fault that is left reopens it.
-        let is_eased = result.rules_out_critical && self.is_open() && self.severity() == Severity::Critical;
-        let verdict = if is_eased { Verdict::Clear } else { result.verdict };
+        let is_no_longer_critical =
+            result.rules_out_critical && self.is_open() && self.severity() == Severity::Critical;
+        let verdict = if is_no_longer_critical { Verdict::Clear } else { result.verdict };
         self.clear_epochs = if verdict == Verdict::Clear { self.clear_epochs.saturating_add(1) } else { 0 };
         // A lost reply does not start this time again, or a lossy network would keep the alert open for good.
-        self.well_since =
-            self.well_since.or((verdict == Verdict::Clear).then_some(now)).filter(|_| !verdict.is_bad());
+        self.healthy_since =
+            self.healthy_since.or((verdict == Verdict::Clear).then_some(now)).filter(|_| !verdict.is_bad());
         match verdict {
             Verdict::Unknown => None,
             Verdict::Clear if self.clear_epochs < rules.resolve_after => None,
@@ -103,7 +109,7 @@ impl Alert {
             Verdict::Clear if result.is_flapping && !self.has_settled(now) => None,
             Verdict::Clear | Verdict::Gone => {
                 // Any other alert has stayed open for want of evidence, so its outage ends only now.
-                self.well_since.take_if(|_| !result.is_flapping);
+                self.healthy_since.take_if(|_| !result.is_flapping);
                 self.resolve(verdict)
             }
             Verdict::Suspect => self.suspect(result, now),
@@ -113,12 +119,12 @@ impl Alert {
 
     /// Drops what a peer said about itself when it has fallen silent, because it may have crashed or been
     /// restarted since. It is asked again once it answers.
-    fn drop_outdated_answers(&mut self, finding: &Finding) {
+    fn drop_outdated_diagnosis(&mut self, finding: &Finding) {
         let cause = finding.cause();
         // Such a peer still answers other questions.
-        let answers = matches!(cause, Some(CauseKind::MonitoringStuck | CauseKind::FlagContradicted));
+        let responds = matches!(cause, Some(CauseKind::MonitoringStuck | CauseKind::FlagContradicted));
         let count = self.diagnosis.len();
-        if finding.problem.witnesses.contains(&Witness::Silence) && !answers {
+        if finding.problem.witnesses.contains(&Witness::Silence) && !responds {
             self.diagnosis.retain(|answer| answer.asked != "HEALTHZ");
         }
         if self.diagnosis.len() < count {
@@ -137,7 +143,7 @@ impl Alert {
         if !self.is_open() {
             return None;
         }
-        self.end();
+        self.mark_resolved();
         Some(if verdict == Verdict::Gone {
             Reason::Removed
         } else if self.fired {
@@ -147,7 +153,7 @@ impl Alert {
         })
     }
 
-    pub(super) fn end(&mut self) {
+    pub(super) fn mark_resolved(&mut self) {
         self.state = State::Resolved;
         self.diagnosis.clear();
         self.followed_up.clear();
@@ -156,8 +162,8 @@ impl Alert {
     fn suspect(&mut self, result: &CheckResult, now: Stamp) -> Option<Reason> {
         if self.is_open() {
             // A crash loop holds the alert open, but its last event must not call a running server offline.
-            let is_news = result.probable_cause == Some(ProbableCause::CrashLoop) && !self.runs_again();
-            return is_news.then(|| {
+            let needs_update = result.probable_cause == Some(ProbableCause::CrashLoop) && !self.runs_again();
+            return needs_update.then(|| {
                 self.announced_causes = vec![RUNS_AGAIN];
                 Reason::Updated
             });
@@ -198,19 +204,19 @@ impl Alert {
 
     /// Returns why a fault is worth an event. The first question that applies decides.
     fn trigger(&self, finding: &Finding, again: bool, is_outdated: bool) -> Option<EventTrigger> {
-        let (grounds, cause, told) = (finding.problem.grounds, finding.cause(), &self.announced_causes);
+        let (grounds, cause, announced) = (finding.problem.grounds, finding.cause(), &self.announced_causes);
         match cause {
             _ if self.state != State::Firing => Some(EventTrigger::Confirmed),
             _ if self.runs_again() => Some(EventTrigger::DownAgain),
             _ if finding.severity > self.worst => Some(EventTrigger::Worse),
-            _ if told.len() >= UPDATES_MAX => None,
+            _ if announced.len() >= UPDATES_MAX => None,
             _ if again => Some(EventTrigger::HappenedAgain),
             _ if is_outdated => Some(EventTrigger::OtherAttribution),
-            _ if told.contains(&(grounds, cause)) => None,
+            _ if announced.contains(&(grounds, cause)) => None,
             // The outcome of the election is the news.
             Some(CauseKind::ElectionUnderWay) => None,
             None | Some(CauseKind::Unknown) => Some(EventTrigger::Unexplained),
-            _ if told.iter().all(|(_, earlier)| *earlier != cause) => Some(EventTrigger::OtherCause),
+            _ if announced.iter().all(|(_, earlier)| *earlier != cause) => Some(EventTrigger::OtherCause),
             // It is no news that the servers' own report is missing this time, or that a leader notices what it
             // has lost.
             _ => (grounds == Some(Grounds::Reported) && finding.peer.is_some())

@@ -20,7 +20,7 @@ pub(super) const TRANSITIONS_MAX: usize = 256;
 /// At most this many of them come from findings. The rest is reserved for alerts that nothing shows any more,
 /// so that a flood of findings cannot delay their end. Displacing an alert to make room for another one also
 /// uses the reserve.
-pub(super) const SHOWN_TRANSITIONS_MAX: usize = TRANSITIONS_MAX - 64;
+pub(super) const FINDING_TRANSITIONS_MAX: usize = TRANSITIONS_MAX - 64;
 /// A group that has been seen for this long has priority over newer ones.
 const KNOWN_AFTER: Duration = Duration::from_secs(600);
 /// At most this many groups are remembered, and the newest are dropped first. The view has at most as many.
@@ -113,7 +113,7 @@ impl GroupShares {
         now: Stamp,
     ) -> Vec<usize> {
         let chosen = findings.iter().enumerate().filter(|(_, finding)| matters(finding));
-        if findings.len() <= SHOWN_TRANSITIONS_MAX {
+        if findings.len() <= FINDING_TRANSITIONS_MAX {
             return chosen.map(|(index, _)| index).collect();
         }
         let mut turns = BTreeMap::<&Name, usize>::new();
@@ -171,22 +171,22 @@ impl AlertTable {
         now: Stamp,
         about: impl Fn(&Identity) -> SubjectInfo,
     ) -> Option<Transition> {
-        let mut end = None;
+        let mut resolution = None;
         if self.alerts.len() >= ALERTS_MAX {
             self.overflow = self.overflow.saturating_add(1);
             let displaced =
                 self.groups.displaced(&identity.group, is_critical(finding), &self.alerts, now)?;
             let mut displaced = self.alerts.remove(&displaced)?;
             if displaced.is_open() {
-                displaced.end();
-                end = Some(displaced.transition(Reason::Displaced, None, now));
+                displaced.mark_resolved();
+                resolution = Some(displaced.transition(Reason::Displaced, None, now));
             }
         }
         let since = self.groups.opened(&identity.group, finding.problem.since.unwrap_or(now), now);
         self.groups.count(&identity.group, now).minor += usize::from(!is_critical(finding));
         let alert = Alert::open(identity.clone(), finding, since, now, about(identity));
         self.alerts.insert(identity.clone(), alert);
-        end
+        resolution
     }
 
     /// Ends the alerts that nothing shows any more. Those over the limit of this epoch end in the next one.
@@ -194,7 +194,7 @@ impl AlertTable {
         for alert in self.alerts.values_mut().filter(|alert| alert.is_open()) {
             if shown.superseded.contains(&alert.identity.group) || now.since(alert.shown) >= UNSHOWN_MAX {
                 if transitions.len() < TRANSITIONS_MAX {
-                    alert.end();
+                    alert.mark_resolved();
                     transitions.push(alert.transition(Reason::Forgotten, None, now));
                 }
             } else if !shown.whole {

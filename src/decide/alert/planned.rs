@@ -15,7 +15,7 @@ use crate::decide::check::{
 use crate::observe::view::{Answer, GroupView, History, PeerView, Route};
 
 /// A server's last answer can arrive this long after its announcement.
-const LAST_ANSWER_MAX: Duration = Duration::from_secs(1);
+const LAST_RESPONSE_MAX: Duration = Duration::from_secs(1);
 
 impl Alert {
     fn is_planned_stop(&self) -> bool {
@@ -57,7 +57,7 @@ impl AlertTable {
         now: Stamp,
     ) -> Vec<Transition> {
         let planned = self.alerts.values_mut().filter(|alert| alert.is_planned_stop());
-        let end = |alert: &mut Alert| {
+        let escalate = |alert: &mut Alert| {
             let is_own = |finding: &Finding| Identity::of(finding) == alert.identity;
             let index = check::position(findings, &alert.identity.group, is_own);
             let has_ended = match index.map(|index| check_results.of(&findings[index])) {
@@ -70,7 +70,7 @@ impl AlertTable {
                 alert.transition(Reason::Updated, index, now)
             })
         };
-        planned.filter_map(end).collect()
+        planned.filter_map(escalate).collect()
     }
 
     /// Returns the announced stop that a finding is about, unless its alert is critical already.
@@ -192,11 +192,11 @@ impl AnnouncedStop<'_> {
         } else {
             self.history.run_first_heard(&self.group.domain, self.peer.id)
         };
-        let has_answered = self.planned.is_some()
+        let has_responded = self.planned.is_some()
             && new_run.is_some_and(|at| at > self.since)
             && self.peer.symptoms.announced.is_none()
-            && self.peer.last_heard.is_some_and(|heard| heard.since(self.since) > LAST_ANSWER_MAX);
+            && self.peer.last_heard.is_some_and(|heard| heard.since(self.since) > LAST_RESPONSE_MAX);
         let is_gone = self.is_fault && self.peer.answer == Answer::None && !self.is_back();
-        is_gone && (has_answered || (is_unflagged && has_no_routes))
+        is_gone && (has_responded || (is_unflagged && has_no_routes))
     }
 }

@@ -116,7 +116,7 @@ impl SavedAlert {
             severity: Some(alert.worst)
                 .filter(|worst| alert.fired && usual_severity(alert.identity.check) != Some(*worst)),
             flaps: alert.flaps,
-            end_is_told: alert.end_is_told,
+            end_is_told: alert.resolution_published,
             domain: Some(alert.domain.clone()),
             size: alert.size,
             merged: alert.merged.clone(),
@@ -202,9 +202,9 @@ impl SavedAlert {
             diagnosis: self.diagnosis,
             followed_up: self.asked.into_iter().collect(),
             clear_epochs: 0,
-            well_since: None,
+            healthy_since: None,
             has_paged_before: self.has_paged_before,
-            end_is_told: self.end_is_told && self.seq > 1,
+            resolution_published: self.end_is_told && self.seq > 1,
             shown: now,
             last_event_at: at(self.told_ns),
             announced_causes: self.told_of,
@@ -284,7 +284,7 @@ impl Alert {
             let has_paged_before = self.has_paged_before || other.has_paged_before;
             (self.has_paged_before, other.has_paged_before) = (has_paged_before, has_paged_before);
             // The other side of a cut may have lacked its quorum while this side had one.
-            (self.well_since, other.well_since) = (None, None);
+            (self.healthy_since, other.healthy_since) = (None, None);
         }
         if self.incident == other.incident {
             // Both watchers published events of the same incident, and no event id may ever be used twice.
@@ -293,31 +293,32 @@ impl Alert {
             // of a partition may have missed an end that has a higher number than their last event.
             let flaps = self.flaps.max(other.flaps);
             let sequence = self.sequence.max(other.sequence);
-            let agrees = |side: &Self| side.sequence < sequence || !side.is_open() || side.end_is_told;
-            let end_is_told = agrees(self) && agrees(&other) && self.merged == other.merged;
+            let agrees =
+                |side: &Self| side.sequence < sequence || !side.is_open() || side.resolution_published;
+            let resolution_published = agrees(self) && agrees(&other) && self.merged == other.merged;
             let behind = other.sequence > self.sequence || !self.is_open();
             let merged =
                 if behind && other.is_open() { std::mem::replace(self, other).merged } else { other.merged };
-            merged.into_iter().for_each(|id| self.name_merged(id));
+            merged.into_iter().for_each(|id| self.record_merged(id));
             self.sequence = sequence;
             self.flaps = flaps;
-            self.end_is_told = end_is_told && self.is_open();
+            self.resolution_published = resolution_published && self.is_open();
             return;
         }
         match (self.is_open(), other.is_open()) {
             (false, true) => *self = other,
             (true, true) => {
-                std::iter::once(other.incident).chain(other.merged).for_each(|id| self.name_merged(id));
+                std::iter::once(other.incident).chain(other.merged).for_each(|id| self.record_merged(id));
             }
             (_, false) => {}
         }
     }
 
-    fn name_merged(&mut self, id: String) {
+    fn record_merged(&mut self, id: String) {
         if id != self.incident && self.merged.len() < MERGED_MAX && !self.merged.contains(&id) {
             self.merged.push(id);
             // The end of that incident is still news.
-            self.end_is_told = false;
+            self.resolution_published = false;
         }
     }
 }

@@ -24,14 +24,14 @@ fn check_merge(own: Option<Alert>, other: Alert, expected: (&str, u64, State, &[
 }
 
 #[test]
-fn what_another_watcher_announced_goes_on() {
+fn merge_adopts_other_watchers_incident() {
     let other = alert("B", 2, "firing");
     check_merge(None, other.clone(), ("B", 2, State::Firing, &[]));
     check_merge(Some(alert("A", 4, "resolved")), other, ("B", 2, State::Firing, &[]));
 }
 
 #[test]
-fn two_incidents_about_one_thing_become_one_that_names_the_other() {
+fn merge_links_duplicate_incidents() {
     let (own, other) = (alert("A", 1, "firing"), alert("B", 2, "firing"));
     check_merge(Some(own.clone()), other.clone(), ("A", 1, State::Firing, &["B"]));
     let named_already = Alert { merged: vec!["B".into(), "C".into()], ..own };
@@ -39,7 +39,7 @@ fn two_incidents_about_one_thing_become_one_that_names_the_other() {
 }
 
 #[test]
-fn the_end_of_two_incidents_is_as_severe_as_the_worse_one() {
+fn merge_keeps_highest_severity() {
     for other in ["A", "B"] {
         let suspected = Alert { fired: false, worst: Severity::Warning, ..alert("A", 2, "suspected") };
         assert_eq!(suspected.severity(), Severity::Warning);
@@ -52,7 +52,7 @@ fn the_end_of_two_incidents_is_as_severe_as_the_worse_one() {
 }
 
 #[test]
-fn one_incident_told_from_two_sides_never_uses_a_number_twice() {
+fn merge_never_reuses_sequence_number() {
     let (own, ahead) = (alert("A", 1, "firing"), alert("A", 3, "resolved"));
     // The next epoch shows whether it is over.
     check_merge(Some(own), ahead, ("A", 3, State::Firing, &[]));
@@ -64,12 +64,12 @@ fn one_incident_told_from_two_sides_never_uses_a_number_twice() {
 }
 
 #[test]
-fn the_end_that_another_watcher_told_ends_nothing_here() {
+fn merge_ignores_other_resolved_incident() {
     check_merge(Some(alert("A", 1, "firing")), alert("B", 2, "resolved"), ("A", 1, State::Firing, &[]));
 }
 
 #[test]
-fn an_end_that_another_watcher_told_keeps_its_number_unless_the_fault_was_seen_since() {
+fn merged_resolution_keeps_sequence_number() {
     use Verdict::{Clear, Fault, Unknown};
     for (open, first, listed, end) in [(2, Unknown, 3, 4), (2, Fault, 3, 6), (4, Unknown, 4, 5)] {
         let sides = [alert("A", open, "firing"), alert("A", 4, "resolved")];
@@ -113,7 +113,7 @@ fn step(
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn a_real_fault_is_told_at_once_though_invented_groups_fill_the_table() {
+fn fake_group_flood_does_not_delay_alert() {
     let (mut table, mut now) = (AlertTable::default(), Stamp::new(0, 0));
     let mut open = BTreeSet::new();
     let mut step = |table: &mut AlertTable, findings: &[Finding]| {
@@ -123,12 +123,12 @@ fn a_real_fault_is_told_at_once_though_invented_groups_fill_the_table() {
         // Subscribers know exactly the open incidents: each of them has had an event.
         for transition in &reported {
             let incident = transition.alert.incident.clone();
-            let news = if transition.alert.state == State::Resolved {
+            let is_expected = if transition.alert.state == State::Resolved {
                 open.remove(&incident)
             } else {
                 open.insert(incident) || transition.alert.sequence > 1
             };
-            assert!(news, "{transition:?}");
+            assert!(is_expected, "{transition:?}");
         }
         let active: BTreeSet<_> = table.active().map(|alert| alert.incident.clone()).collect();
         assert_eq!(open, active);
@@ -161,19 +161,20 @@ fn a_real_fault_is_told_at_once_though_invented_groups_fill_the_table() {
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn a_table_full_of_warnings_about_the_same_group_gives_one_up_for_a_critical_fault() {
+fn critical_displaces_warning_in_full_table() {
     let warning = |number: usize| Finding {
         severity: Severity::Warning,
         ..finding("default", &format!("p{number}"), Verdict::Fault)
     };
     let mut findings: Vec<Finding> = (0..ALERTS_MAX).map(warning).collect();
     let (mut table, now) = (AlertTable::default(), Stamp::new(0, 0));
-    for some in findings.chunks(SHOWN_TRANSITIONS_MAX) {
+    for some in findings.chunks(FINDING_TRANSITIONS_MAX) {
         step(&mut table, some, now, &BTreeSet::new());
     }
     findings.push(finding("default", "s1", Verdict::Fault));
-    let told = step(&mut table, &findings, now, &BTreeSet::new());
-    let told: Vec<_> = told.iter().map(|told| (told.reason, told.alert.severity())).collect();
-    assert_eq!(told, [(Reason::Reported, Severity::Critical), (Reason::Displaced, Severity::Warning)]);
+    let transitions = step(&mut table, &findings, now, &BTreeSet::new());
+    let transitions: Vec<_> =
+        transitions.iter().map(|transitions| (transitions.reason, transitions.alert.severity())).collect();
+    assert_eq!(transitions, [(Reason::Reported, Severity::Critical), (Reason::Displaced, Severity::Warning)]);
     assert_eq!(step(&mut table, &findings, now, &BTreeSet::new()), [], "the warning does not push back");
 }

@@ -23,8 +23,7 @@ pub(super) fn keep_announced(results: &mut [CheckResult], group: &GroupView, con
         let Some(kind) = result.cause().filter(|_| !is_certain) else { continue };
         let known = (context.known.announced)(result).filter(|known| *known != kind);
         let peer = result.peer.and_then(|id| group.peer(id)).filter(|peer| {
-            (says_little(kind) && knows_less(peer, kind, context.now))
-                || is_starting(group, peer, kind, context)
+            (is_guess(kind) && knows_less(peer, kind, context.now)) || is_starting(group, peer, kind, context)
         });
         let (Some(known), Some(peer)) = (known, peer) else { continue };
         let mut because = vec!["this cause was reported earlier in the incident".to_owned()];
@@ -60,7 +59,7 @@ fn knows_less(peer: &PeerView, kind: CauseKind, now: Stamp) -> bool {
 }
 
 /// Whether a cause is of a kind that a watcher with less evidence would guess.
-fn says_little(kind: CauseKind) -> bool {
+fn is_guess(kind: CauseKind) -> bool {
     matches!(
         kind,
         CauseKind::Unknown

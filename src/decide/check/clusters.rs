@@ -10,7 +10,7 @@ use crate::base::name::{Name, join_some};
 use crate::observe::view::{Answer, Contact, GroupView, PeerView};
 
 /// A cluster with a single member is called by the name of that server.
-const MEMBERS_MIN: usize = 2;
+const PEERS_MIN: usize = 2;
 
 pub(super) fn has_announced_stop(peer: &PeerView) -> bool {
     peer.symptoms.announced.is_some() || peer.symptoms.flag_announced
@@ -42,20 +42,22 @@ pub(super) fn are_several(group: &GroupView) -> bool {
 }
 
 /// Whether this is a cluster of several members, all of which meet a condition.
-pub(crate) fn is_whole(group: &GroupView, cluster: &Name, holds: impl Fn(&PeerView) -> bool) -> bool {
-    !cluster.is_empty()
-        && members(group, cluster).all(holds)
-        && members(group, cluster).count() >= MEMBERS_MIN
+pub(crate) fn holds_for_all_peers(
+    group: &GroupView,
+    cluster: &Name,
+    holds: impl Fn(&PeerView) -> bool,
+) -> bool {
+    !cluster.is_empty() && members(group, cluster).all(holds) && members(group, cluster).count() >= PEERS_MIN
 }
 
 /// Whether no server of this cluster answers, while a member of another one does.
 pub(super) fn is_silent(group: &GroupView, cluster: &Name) -> bool {
     // Routes to a peer are reported by the servers of its cluster, including those without JetStream.
-    let is_unheard = |peer: &PeerView| {
+    let is_unreachable = |peer: &PeerView| {
         peer.answer == Answer::None && !peer.symptoms.answers_statsz && peer.symptoms.routes.is_empty()
     };
-    let answers = |peer: &PeerView| peer.member && peer.answer != Answer::None && !peer.cluster.is_empty();
-    is_whole(group, cluster, is_unheard) && group.peers.iter().any(answers)
+    let responds = |peer: &PeerView| peer.member && peer.answer != Answer::None && !peer.cluster.is_empty();
+    holds_for_all_peers(group, cluster, is_unreachable) && group.peers.iter().any(responds)
 }
 
 pub(crate) fn silent(group: &GroupView) -> Vec<&Name> {
@@ -63,18 +65,22 @@ pub(crate) fn silent(group: &GroupView) -> Vec<&Name> {
 }
 
 pub(super) fn was_shut_down(group: &GroupView, cluster: &Name) -> bool {
-    is_whole(group, cluster, has_announced_stop)
+    holds_for_all_peers(group, cluster, has_announced_stop)
 }
 
 pub(super) fn is_cut_off_from_leader(group: &GroupView, cluster: &Name) -> bool {
-    of_leader(group).is_some_and(|own| own != cluster) && is_whole(group, cluster, is_lost_to_leader)
+    of_leader(group).is_some_and(|own| own != cluster)
+        && holds_for_all_peers(group, cluster, is_lost_to_leader)
 }
 
 /// Returns the clusters that only gateway connections have shown, if there are enough members that could be in
 /// them. This is all that a command or a watcher can know if it starts during the outage.
-pub(super) fn never_heard<'a>(group: &GroupView, context: &Context<'a>) -> impl Iterator<Item = &'a Name> {
+pub(super) fn known_only_from_gateways<'a>(
+    group: &GroupView,
+    context: &Context<'a>,
+) -> impl Iterator<Item = &'a Name> {
     let placed = group.peers.iter().filter(|peer| peer.member && !peer.cluster.is_empty()).count();
-    let may_have_members = placed > 0 && group.size.is_some_and(|size| size >= (placed + MEMBERS_MIN) as u64);
+    let may_have_members = placed > 0 && group.size.is_some_and(|size| size >= (placed + PEERS_MIN) as u64);
     let known: BTreeSet<Name> = all(group).into_iter().cloned().collect();
     let clusters = may_have_members.then(|| context.history.clusters_without_servers());
     clusters.into_iter().flatten().filter(move |cluster| !known.contains(*cluster))
@@ -91,19 +97,19 @@ pub(super) fn of_watcher<'a>(group: &'a GroupView, context: &Context<'_>) -> Opt
 }
 
 /// Returns `cluster west` or `clusters south, west`; `None` if there is none.
-pub(crate) fn in_words<'a>(clusters: impl IntoIterator<Item = &'a Name>) -> Option<String> {
+pub(crate) fn describe<'a>(clusters: impl IntoIterator<Item = &'a Name>) -> Option<String> {
     let names: Vec<String> = clusters.into_iter().map(Name::to_string).collect();
     let noun = if names.len() == 1 { "cluster" } else { "clusters" };
     (!names.is_empty()).then(|| format!("{noun} {}", join_some(names)))
 }
 
 /// Returns `cluster west is unreachable`; `None` if there is no cluster.
-pub(crate) fn unreachable_in_words(clusters: &[Name]) -> Option<String> {
+pub(crate) fn describe_unreachable(clusters: &[Name]) -> Option<String> {
     let verb = if clusters.len() == 1 { "is" } else { "are" };
-    Some(format!("{} {verb} unreachable", in_words(clusters)?))
+    Some(format!("{} {verb} unreachable", describe(clusters)?))
 }
 
 /// Whether the group spans several clusters, and this one answers completely.
-pub(crate) fn answers_as_a_whole(group: &GroupView, cluster: &Name) -> bool {
-    are_several(group) && is_whole(group, cluster, |peer| peer.answer != Answer::None)
+pub(crate) fn all_peers_respond(group: &GroupView, cluster: &Name) -> bool {
+    are_several(group) && holds_for_all_peers(group, cluster, |peer| peer.answer != Answer::None)
 }

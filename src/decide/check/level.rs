@@ -61,7 +61,7 @@ pub(super) fn without_data(
 }
 
 /// Adds a finding about each member: the result of `judge`, or of [`without_data`] if `judge` returns `None`.
-pub(super) fn each_member(
+pub(super) fn each_peer(
     check: &Check,
     group: &GroupView,
     context: &Context<'_>,

@@ -68,7 +68,7 @@ fn is_only_of_offline_peers(group: &GroupView, results: &[CheckResult]) -> bool 
     let mut others = named.filter(|(_, named)| *named != leader).peekable();
     others.peek().is_some()
         && others.all(|(member, named)| {
-            let follows_a_rival = member != named && group.claimants.contains(named);
-            offline.contains(member) && !follows_a_rival
+            let follows_competing_leader = member != named && group.claimants.contains(named);
+            offline.contains(member) && !follows_competing_leader
         })
 }

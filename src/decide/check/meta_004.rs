@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use super::level::{compare, each_member};
+use super::level::{compare, each_peer};
 use super::{CauseKind, Check, CheckResult, Context, Measure, Problem, Severity, Subject, Unit, Verdict};
 use crate::base::rules::CHANGE_SHOWN;
 use crate::base::stamp::{Stamp, human_duration, millis};
@@ -29,12 +29,12 @@ pub(super) const CHECK: Check = Check {
 
 pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
     let limits = &context.rules.limits;
-    each_member(check, group, context, results, |result, peer: &PeerView| {
+    each_peer(check, group, context, results, |result, peer: &PeerView| {
         let usage = peer.load.as_ref()?.usage;
         let Some(took) = usage.snapshot_ns.get().map(Duration::from_nanos) else {
             let has_none = usage.snapshot_time.get() == Some(0) && context.is_open(&result);
             let words = || format!("{} has not written a meta snapshot since it started", peer.label());
-            return has_none.then(|| over(result, words()));
+            return has_none.then(|| cleared(result, words()));
         };
         let measure = Measure {
             value: millis(took),
@@ -51,7 +51,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
             return Some(result);
         }
         let age = human_duration(CHANGE_SHOWN);
-        Some(over(result, format!("{}, and has written none for {age}", words())))
+        Some(cleared(result, format!("{}, and has written none for {age}", words())))
     });
 }
 
@@ -63,7 +63,7 @@ fn is_old(usage: &Usage, took: Duration, now: Stamp) -> bool {
 }
 
 /// Returns the finding that ends an alert although no faster snapshot was written. `words` say why.
-fn over(mut result: CheckResult, words: String) -> CheckResult {
+fn cleared(mut result: CheckResult, words: String) -> CheckResult {
     result.problem = Problem { words: Some(words), ..Problem::default() }.into();
     result.with(Verdict::Clear)
 }

@@ -28,12 +28,12 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
         Some((usage.streams.get()?, usage.consumers.get()?))
     };
     let reported: Vec<(u64, u64)> = group.peers.iter().filter_map(assets).collect();
-    let whole = group.peers.iter().filter(|peer| peer.member).all(|peer| assets(peer).is_some());
+    let is_complete = group.peers.iter().filter(|peer| peer.member).all(|peer| assets(peer).is_some());
     // Anyone can answer like a server, with numbers whose sum is too large for 64 bits.
     let streams = reported.iter().map(|(streams, _)| *streams).fold(0, u64::saturating_add);
     let consumers = reported.iter().map(|(_, consumers)| *consumers).fold(0, u64::saturating_add);
     let (value, limit) = (streams.saturating_add(consumers), context.rules.limits.assets.saturating_add(1));
-    if reported.is_empty() || (!whole && value < limit) {
+    if reported.is_empty() || (!is_complete && value < limit) {
         results.extend(without_data(check, group, None, context));
         return;
     }

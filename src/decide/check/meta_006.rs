@@ -58,7 +58,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     let alone = group.size == Some(1);
     let short = group.short.filter(|streak| alone || (lasts(*streak) && streak.duration() >= SHORT_MIN));
     // Of two contradicting lists, neither outweighs a quorum that follows the leader.
-    let short = short.filter(|_| !(group.led && context.history.has_two_leader_answers(group)));
+    let short = short.filter(|_| !(group.led && context.history.has_conflicting_leader_replies(group)));
     // These are the numbers that are shown with every alert. They include the findings of META_001.
     let online = super::impact_of(group, results.iter().map(|it| &it.finding)).online;
     let enough = online.zip(group.quorum).is_some_and(|(online, quorum)| online >= quorum);
@@ -101,7 +101,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
             .unagreed_removal
             .as_ref()
             .and_then(|_| too_few_online(group))
-            .or(Some(too_few_answer(group, context)));
+            .or(Some(too_few_respond(group, context)));
     }
     cause = cause.map(|cause| as_seen_from_our_server(cause, group, context));
     if verdict == Verdict::Fault {
@@ -129,7 +129,7 @@ fn disconnected_since(group: &GroupView, context: &Context<'_>) -> Option<Stamp>
 fn without_routes(group: &GroupView, context: &Context<'_>) -> ExplainedCause {
     let lost = group.peers.iter().filter(|peer| context.history.is_unreachable(group, peer));
     let lost = join_some(lost.map(PeerView::label).collect::<BTreeSet<_>>());
-    let (probable_cause, mut because) = too_few_answer(group, context);
+    let (probable_cause, mut because) = too_few_respond(group, context);
     because.insert(0, format!("the connections to {lost} have closed"));
     (probable_cause, because)
 }
@@ -170,7 +170,7 @@ fn unable_to_write<'a>(group: &'a GroupView, context: &Context<'_>) -> Vec<&'a P
     answering.filter(|peer| write_error(group, peer, context).is_some()).collect()
 }
 
-fn too_few_answer(group: &GroupView, context: &Context<'_>) -> ExplainedCause {
+fn too_few_respond(group: &GroupView, context: &Context<'_>) -> ExplainedCause {
     let broken = unable_to_write(group, context).into_iter().map(PeerView::label);
     let broken = join_some(broken.collect::<BTreeSet<_>>());
     let broken = (!broken.is_empty()).then(|| format!("{broken} cannot write the meta log"));
@@ -186,7 +186,7 @@ fn as_seen_from_our_server(
     context: &Context<'_>,
 ) -> ExplainedCause {
     if let Some(own) = context.history.started_alone(group) {
-        cause.0 = ProbableCause::GroupOutOfSight;
+        cause.0 = ProbableCause::WatcherIsolatedFromGroup;
         cause.1.insert(0, format!("{} has no routes", own.label()));
     } else if cause.0 == CauseKind::TooFewMembers.into()
         && may_work_elsewhere(group)

@@ -26,7 +26,7 @@ pub(super) const CHECK: Check = Check {
 pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
     let (Some(pending), Some(leader)) = (group.pending, &group.authority) else {
         results.extend(
-            too_busy_to_answer(check, group, context).or_else(|| without_data(check, group, None, context)),
+            too_busy_to_respond(check, group, context).or_else(|| without_data(check, group, None, context)),
         );
         return;
     };
@@ -61,7 +61,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
 
 /// The longer the queue, the less likely the leader reports it. So a leader that runs, shows load, and leaves
 /// our own requests waiting for longer than a pause counts too.
-fn too_busy_to_answer(check: &Check, group: &GroupView, context: &Context<'_>) -> Option<CheckResult> {
+fn too_busy_to_respond(check: &Check, group: &GroupView, context: &Context<'_>) -> Option<CheckResult> {
     let leader = group.peer(group.silent_leader?)?;
     let silence = leader.symptoms.silence.filter(|it| it.duration() > context.rules.lost_contact_silent)?;
     let runs = leader.symptoms.answers_statsz || !leader.symptoms.still_receive.is_empty();

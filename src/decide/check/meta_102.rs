@@ -1,7 +1,7 @@
 //! META_102: a member answers but has been behind its leader for minutes. It is not offline, but it cannot
 //! take over either. This check is in no published catalogue; the code is our own.
 
-use super::level::{each_member, fault};
+use super::level::{each_peer, fault};
 use super::{CauseKind, Check, CheckResult, Context, Severity, Subject, Verdict};
 use crate::base::name::thousands;
 use crate::base::stamp::human_duration;
@@ -20,7 +20,7 @@ pub(super) const CHECK: Check = Check {
 };
 
 pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
-    each_member(check, group, context, results, |result, peer: &PeerView| {
+    each_peer(check, group, context, results, |result, peer: &PeerView| {
         peer.load.as_ref()?;
         let Some((streak, first, last)) = peer.symptoms.behind else {
             let current = peer.leader || peer.row.as_ref()?.current;

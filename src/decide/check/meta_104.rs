@@ -41,15 +41,15 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
         let words = format!("{}, so requests between them are lost", words.join(", and "));
         let found = fault(result(), probable_cause, words, because).since(Some(since));
         results.push(CheckResult { rule: Some(CHECK.event), missing_gateways, ..found });
-    } else if mesh.doubtful(context.now).any(both_live) || mesh.gateways.is_in_doubt(context.now) {
+    } else if mesh.uncertain(context.now).any(both_live) || mesh.gateways.is_uncertain(context.now) {
         results.push(result());
     } else if let Some(mut open) = without_data(check, group, None, context) {
-        let is_whole = mesh.is_whole(context.now);
-        if is_whole && mesh.gateways.exist() {
+        let is_complete = mesh.is_complete(context.now);
+        if is_complete && mesh.gateways.exist() {
             let words = Some(format!("meta group {} has all its routes and gateways", group.key));
             open.problem = Problem { words, ..Problem::default() }.into();
         }
-        results.push(if is_whole { open.with(Verdict::Clear) } else { open });
+        results.push(if is_complete { open.with(Verdict::Clear) } else { open });
     }
 }
 

@@ -39,7 +39,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
         } else {
             ", but their messages may be lost"
         };
-        let words = format!("meta group {} has streams again: {}{but}", group.key, in_words(stored));
+        let words = format!("meta group {} has streams again: {}{but}", group.key, describe_usage(stored));
         if stored.streams > 0 {
             result.verdict = Verdict::Clear;
             result.problem = Problem { words: Some(words), ..Problem::default() }.into();
@@ -56,11 +56,11 @@ fn reasons(loss: &LostStores, group: &GroupView) -> Vec<String> {
     let names = join_some(members.iter().map(|id| group.label_of(*id)).collect::<BTreeSet<_>>());
     vec![
         format!("{names} had no streams after a restart"),
-        format!("before that they held {}", in_words(*before)),
+        format!("before that they held {}", describe_usage(*before)),
     ]
 }
 
-fn in_words(stored: StoreUsage) -> String {
+fn describe_usage(stored: StoreUsage) -> String {
     let plural = if stored.streams == 1 { "" } else { "s" };
     format!("{} stream replica{plural} with {} on disk", thousands(stored.streams), bytes(stored.bytes))
 }

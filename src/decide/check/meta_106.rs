@@ -34,17 +34,17 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
                 && other.peer == Some(peer.id)
                 && (other.verdict == Verdict::Fault || is_back())
         };
-        let answers = peer.answer == Answer::Member && !results.iter().any(is_offline);
+        let responds = peer.answer == Answer::Member && !results.iter().any(is_offline);
         // Losses are left to META_109.
         let result =
-            match CatchUp::pending(peer, inventory, i64::MAX, false).filter(|_| answers && peer.member) {
+            match CatchUp::pending(peer, inventory, i64::MAX, false).filter(|_| responds && peer.member) {
                 _ if results.iter().any(is_gone) => result.with(Verdict::Gone),
                 Some(catch_up) if catch_up.is_stalled() => {
                     let because = "their last sequences remain below those of the other replicas".to_owned();
-                    fault(result, CauseKind::Behind, catch_up.words(), vec![because])
+                    fault(result, CauseKind::Behind, catch_up.description(), vec![because])
                 }
                 Some(catch_up) if catch_up.percent > 0 => result.with(Verdict::Clear),
-                None if answers => result.with(Verdict::Clear),
+                None if responds => result.with(Verdict::Clear),
                 _ => result,
             };
         if result.verdict.is_bad() || context.is_open(&result) {

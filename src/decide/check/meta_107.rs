@@ -9,7 +9,7 @@ use super::{Check, CheckResult, Context, Finding, ProbableCause, Severity, Subje
 use crate::base::code::META_001;
 use crate::base::name::{PeerId, join_some, shortened};
 use crate::base::stamp::Stamp;
-use crate::decide::asset_words::{assets_in_words, condition_in_words, some_names};
+use crate::decide::asset_text::{describe_asset_counts, describe_condition, some_names};
 use crate::observe::asset_snapshot::AssetKey;
 use crate::observe::inventory::{BROKEN_AFTER, Inventory, Placement};
 use crate::observe::replication::{AssetCondition, Availability, ReplicaState};
@@ -37,8 +37,8 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
         return results.extend(without_data(check, group, None, context));
     };
     let is_offline = |peer| {
-        let is_doubted = |it: &CheckResult| it.verdict.is_bad() || context.is_open(it);
-        results.iter().any(|it| it.peer == Some(peer) && it.check == META_001 && is_doubted(it))
+        let is_suspect = |it: &CheckResult| it.verdict.is_bad() || context.is_open(it);
+        results.iter().any(|it| it.peer == Some(peer) && it.check == META_001 && is_suspect(it))
     };
     let group_inventory = GroupInventory::new(group, inventory, is_offline, context.names_assets);
     let lasts = |it: &&Placement| {
@@ -49,7 +49,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     };
     let lasting: Vec<&Placement> = group_inventory.broken().filter(lasts).collect();
     let found = if lasting.is_empty() {
-        let verdict = if group_inventory.is_mended() { Verdict::Clear } else { Verdict::Unknown };
+        let verdict = if group_inventory.is_repaired() { Verdict::Clear } else { Verdict::Unknown };
         without_data(check, group, None, context).map(|open| open.with(verdict))
     } else {
         let since = lasting.iter().filter_map(|it| it.since_ns).min();
@@ -80,7 +80,7 @@ struct GroupInventory<'a> {
     /// The members that take part in the meta group, and that the inventory shows as they are now.
     online: BTreeSet<PeerId>,
     /// Whether those are all members, and they have a leader.
-    is_whole: bool,
+    all_online: bool,
     /// The members that may serve their replicas, for all that is known.
     serving: BTreeSet<PeerId>,
     names: bool,
@@ -101,7 +101,7 @@ impl<'a> GroupInventory<'a> {
         Self {
             group,
             inventory,
-            is_whole: group.led && online.len() == members().count(),
+            all_online: group.led && online.len() == members().count(),
             online,
             serving,
             names,
@@ -112,12 +112,12 @@ impl<'a> GroupInventory<'a> {
     fn broken(&self) -> impl Iterator<Item = &'a Placement> {
         self.inventory.placements.iter().filter(|it| {
             let is_broken = it.condition.is_broken() || self.availability(it) == Availability::Unavailable;
-            (self.is_whole && is_broken) || self.cannot_write(it).next().is_some()
+            (self.all_online && is_broken) || self.cannot_write(it).next().is_some()
         })
     }
 
     /// Whether nothing is broken, and no peer that is offline had something broken when it left.
-    fn is_mended(&self) -> bool {
+    fn is_repaired(&self) -> bool {
         let Inventory { hosts, placements, .. } = self.inventory;
         self.group.led
             && !self.online.is_empty()
@@ -179,7 +179,7 @@ impl<'a> GroupInventory<'a> {
                 .find(|(availability, ..)| *availability == wanted)
                 .filter(|_| self.names && count > 0);
             let name = named.map(|(_, key, _)| some_names(&key.label(&self.inventory.accounts), count));
-            Some(format!("{} {word}", name.or_else(|| assets_in_words(streams, consumers))?))
+            Some(format!("{} {word}", name.or_else(|| describe_asset_counts(streams, consumers))?))
         });
         let assets = parts.collect::<Vec<_>>().join(", ");
         let due_to: BTreeSet<PeerId> = broken.iter().flat_map(|it| self.cannot_write(it)).collect();
@@ -225,7 +225,7 @@ impl<'a> GroupInventory<'a> {
     }
 
     fn reason(&self, key: &AssetKey, Placement { members, condition, .. }: &Placement) -> Option<String> {
-        let why = condition_in_words(condition, members.len(), |peer| self.group.label_of(peer))?;
+        let why = describe_condition(condition, members.len(), |peer| self.group.label_of(peer))?;
         let unnamed = if key.consumer.is_some() { "a consumer" } else { "a stream" };
         let name = self.names.then(|| shortened(&key.label(&self.inventory.accounts), 120));
         Some(format!("{}: {why}", name.as_deref().unwrap_or(unnamed)))

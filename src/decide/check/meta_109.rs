@@ -8,8 +8,8 @@ use super::level::{fault, without_data};
 use super::{Check, CheckResult, Context, ProbableCause, Problem, Severity, Subject, Verdict};
 use crate::base::name::shortened;
 use crate::base::stamp::Stamp;
-use crate::decide::asset_words::{counted, some_names};
-use crate::decide::lost_data::{consumer_in_words, recent, stream_in_words};
+use crate::decide::asset_text::{counted, some_names};
+use crate::decide::lost_data::{describe_consumer_ahead, describe_lost_stream, recent};
 use crate::observe::asset_snapshot::AssetKey;
 use crate::observe::inventory::{Inventory, LostStream, MessageLoss};
 use crate::observe::view::GroupView;
@@ -39,11 +39,11 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     if words.is_empty() {
         // The usual end, "… again", would read as if the loss were undone.
         let words = Some(check.well.replace("{}", &format!("meta group {}", group.key)));
-        let over = without_data(check, group, None, context).map(|mut open| {
+        let cleared = without_data(check, group, None, context).map(|mut open| {
             open.problem = Problem { words, ..Problem::default() }.into();
             open.with(Verdict::Clear)
         });
-        return results.extend(over);
+        return results.extend(cleared);
     }
     let result = CheckResult::new(check, group, None, Verdict::Fault);
     let result = fault(result, ProbableCause::MessagesLost, words.join(", and "), because.concat());
@@ -66,7 +66,7 @@ fn of_streams(losses: &[&MessageLoss], context: &Context<'_>) -> Option<(String,
         if first.sequences.is_some() { "lost messages" } else { "did not come back (lost or deleted)" };
     let because = named.iter().map(|stream| {
         let name = if context.names_assets { shortened(&stream.label, 120) } else { "a stream".to_owned() };
-        format!("{name}: {}", stream_in_words(stream))
+        format!("{name}: {}", describe_lost_stream(stream))
     });
     Some((format!("{streams} {what}"), because.collect()))
 }
@@ -78,7 +78,7 @@ fn of_consumers(inventory: &Inventory, context: &Context<'_>) -> Option<(String,
     let consumers = streams().flat_map(|(key, stream)| {
         stream.consumers.iter().map(move |(name, delivered)| {
             let label = AssetKey { consumer: Some(name.clone()), ..key.clone() }.label(&inventory.accounts);
-            (label, consumer_in_words(*delivered, stream.last_sequence))
+            (label, describe_consumer_ahead(*delivered, stream.last_sequence))
         })
     });
     let named: Vec<(String, String)> = consumers.take(NAMED_MAX).collect();

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use super::level::fault;
 use super::{Check, CheckResult, Context, ProbableCause, Severity, Subject, Verdict};
-use crate::decide::asset_words::{counted, some_names};
+use crate::decide::asset_text::{counted, some_names};
 use crate::observe::gate_reports::{GateReport, LastGateReport};
 use crate::observe::view::GroupView;
 
-const CLOSED_MAX: Duration = Duration::from_secs(600);
+const BLOCKED_MAX: Duration = Duration::from_secs(600);
 
 pub(super) const CHECK: Check = Check {
     code: "META_110",
@@ -31,7 +31,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     let is_open = context.is_open(&result);
     if report.open {
         results.extend(is_open.then_some(result));
-    } else if is_open || reported.since(*since) >= CLOSED_MAX {
+    } else if is_open || reported.since(*since) >= BLOCKED_MAX {
         results.push(describe(result, report, context.names_assets).since(Some(*since)));
     }
 }

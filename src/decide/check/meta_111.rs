@@ -26,7 +26,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     // Without a finding, the alert of a watcher that now runs with `--inventory off` ends as no longer seen.
     let Some(health) = context.task_health else { return };
     let Some((task, failures)) = health.lasting(&group.key) else {
-        let verdict = if health.is_well(&group.key) { Verdict::Clear } else { Verdict::Unknown };
+        let verdict = if health.is_healthy(&group.key) { Verdict::Clear } else { Verdict::Unknown };
         return results.extend(without_data(check, group, None, context).map(|open| open.with(verdict)));
     };
     let (what, cost) = match task {

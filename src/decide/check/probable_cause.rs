@@ -14,7 +14,7 @@ pub(crate) enum ProbableCause {
     /// The peer is in lame duck mode, and still answers.
     LameDuck,
     /// The peer is silent, and our own server has no routes.
-    OutOfSight,
+    WatcherIsolated,
     /// The peer is the leader, and sends too much to answer in time.
     Overloaded,
     /// The peer runs, but answers no request in time.
@@ -32,7 +32,7 @@ pub(crate) enum ProbableCause {
     /// Group: its members name different leaders.
     LeaderDisputed,
     /// Group: it shows no leader, and our own server has no routes.
-    GroupOutOfSight,
+    WatcherIsolatedFromGroup,
     /// Group: a majority has fallen silent. It is down, or works on the other side of a partition.
     MajorityUnreachable,
     /// Group: its leader sends too much to answer in time.
@@ -82,12 +82,12 @@ impl ProbableCause {
             | Self::MessagesLost
             | Self::StopsBlocked => CauseKind::Unknown,
             Self::LameDuck => CauseKind::Stopping,
-            Self::OutOfSight => CauseKind::HiddenFromUs,
+            Self::WatcherIsolated => CauseKind::HiddenFromUs,
             Self::Overloaded | Self::LeaderOverloaded => CauseKind::PendingHigh,
             Self::Busy => CauseKind::MonitoringStuck,
             Self::CutOffFromLeader
             | Self::WithoutRoutes
-            | Self::GroupOutOfSight
+            | Self::WatcherIsolatedFromGroup
             | Self::RouteMissing
             | Self::GatewayMissing => CauseKind::PartlyCutOff,
             Self::Renamed => CauseKind::Renamed,

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::level::{each_member, fault};
+use super::level::{each_peer, fault};
 use super::{CauseKind, Check, CheckResult, Context, Severity, Subject, Verdict};
 use crate::base::name::Name;
 use crate::observe::view::{GroupView, PeerView};
@@ -33,10 +33,10 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     // If two versions are equally common, the later one is taken as the target of the upgrade.
     let usual = counts.iter().max_by_key(|(version, count)| (**count, *version));
     let Some(((_, usual), count)) = usual else {
-        each_member(check, group, context, results, |_, _| None);
+        each_peer(check, group, context, results, |_, _| None);
         return;
     };
-    each_member(check, group, context, results, |result, peer| {
+    each_peer(check, group, context, results, |result, peer| {
         let (_, own) = version(peer)?;
         if own == *usual {
             return Some(result.with(Verdict::Clear));

@@ -4,7 +4,7 @@
 //! Source: `server.id`, which changes at every start. The published check is critical, but then a rolling
 //! restart would page for every server. So it is a warning here, unless it is configured as critical.
 
-use super::level::{each_member, fault};
+use super::level::{each_peer, fault};
 use super::{CauseKind, Check, CheckResult, Context, Severity, Subject, Verdict};
 use crate::base::rules::CHANGE_SHOWN;
 use crate::base::stamp::human_duration;
@@ -25,7 +25,7 @@ pub(super) const CHECK: Check = Check {
 pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
     let severity =
         if context.rules.limits.restarts_critical { Severity::Critical } else { Severity::Warning };
-    each_member(check, group, context, results, |mut result, peer| {
+    each_peer(check, group, context, results, |mut result, peer| {
         let restart = match peer.load.as_ref()?.run {
             // An earlier run of the server is not known.
             Run::First => return None,

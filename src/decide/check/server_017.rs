@@ -4,7 +4,7 @@
 //! nothing but still store data, so the ratio means little if there are such streams. The check is therefore
 //! off by default, and is meant for systems where every stream has a limit.
 
-use super::level::each_member;
+use super::level::each_peer;
 use super::{CauseKind, Check, CheckResult, Context, Severity, Subject, server_019};
 use crate::base::rules::STORAGE_SHARE_MAX;
 use crate::observe::view::GroupView;
@@ -22,12 +22,12 @@ pub(super) const CHECK: Check = Check {
 };
 
 pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
-    each_member(check, group, context, results, |result, peer| {
+    each_peer(check, group, context, results, |result, peer| {
         let load = peer.load.as_ref()?;
         let room = load.usage.reserved_storage.get()?;
         let of = server_019::StorageLimit {
             bytes: room,
-            called: "its reserved storage",
+            label: "its reserved storage",
             critical: None,
             share_max: STORAGE_SHARE_MAX,
         };

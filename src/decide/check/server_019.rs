@@ -7,7 +7,7 @@
 //! 75 % of the disk space that is free at the start of the server, and up to 2.14 this leaves out what its
 //! streams already occupy (`server/jetstream.go`, `dynJetStreamConfig`).
 
-use super::level::{compare, each_member};
+use super::level::{compare, each_peer};
 use super::{
     CauseKind, Check, CheckResult, Context, Measure, ProbableCause, Severity, Subject, Unit, Verdict,
 };
@@ -31,19 +31,19 @@ pub(super) const CHECK: Check = Check {
 
 /// The default `max_payload`. The server needs room for a message before a full stream drops an old one.
 const MESSAGE_BYTES: u64 = 1 << 20;
-const OF_MEMORY: &str = "at max_memory_store, its memory streams reject every publish";
+const MEMORY_LIMIT_REASON: &str = "at max_memory_store, its memory streams reject every publish";
 
 /// The space that the usage is compared with.
 pub(super) struct StorageLimit {
     pub(super) bytes: u64,
-    pub(super) called: &'static str,
+    pub(super) label: &'static str,
     pub(super) critical: Option<u64>,
     /// A larger share, in percent, is not judged.
     pub(super) share_max: u64,
 }
 
 pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
-    each_member(check, group, context, results, |result, peer| {
+    each_peer(check, group, context, results, |result, peer| {
         let load = peer.load.as_ref()?;
         let on_disk = judge(result.clone(), peer, load, "its JetStream storage limit", context);
         let memory = Load { usage: load.usage.of_memory(), growth: None, ..load.clone() };
@@ -57,7 +57,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
         }
         let mut worse = in_memory?;
         let mut because = worse.problem.cause.clone()?.because;
-        because.push(OF_MEMORY.to_owned());
+        because.push(MEMORY_LIMIT_REASON.to_owned());
         worse.explain(ProbableCause::MemoryFilling, because);
         Some(worse)
     });
@@ -67,13 +67,13 @@ fn judge(
     mut result: CheckResult,
     peer: &PeerView,
     load: &Load,
-    called: &'static str,
+    label: &'static str,
     context: &Context<'_>,
 ) -> Option<CheckResult> {
     let limits = &context.rules.limits;
     let storage_limit = StorageLimit {
         bytes: load.usage.max_storage.get()?,
-        called,
+        label,
         critical: Some(limits.storage_critical),
         share_max: u64::MAX,
     };
@@ -123,7 +123,7 @@ pub(super) fn share(
         let full = growth.map(|growth| human_duration(growth.time_for(storage_limit.bytes - stored)));
         let when = full.map_or_else(String::new, |full| format!(", full in {full} at this rate"));
         let words =
-            format!("{} has used {value}% of {}, {used} of {all}{when}", peer.label(), storage_limit.called);
+            format!("{} has used {value}% of {}, {used} of {all}{when}", peer.label(), storage_limit.label);
         let mut because = vec![format!("it stores {used} of {all}")];
         because.extend(growth.map(|growth| {
             format!("it grew by {} in {}", bytes(growth.bytes), human_duration(growth.within))

@@ -37,7 +37,7 @@ impl Site {
 
     /// Returns `cluster hub`, or the name of the group if only a saved alert is known of it.
     fn label(&self, group: &Name) -> String {
-        clusters::in_words(&self.clusters).unwrap_or_else(|| format!("meta group {group}"))
+        clusters::describe(&self.clusters).unwrap_or_else(|| format!("meta group {group}"))
     }
 
     /// Returns `all 3 servers in cluster hub are unreachable`.

@@ -29,7 +29,7 @@ pub(super) fn attribute(results: &mut [CheckResult], group: &GroupView, context:
             is_impact_local |= result.attribution.is_some();
         }
         let peer = result.peer.filter(|_| result.check == code::META_001).and_then(|id| group.peer(id));
-        let Some(peer) = peer.filter(|peer| is_only_out_of_reach(result, peer)) else { continue };
+        let Some(peer) = peer.filter(|peer| is_only_unreachable(result, peer)) else { continue };
         is_impact_local |= may_serve_its_own_cluster(group, peer);
         let explanation = bystander::explain(group, peer, context)
             .or_else(|| broken_link(result, group, peer, context))
@@ -52,15 +52,18 @@ pub(super) fn attribute(results: &mut [CheckResult], group: &GroupView, context:
 pub(super) fn attribute_lost_quorum(result: &mut CheckResult, group: &GroupView, context: &Context<'_>) {
     if result.cause() == Some(CauseKind::TooFewMembers) {
         let known = clusters::silent(group).into_iter().filter(|it| !clusters::was_shut_down(group, it));
-        let lost: Vec<Name> =
-            known.chain(clusters::never_heard(group, context)).take(NAMED_MAX).cloned().collect();
+        let lost: Vec<Name> = known
+            .chain(clusters::known_only_from_gateways(group, context))
+            .take(NAMED_MAX)
+            .cloned()
+            .collect();
         result.attribution = (!lost.is_empty()).then_some(Attribution::Clusters(lost));
     }
 }
 
 /// Whether the cause says no more than that somebody cannot reach the peer. Any other cause, such as a stop or a
 /// write error, is the peer's own.
-fn is_only_out_of_reach(result: &CheckResult, peer: &PeerView) -> bool {
+fn is_only_unreachable(result: &CheckResult, peer: &PeerView) -> bool {
     use CauseKind::{
         Crashed, CrashedOrUnreachable, DownBeforeTerm, FrozenOrPartitioned, HiddenFromUs, PartlyCutOff,
     };
@@ -118,7 +121,8 @@ fn unreachable_cluster(
 ) -> Option<Explanation> {
     let name = peer.label();
     let (attribution, subject) = if peer.cluster.is_empty() && peer.answer == Answer::None {
-        let candidates = clusters::never_heard(group, context).take(NAMED_MAX).cloned().collect();
+        let candidates =
+            clusters::known_only_from_gateways(group, context).take(NAMED_MAX).cloned().collect();
         (Attribution::Clusters(candidates), format!("probably including {name}"))
     } else {
         // If the leader hears a neighbor, the cluster is up and this peer has failed by itself.
@@ -127,7 +131,7 @@ fn unreachable_cluster(
         (is_lost.then(|| Attribution::OwnCluster(peer.cluster.clone()))?, name)
     };
     let names = attribution.names();
-    let lost = clusters::in_words(names)?;
+    let lost = clusters::describe(names)?;
     let verb = match (result.verdict == Verdict::Fault, names.len()) {
         (false, _) => "may be",
         (true, 1) => "is",

@@ -9,7 +9,7 @@ use crate::base::name::{Name, join_some};
 use crate::observe::view::{Answer, GroupView, PeerView};
 
 /// The causes that only say that nothing is heard of a peer.
-const UNHEARD: [CauseKind; 4] = {
+const UNREACHABLE_CAUSES: [CauseKind; 4] = {
     use CauseKind::*;
     [FrozenOrPartitioned, CrashedOrUnreachable, PartlyCutOff, DownBeforeTerm]
 };
@@ -32,7 +32,7 @@ pub(crate) fn names<'a>(peers: impl Iterator<Item = &'a PeerView>) -> Option<Str
 /// Returns the names of the servers that answer. In a supercluster, a whole cluster goes by its own name.
 pub(crate) fn our_side(group: &GroupView) -> Option<String> {
     let mut whole = clusters::all(group);
-    whole.retain(|cluster| clusters::answers_as_a_whole(group, cluster));
+    whole.retain(|cluster| clusters::all_peers_respond(group, cluster));
     let answering = group.peers.iter().filter(|peer| peer.member && peer.answer != Answer::None);
     let others: BTreeSet<String> =
         answering.filter(|peer| !whole.contains(&peer.cluster)).map(PeerView::label).collect();
@@ -51,35 +51,38 @@ pub(crate) fn absentees(group: &GroupView, lost: &[Name]) -> Option<String> {
     let missing = |is_down: bool| {
         let peers = names(silent(group).filter(|it| !is_covered(it) && it.is_known_to_be_down() == is_down));
         // Closed gateway connections don't show whether the servers behind them are down.
-        let clusters = clusters::in_words(whole.iter().copied().filter(|it| lost.contains(it) != is_down));
+        let clusters = clusters::describe(whole.iter().copied().filter(|it| lost.contains(it) != is_down));
         peers.into_iter().chain(clusters).reduce(|peers, clusters| format!("{peers} and {clusters}"))
     };
     let down = missing(true).map(|names| format!("{names} down"));
-    let unheard =
+    let unreachable =
         missing(false).zip(our_side(group)).map(|(names, side)| format!("{names} unreachable from {side}"));
-    down.into_iter().chain(unheard).reduce(|down, unheard| format!("{down}, {unheard}"))
+    down.into_iter().chain(unreachable).reduce(|down, unreachable| format!("{down}, {unreachable}"))
 }
 
 /// Returns our own server if it alone receives nothing from a peer that does not answer. A busy peer would be slow for
 /// all servers, so the route between the two is probably cut.
-pub(super) fn deaf_end<'a>(
+pub(super) fn disconnected_own_server<'a>(
     group: &'a GroupView,
     peer: &PeerView,
     context: &Context<'_>,
 ) -> Option<&'a PeerView> {
     let (own, receivers) = (context.history.own_server(group)?, &peer.symptoms.still_receive);
-    let is_deaf = !receivers.is_empty() && own.name.as_ref().is_some_and(|name| !receivers.contains(name));
-    (is_deaf && own.id != peer.id && !context.history.is_flooding(group, peer)).then_some(own)
+    let is_disconnected =
+        !receivers.is_empty() && own.name.as_ref().is_some_and(|name| !receivers.contains(name));
+    (is_disconnected && own.id != peer.id && !context.history.is_flooding(group, peer)).then_some(own)
 }
 
 /// Gives the findings about such peers words that do not call them offline.
 pub(super) fn reword(results: &mut [CheckResult], group: &GroupView) {
     let Some(side) = group.quorum_gone().then(|| our_side(group)).flatten() else { return };
-    let is_unheard = |result: &&mut CheckResult| {
+    let is_unreachable = |result: &&mut CheckResult| {
         result.check == code::META_001
-            && UNHEARD.iter().any(|kind| result.probable_cause == Some(ProbableCause::Plain(*kind)))
+            && UNREACHABLE_CAUSES
+                .iter()
+                .any(|kind| result.probable_cause == Some(ProbableCause::Plain(*kind)))
     };
-    for result in results.iter_mut().filter(is_unheard) {
+    for result in results.iter_mut().filter(is_unreachable) {
         let peer = result.peer.and_then(|id| group.peer(id));
         if let Some(peer) = peer.filter(|peer| peer.answer == Answer::None && !peer.is_known_to_be_down()) {
             let words = format!("{} is unreachable from {side}", peer.label());

@@ -17,7 +17,7 @@ struct Watch {
 
 #[derive(Clone, Copy, PartialEq)]
 enum S3 {
-    Well,
+    Healthy,
     Silent,
     Disabled,
 }
@@ -60,7 +60,7 @@ impl Watch {
         let list = format!(r#","replicas":[{},{}]"#, row("s2", 0), row("s3", away));
         let mut replies = vec![envelope("s1", &member(&list)), envelope("s2", &member(""))];
         match s3 {
-            S3::Well => replies.push(envelope("s3", &member(""))),
+            S3::Healthy => replies.push(envelope("s3", &member(""))),
             S3::Disabled => replies.push(envelope("s3", r#""data":{"disabled":true}"#)),
             S3::Silent => {}
         }
@@ -80,7 +80,7 @@ impl Watch {
 
     /// Runs epochs with a frozen s3 until the alert fires.
     fn freeze(&mut self) -> Step {
-        self.epoch(S3::Well, 0);
+        self.epoch(S3::Healthy, 0);
         for away in 1..30 {
             let step = self.epoch(S3::Silent, away);
             if step.events.iter().any(|event| event.event.state == State::Firing) {
@@ -118,7 +118,7 @@ fn follower(name: &str) -> (Question, String) {
 }
 
 #[test]
-fn a_frozen_peer_is_asked_about_once_and_the_answer_is_an_update() {
+fn frozen_peer_is_diagnosed_once() {
     let mut watch = Watch::new();
     let step = watch.freeze();
     let firing = &step.events[0].event;
@@ -143,7 +143,7 @@ fn a_frozen_peer_is_asked_about_once_and_the_answer_is_an_update() {
     assert!(watch.answer(&follow_up, &[leader_saw_s3("12.9s")], &later).is_empty(), "nothing new");
     let mut resolved = Vec::new();
     for _ in 0..3 {
-        resolved.extend(watch.epoch(S3::Well, 0).events);
+        resolved.extend(watch.epoch(S3::Healthy, 0).events);
     }
     let [resolved] = &resolved[..] else { panic!("{resolved:#?}") };
     assert_eq!((resolved.event.state, resolved.event.seq), (State::Resolved, firing.seq + 2));
@@ -152,7 +152,7 @@ fn a_frozen_peer_is_asked_about_once_and_the_answer_is_an_update() {
 }
 
 #[test]
-fn an_answer_after_the_end_or_without_content_tells_nothing_and_leaves_no_hole() {
+fn late_or_empty_response_is_ignored() {
     let mut watch = Watch::new();
     let step = watch.freeze();
     let follow_up = watch.pipeline.follow_ups(&step).unwrap();
@@ -160,10 +160,10 @@ fn an_answer_after_the_end_or_without_content_tells_nothing_and_leaves_no_hole()
     let stranger = raftz("s9", r#""state":"LEADER","peers":{}"#);
     assert!(watch.answer(&follow_up, &[hostile, stranger, follower("s2")], &step).is_empty());
     for _ in 0..2 {
-        watch.epoch(S3::Well, 0);
+        watch.epoch(S3::Healthy, 0);
     }
-    let well = watch.epoch(S3::Well, 0);
-    assert!(watch.answer(&follow_up, &[leader_saw_s3("12s")], &well).is_empty(), "it is over");
+    let healthy = watch.epoch(S3::Healthy, 0);
+    assert!(watch.answer(&follow_up, &[leader_saw_s3("12s")], &healthy).is_empty(), "it is over");
     // The same incident reopens, and earlier questions do not count for its new life.
     let again = watch.freeze();
     assert_eq!(
@@ -179,9 +179,9 @@ fn an_answer_after_the_end_or_without_content_tells_nothing_and_leaves_no_hole()
 }
 
 #[test]
-fn a_server_without_jetstream_is_asked_itself_at_the_first_suspicion() {
+fn disabled_jetstream_triggers_healthz() {
     let mut watch = Watch::new();
-    watch.epoch(S3::Well, 0);
+    watch.epoch(S3::Healthy, 0);
     let step = watch.epoch(S3::Disabled, 0);
     assert_eq!(step.events[0].event.state, State::Suspected);
     let follow_up = watch.pipeline.follow_ups(&step).unwrap();
@@ -202,9 +202,9 @@ fn a_server_without_jetstream_is_asked_itself_at_the_first_suspicion() {
     assert_eq!((event.state, event.reason), (State::Suspected, Reason::Diagnosed));
     let description = events[0].details().description.unwrap();
     assert!(description.ends_with(". s3 says: JetStream not \\u{1b}[31menabled"), "{description}");
-    let well = (health.clone(), envelope("s3", r#""data":{"status":"ok","status_code":200}"#));
+    let healthy = (health.clone(), envelope("s3", r#""data":{"status":"ok","status_code":200}"#));
     let mut replies = Replies::default();
-    replies.receive(&well.0, well.1.as_bytes());
+    replies.receive(&healthy.0, healthy.1.as_bytes());
     let says = conclude(Some(PeerId::of_server("s3")), None, &step.view.groups[0], &replies).remove(0).says;
     assert_eq!(says, "its health check passes, so JetStream is not enabled in its configuration");
     // Later events keep the diagnosis.
@@ -217,7 +217,7 @@ fn a_server_without_jetstream_is_asked_itself_at_the_first_suspicion() {
 }
 
 #[test]
-fn what_is_wrong_with_a_stream_is_not_taken_for_the_meta_layer() {
+fn stream_error_is_not_meta_layer_error() {
     for (error, kind) in [
         ("JetStream not enabled", Some(DiagnosisKind::NotEnabled)),
         ("JetStream has not established contact with a meta leader", Some(DiagnosisKind::NoContact)),
@@ -235,9 +235,9 @@ fn what_is_wrong_with_a_stream_is_not_taken_for_the_meta_layer() {
 }
 
 #[test]
-fn what_a_server_said_about_itself_is_forgotten_when_it_falls_silent() {
+fn diagnosis_dropped_when_peer_goes_silent() {
     let mut watch = Watch::new();
-    watch.epoch(S3::Well, 0);
+    watch.epoch(S3::Healthy, 0);
     let step = watch.epoch(S3::Disabled, 0);
     let follow_up = watch.pipeline.follow_ups(&step).unwrap();
     let off = envelope("s3", r#""data":{"status":"unavailable","error":"JetStream not enabled"}"#);
@@ -253,23 +253,23 @@ fn what_a_server_said_about_itself_is_forgotten_when_it_falls_silent() {
 }
 
 #[test]
-fn long_answers_fit_an_event_and_a_header() {
+fn long_response_is_truncated() {
     let mut watch = Watch::new();
-    watch.epoch(S3::Well, 0);
+    watch.epoch(S3::Healthy, 0);
     let step = watch.epoch(S3::Disabled, 0);
     let follow_up = watch.pipeline.follow_ups(&step).unwrap();
     let data = format!(r#""data":{{"status":"x","error":"{}"}}"#, "é".repeat(9_000));
     let health = Question::Health(Name::new("Ns3"));
     let events = watch.answer(&follow_up, &[(health, envelope("s3", &data))], &step);
-    assert_eq!(events[0].event.diagnosis[0].says.chars().count(), SAYS_MAX);
+    assert_eq!(events[0].event.diagnosis[0].says.chars().count(), SENTENCE_CHARS_MAX);
     assert!(events[0].headers.iter().all(|(_, value)| value.len() < 1_024));
     assert!(serde_json::to_vec(&events[0].event).unwrap().len() < 4_096);
 }
 
 #[test]
-fn members_without_a_leader_say_what_they_know_and_the_same_words_are_said_once() {
+fn identical_raftz_reports_are_combined() {
     let mut watch = Watch::new();
-    let step = watch.epoch(S3::Well, 0);
+    let step = watch.epoch(S3::Healthy, 0);
     let group = &step.view.groups[0];
     let leaderless = |name: &str, rest: &str| raftz(name, &format!(r#""state":"CANDIDATE"{rest}"#));
     let mut says = [
@@ -307,9 +307,9 @@ fn members_without_a_leader_say_what_they_know_and_the_same_words_are_said_once(
 }
 
 #[test]
-fn a_broken_log_settles_what_to_do_only_about_its_own_server() {
+fn wal_error_applies_only_to_its_server() {
     let mut watch = Watch::new();
-    let step = watch.epoch(S3::Well, 0);
+    let step = watch.epoch(S3::Healthy, 0);
     let mut replies = Replies::default();
     let (question, payload) = raftz("s2", r#""state":"FOLLOWER","leader":"k2My6qdB","wal_error":{}"#);
     replies.receive(&question, payload.as_bytes());
@@ -322,7 +322,7 @@ fn a_broken_log_settles_what_to_do_only_about_its_own_server() {
 }
 
 #[test]
-fn no_version_is_asked_for_the_health_of_its_streams() {
+fn healthz_skips_streams_on_all_versions() {
     let health = Question::Health(Name::new("Ns3"));
     let (old, new) = (Some(r#"{"js-server-only":true}"#), Some(r#"{"js-meta-only":true}"#));
     for (version, second) in [

@@ -25,10 +25,10 @@ pub(crate) struct HealthRound {
 }
 
 /// The answer of each server by its id, or why there was no connection.
-pub(crate) type HealthAnswers = Result<BTreeMap<Name, HealthAnswer>, String>;
+pub(crate) type HealthResponses = Result<BTreeMap<Name, HealthResponse>, String>;
 
 #[derive(Clone, Debug)]
-pub(crate) struct HealthAnswer {
+pub(crate) struct HealthResponse {
     /// Its lasting complaints, or why it gave none.
     pub(crate) check: Result<HealthCheck, String>,
     pub(crate) took: Duration,
@@ -40,11 +40,11 @@ pub(super) struct HealthRounds {
     /// When the next one is due; `None` before the first epoch.
     next: Option<Stamp>,
     /// The first group of the round that is under way.
-    asking: Option<Name>,
+    in_flight: Option<Name>,
     /// By server id.
     servers: BTreeMap<Name, ServerHealthState>,
     /// The ids of the servers with a complaint that no inventory has looked at.
-    news: BTreeSet<Name>,
+    new_errors: BTreeSet<Name>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -59,14 +59,14 @@ struct ServerHealthState {
 impl HealthRounds {
     /// Returns the next round if it is due. The first inventory takes the place of the first one.
     pub(super) fn due(&mut self, view: &ClusterView, now: Stamp) -> Option<HealthRound> {
-        if self.asking.is_some() || !now.has_reached(*self.next.get_or_insert(now.plus(EVERY))) {
+        if self.in_flight.is_some() || !now.has_reached(*self.next.get_or_insert(now.plus(EVERY))) {
             return None;
         }
-        self.asking = Some(view.groups.iter().find(|group| group.answering > 0)?.key.clone());
+        self.in_flight = Some(view.groups.iter().find(|group| group.answering > 0)?.key.clone());
         let mut targets: Vec<TargetServer> = view.groups.iter().flat_map(TargetServer::all_of).collect();
         let runs: BTreeSet<&Name> = targets.iter().map(|target| &target.run).collect();
         self.servers.retain(|run, _| runs.contains(run));
-        self.news.retain(|run| runs.contains(run));
+        self.new_errors.retain(|run| runs.contains(run));
         targets.retain(|target| {
             let ServerHealthState { skips, .. } = self.servers.entry(target.run.clone()).or_default();
             std::mem::replace(skips, skips.saturating_sub(1)) == 0
@@ -75,29 +75,29 @@ impl HealthRounds {
     }
 
     /// Takes the result of a round. Returns its first group, unless this watcher has started afresh meanwhile.
-    pub(super) fn answered(&mut self, answers: HealthAnswers, now: Stamp) -> Option<Name> {
-        let group = self.asking.take()?;
-        self.next = Some(now.plus(if answers.is_ok() { EVERY } else { RETRY }));
-        for (run, HealthAnswer { check, took }) in answers.unwrap_or_default() {
+    pub(super) fn handle_responses(&mut self, responses: HealthResponses, now: Stamp) -> Option<Name> {
+        let group = self.in_flight.take()?;
+        self.next = Some(now.plus(if responses.is_ok() { EVERY } else { RETRY }));
+        for (run, HealthResponse { check, took }) in responses.unwrap_or_default() {
             let Some(server) = self.servers.get_mut(&run) else { continue };
             server.failures =
                 if check.is_ok() && took < SLOW { 0 } else { server.failures.saturating_add(1) };
             // One or two failures are usual while the meta group elects a leader.
             server.skips = (2_u32.saturating_pow(server.failures.saturating_sub(2)) - 1).min(SKIPPED_MAX);
             let Ok(check) = check else { continue };
-            self.news.extend(check.is_worse_than(&server.check).then_some(run));
+            self.new_errors.extend(check.is_worse_than(&server.check).then_some(run));
             server.check = check;
         }
         Some(group)
     }
 
     /// Whether one of these servers has a complaint that no inventory has looked at.
-    pub(super) fn has_news(&self, targets: &[TargetServer]) -> bool {
-        targets.iter().any(|target| self.news.contains(&target.run))
+    pub(super) fn has_new_errors(&self, targets: &[TargetServer]) -> bool {
+        targets.iter().any(|target| self.new_errors.contains(&target.run))
     }
 
     /// Notes that an inventory of these servers begins.
-    pub(super) fn looked_at(&mut self, runs: &[Name]) {
-        self.news.retain(|run| !runs.contains(run));
+    pub(super) fn inventory_started(&mut self, runs: &[Name]) {
+        self.new_errors.retain(|run| !runs.contains(run));
     }
 }

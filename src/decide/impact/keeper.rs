@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::health_checks::HealthRounds;
-use super::{AssetReports, HealthAnswers, HealthRound, reports};
+use super::{AssetReports, HealthResponses, HealthRound, reports};
 use crate::base::name::{Name, PeerId};
 use crate::base::stamp::{Stamp, between};
 use crate::decide::alert::AlertTable;
@@ -155,7 +155,7 @@ impl InventoryKeeper {
         });
         let (_, group) = times.filter(|(due, _)| now.has_reached(*due)).min_by_key(|(due, _)| *due)?;
         let runs: Vec<Name> = TargetServer::all_of(group).into_iter().map(|it| it.run).collect();
-        self.health_rounds.looked_at(&runs);
+        self.health_rounds.inventory_started(&runs);
         self.schedules.get_mut(&group.key)?.runs = runs;
         self.refreshing = true;
         Some(InventoryRefresh::new(group, self.inventories.get(&group.key)))
@@ -172,9 +172,9 @@ impl InventoryKeeper {
         Some(round)
     }
 
-    pub(crate) fn health_checked(&mut self, answers: HealthAnswers, now: Stamp) {
-        let failure = answers.as_ref().err().cloned();
-        if let Some(group) = self.health_rounds.answered(answers, now) {
+    pub(crate) fn health_checked(&mut self, responses: HealthResponses, now: Stamp) {
+        let failure = responses.as_ref().err().cloned();
+        if let Some(group) = self.health_rounds.handle_responses(responses, now) {
             self.task_health.record(RecurringTask::Connect, &group, failure, now);
         }
     }
@@ -227,7 +227,7 @@ impl RefreshSchedule {
         let hides_errors = targets.iter().any(TargetServer::hides_write_errors)
             && inventory.placements.iter().any(|placement| placement.members.len() > 1);
         let pauses = [
-            health.has_news(&targets).then_some(PAUSE_MIN),
+            health.has_new_errors(&targets).then_some(PAUSE_MIN),
             hides_errors.then_some(seldom.max(FOR_WRITE_ERRORS)),
             self.runs.is_empty().then_some(AFTER_TAKEOVER),
             stalls.chain(faults).min().map(|lasted| quick.max(lasted / CATCH_UP_FACTOR)),

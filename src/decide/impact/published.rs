@@ -48,8 +48,8 @@ impl PublishedImpacts {
                 complete: report.impact.complete,
             })
         };
-        let told = transitions.iter().map(|transition| &transition.alert.identity);
-        for identity in told.filter(|identity| carries_impact(identity.check)) {
+        let published = transitions.iter().map(|transition| &transition.alert.identity);
+        for identity in published.filter(|identity| carries_impact(identity.check)) {
             self.0.insert(identity.clone(), current(&identity.group));
         }
         self.0.retain(|identity, _| alerts.get(identity).is_some_and(Alert::is_open));
@@ -65,21 +65,22 @@ impl PublishedImpacts {
             let identity = Identity::of(finding);
             let Some((alert, new)) = alerts.get(&identity).zip(current(&finding.group)) else { continue };
             let is_young = now.since(alert.since) < YOUNG;
-            let Some(told) = self.0.get_mut(&identity) else { continue };
-            let is_news = told.as_ref().is_none_or(|told| {
+            let Some(published) = self.0.get_mut(&identity) else { continue };
+            let needs_update = published.as_ref().is_none_or(|published| {
                 let is_confirmed = |peer: &PeerId| {
                     let mut peers = check::peers_of(check::of_group(findings, &finding.group));
                     peers.any(|other| other.peer == Some(*peer) && other.verdict == Verdict::Fault)
                 };
-                let failed = told.online.difference(&new.online).any(is_confirmed);
-                let is_worse = new.counts[0].unavailable > told.counts[0].unavailable;
-                let is_better_known =
-                    is_young && told.online == new.online && (is_worse || (new.complete && !told.complete));
-                told.counts != new.counts && (failed || is_better_known)
+                let failed = published.online.difference(&new.online).any(is_confirmed);
+                let is_worse = new.counts[0].unavailable > published.counts[0].unavailable;
+                let is_better_known = is_young
+                    && published.online == new.online
+                    && (is_worse || (new.complete && !published.complete));
+                published.counts != new.counts && (failed || is_better_known)
             });
             let is_back = finding.peer.is_some_and(|peer| new.online.contains(&peer));
-            if is_news && !is_back && alert.state == State::Firing {
-                *told = Some(new);
+            if needs_update && !is_back && alert.state == State::Firing {
+                *published = Some(new);
                 updates.extend(alerts.update(&identity, index, now));
             }
         }

@@ -15,7 +15,7 @@ pub(super) fn report(stop: &StopRequest, group: &Name, decision: &GateDecision) 
         [] => "the meta group is too small to lose a peer".to_owned(),
         because => because.join(", "),
     });
-    let broken_routes = decision.broken_routes.iter().map(BrokenRoute::words);
+    let broken_routes = decision.broken_routes.iter().map(BrokenRoute::description);
     let alerts = decision.alerts.iter().map(|alert| format!("{} is critical", alert.check));
     let why = |AssetQuorum { asset, quorum, loses_messages, .. }: &AssetQuorum| match &quorum.because[..] {
         [] if *loses_messages && asset.consumer.is_some() => "it would lose its position".to_owned(),

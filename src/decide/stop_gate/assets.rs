@@ -7,8 +7,8 @@ use super::members::{absence, is_out};
 use super::snapshots::GroupSnapshots;
 use super::{REPLICATED, StopRequest};
 use crate::base::name::{PeerId, printable};
-use crate::decide::asset_words::{
-    counted, difference_in_words, membership_in_words, replica_in_words, unchecked_in_words, with_error,
+use crate::decide::asset_text::{
+    counted, describe_difference, describe_membership, describe_replica, describe_unchecked, with_error,
 };
 use crate::decide::impact::AffectedAsset;
 use crate::observe::asset_snapshot::{RaftzSupport, UnlistedStreamHealth};
@@ -57,7 +57,7 @@ impl AssetDecision {
             let counts = remaining.is_touched && !is_ignored;
             new_streams += u64::from(counts && asset.change == Some(Change::Created));
             let list = remaining.list(stop);
-            if let Some(difference) = asset.comparison.difference.filter(|_| counts).map(difference_in_words)
+            if let Some(difference) = asset.comparison.difference.filter(|_| counts).map(describe_difference)
             {
                 let AssetQuorum { mut asset, quorum, .. } = remaining.describe(evidence);
                 asset.reason = Some(difference);
@@ -92,7 +92,7 @@ impl AssetDecision {
             decision.record(EvidenceKind::Voters, unseen.map_or(Ok(listed), Err));
             decision.record(EvidenceKind::WriteErrors, Ok(listed));
             let unchecked = snapshots.earlier.faults.unchecked().filter(|(peer, _)| !stopping.contains(peer));
-            for why in unchecked_in_words(unchecked.map(|(peer, why)| (group.label_of(peer), why))) {
+            for why in describe_unchecked(unchecked.map(|(peer, why)| (group.label_of(peer), why))) {
                 decision.record(EvidenceKind::WriteErrors, Err(why));
             }
         }
@@ -111,13 +111,13 @@ struct RemainingReplicas<'a> {
     needed: usize,
     loses_messages: bool,
     /// Whether only a replica with holes stays, which may then be elected.
-    takes_the_only_whole: bool,
+    stops_last_complete_replica: bool,
     /// Whether only replicas stop that cannot store messages, and nothing else is wrong. A restart is their cure,
     /// and of several one must be the first.
     is_a_repair: bool,
     /// Whether only replicas with holes stop, while a whole one and a voting quorum stay. That allows their rebuild.
     /// If no replica stops, all must vote: holes alone must not block the rebuild of a stream on other servers.
-    stops_only_holes: bool,
+    stops_only_replicas_with_gaps: bool,
     /// A stopping server that lastingly has more messages than every replica that stays in sync.
     fullest: Option<PeerId>,
 }
@@ -137,29 +137,29 @@ impl<'a> RemainingReplicas<'a> {
         }
         let size = asset.replicas.len().max(asset.configured);
         let states = || staying.iter().map(|(_, own)| own.state);
-        let is_whole = |own: &JudgedReplica| {
+        let is_complete = |own: &JudgedReplica| {
             [ReplicaState::InSync, ReplicaState::Leaderless, ReplicaState::Full].contains(&own.state)
                 && own.sequence >= asset.target
         };
-        let has_copy = staying.iter().any(|(_, own)| is_whole(own));
+        let has_copy = staying.iter().any(|(_, own)| is_complete(own));
         // A copy that is still empty can go: that may be the cure.
         let holds_some = going.iter().any(|(_, own)| own.sequence > 0 || own.state == ReplicaState::InSync);
         // A consumer, a mirror or a source that outlives the sequence of a stream skips the messages that reuse it.
         let is_outlived = !staying.is_empty() || asset.is_origin;
         let is_at_stake = asset.has_messages || (asset.sequence > 0 && is_outlived);
-        let takes_the_only_whole = !has_copy
+        let stops_last_complete_replica = !has_copy
             && states().any(|state| state == ReplicaState::Holes)
-            && going.iter().any(|(_, own)| is_whole(own));
+            && going.iter().any(|(_, own)| is_complete(own));
         let cannot_store = |own: &JudgedReplica| own.state == ReplicaState::Full || own.state.cannot_write();
         let is_a_repair = !going.is_empty()
             && going.iter().all(|(_, own)| cannot_store(own))
-            && staying.iter().all(|(_, own)| cannot_store(own) || is_whole(own));
+            && staying.iter().all(|(_, own)| cannot_store(own) || is_complete(own));
         let in_sync = || staying.iter().filter(|(_, own)| own.state == ReplicaState::InSync);
         let (has_one_in_sync, needed) = (in_sync().next().is_some(), quorum(size.max(asset.voters)));
         let voting = staying.iter().filter(|(_, own)| {
             own.keeps_up && [ReplicaState::InSync, ReplicaState::Holes].contains(&own.state)
         });
-        let stops_only_holes = has_one_in_sync
+        let stops_only_replicas_with_gaps = has_one_in_sync
             && voting.count() >= if going.is_empty() { size.max(needed) } else { needed }
             && going.iter().all(|(_, own)| own.state == ReplicaState::Holes);
         let fullest = going.iter().map(|(peer, _)| *peer).find(|other| {
@@ -172,9 +172,9 @@ impl<'a> RemainingReplicas<'a> {
             in_sync: in_sync().count(),
             needed,
             loses_messages: asset.in_memory && is_at_stake && holds_some && !has_copy,
-            takes_the_only_whole,
+            stops_last_complete_replica,
             is_a_repair,
-            stops_only_holes,
+            stops_only_replicas_with_gaps,
             fullest,
             staying,
         }
@@ -199,7 +199,7 @@ impl<'a> RemainingReplicas<'a> {
         };
         if size >= REPLICATED && !is_changing {
             let may_go = self.is_a_repair && !self.loses_messages && !stop.strict;
-            let lacks_quorum = self.in_sync < self.needed && !self.stops_only_holes;
+            let lacks_quorum = self.in_sync < self.needed && !self.stops_only_replicas_with_gaps;
             let is_at_risk = lacks_quorum || self.keeps_a_gap() || self.leaves_only_observers();
             return is_at_risk.then_some(if may_go {
                 DecisionList::Interrupted
@@ -213,7 +213,7 @@ impl<'a> RemainingReplicas<'a> {
             (asset.in_memory && asset.has_messages) || asset.change == Some(Change::Created);
         is_touched.then_some(if size >= REPLICATED {
             DecisionList::Changing
-        } else if stop.strict || self.takes_the_only_whole || (self.loses_messages && must_keep) {
+        } else if stop.strict || self.stops_last_complete_replica || (self.loses_messages && must_keep) {
             DecisionList::Blocking
         } else if is_changing && may_be_in_memory && must_keep {
             DecisionList::Changing
@@ -225,7 +225,7 @@ impl<'a> RemainingReplicas<'a> {
     /// Whether a replica that is missing messages stays, and could be elected when another one stops.
     fn keeps_a_gap(&self) -> bool {
         self.is_touched
-            && !self.stops_only_holes
+            && !self.stops_only_replicas_with_gaps
             && self.staying.iter().any(|(_, own)| own.state == ReplicaState::Holes)
     }
 
@@ -247,7 +247,7 @@ impl<'a> RemainingReplicas<'a> {
             own.state != ReplicaState::InSync || own.is_observer || self.fullest.is_some()
         });
         let because: BTreeSet<String> = flawed.map(|(peer, own)| self.why(evidence, *peer, own)).collect();
-        let membership = membership_in_words(members, size - members, asset.voters - members);
+        let membership = describe_membership(members, size - members, asset.voters - members);
         let because = because.into_iter().chain(membership).collect();
         let online = asset.members(|state| state != ReplicaState::Offline).count();
         AssetQuorum {
@@ -265,7 +265,7 @@ impl<'a> RemainingReplicas<'a> {
         let listed = evidence.snapshots.earlier.peer_names.get(&peer);
         let name = listed.map_or_else(|| evidence.group.label_of(peer), ToString::to_string);
         let key = self.asset.key;
-        let words = replica_in_words(&name, own.state);
+        let description = describe_replica(&name, own.state);
         let accounts =
             evidence.snapshots.later.servers.get(&peer).and_then(|server| server.accounts.as_ref());
         match (own.state, evidence.snapshots.later.health.get(&(key.clone(), peer))) {
@@ -273,11 +273,11 @@ impl<'a> RemainingReplicas<'a> {
                 .snapshots
                 .cannot_write(peer)
                 .or_else(|| evidence.group.peer(peer).map(|peer| absence(peer, &name)))
-                .unwrap_or(words),
+                .unwrap_or(description),
             (ReplicaState::InSync, _) if own.is_observer => {
                 format!("{name} is an observer and cannot become leader")
             }
-            (ReplicaState::InSync, _) => self.fullest.map_or(words, |other| {
+            (ReplicaState::InSync, _) => self.fullest.map_or(description, |other| {
                 let fewer = self.asset.comparison.shortfall(peer, other).unwrap_or(0);
                 format!(
                     "{name} has {} fewer than {}",
@@ -289,7 +289,7 @@ impl<'a> RemainingReplicas<'a> {
                 format!("{name} is at sequence {} of {}", own.sequence, self.asset.target)
             }
             (ReplicaState::Holes, _) => {
-                format!("{name} is missing {} that another replica has", counted(own.lacks, "message"))
+                format!("{name} is missing {} that another replica has", counted(own.missing, "message"))
             }
             (ReplicaState::Missing, health) => {
                 let is_off = accounts.is_some_and(|accounts| !accounts.contains(&key.account));
@@ -299,9 +299,9 @@ impl<'a> RemainingReplicas<'a> {
                     Some(UnlistedStreamHealth::Assigned(Some(error))) => format!(" (HEALTHZ: {error})"),
                     _ => String::new(),
                 };
-                format!("{words}{}{said}", off.unwrap_or_default())
+                format!("{description}{}{said}", off.unwrap_or_default())
             }
-            _ => with_error(words, self.asset.errors.get(&peer)),
+            _ => with_error(description, self.asset.errors.get(&peer)),
         }
     }
 }

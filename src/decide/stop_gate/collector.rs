@@ -9,8 +9,8 @@ use std::time::Duration;
 use super::StopRequest;
 use super::assets::AssetDecision;
 use super::decision::LAST_POLL_AGE_MAX;
-use super::evidence::{GateEvidence, WatcherAnswer};
-use super::members::{has_announced_its_stop, may_miss_a_distant_member, members};
+use super::evidence::{GateEvidence, WatcherResponse};
+use super::members::{has_announced_its_stop, may_miss_a_distant_peer, members};
 use super::routes::{RouteEvidence, RouteState, heartbeat_request, pairs};
 use super::snapshots::{GroupSnapshots, SnapshotRound};
 use crate::base::name::{Name, PeerId};
@@ -23,7 +23,7 @@ use crate::observe::view::{self, Answer, ClusterView, GroupView, History, PeerVi
 
 /// The time from the start of one snapshot to the next: a little more than a Raft heartbeat, so that the meta
 /// leader hears every running server in it.
-pub(crate) const APART: Duration = Duration::from_millis(1_100);
+pub(crate) const SNAPSHOT_INTERVAL: Duration = Duration::from_millis(1_100);
 /// The least time between the two, in which a distant follower gets what the last server has listed.
 const GAP_MIN: Duration = Duration::from_millis(300);
 /// The time that all servers need to delete a stream.
@@ -57,7 +57,7 @@ pub(crate) enum GateRequest<'a> {
     /// Why a server does not list a stream. Each stream comes with whether it is replicated.
     Explain(&'a mut AssetSnapshot, Vec<(TargetServer, AssetKey, bool)>),
     /// The critical alerts of a running watcher.
-    Watcher(&'a mut WatcherAnswer),
+    Watcher(&'a mut WatcherResponse),
     /// `PING.STATSZ` with each of these payloads, and without a reply subject.
     Heartbeats(Vec<String>),
     /// `PING.JSZ` through each server that can be reached. A poll is over when these runs have answered.
@@ -111,10 +111,8 @@ pub(crate) struct Polls {
 
 impl Polls {
     pub(crate) fn plan(&self, number: u64, now: Stamp, timeout: Duration) -> Plan {
-        let plan = self
-            .history
-            .plan_with_routes(number, now, timeout, self.domains.iter().collect())
-            .for_one_answer();
+        let plan =
+            self.history.plan_with_routes(number, now, timeout, self.domains.iter().collect()).for_one_shot();
         let least = if plan.ask_statsz { self.least.max(STATSZ_SETTLE) } else { self.least };
         Plan { settle: plan.settle.max(least), patience: plan.patience.max(least.min(timeout)), ..plan }
     }
@@ -144,7 +142,7 @@ pub(crate) struct EvidenceCollector {
     first: Option<ClusterView>,
     snapshots: BTreeMap<Name, GroupSnapshots>,
     assets: BTreeMap<(StopRequest, Name), Vec<AssetDecision>>,
-    watcher: WatcherAnswer,
+    watcher: WatcherResponse,
     heartbeats: usize,
     has_polled_through: bool,
     repeats: usize,
@@ -247,9 +245,9 @@ impl EvidenceCollector {
         let view = self.polls.view.as_ref()?;
         let groups = self.groups_of(view);
         let is_unplaced = self.stops.iter().any(|stop| stop.groups(view).is_err());
-        let doubtful = if is_unplaced { view.groups.iter().collect() } else { groups.clone() };
+        let uncertain = if is_unplaced { view.groups.iter().collect() } else { groups.clone() };
         let is_leaving = |peer: &PeerView| peer.answer == Answer::None && has_announced_its_stop(peer);
-        if doubtful.into_iter().any(may_miss_a_distant_member) {
+        if uncertain.into_iter().any(may_miss_a_distant_peer) {
             self.queued.push_back(QueuedRequest::Epoch(DISTANT));
         } else if groups.iter().any(|group| members(group).any(is_leaving)) {
             self.queued.push_back(QueuedRequest::Epoch(Duration::ZERO));
@@ -277,7 +275,7 @@ impl EvidenceCollector {
 
     fn check_health(&mut self) -> Option<CollectorPhase> {
         // After a failure, the answer about that group is "cannot tell" already.
-        for (key, snapshots) in self.snapshots.iter().filter(|(_, snapshots)| snapshots.is_whole()) {
+        for (key, snapshots) in self.snapshots.iter().filter(|(_, snapshots)| snapshots.is_complete()) {
             self.queued.push_back(QueuedRequest::Health(key.clone()));
             let hiding = snapshots.may_hide_a_write_error();
             self.queued.extend(hiding.map(|target| QueuedRequest::SystemGroups(key.clone(), target.clone())));
@@ -286,9 +284,9 @@ impl EvidenceCollector {
     }
 
     fn list_again(&mut self, now: Stamp) -> Option<CollectorPhase> {
-        for (key, snapshots) in self.snapshots.iter().filter(|(_, snapshots)| snapshots.is_whole()) {
-            let detail = replication::doubts(&snapshots.earlier).unwrap_or(ListDetail::Streams);
-            let again = snapshots.earlier.began.plus(APART).max(now.plus(GAP_MIN));
+        for (key, snapshots) in self.snapshots.iter().filter(|(_, snapshots)| snapshots.is_complete()) {
+            let detail = replication::recheck_detail(&snapshots.earlier).unwrap_or(ListDetail::Streams);
+            let again = snapshots.earlier.began.plus(SNAPSHOT_INTERVAL).max(now.plus(GAP_MIN));
             self.queued.extend([
                 QueuedRequest::WaitUntil(again),
                 QueuedRequest::Lists(key.clone(), SnapshotRound::Later, detail),
@@ -298,7 +296,7 @@ impl EvidenceCollector {
     }
 
     fn sample(&mut self) -> Option<CollectorPhase> {
-        for (key, snapshots) in self.snapshots.iter().filter(|(_, snapshots)| snapshots.is_whole()) {
+        for (key, snapshots) in self.snapshots.iter().filter(|(_, snapshots)| snapshots.is_complete()) {
             let scope = replication::sample_wanted(&snapshots.earlier, &snapshots.later);
             self.queued.extend(scope.map(|scope| QueuedRequest::Sample(key.clone(), scope)));
         }
@@ -306,7 +304,7 @@ impl EvidenceCollector {
     }
 
     fn explain(&mut self) -> Option<CollectorPhase> {
-        for (key, snapshots) in self.snapshots.iter().filter(|(_, snapshots)| snapshots.is_whole()) {
+        for (key, snapshots) in self.snapshots.iter().filter(|(_, snapshots)| snapshots.is_complete()) {
             let streams = snapshots.unexplained();
             self.queued.extend((!streams.is_empty()).then(|| QueuedRequest::Explain(key.clone(), streams)));
             if snapshots.may_show_a_deletion() {
@@ -344,18 +342,19 @@ impl EvidenceCollector {
             for pair in alternatives.iter().flat_map(|assets| pairs(group, &assets.stopping)) {
                 match routes.between(pair) {
                     RouteState::Works(_) => {}
-                    RouteState::Cut | RouteState::Unanswered if routes.can_count(pair) => {
+                    RouteState::Broken | RouteState::Unreported if routes.can_count(pair) => {
                         heartbeats.extend(pair.iter().filter_map(|peer| heartbeat_request(group, peer)));
                     }
-                    RouteState::Cut | RouteState::Unanswered | RouteState::Unseen => {
+                    RouteState::Broken | RouteState::Unreported | RouteState::Unseen => {
                         unseen.extend(pair.map(|peer| peer.server_id.clone()));
                     }
                 }
             }
         }
         let is_missing = |target: &TargetServer| last.servers.iter().all(|server| server.id != target.run);
-        let lacks_one = self.snapshots.values().flat_map(|snapshots| &snapshots.targets).any(is_missing)
-            || groups().any(|group| group.silent_leader.is_some());
+        let misses_a_server =
+            self.snapshots.values().flat_map(|snapshots| &snapshots.targets).any(is_missing)
+                || groups().any(|group| group.silent_leader.is_some());
         let is_old = now.since(last.epoch.opened) > LAST_POLL_AGE_MAX / 2;
         let mut least = Duration::ZERO;
         if let Some(wait) = HEARTBEAT_WAITS_MS.get(self.heartbeats).filter(|_| !heartbeats.is_empty()) {
@@ -366,10 +365,10 @@ impl EvidenceCollector {
         } else if !unseen.is_empty() && !self.has_polled_through {
             self.has_polled_through = true;
             self.queued.push_back(QueuedRequest::PollThroughEach(unseen));
-        } else if (lacks_one || is_old) && self.repeats < REPEATS_MAX {
+        } else if (misses_a_server || is_old) && self.repeats < REPEATS_MAX {
             // Waiting longer may find a slow server. A server of another group that has died costs time only once.
-            self.repeats += if lacks_one { REPEATS_MAX } else { 1 };
-            least = if lacks_one { DISTANT } else { least };
+            self.repeats += if misses_a_server { REPEATS_MAX } else { 1 };
+            least = if misses_a_server { DISTANT } else { least };
         } else {
             return None;
         }

@@ -154,7 +154,7 @@ impl RemainingQuorum {
 }
 
 impl BrokenRoute {
-    pub(crate) fn words(&self) -> String {
+    pub(crate) fn description(&self) -> String {
         format!("{} and {} cannot reach each other", self.between[0], self.between[1])
     }
 }
@@ -232,7 +232,7 @@ impl GateDecision {
     }
 
     /// Gives the evidence its age at the time of the answer. An OK that comes too late is taken back.
-    pub(crate) fn answered_at(mut self, now: Stamp) -> Self {
+    pub(crate) fn decided_at(mut self, now: Stamp) -> Self {
         self.checked.iter_mut().for_each(|checked| checked.age_ms = millis(now.since(checked.asked)));
         let polled = self.checked.iter().find(|checked| checked.what == EvidenceKind::Servers);
         let age = polled.map(|polled| now.since(polled.asked)).filter(|age| *age > LAST_POLL_AGE_MAX);

@@ -18,8 +18,8 @@ use crate::observe::view::{Answer, ClusterView, GroupView, PeerView};
 
 /// What came of the request for a watcher's critical alerts.
 #[derive(Clone, Debug, Default)]
-pub(crate) enum WatcherAnswer {
-    Heard {
+pub(crate) enum WatcherResponse {
+    Received {
         report: WatcherReport,
         asked: Stamp,
     },
@@ -42,30 +42,30 @@ pub(crate) struct GateEvidence {
     /// What each stop means for the assets, by meta group. With `any`, there is an entry for each member.
     pub(super) assets: BTreeMap<(StopRequest, Name), Vec<AssetDecision>>,
     pub(super) routes: RouteEvidence,
-    pub(super) watcher: WatcherAnswer,
+    pub(super) watcher: WatcherResponse,
 }
 
 impl GateEvidence {
-    /// Decides on one of the stops that it was gathered for. [`GateDecision::answered_at`] completes the decision.
+    /// Decides on one of the stops that it was gathered for. [`GateDecision::decided_at`] completes the decision.
     pub(crate) fn decision(&self, stop: &StopRequest) -> GateDecision {
-        let unheard = match &self.watcher {
-            WatcherAnswer::Heard { report, .. } => report.unheard_in(&self.first),
-            WatcherAnswer::Absent(_) | WatcherAnswer::Forbidden(_) | WatcherAnswer::Silent => None,
+        let unreachable = match &self.watcher {
+            WatcherResponse::Received { report, .. } => report.unreachable_in(&self.first),
+            WatcherResponse::Absent(_) | WatcherResponse::Forbidden(_) | WatcherResponse::Silent => None,
         };
         let groups = match stop.groups(&self.first) {
             Ok(groups) => groups,
             Err(why) => {
-                let unknown = [why].into_iter().chain(unheard.map(|it| it.words())).collect();
+                let unknown = [why].into_iter().chain(unreachable.map(|it| it.description())).collect();
                 return GateDecision { unknown, ..GateDecision::default() };
             }
         };
         let mut decision = GateDecision { short_names: self.short_names(), ..GateDecision::default() };
         groups.iter().for_each(|group| decision.merge(self.of_group(stop, group)));
-        if let Some(unheard) = unheard.filter(|_| stop.group.is_none()) {
+        if let Some(unreachable) = unreachable.filter(|_| stop.group.is_none()) {
             let list =
-                if stop.any && unheard.forbids_ok { &mut decision.unknown } else { &mut decision.notes };
-            list.push(unheard.words());
-            decision.unchecked_groups = stop.any.then(|| unheard.words());
+                if stop.any && unreachable.forbids_ok { &mut decision.unknown } else { &mut decision.notes };
+            list.push(unreachable.description());
+            decision.unchecked_groups = stop.any.then(|| unreachable.description());
         }
         // A group that missed the first poll has not listed its streams.
         let late = stop
@@ -78,8 +78,9 @@ impl GateEvidence {
             .extend(late.map(|group| format!("meta group {} responded too late to be checked", group.key)));
         let snapshots: Vec<&GroupSnapshots> =
             groups.iter().filter_map(|group| self.snapshots.get(&group.key)).collect();
-        let is_unmatched =
-            |text: &&String| snapshots.iter().all(|snapshots| snapshots.is_whole() && !snapshots.has(text));
+        let is_unmatched = |text: &&String| {
+            snapshots.iter().all(|snapshots| snapshots.is_complete() && !snapshots.has(text))
+        };
         let unmatched = stop.ignore.iter().filter(is_unmatched);
         decision
             .notes
@@ -139,7 +140,7 @@ impl GroupStop<'_> {
         decision.unknown.extend(self.blind_spots(stop.strict));
         decision.record(EvidenceKind::Servers, Ok(self.evidence.last.epoch.opened));
         self.judge_routes(&mut decision);
-        self.hear_watcher(&mut decision);
+        self.judge_watcher_alerts(&mut decision);
         self.quote_failed_health_checks(&mut decision);
         // Voters that were not counted could only raise a quorum, so they cannot make a refusal wrong.
         if let Some(why) = assets.uncounted.as_ref().filter(|_| !decision.is_refused()) {
@@ -174,30 +175,30 @@ impl GroupStop<'_> {
     /// A startup probe, such as that of the Helm chart, may keep a server with such a fault from becoming ready.
     fn quote_failed_health_checks(&self, decision: &mut GateDecision) {
         for peer in self.stopping {
-            let Some(words) = self.snapshots.earlier.faults.quote(*peer) else { continue };
+            let Some(description) = self.snapshots.earlier.faults.quote(*peer) else { continue };
             decision.notes.push(format!(
-                "{} is failing its health check ({words}). A startup probe will also fail, unless the restart fixes the cause",
+                "{} is failing its health check ({description}). A startup probe will also fail, unless the restart fixes the cause",
                 self.last.label_of(*peer)
             ));
         }
     }
 
     fn judge_routes(&self, decision: &mut GateDecision) {
-        let (mut since, mut unanswered, mut unseen) = (self.evidence.last.epoch.opened, vec![], vec![]);
+        let (mut since, mut unreported, mut unseen) = (self.evidence.last.epoch.opened, vec![], vec![]);
         for pair in pairs(self.last, self.stopping) {
             let between = pair.map(PeerView::label);
             match self.evidence.routes.between(pair) {
                 RouteState::Works(asked) => since = since.min(asked),
-                RouteState::Cut => {
+                RouteState::Broken => {
                     decision.broken_routes.push(BrokenRoute { group: self.last.key.clone(), between })
                 }
-                RouteState::Unanswered => unanswered.push(between.join(" and ")),
+                RouteState::Unreported => unreported.push(between.join(" and ")),
                 RouteState::Unseen => unseen.push(between.join(" and ")),
             }
         }
         decision.record(EvidenceKind::Routes, Ok(since));
-        if !unanswered.is_empty() {
-            let why = format!("the state of the route between {} is unknown", join_some(unanswered));
+        if !unreported.is_empty() {
+            let why = format!("the state of the route between {} is unknown", join_some(unreported));
             decision.unknown.extend((!decision.is_refused()).then(|| why.clone()));
             decision.record(EvidenceKind::Routes, Err(why));
         }
@@ -210,9 +211,9 @@ impl GroupStop<'_> {
         }
     }
 
-    fn hear_watcher(&self, decision: &mut GateDecision) {
+    fn judge_watcher_alerts(&self, decision: &mut GateDecision) {
         let seen = match &self.evidence.watcher {
-            WatcherAnswer::Heard { report, asked } => {
+            WatcherResponse::Received { report, asked } => {
                 if !self.stops_only_broken_servers() {
                     decision
                         .alerts
@@ -220,11 +221,11 @@ impl GroupStop<'_> {
                 }
                 Ok(*asked)
             }
-            WatcherAnswer::Absent(subject) => Err(format!("no watcher is listening on {subject}")),
-            WatcherAnswer::Forbidden(subject) => {
+            WatcherResponse::Absent(subject) => Err(format!("no watcher is listening on {subject}")),
+            WatcherResponse::Forbidden(subject) => {
                 Err(format!("this user has no permission to query a watcher on {subject}"))
             }
-            WatcherAnswer::Silent => {
+            WatcherResponse::Silent => {
                 let why =
                     "a watcher, or another subscriber to its subjects, is connected but is not responding";
                 decision.unknown.extend((!decision.is_refused()).then(|| why.to_owned()));

@@ -1,7 +1,7 @@
 //! Answers the gate's requests from a [`FakeCluster`]. Its servers answer no `STATSZ`, and all hear each
 //! other.
 
-use super::{EvidenceCollector, GateDecision, GateEvidence, GateRequest, StopRequest, WatcherAnswer};
+use super::{EvidenceCollector, GateDecision, GateEvidence, GateRequest, StopRequest, WatcherResponse};
 use crate::observe::asset_snapshot::fixture::FakeCluster;
 
 /// Answers a request as the servers of this world do.
@@ -14,7 +14,7 @@ pub(crate) fn answer(cluster: &mut FakeCluster, request: GateRequest<'_>) {
         }
         GateRequest::Lists(snapshot, targets, _) => *snapshot = cluster.snapshot(snapshot.clone(), targets),
         GateRequest::Explain(snapshot, streams) => cluster.explain(snapshot, streams),
-        GateRequest::Watcher(watcher) => *watcher = WatcherAnswer::Absent("metawatch.alerts".to_owned()),
+        GateRequest::Watcher(watcher) => *watcher = WatcherResponse::Absent("metawatch.alerts".to_owned()),
         GateRequest::PollThroughEach(routes, runs) => {
             runs.iter().for_each(|run| routes.add_poll(run.clone(), runs.clone(), cluster.now));
         }
@@ -58,7 +58,7 @@ pub(crate) fn ask_while(
             snapshots += 1;
         }
     });
-    evidence.decision(stop).answered_at(cluster.now)
+    evidence.decision(stop).decided_at(cluster.now)
 }
 
 pub(crate) fn ask(cluster: &FakeCluster, stop: &StopRequest) -> GateDecision {

@@ -16,7 +16,7 @@ pub(super) fn members(group: &GroupView) -> impl Iterator<Item = &PeerView> {
 }
 
 /// Whether a member that has not answered may only be far away: no leader shows that it is gone.
-pub(super) fn may_miss_a_distant_member(group: &GroupView) -> bool {
+pub(super) fn may_miss_a_distant_peer(group: &GroupView) -> bool {
     let may_run = |peer: &PeerView| {
         peer.answer == Answer::None
             && peer.row.as_ref().is_none_or(|row| !row.offline && keeps_up(row.active_ns, 0))
@@ -38,11 +38,10 @@ pub(super) fn has_stopped_following(peer: &PeerView) -> bool {
 /// Whether a member follows another server that claims to lead. A former leader whose disk has failed goes on
 /// claiming that, but nobody follows it.
 fn is_disputed(group: &GroupView, leader: &Name) -> bool {
-    let rivals = || group.claimants.iter().filter(|claimant| *claimant != leader);
-    group
-        .named_leaders
-        .iter()
-        .any(|(member, named)| rivals().any(|rival| rival != member && named.as_ref() == Some(rival)))
+    let competitors = || group.claimants.iter().filter(|claimant| *claimant != leader);
+    group.named_leaders.iter().any(|(member, named)| {
+        competitors().any(|competitor| competitor != member && named.as_ref() == Some(competitor))
+    })
 }
 
 /// Whether the meta leader flags the peer because it has announced its stop.
@@ -57,7 +56,7 @@ pub(super) fn absence(peer: &PeerView, name: &str) -> String {
     let runs =
         peer.answer != Answer::None || peer.symptoms.routes.values().any(|route| *route == Route::Held);
     let is_in_contact = peer.row.as_ref().is_some_and(|row| !row.offline && keeps_up(row.active_ns, 0));
-    let words = if runs && has_announced_its_stop(peer) {
+    let text = if runs && has_announced_its_stop(peer) {
         "is in lame duck mode"
     } else if peer.answer == Answer::Member {
         "is not keeping up with the meta leader"
@@ -66,7 +65,7 @@ pub(super) fn absence(peer: &PeerView, name: &str) -> String {
     } else {
         "is offline"
     };
-    format!("{name} {words}")
+    format!("{name} {text}")
 }
 
 /// Returns what would be left of the meta group.

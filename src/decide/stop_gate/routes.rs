@@ -35,9 +35,9 @@ pub(crate) struct RouteEvidence {
 pub(super) enum RouteState {
     /// Messages have passed in both directions since then.
     Works(Stamp),
-    Cut,
+    Broken,
     /// Other servers report their routes, but one of these two has not.
-    Unanswered,
+    Unreported,
     /// No route can show it, and no poll went through either server.
     Unseen,
 }
@@ -59,9 +59,9 @@ pub(super) fn pairs<'a>(group: &'a GroupView, stopping: &BTreeSet<PeerId>) -> Ve
 /// lame duck mode would clear its offline flag.
 pub(super) fn heartbeat_request(group: &GroupView, peer: &PeerView) -> Option<String> {
     let name = peer.name.as_ref()?;
-    let domain = if group.domain.may_be_cut() { "" } else { group.domain.as_str() };
+    let domain = if group.domain.may_be_truncated() { "" } else { group.domain.as_str() };
     let start = name.as_str().split('…').next();
-    Some(json!({"server_name": start, "exact_match": !name.may_be_cut(), "domain": domain}).to_string())
+    Some(json!({"server_name": start, "exact_match": !name.may_be_truncated(), "domain": domain}).to_string())
 }
 
 impl RouteEvidence {
@@ -98,8 +98,8 @@ impl RouteEvidence {
         if self.can_count([one, other]) {
             return match both_ways.map(|(server, from)| self.route(server, from)) {
                 [RouteState::Works(there), RouteState::Works(back)] => RouteState::Works(there.min(back)),
-                [RouteState::Cut, _] | [_, RouteState::Cut] => RouteState::Cut,
-                _ => RouteState::Unanswered,
+                [RouteState::Broken, _] | [_, RouteState::Broken] => RouteState::Broken,
+                _ => RouteState::Unreported,
             };
         }
         let polled = both_ways.map(|(through, to)| {
@@ -107,10 +107,10 @@ impl RouteEvidence {
             Some(answering.contains(&to.server_id).then_some(*sent))
         });
         match polled {
-            [Some(None), _] | [_, Some(None)] => RouteState::Cut,
+            [Some(None), _] | [_, Some(None)] => RouteState::Broken,
             [Some(Some(sent)), _] | [_, Some(Some(sent))] => RouteState::Works(sent),
-            [None, None] if self.lacks_gateway(one, other) || self.lacks_gateway(other, one) => {
-                RouteState::Cut
+            [None, None] if self.is_gateway_missing(one, other) || self.is_gateway_missing(other, one) => {
+                RouteState::Broken
             }
             [None, None] => RouteState::Unseen,
         }
@@ -118,18 +118,18 @@ impl RouteEvidence {
 
     /// Returns what a server reports about its route from another.
     fn route(&self, server: &PeerView, from: &PeerView) -> RouteState {
-        let Some((report, _)) = self.reports.get(&server.server_id) else { return RouteState::Unanswered };
+        let Some((report, _)) = self.reports.get(&server.server_id) else { return RouteState::Unreported };
         let route = (server.server_id.clone(), from.id);
         match (report.route_to(from.id), self.received.get(&route)) {
-            (None, _) if report.unreadable_routes == 0 => RouteState::Cut,
+            (None, _) if report.unreadable_routes == 0 => RouteState::Broken,
             (Some(_), Some(since)) => RouteState::Works(*since),
-            (Some(_), None) if self.compared.contains(&route) => RouteState::Cut,
-            (None | Some(_), _) => RouteState::Unanswered,
+            (Some(_), None) if self.compared.contains(&route) => RouteState::Broken,
+            (None | Some(_), _) => RouteState::Unreported,
         }
     }
 
     /// A leaf node has no gateways, and needs none.
-    fn lacks_gateway(&self, server: &PeerView, to: &PeerView) -> bool {
+    fn is_gateway_missing(&self, server: &PeerView, to: &PeerView) -> bool {
         let report = |peer: &PeerView| {
             let report = self.reports.get(&peer.server_id).map(|(report, _)| report);
             report.filter(|report| !report.gateways.is_empty() && report.unreadable_gateways == 0)

@@ -54,7 +54,7 @@ impl GroupSnapshots {
         [&self.earlier, &self.later].into_iter().chain(&self.last).flat_map(|snapshot| &snapshot.failures)
     }
 
-    pub(super) fn is_whole(&self) -> bool {
+    pub(super) fn is_complete(&self) -> bool {
         self.failures().next().is_none()
     }
 
@@ -88,9 +88,9 @@ impl GroupSnapshots {
             Some(Change::Deleted) => true,
             Some(Change::Created) => false,
             Some(Change::Members) | None => {
-                let is_unsound = |state| ![ReplicaState::InSync, ReplicaState::Offline].contains(&state);
+                let is_unhealthy = |state| ![ReplicaState::InSync, ReplicaState::Offline].contains(&state);
                 between(stream.created_ns, stream.listed_ns) < SHORT_LIVED_MAX
-                    && stream.members(is_unsound).next().is_some()
+                    && stream.members(is_unhealthy).next().is_some()
             }
         })
     }

@@ -26,7 +26,7 @@ fn orders() -> FakeCluster {
 }
 
 #[test]
-fn a_replica_counts_only_if_it_and_its_leader_show_it_in_sync() {
+fn out_of_sync_replica_blocks_stop() {
     assert_eq!(ask(&orders(), &stop(&[2])).safety(), Safe);
     let cases = [
         (3, "/state/last_seq", json!(240), "s3 is at sequence 240 of 1000"),
@@ -50,7 +50,7 @@ fn a_replica_counts_only_if_it_and_its_leader_show_it_in_sync() {
 }
 
 #[test]
-fn any_one_server_may_stop_exactly_if_each_may() {
+fn any_flag_matches_per_server_results() {
     type Fault = fn(&mut FakeCluster);
     let faults: [(Fault, &[&str]); 4] = [
         (|_| {}, &[]),
@@ -75,7 +75,7 @@ fn any_one_server_may_stop_exactly_if_each_may() {
 }
 
 #[test]
-fn small_assets_are_listed_and_block_only_a_strict_stop() {
+fn r1_and_r2_streams_block_only_when_strict() {
     let mut cluster = FakeCluster::new(3, &[("ONE", &[2]), ("TWO", &[1, 2]), ("OTHER", &[3])]);
     let decision = ask(&cluster, &stop(&[2]));
     let listed: Vec<_> =
@@ -88,7 +88,7 @@ fn small_assets_are_listed_and_block_only_a_strict_stop() {
 }
 
 #[test]
-fn a_consumer_in_memory_keeps_its_position_or_the_answer_says_that_it_is_lost() {
+fn memory_consumer_position_loss() {
     for (storage, mem_storage, is_lost) in
         [("file", true, true), ("memory", false, true), ("file", false, false)]
     {
@@ -105,7 +105,7 @@ fn a_consumer_in_memory_keeps_its_position_or_the_answer_says_that_it_is_lost() 
 }
 
 #[test]
-fn a_memory_stream_keeps_a_whole_copy() {
+fn memory_stream_needs_complete_replica() {
     let keeping = |servers| StopRequest { keep_messages: true, ..stop(servers) };
     let answers = |cluster: &FakeCluster, servers| {
         [stop(servers), keeping(servers)].map(|it| ask(cluster, &it).safety())
@@ -118,8 +118,8 @@ fn a_memory_stream_keeps_a_whole_copy() {
         cluster.store(2, "S", store);
         assert_eq!((answers(&cluster, &[1]), answers(&cluster, &[2])), ([Unsafe; 2], [Safe; 2]), "{store:?}");
         cluster.change_all("S", "/config/storage", "file");
-        let has_holes = store[1] > store[2];
-        assert_eq!(answers(&cluster, &[1]), [if has_holes { Unsafe } else { Safe }; 2], "{store:?}");
+        let has_gap = store[1] > store[2];
+        assert_eq!(answers(&cluster, &[1]), [if has_gap { Unsafe } else { Safe }; 2], "{store:?}");
     }
     let mut drained = two.clone();
     (1..=2).for_each(|server| drained.store(server, "S", [113, 112, 0]));
@@ -141,7 +141,7 @@ fn a_memory_stream_keeps_a_whole_copy() {
 }
 
 #[test]
-fn the_quorum_is_that_of_the_real_voters_or_the_answer_says_so() {
+fn quorum_counts_raft_voters() {
     let (four, none) = (Some([("ORDERS".to_owned(), 4)].into()), Some([].into()));
     for (version, voters, server, safety, unchecked) in [
         ("2.12.8", &four, 2, Unsafe, false),
@@ -167,7 +167,7 @@ fn the_quorum_is_that_of_the_real_voters_or_the_answer_says_so() {
 }
 
 #[test]
-fn consumers_that_come_and_go_do_not_block() {
+fn short_lived_consumers_do_not_block() {
     let mut cluster = FakeCluster::new(3, &[("S", &[1, 2, 3]), ("S/watch", &[2])]);
     let strict = StopRequest { strict: true, ..stop(&[2]) };
     assert_eq!(ask(&cluster, &strict).safety(), Safe);
@@ -183,7 +183,7 @@ fn consumers_that_come_and_go_do_not_block() {
 }
 
 #[test]
-fn a_replica_that_never_comes_can_be_ignored_by_account_or_stream() {
+fn ignore_by_account_or_stream() {
     let mut cluster =
         FakeCluster::new(3, &[("LAB", &[1, 2, 3]), ("LAB/c", &[1, 2, 3]), ("LAB2", &[1, 2, 3])]);
     cluster.change(3, "LAB", "", Value::Null);
@@ -205,7 +205,7 @@ fn a_replica_that_never_comes_can_be_ignored_by_account_or_stream() {
 }
 
 #[test]
-fn what_changes_between_the_snapshots_is_judged_right_or_not_at_all() {
+fn changes_between_snapshots() {
     type Change = fn(&mut FakeCluster);
     let cases: [(&str, Change, Safety); 9] = [
         ("published to", |cluster| cluster.change(1, "ORDERS", "/state/last_seq", 2_000), Safe),
@@ -246,7 +246,7 @@ fn what_changes_between_the_snapshots_is_judged_right_or_not_at_all() {
 
 #[test]
 #[expect(clippy::wildcard_enum_match_arm, reason = "the fixture answers all other requests")]
-fn a_meta_leader_that_cannot_write_lets_only_itself_stop() {
+fn leader_write_error_blocks_other_stops() {
     let ask = |server| {
         let mut cluster = FakeCluster { version: "2.12.8", ..orders() };
         let evidence = fixture::gather(&mut cluster, &stop(&[server]), |cluster, request| match request {
@@ -273,7 +273,7 @@ fn a_meta_leader_that_cannot_write_lets_only_itself_stop() {
 
 #[test]
 #[expect(clippy::wildcard_enum_match_arm, reason = "the fixture answers all other requests")]
-fn the_last_replica_that_is_no_observer_must_not_stop() {
+fn last_non_observer_replica_blocks_stop() {
     let ask = |server, observers: &[&str]| {
         let evidence = fixture::gather(&mut orders(), &stop(&[server]), |cluster, request| match request {
             GateRequest::Lists(snapshot, targets, _) => {
@@ -298,7 +298,7 @@ fn the_last_replica_that_is_no_observer_must_not_stop() {
 }
 
 #[test]
-fn a_name_is_not_called_unknown_while_no_leader_lists_the_peers() {
+fn name_lookup_without_meta_leader() {
     let frozen = ask(&FakeCluster { mute: [1].into(), ..orders() }, &stop(&[9]));
     assert!(frozen.unknown[0].starts_with("the meta leader s1 is not responding, so s9"), "{frozen:?}");
     let leaderless = ask(&FakeCluster { leaderless: true, ..orders() }, &stop(&[9]));
@@ -343,12 +343,12 @@ fn silent_peer_in_contact_is_not_called_offline() {
 }
 
 #[test]
-fn any_headline_names_unchecked_group() {
+fn any_flag_headline_names_unchecked_group() {
     let (mut cluster, any) = (orders(), StopRequest { any: true, ..StopRequest::default() });
     let mut evidence = fixture::gather(&mut cluster, &any, fixture::answer);
     let report = r#"{"alerts": [], "groups": [{"name": "edge", "domain": "edge", "answering": 0}]}"#;
     evidence.watcher =
-        WatcherAnswer::Heard { report: serde_json::from_str(report).unwrap(), asked: cluster.now };
+        WatcherResponse::Received { report: serde_json::from_str(report).unwrap(), asked: cluster.now };
     let text = crate::tools::stop_report::StopReport::new(&any, &evidence.decision(&any)).text();
     assert!(
         text.starts_with("OK to stop any one server in meta group default (meta group edge is unreachable"),
@@ -358,7 +358,7 @@ fn any_headline_names_unchecked_group() {
 }
 
 #[test]
-fn streams_that_come_and_go_do_not_block() {
+fn short_lived_streams_do_not_block() {
     let deleted_in_steps = |cluster: &mut FakeCluster, snapshot| match snapshot {
         0 => cluster.change(3, "ORDERS", "", Value::Null),
         _ => cluster.assets.clear(),
@@ -376,7 +376,7 @@ fn streams_that_come_and_go_do_not_block() {
 }
 
 #[test]
-fn what_cannot_be_seen_is_not_safe() {
+fn missing_evidence_is_never_safe() {
     assert!(ask(&orders(), &stop(&[9])).unknown[0].starts_with("unknown server s9. Known peers: s1, s2"));
     for mute in [1, 2, 3] {
         assert_eq!(
@@ -395,7 +395,7 @@ fn what_cannot_be_seen_is_not_safe() {
 }
 
 #[test]
-fn a_reply_with_a_gap_is_no_reply() {
+fn incomplete_reply_is_rejected() {
     let mut cluster = orders();
     let target = TargetServer::all_of(&look(&mut cluster, &mut History::default()).groups[0]).remove(0);
     let damages = [
@@ -421,7 +421,7 @@ fn servers(count: std::ops::RangeInclusive<usize>) -> impl Strategy<Value = Vec<
 proptest! {
     #![proptest_config(ProptestConfig { cases: crate::support::tries(64, 256) as u32, rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
     #[test]
-    fn a_stop_is_safe_exactly_if_every_majority_and_a_copy_of_each_pair_stay(
+    fn random_stops_match_quorum_model(
         members in servers(1..=5), dead in servers(0..=2), behind in servers(0..=1), stopped in servers(1..=2),
     ) {
         let mut cluster = FakeCluster { dead: dead.iter().copied().collect(), ..FakeCluster::new(5, &[("S", &members)]) };

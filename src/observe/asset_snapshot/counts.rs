@@ -29,7 +29,7 @@ impl ReplicaCounts {
     }
 
     /// Whether messages are absent between its first and its last sequence.
-    pub(in crate::observe) fn has_gaps(self) -> bool {
+    pub(in crate::observe) fn has_interior_deletes(self) -> bool {
         self.messages > 0 && self.removed() >= self.first.max(1)
     }
 

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::{AssetKey, AssetSnapshot};
 use crate::base::name::{Name, PeerId, parser_error, printable, shortened};
-use crate::observe::wire::health::{META_WRITE_ERROR, errno_in_words};
+use crate::observe::wire::health::{META_WRITE_ERROR, describe_errno};
 
 /// The largest reply after decompression: some 80,000 errors.
 const BYTES_MAX: u64 = 16 << 20;
@@ -48,7 +48,7 @@ pub(crate) struct HealthCheck {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ConsumerNode {
     /// Whether it has a leader and no write error.
-    pub(super) is_well: bool,
+    pub(super) is_healthy: bool,
     pub(super) peers: Vec<PeerId>,
 }
 
@@ -147,7 +147,7 @@ impl HealthCheck {
             checks.filter_map(|(server, check)| Some((server, check.unlisted_consumers.take()?))).collect();
         servers.values().flatten().any(|(group, node)| {
             let mut of_peers = node.peers.iter().filter_map(|peer| servers.get(peer));
-            !node.is_well || of_peers.any(|nodes| !nodes.contains_key(group))
+            !node.is_healthy || of_peers.any(|nodes| !nodes.contains_key(group))
         })
     }
 
@@ -159,7 +159,7 @@ impl HealthCheck {
     }
 
     /// Returns why it says nothing about the replicas, if so.
-    pub(crate) fn gap(&self) -> Option<&'static str> {
+    pub(crate) fn unchecked_reason(&self) -> Option<&'static str> {
         self.meta_write_error
             .as_ref()
             .map(|_| "it cannot write its meta log, so it did not check its replicas")
@@ -167,13 +167,14 @@ impl HealthCheck {
 
     /// Whether it has a complaint that may pass by itself.
     pub(crate) fn needs_repeating(&self) -> bool {
-        self.health_errors.values().any(|health_error| !health_error.lasts())
+        self.health_errors.values().any(|health_error| !health_error.is_permanent())
     }
 
     /// Drops the complaints that may pass by themselves, unless an earlier check had them too.
     pub(crate) fn confirmed_by(mut self, earlier: &Self) -> Self {
-        self.health_errors
-            .retain(|key, health_error| health_error.lasts() || earlier.health_errors.contains_key(key));
+        self.health_errors.retain(|key, health_error| {
+            health_error.is_permanent() || earlier.health_errors.contains_key(key)
+        });
         self
     }
 
@@ -200,7 +201,7 @@ impl ReplicaHealthError {
         }
     }
 
-    fn lasts(&self) -> bool {
+    fn is_permanent(&self) -> bool {
         match self {
             Self::WriteError(_) => true,
             Self::Stopped | Self::Unhealthy => false,
@@ -220,8 +221,8 @@ fn is_path(text: &str) -> bool {
 }
 
 /// Returns the words for `wal_error` of `RAFTZ`, in which Go has encoded an error as `{"Err": 28, …}` or as `{}`.
-pub(super) fn wal_error_in_words(error: &Value) -> Arc<str> {
-    let reason = errno_in_words(error).map(|reason| format!(": {reason}")).unwrap_or_default();
+pub(super) fn describe_wal_error(error: &Value) -> Arc<str> {
+    let reason = describe_errno(error).map(|reason| format!(": {reason}")).unwrap_or_default();
     format!("node write error{reason}").into()
 }
 
@@ -237,22 +238,23 @@ impl FaultReports {
         account: Arc<str>,
         nodes: impl Iterator<Item = (&'a str, Option<&'a Value>)>,
     ) {
-        let nodes = nodes.map(|(name, error)| (name.into(), error.map(wal_error_in_words)));
+        let nodes = nodes.map(|(name, error)| (name.into(), error.map(describe_wal_error)));
         self.nodes.entry(server).or_default().insert(account, nodes.collect());
     }
 
     /// Returns the servers that were to check their replicas and did not, each with the reason.
     pub(crate) fn unchecked(&self) -> impl Iterator<Item = (PeerId, &str)> {
         self.checks.iter().filter_map(|(server, check)| {
-            Some((*server, check.as_ref().map_or_else(|why| Some(why.as_str()), |it| it.gap())?))
+            Some((*server, check.as_ref().map_or_else(|why| Some(why.as_str()), |it| it.unchecked_reason())?))
         })
     }
 
     /// Returns the error of a server that cannot write its meta log. Before 2.14, only the Raft groups of its system
     /// account show that, which the empty name stands for.
     pub(crate) fn meta_write_error(&self, server: PeerId) -> Option<Arc<str>> {
-        let said = self.checks.get(&server).and_then(|check| check.as_ref().ok()?.meta_write_error.clone());
-        said.or_else(|| match self.nodes.get(&server)?.get("")?.get("_meta_") {
+        let reported =
+            self.checks.get(&server).and_then(|check| check.as_ref().ok()?.meta_write_error.clone());
+        reported.or_else(|| match self.nodes.get(&server)?.get("")?.get("_meta_") {
             Some(error) => error.clone(),
             None => Some("its Raft node has stopped".into()),
         })
@@ -261,7 +263,7 @@ impl FaultReports {
     /// Returns the words with which a server's `HEALTHZ` fails for one of its replicas.
     pub(crate) fn quote(&self, server: PeerId) -> Option<&str> {
         let check = self.check_of(server)?;
-        check.quotes.iter().find(|(key, _)| check.health_errors.contains_key(key)).map(|(_, words)| &**words)
+        check.quotes.iter().find(|(key, _)| check.health_errors.contains_key(key)).map(|(_, text)| &**text)
     }
 
     /// Returns the fault of a server's replica, if a reply shows one.
@@ -288,9 +290,9 @@ impl FaultReports {
     /// Whether a server's health check has passed its replica.
     fn has_passed(&self, server: PeerId, key: &AssetKey) -> bool {
         // A server does not look at the consumers of a stream that it complains about.
-        let complains =
+        let reports_error =
             |check: &HealthCheck| [key, &key.stream()].iter().any(|it| check.health_errors.contains_key(it));
-        self.check_of(server).is_some_and(|check| !complains(check))
+        self.check_of(server).is_some_and(|check| !reports_error(check))
     }
 
     /// Whether a server has listed a running Raft node for its replica.
@@ -299,7 +301,7 @@ impl FaultReports {
     }
 
     fn check_of(&self, server: PeerId) -> Option<&HealthCheck> {
-        self.checks.get(&server)?.as_ref().ok().filter(|check| check.gap().is_none())
+        self.checks.get(&server)?.as_ref().ok().filter(|check| check.unchecked_reason().is_none())
     }
 
     fn nodes_of(&self, server: PeerId, key: &AssetKey) -> Option<&RaftNodes> {
@@ -341,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn the_errors_of_servers_are_told_apart() {
+    fn classifies_healthz_errors() {
         let write_error = |text: &str| Some(ReplicaHealthError::WriteError(text.into()));
         for (reason, wanted) in [
             (
@@ -362,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn only_write_errors_count_at_first_sight() {
+    fn transient_errors_need_confirmation() {
         let first = check(&[about("BUSY", "group node unhealthy"), about("DEAD", "group node unhealthy")]);
         let second = check(&[
             about("DEAD", "group node unhealthy"),
@@ -375,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reply_that_says_nothing_about_the_replicas_is_no_evidence() {
+    fn rejects_reply_without_replica_health() {
         let no_leader =
             json!({"type": "JETSTREAM", "error": "JetStream is not current with the meta leader"});
         for data in [
@@ -394,13 +396,13 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_that_is_not_assigned_is_no_complaint() {
+    fn unassigned_stream_is_not_an_error() {
         let gone = json!({"status": "error", "status_code": 404, "errors": [about("S", "not found")]});
         assert_eq!(read(&gone), Ok(HealthCheck::default()));
     }
 
     #[test]
-    fn a_failed_meta_log_shows_in_healthz_or_in_raftz_and_passes_no_replica() {
+    fn meta_write_error_from_healthz_or_raftz() {
         let [s1, s2, s3, s4] = ["s1", "s2", "s3", "s4"].map(PeerId::of_server);
         let (mut faults, no_space) = (FaultReports::default(), json!({"Err": 28}));
         let error = "JetStream meta layer write error: write /js/1.blk: file too large";
@@ -416,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn hostile_text_is_cut_and_made_printable() {
+    fn error_text_is_truncated_and_escaped() {
         let reason = format!("node write error: \u{1b}[2J\r\n\u{202e}{}", "é".repeat(100_000));
         let health_error = check(&[about("S", &reason)]).health_errors.remove(&key("S"));
         let Some(ReplicaHealthError::WriteError(error)) = health_error else { panic!("{health_error:?}") };
@@ -424,7 +426,7 @@ mod tests {
     }
 
     #[test]
-    fn raftz_shows_what_the_health_check_of_older_servers_hides() {
+    fn raftz_reveals_faults_on_old_servers() {
         let (server, mut faults) = (PeerId::of_server("s1"), FaultReports::default());
         let unhealthy = ["STOPPED", "ELECTING"].map(|stream| about(stream, "group node unhealthy"));
         faults.add_check(server, Ok(check(&unhealthy)));

@@ -33,7 +33,7 @@ pub(crate) struct FakeCluster {
     pub(crate) version: &'static str,
     /// The sizes of the Raft groups that have more voters than members; `None` if `RAFTZ` is refused.
     pub(crate) voters: Option<BTreeMap<String, usize>>,
-    pub(crate) refuses_healthz: bool,
+    pub(crate) rejects_healthz: bool,
     /// The servers that have been restarted, once for each time.
     pub(crate) restarts: Vec<u8>,
 }
@@ -42,7 +42,7 @@ fn peer(server: u8) -> PeerId {
     PeerId::of_server(&format!("s{server}"))
 }
 
-fn answer<D: serde::de::DeserializeOwned>(target: &TargetServer, data: &Value) -> ApiReply<D> {
+fn api_reply<D: serde::de::DeserializeOwned>(target: &TargetServer, data: &Value) -> ApiReply<D> {
     ApiReply::read(json!({"server": {"id": target.run}, "data": data}).to_string().as_bytes()).unwrap()
 }
 
@@ -64,7 +64,7 @@ impl FakeCluster {
             changes,
             version,
             voters,
-            refuses_healthz: false,
+            rejects_healthz: false,
             restarts,
         }
     }
@@ -209,7 +209,7 @@ impl FakeCluster {
         for target in targets.iter().filter(|target| target.raftz() != RaftzSupport::Absent) {
             let groups =
                 self.voters.iter().flatten().map(|(name, size)| (name.clone(), json!({"size": size})));
-            let reply = answer(target, &json!({"AKEY": groups.collect::<serde_json::Map<_, _>>()}));
+            let reply = api_reply(target, &json!({"AKEY": groups.collect::<serde_json::Map<_, _>>()}));
             let reply = self.voters.as_ref().map(|_| vec![reply]).ok_or("no permission".to_owned());
             snapshot.add_voters(target, ["AKEY".into()], reply);
         }
@@ -219,9 +219,9 @@ impl FakeCluster {
     /// Answers `HEALTHZ` about these streams.
     pub(crate) fn explain(&self, snapshot: &mut AssetSnapshot, streams: Vec<(TargetServer, AssetKey, bool)>) {
         for (target, key, is_replicated) in streams {
-            if !self.refuses_healthz && target.health_request(&key, is_replicated).is_some() {
+            if !self.rejects_healthz && target.health_request(&key, is_replicated).is_some() {
                 let code = if self.assets.contains_key(&*key.stream) { 503 } else { 404 };
-                let reply = answer(&target, &json!({"status_code": code, "error": "stream not found"}));
+                let reply = api_reply(&target, &json!({"status_code": code, "error": "stream not found"}));
                 snapshot.add_health(target.peer, key, reply);
             }
         }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use serde_json::json;
 
-use super::faults::{ConsumerNode, HealthCheck, ReplicaHealthError, wal_error_in_words};
+use super::faults::{ConsumerNode, HealthCheck, ReplicaHealthError, describe_wal_error};
 use super::reply::RaftReply;
 use super::{AssetKey, AssetSnapshot, TargetServer};
 use crate::base::name::PeerId;
@@ -96,7 +96,7 @@ impl HealthPlan {
                     streams.insert(key.stream());
                     continue;
                 };
-                let write_error = node.wal_error.as_ref().map(wal_error_in_words);
+                let write_error = node.wal_error.as_ref().map(describe_wal_error);
                 let leaderless = node.leader.is_none().then_some(ReplicaHealthError::Unhealthy);
                 let health_error = write_error.map(ReplicaHealthError::WriteError).or(leaderless);
                 check.health_errors.extend(health_error.map(|health_error| (key.clone(), health_error)));
@@ -104,7 +104,10 @@ impl HealthPlan {
             let consumers =
                 nodes.into_iter().filter(|(name, _)| name.starts_with("C-")).map(|(name, node)| {
                     let peers = node.peers.iter().flatten().filter_map(|(id, _)| PeerId::parse(id)).collect();
-                    (name, ConsumerNode { is_well: node.leader.is_some() && node.wal_error.is_none(), peers })
+                    (
+                        name,
+                        ConsumerNode { is_healthy: node.leader.is_some() && node.wal_error.is_none(), peers },
+                    )
                 });
             check.unlisted_consumers.get_or_insert_default().extend(consumers);
         }
@@ -134,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn only_listed_accounts_are_asked_about_and_none_where_that_can_hang_the_server() {
+    fn health_method_by_server_version() {
         for version in ["2.11.5", "2.11.8", "2.12.12", "2.14.3", "2.15.3"] {
             let plan = plan(version).unwrap();
             assert_eq!(plan.account_requests(), [r#"{"account":"AKEY","details":true}"#], "{version}");
@@ -152,17 +155,17 @@ mod tests {
     }
 
     #[test]
-    fn consumers_are_listed_only_if_a_raft_node_of_one_has_failed_or_is_missing() {
+    fn bad_consumer_node_triggers_listing() {
         let [s1, s2, unasked] = ["s1", "s2", "s3"].map(PeerId::of_server);
-        let well =
+        let healthy =
             json!({"C-R3F-a": {"size": 3, "leader": "x", "peers": {s2.as_str(): {}, unasked.as_str(): {}}}});
         for (of_s2, is_needed) in [
-            (well.clone(), false),
+            (healthy.clone(), false),
             (json!({}), true),
             (json!({"C-R3F-a": {"size": 3}}), true),
             (json!({"C-R3F-a": {"size": 3, "leader": "x", "wal_error": {}}}), true),
         ] {
-            let mut checks = [&well, &of_s2].map(|nodes| {
+            let mut checks = [&healthy, &of_s2].map(|nodes| {
                 let reply = json!({"server": {"id": "N1"}, "data": {"AKEY": nodes}}).to_string();
                 let (replies, mut check) =
                     (vec![RaftReply::read(reply.as_bytes()).unwrap()], HealthCheck::default());
@@ -178,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_missing_raft_node_is_a_reason_to_ask_about_a_stream() {
+    fn stream_healthz_only_for_missing_node() {
         let nodes = json!({
             "FULL": {"size": 3, "leader": "x", "wal_error": {"Err": 28}},
             "VOTING": {"size": 3},

@@ -325,7 +325,7 @@ impl AssetList {
         }
     }
 
-    fn whole(self) -> Result<Self, String> {
+    fn check_complete(self) -> Result<Self, String> {
         if self.meta_cluster.is_none() {
             return Err("it has left the meta group".to_owned());
         }
@@ -339,7 +339,7 @@ impl AssetList {
 impl AssetSnapshot {
     /// Adds the list of a server, or the reason why there is none.
     pub(crate) fn add(&mut self, target: &TargetServer, reply: Result<AssetListReply, String>) {
-        let list = match reply.and_then(AssetListReply::into_data).and_then(AssetList::whole) {
+        let list = match reply.and_then(AssetListReply::into_data).and_then(AssetList::check_complete) {
             Ok(list) => list,
             Err(why) => {
                 return self.failures.push(format!("{} did not list its streams: {why}", target.name));
@@ -349,7 +349,7 @@ impl AssetSnapshot {
             run: target.run.clone(),
             totals: (list.streams, list.consumers),
             reached_limits: list.reached_limits(),
-            led: list.meta_cluster.is_some_and(|meta| meta.leader.is_some()),
+            has_meta_leader: list.meta_cluster.is_some_and(|meta| meta.leader.is_some()),
             raftz: target.raftz(),
             accounts: Some(list.account_details.iter().map(|account| account.id.clone()).collect()),
         };

@@ -127,8 +127,8 @@ impl TargetServer {
     fn addressed(&self, mut request: Value) -> String {
         // Without `exact_match`, and on servers that do not know it, any part of a name matches.
         request["server_name"] = json!(self.name.as_str().split('…').next());
-        request["exact_match"] = json!(!self.name.may_be_cut());
-        request["domain"] = json!(if self.domain.may_be_cut() { "" } else { self.domain.as_str() });
+        request["exact_match"] = json!(!self.name.may_be_truncated());
+        request["domain"] = json!(if self.domain.may_be_truncated() { "" } else { self.domain.as_str() });
         request.to_string()
     }
 }

@@ -75,7 +75,7 @@ pub(super) fn conflicts<'a>(
         for reply in runs.iter().filter(|reply| !reply.server.cluster.is_empty()) {
             clusters.entry(&reply.server.cluster).or_default().push(reply);
         }
-        for replies in clusters.values().filter(|replies| differ_in_part(replies)) {
+        for replies in clusters.values().filter(|replies| differ_in_jetstream_state(replies)) {
             let key = (ServerKey::of(&runs[0].server), ConflictKind::Parts, &replies[0].server.name);
             ids.entry(key).or_default().extend(replies.iter().map(|reply| &reply.server.id));
         }
@@ -89,7 +89,7 @@ pub(super) fn conflicts<'a>(
     ids.into_iter().map(conflict).collect()
 }
 
-fn differ_in_part(replies: &[&Reply]) -> bool {
+fn differ_in_jetstream_state(replies: &[&Reply]) -> bool {
     let part = |reply: &Reply| std::mem::discriminant::<JetStream>(&reply.jetstream);
     replies.windows(2).any(|pair| part(pair[0]) != part(pair[1]))
 }

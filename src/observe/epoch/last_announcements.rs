@@ -9,7 +9,7 @@ use crate::base::stamp::Stamp;
 use crate::observe::wire::{Announcement, AnnouncementKind};
 
 /// At most this many announcements of unexpected servers are kept.
-const STRANGERS_MAX: usize = 256;
+const UNEXPECTED_MAX: usize = 256;
 /// At most this many announcements of one expected server are kept. Fewer of its runs end within one epoch.
 const RUNS_MAX: usize = 8;
 
@@ -21,7 +21,7 @@ type TimedAnnouncement = (Stamp, Announcement);
 #[derive(Debug, Default)]
 pub(super) struct LastAnnouncements {
     expected: BTreeMap<ServerKey, BTreeMap<(Name, AnnouncementKind), TimedAnnouncement>>,
-    strangers: BTreeMap<(ServerKey, Name, AnnouncementKind), TimedAnnouncement>,
+    unexpected: BTreeMap<(ServerKey, Name, AnnouncementKind), TimedAnnouncement>,
 }
 
 impl LastAnnouncements {
@@ -33,14 +33,14 @@ impl LastAnnouncements {
         if is_expected {
             keep_least(self.expected.entry(server).or_default(), (id, kind), timed, RUNS_MAX)
         } else {
-            keep_least(&mut self.strangers, (server, id, kind), timed, STRANGERS_MAX)
+            keep_least(&mut self.unexpected, (server, id, kind), timed, UNEXPECTED_MAX)
         }
     }
 
     /// Returns all announcements, ordered by time.
     pub(super) fn in_order(self) -> Vec<TimedAnnouncement> {
         let expected = self.expected.into_values().flat_map(BTreeMap::into_values);
-        let mut all: Vec<_> = expected.chain(self.strangers.into_values()).collect();
+        let mut all: Vec<_> = expected.chain(self.unexpected.into_values()).collect();
         all.sort();
         all
     }

@@ -13,34 +13,34 @@ use crate::observe::wire::{Changes, Reject, Reply, Template, Templates};
 /// A reply is forgotten after this many epochs without a new one.
 const FORGOTTEN_AFTER: u64 = 16;
 /// The id of the server is searched in this many bytes of a reply.
-const BEGINNING: usize = 512;
+const ID_SEARCH_BYTES: usize = 512;
 /// The text before the id.
 static ID: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\"id\":\""));
 
 /// The last bytes of a run id. If two ids end alike, only some parsing is not saved.
-type IdEnd = [u8; 16];
+type IdSuffix = [u8; 16];
 
 /// The last reply of each server. It is passed from one epoch to the next and affects only the cost of an
 /// epoch: without it, an epoch parses everything.
 #[derive(Debug, Default)]
 pub struct LastReplies {
-    known: Vec<Known>,
+    known: Vec<CachedReply>,
     #[expect(clippy::disallowed_types, reason = "see above")]
     /// Where the reply of a run is in `known`. This is only a hint.
-    places: HashMap<IdEnd, usize>,
+    places: HashMap<IdSuffix, usize>,
     /// The place after that of the last reply. Servers tend to answer in the same order each time.
     next: usize,
     templates: Templates,
     changes: Changes,
     /// The servers that the last epoch expected.
     expected: Vec<ServerKey>,
-    is_kept: bool,
+    is_enabled: bool,
 }
 
 /// The last reply of one server.
 #[derive(Debug)]
-struct Known {
-    run: IdEnd,
+struct CachedReply {
+    run: IdSuffix,
     reply: Arc<Reply>,
     /// The template of the reply, if it has one.
     template: Option<Arc<Template>>,
@@ -55,7 +55,7 @@ struct Known {
 }
 
 /// A reply that was read.
-pub(super) struct Read {
+pub(super) struct DecodedReply {
     pub(super) reply: Arc<Reply>,
     /// Whether the same run gave the same reply in the epoch before. The sequence number, the times since the
     /// last contacts and the load may differ.
@@ -70,17 +70,17 @@ pub(super) struct Read {
 impl LastReplies {
     /// Returns an empty store for a series of epochs.
     pub fn new() -> Self {
-        Self { is_kept: true, ..Self::default() }
+        Self { is_enabled: true, ..Self::default() }
     }
 
     /// Reads a reply to the epoch with this number.
-    pub(super) fn read(&mut self, epoch: u64, payload: &[u8]) -> Result<Read, Reject> {
+    pub(super) fn read(&mut self, epoch: u64, payload: &[u8]) -> Result<DecodedReply, Reject> {
         let Self { known, places, next, templates, changes, .. } = self;
-        if !self.is_kept {
+        if !self.is_enabled {
             let reply = Arc::new(templates.decode_jsz(payload)?.0);
-            return Ok(Read { reply, unchanged: false, new_load: false, hint: None, known: None });
+            return Ok(DecodedReply { reply, unchanged: false, new_load: false, hint: None, known: None });
         }
-        let run = id_end(payload);
+        let run = id_suffix(payload);
         let is_next = known.get(*next).is_some_and(|known| known.run == run);
         let place = if is_next { Some(*next) } else { places.get(&run).copied() };
         *next = place.map_or(0, |place| place + 1);
@@ -93,7 +93,7 @@ impl LastReplies {
             let (reply, template) = templates.decode_jsz(payload)?;
             let reply = Arc::new(reply);
             let known = if place.is_none() { self.keep(run, &reply, template, epoch) } else { None };
-            return Ok(Read { reply, unchanged: false, new_load: false, hint: None, known });
+            return Ok(DecodedReply { reply, unchanged: false, new_load: false, hint: None, known });
         };
         let in_a_row = last.alone && last.epoch + 1 == epoch;
         let repeats =
@@ -109,12 +109,12 @@ impl LastReplies {
         };
         (last.epoch, last.alone) = (epoch, true);
         let (reply, unchanged) = (Arc::clone(&last.reply), same && in_a_row);
-        Ok(Read { reply, unchanged, new_load, hint: last.hint, known: place })
+        Ok(DecodedReply { reply, unchanged, new_load, hint: last.hint, known: place })
     }
 
     fn keep(
         &mut self,
-        run: IdEnd,
+        run: IdSuffix,
         reply: &Arc<Reply>,
         template: Option<Arc<Template>>,
         epoch: u64,
@@ -124,7 +124,7 @@ impl LastReplies {
         }
         self.places.insert(run, self.known.len());
         let reply = Arc::clone(reply);
-        self.known.push(Known {
+        self.known.push(CachedReply {
             run,
             reply,
             template,
@@ -138,8 +138,8 @@ impl LastReplies {
 
     /// Begins an epoch that expects these servers. Returns whether the last epoch expected the same ones.
     pub(super) fn expects<'a>(&mut self, expected: impl Iterator<Item = &'a ServerKey> + Clone) -> bool {
-        let same = self.is_kept && self.expected.iter().eq(expected.clone());
-        if self.is_kept && !same {
+        let same = self.is_enabled && self.expected.iter().eq(expected.clone());
+        if self.is_enabled && !same {
             self.expected = expected.cloned().collect();
         }
         same
@@ -170,7 +170,7 @@ impl LastReplies {
             return;
         }
         self.templates.forget_unused();
-        let is_over = |known: &Known| known.epoch + FORGOTTEN_AFTER < epoch;
+        let is_over = |known: &CachedReply| known.epoch + FORGOTTEN_AFTER < epoch;
         if !self.known.iter().any(is_over) {
             return;
         }
@@ -193,19 +193,19 @@ impl LastReplies {
     }
 }
 
-impl Read {
+impl DecodedReply {
     /// Returns the index of this reply among the known ones.
     pub(super) fn known(&self) -> Option<usize> {
         self.known
     }
 }
 
-fn id_end(payload: &[u8]) -> IdEnd {
-    let beginning = &payload[..payload.len().min(BEGINNING)];
+fn id_suffix(payload: &[u8]) -> IdSuffix {
+    let beginning = &payload[..payload.len().min(ID_SEARCH_BYTES)];
     let start = ID.find(beginning).map_or(0, |at| at + ID.needle().len());
     let id = &beginning[start..];
     let id = &id[..memchr(b'"', id).unwrap_or(id.len())];
-    let mut end = IdEnd::default();
+    let mut end = IdSuffix::default();
     let length = id.len().min(end.len());
     end[..length].copy_from_slice(&id[id.len() - length..]);
     end

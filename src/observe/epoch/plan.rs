@@ -34,7 +34,7 @@ pub struct Plan {
 impl Plan {
     /// Returns the plan for a command that gives one answer. A watcher may end its first epoch on a guess, because a
     /// late reply corrects the next one. A command would have said OK by then.
-    pub(crate) fn for_one_answer(self) -> Self {
+    pub(crate) fn for_one_shot(self) -> Self {
         if self.learning { Self { settle: self.settle.max(REPLY_WINDOW), ..self } } else { self }
     }
 

@@ -64,13 +64,13 @@ impl PolledServers {
         }
         let silent = expected.len();
         let awaited = expected.iter().filter(|(_, expected)| expected.awaited).count();
-        let asked = |Expected { name, awaited }| PolledServer {
+        let polled = |Expected { name, awaited }| PolledServer {
             name,
             expected: true,
             awaited,
             ..PolledServer::default()
         };
-        let all = expected.into_iter().map(|(key, expected)| (key, asked(expected))).collect();
+        let all = expected.into_iter().map(|(key, expected)| (key, polled(expected))).collect();
         Self { all, expected: silent, awaited, silent, ..Self::default() }
     }
 
@@ -103,37 +103,37 @@ impl PolledServers {
     }
 
     /// Whether the epoch stays open for a server that has sent nothing yet.
-    pub(super) fn somebody_is_awaited(&self) -> bool {
+    pub(super) fn any_awaited(&self) -> bool {
         self.awaited > 0
     }
 
-    pub(super) fn somebody_is_listed(&self) -> bool {
+    pub(super) fn any_listed(&self) -> bool {
         self.listed > 0
     }
 
     /// Whether all listed servers have sent something.
-    pub(super) fn listed_are_heard(&self) -> bool {
+    pub(super) fn all_listed_responded(&self) -> bool {
         self.silent_listed == 0
     }
 
     /// Whether all expected or listed servers have sent something.
-    pub(super) fn all_are_heard(&self) -> bool {
+    pub(super) fn all_responded(&self) -> bool {
         self.silent == 0
     }
 
     /// Records that the server at this index sent something, `after` the opening of the epoch. Returns what
     /// arrived from it, for the caller to complete.
     pub(super) fn receive(&mut self, place: usize, after: Duration) -> &mut ReplyStatus {
-        let (_, asked) = &mut self.all[place];
-        if asked.delay.is_none() {
-            asked.delay = Some(after);
+        let (_, polled) = &mut self.all[place];
+        if polled.delay.is_none() {
+            polled.delay = Some(after);
             self.heard += 1;
-            self.silent -= usize::from(asked.expected || asked.listed);
-            self.silent_listed -= usize::from(asked.listed);
-            self.awaited -= usize::from(std::mem::take(&mut asked.awaited));
+            self.silent -= usize::from(polled.expected || polled.listed);
+            self.silent_listed -= usize::from(polled.listed);
+            self.awaited -= usize::from(std::mem::take(&mut polled.awaited));
         }
-        asked.reply_status.answers = asked.reply_status.answers.saturating_add(1);
-        &mut asked.reply_status
+        polled.reply_status.answers = polled.reply_status.answers.saturating_add(1);
+        &mut polled.reply_status
     }
 
     /// Sets the name of the server at this index to the one in its reply.
@@ -149,23 +149,23 @@ impl PolledServers {
     /// Records that a leader lists a server. Returns whether the server is expected.
     pub(super) fn list(&mut self, key: ServerKey, name: Option<&Name>) -> bool {
         let place = self.place(key, None);
-        let (_, asked) = &mut self.all[place];
-        if !std::mem::replace(&mut asked.listed, true) {
-            let silent = asked.delay.is_none();
+        let (_, polled) = &mut self.all[place];
+        if !std::mem::replace(&mut polled.listed, true) {
+            let silent = polled.delay.is_none();
             self.listed += 1;
             self.silent_listed += usize::from(silent);
-            self.silent += usize::from(silent && !asked.expected);
+            self.silent += usize::from(silent && !polled.expected);
         }
-        if !asked.expected && asked.name.is_none() {
-            asked.name = name.cloned();
+        if !polled.expected && polled.name.is_none() {
+            polled.name = name.cloned();
         }
-        asked.expected
+        polled.expected
     }
 
     /// Records that a server announced its stop, so it is no longer awaited. Returns whether it was expected.
-    pub(super) fn stops(&mut self, key: &ServerKey) -> bool {
-        let Some(asked) = self.get_mut(key) else { return false };
-        let (awaited, expected) = (std::mem::take(&mut asked.awaited), asked.expected);
+    pub(super) fn record_stop(&mut self, key: &ServerKey) -> bool {
+        let Some(polled) = self.get_mut(key) else { return false };
+        let (awaited, expected) = (std::mem::take(&mut polled.awaited), polled.expected);
         self.awaited -= usize::from(awaited);
         expected
     }
@@ -177,23 +177,23 @@ impl PolledServers {
     /// Sets the name of a server that has none yet. A server that is neither expected, listed nor heard stays
     /// unknown: an unreadable event may name any.
     pub(super) fn name(&mut self, key: &ServerKey, name: &Name) {
-        if let Some(asked) = self.get_mut(key) {
-            asked.name.get_or_insert_with(|| name.clone());
+        if let Some(polled) = self.get_mut(key) {
+            polled.name.get_or_insert_with(|| name.clone());
         }
     }
 
     /// Returns all servers and all replies, both in the order of the keys. The replies of one server are
     /// ordered by run id.
     pub(super) fn close(self, replies: ReceivedReplies) -> (Vec<Respondent>, Vec<Arc<Reply>>) {
-        let ReceivedReplies { came, several } = replies;
-        let mut came: Vec<Option<Arc<Reply>>> = came.into_iter().map(Some).collect();
-        let mut in_order = Vec::with_capacity(came.len());
-        let respondent = |(key, asked)| {
+        let ReceivedReplies { received, several } = replies;
+        let mut received: Vec<Option<Arc<Reply>>> = received.into_iter().map(Some).collect();
+        let mut in_order = Vec::with_capacity(received.len());
+        let respondent = |(key, polled)| {
             let PolledServer {
                 mut name, delay, reply_status: ReplyStatus { first, unchanged, answers }, ..
-            } = asked;
+            } = polled;
             let before = in_order.len();
-            let mut next = |place: usize| in_order.extend(came.get_mut(place).and_then(Option::take));
+            let mut next = |place: usize| in_order.extend(received.get_mut(place).and_then(Option::take));
             match first.map(|place| several.get(&place).ok_or(place)) {
                 Some(Ok(runs)) => runs.values().for_each(|place| next(*place)),
                 Some(Err(place)) => next(place),
@@ -237,7 +237,7 @@ impl PolledServers {
 /// Tracks whether the replies of the members account for all members. For that, each reply must come from a
 /// leader with a complete peer list, or name a leader that has also answered.
 #[derive(Debug, Default)]
-pub(super) struct MemberCoverage {
+pub(super) struct PeerCoverage {
     lists: usize,
     /// Leaders that a member names and that have not answered.
     silent_leaders: BTreeSet<ServerKey>,
@@ -245,15 +245,16 @@ pub(super) struct MemberCoverage {
     open: bool,
 }
 
-impl MemberCoverage {
+impl PeerCoverage {
     /// Takes in the reply of a member.
     pub(super) fn receive(&mut self, reply: &Reply, meta: &Meta, servers: &PolledServers) {
         let own = ServerKey::of(&reply.server);
         match meta.leader_id {
             Some(leader) if leader == own.peer => {
-                let whole = meta.unreadable_rows == 0 && i64::try_from(meta.rows.len() + 1) == Ok(meta.size);
-                self.lists += usize::from(whole);
-                self.open |= !whole;
+                let complete =
+                    meta.unreadable_rows == 0 && i64::try_from(meta.rows.len() + 1) == Ok(meta.size);
+                self.lists += usize::from(complete);
+                self.open |= !complete;
             }
             Some(leader) => {
                 let leader = ServerKey { peer: leader, domain: own.domain.clone() };
@@ -275,7 +276,7 @@ impl MemberCoverage {
 /// The replies of an open epoch in the order of arrival, one for each run of a server.
 #[derive(Debug, Default)]
 pub(super) struct ReceivedReplies {
-    came: Vec<Arc<Reply>>,
+    received: Vec<Arc<Reply>>,
     /// For each server that answered in several runs: the indices of their replies by run id. The key is the
     /// index of the first reply.
     several: BTreeMap<usize, BTreeMap<Name, usize>>,
@@ -283,43 +284,43 @@ pub(super) struct ReceivedReplies {
 
 impl ReceivedReplies {
     pub(super) fn is_empty(&self) -> bool {
-        self.came.is_empty()
+        self.received.is_empty()
     }
 
     pub(super) fn len(&self) -> usize {
-        self.came.len()
+        self.received.len()
     }
 
     /// Whether any server answered in more than one run.
-    pub(super) fn are_of_several_runs(&self) -> bool {
+    pub(super) fn has_multiple_runs(&self) -> bool {
         !self.several.is_empty()
     }
 
     /// Stores a reply of a server. If this run has already answered, returns the new and the earlier reply
     /// instead.
-    pub(super) fn take(
+    pub(super) fn record_reply(
         &mut self,
         reply_status: &mut ReplyStatus,
         reply: Arc<Reply>,
     ) -> Option<(Arc<Reply>, &mut Arc<Reply>)> {
-        let place = self.came.len();
+        let place = self.received.len();
         let Some(first) = reply_status.first else {
             reply_status.first = Some(place);
-            self.came.push(reply);
+            self.received.push(reply);
             return None;
         };
-        let known = &self.came[first].server.id;
+        let known = &self.received[first].server.id;
         if *known == reply.server.id {
-            return Some((reply, &mut self.came[first]));
+            return Some((reply, &mut self.received[first]));
         }
         let runs = self.several.entry(first).or_insert_with(|| BTreeMap::from([(known.clone(), first)]));
         match runs.entry(reply.server.id.clone()) {
             Entry::Vacant(entry) => {
                 entry.insert(place);
-                self.came.push(reply);
+                self.received.push(reply);
                 None
             }
-            Entry::Occupied(entry) => Some((reply, &mut self.came[*entry.get()])),
+            Entry::Occupied(entry) => Some((reply, &mut self.received[*entry.get()])),
         }
     }
 }

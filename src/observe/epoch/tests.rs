@@ -88,12 +88,12 @@ impl TestEpoch {
 }
 
 #[test]
-fn it_ends_with_the_last_awaited_answer() {
+fn closes_on_last_awaited_reply() {
     TestEpoch::open(plan(&["s1", "s2"], &[])).jsz(1, "s1", &[]).jsz(4, "s2", &[]).ends(4, Ended::AllHeard);
 }
 
 #[test]
-fn the_deadline_is_absolute() {
+fn replies_do_not_extend_deadline() {
     let epoch = TestEpoch::open(plan(&["s1", "s2"], &[])).jsz(400, "s1", &[]);
     epoch.ends(500, Ended::Deadline);
     epoch.jsz(499, "s3", &[]).ends(500, Ended::Deadline);
@@ -101,7 +101,7 @@ fn the_deadline_is_absolute() {
 }
 
 #[test]
-fn who_missed_the_last_epoch_is_given_a_settle_time_only() {
+fn silent_server_gets_only_settle_time() {
     TestEpoch::open(plan(&["s1"], &["s2"])).jsz(5, "s1", &[]).ends(25, Ended::AllHeard);
     TestEpoch::open(plan(&["s1"], &["s2"])).jsz(5, "s1", &[]).jsz(9, "s2", &[]).ends(9, Ended::AllHeard);
     // The settle time grows with the slowest answer, but never beyond the timeout.
@@ -113,7 +113,7 @@ fn who_missed_the_last_epoch_is_given_a_settle_time_only() {
 }
 
 #[test]
-fn a_first_epoch_waits_for_as_many_as_share_the_account_and_for_all_that_a_leader_lists() {
+fn first_epoch_awaits_known_servers() {
     let three = || TestEpoch::open(plan(&[], &[])).statsz(1, "s1", 3);
     three().jsz(2, "s1", &["s2", "s3"]).jsz(3, "s2", &[]).jsz(4, "s3", &[]).ends(24, Ended::AllHeard);
     // A server that just started knows few others. The leader's list shows more.
@@ -137,7 +137,7 @@ fn following(name: &str, leader: &str) -> String {
 }
 
 #[test]
-fn a_first_epoch_ends_at_once_when_the_servers_account_for_each_other() {
+fn first_epoch_closes_when_all_replied() {
     let follows = |mut reported: TestEpoch, millis, name, leader| {
         let payload = following(name, leader);
         reported.0.receive(at(millis), EpochInput::Jsz { epoch: 7, payload: payload.as_bytes() });
@@ -162,9 +162,9 @@ fn a_first_epoch_ends_at_once_when_the_servers_account_for_each_other() {
 }
 
 #[test]
-fn the_first_epoch_of_a_command_ends_early_only_on_proof() {
+fn one_shot_epoch_waits_for_unseen_servers() {
     let near = |counted: Option<i64>, leader: &str| {
-        let plan = Plan { patience: Duration::from_secs(5), ..plan(&[], &[]) }.for_one_answer();
+        let plan = Plan { patience: Duration::from_secs(5), ..plan(&[], &[]) }.for_one_shot();
         let mut epoch = TestEpoch::open(plan).jsz(2, "s1", &["s2", "s3"]);
         for payload in [following("s2", "s1"), following("s3", leader)] {
             epoch = epoch.receive(4, EpochInput::Jsz { epoch: 7, payload: payload.as_bytes() });
@@ -184,14 +184,14 @@ fn the_first_epoch_of_a_command_ends_early_only_on_proof() {
 }
 
 #[test]
-fn who_announces_its_stop_is_not_waited_for() {
+fn shutdown_event_cancels_wait() {
     let payload = br#"{"name":"s2","id":"Ns2"}"#;
     let event = EpochInput::Event { at: at(1), subject: "$SYS.SERVER.Ns2.SHUTDOWN", payload };
     TestEpoch::open(plan(&["s1", "s2"], &[])).receive(1, event).jsz(5, "s1", &[]).ends(25, Ended::AllHeard);
 }
 
 #[test]
-fn no_access_ends_it_at_once_unless_somebody_answered() {
+fn access_errors_close_epoch() {
     for (heard, ended) in [
         (EpochInput::NoResponders { epoch: 7 }, Ended::NoResponders),
         (EpochInput::Denied, Ended::Denied),
@@ -213,10 +213,10 @@ fn no_access_ends_it_at_once_unless_somebody_answered() {
 }
 
 #[test]
-fn what_cannot_be_used_is_counted_and_ends_nothing() {
+fn unusable_messages_are_counted() {
     let text = reply("s1", &[]);
     let payload = text.as_bytes();
-    let gathered = TestEpoch::open(plan(&["s1", "s2"], &[]))
+    let data = TestEpoch::open(plan(&["s1", "s2"], &[]))
         .receive(1, EpochInput::Jsz { epoch: 6, payload })
         .receive(2, EpochInput::Statsz { epoch: 6, payload })
         .receive(3, EpochInput::Unexpected)
@@ -226,34 +226,34 @@ fn what_cannot_be_used_is_counted_and_ends_nothing() {
         .receive(5, EpochInput::Jsz { epoch: 7, payload })
         .receive(6, EpochInput::Dropped)
         .close();
-    let Counts { rejected, late, duplicate, unexpected, dropped, .. } = gathered.counts;
+    let Counts { rejected, late, duplicate, unexpected, dropped, .. } = data.counts;
     assert_eq!((rejected, late, duplicate, unexpected, dropped), (1, 2, 1, 2, 1));
-    assert_eq!((gathered.replies.len(), gathered.late.len(), gathered.rejects.len()), (1, 1, 1));
-    assert!(!gathered.proves_absence(), "messages were dropped: nobody can be said to be absent");
-    let missing: Vec<_> = gathered.missing().map(|missing| missing.key.clone()).collect();
+    assert_eq!((data.replies.len(), data.late.len(), data.rejects.len()), (1, 1, 1));
+    assert!(!data.proves_absence(), "messages were dropped: nobody can be said to be absent");
+    let missing: Vec<_> = data.missing().map(|missing| missing.key.clone()).collect();
     assert_eq!(missing, [key("s2")]);
 }
 
 #[test]
-fn a_bad_reply_is_a_sign_of_life() {
+fn malformed_reply_counts_as_response() {
     let bad = br#"{"server":{"name":"s1"},"data":{"meta_cluster":"three"}}"#;
     let epoch = TestEpoch::open(plan(&["s1"], &[])).receive(3, EpochInput::Jsz { epoch: 7, payload: bad });
     epoch.ends(3, Ended::AllHeard);
-    let gathered = epoch.close();
-    assert!(gathered.heard(&key("s1")) && gathered.replies.is_empty());
+    let data = epoch.close();
+    assert!(data.heard(&key("s1")) && data.replies.is_empty());
 }
 
 #[test]
-fn an_unreadable_event_makes_no_server_missing() {
+fn malformed_event_adds_no_server() {
     let payload = br#"{"name":"s9","id":"Ns9""#;
     let event = EpochInput::Event { at: at(1), subject: "$SYS.SERVER.Ns9.SHUTDOWN", payload };
-    let gathered = TestEpoch::open(plan(&["s1"], &[])).receive(1, event).jsz(2, "s1", &[]).close();
-    assert_eq!((gathered.rejects.len(), gathered.respondents.len()), (1, 1));
-    assert_eq!(gathered.missing().count(), 0);
+    let data = TestEpoch::open(plan(&["s1"], &[])).receive(1, event).jsz(2, "s1", &[]).close();
+    assert_eq!((data.rejects.len(), data.respondents.len()), (1, 1));
+    assert_eq!(data.missing().count(), 0);
 }
 
 #[test]
-fn too_many_bytes_end_it() {
+fn byte_limit_closes_epoch() {
     let large = vec![b' '; 4 << 20];
     let mut epoch = TestEpoch::open(plan(&["s1"], &[]));
     for _ in 0..16 {
@@ -264,7 +264,7 @@ fn too_many_bytes_end_it() {
 }
 
 #[test]
-fn the_order_of_what_arrives_does_not_matter() {
+fn result_ignores_arrival_order() {
     let replies = [reply("s1", &["s2", "s3"]), reply("s2", &[]), reply("s2", &["s1"]), reply("s3", &[])];
     let events = [
         ("$SYS.SERVER.N.LAMEDUCK", r#"{"name":"s3","id":"Ns3"}"#, 3),
@@ -279,8 +279,8 @@ fn the_order_of_what_arrives_does_not_matter() {
             }
             epoch.receive(at(20), EpochInput::Jsz { epoch: 7, payload: replies[*index].as_bytes() });
         }
-        let gathered = epoch.close(at(30), Ended::Deadline);
-        (gathered.replies, gathered.announcements, gathered.respondents, gathered.heard)
+        let data = epoch.close(at(30), Ended::Deadline);
+        (data.replies, data.announcements, data.respondents, data.heard)
     };
     let expected = gather(&[0, 1, 2, 3]);
     for order in [[3, 2, 1, 0], [1, 0, 3, 2], [2, 3, 0, 1]] {
@@ -289,7 +289,7 @@ fn the_order_of_what_arrives_does_not_matter() {
 }
 
 #[test]
-fn a_flood_of_announcements_pushes_out_nobody_who_is_known_in_whatever_order_it_comes() {
+fn shutdown_flood_keeps_known_servers() {
     let mut flood = vec![("s3".to_owned(), "Ns3".to_owned(), 3)];
     for number in 0..5_000 {
         flood.push((format!("stranger-{number}"), "N".to_owned(), 1));
@@ -306,19 +306,19 @@ fn a_flood_of_announcements_pushes_out_nobody_who_is_known_in_whatever_order_it_
         }
         epoch.close(at(30), Ended::AllHeard)
     };
-    let gathered = gather(&mut flood.iter());
+    let data = gather(&mut flood.iter());
     let of = |name: &str| {
-        gathered.announcements.iter().filter(|(_, said)| said.server.name == Name::new(name)).count()
+        data.announcements.iter().filter(|(_, event)| event.server.name == Name::new(name)).count()
     };
     assert_eq!((of("s1"), of("s2"), of("s3")), (1, 8, 1));
-    assert_eq!(gathered.announcements.len(), 256 + 10);
+    assert_eq!(data.announcements.len(), 256 + 10);
     let dropped = (5_000 - 256) + (5_000 - 8);
-    assert_eq!(gathered.counts.announcements_dropped, dropped, "every other one is counted");
-    assert_eq!(gather(&mut flood.iter().rev()).announcements, gathered.announcements);
+    assert_eq!(data.counts.announcements_dropped, dropped, "every other one is counted");
+    assert_eq!(gather(&mut flood.iter().rev()).announcements, data.announcements);
 }
 
 /// Returns a reply of a run of s1 with this content.
-fn said(run: &str, sequence: u64, cluster: &str, data: &str) -> String {
+fn s1_reply(run: &str, sequence: u64, cluster: &str, data: &str) -> String {
     format!(
         r#"{{"server":{{"name":"s1","id":"{run}","seq":{sequence},"cluster":"{cluster}"}},"data":{data}}}"#
     )
@@ -330,38 +330,38 @@ const ALONE: &str = r#"{"config":{}}"#;
 const OFF: &str = r#"{"disabled":true}"#;
 
 #[test]
-fn answers_that_cannot_all_be_one_servers_are_told_in_whatever_order_they_come() {
-    let member = said("NA", 1, "c1", MEMBER);
+fn detects_conflicting_replies() {
+    let member = s1_reply("NA", 1, "c1", MEMBER);
     for (others, reported, duplicates) in [
         (vec![], "", 0),
         // A repeated or later equal answer is no contradiction.
         (vec![member.clone()], "", 1),
-        (vec![said("NA", 9, "c1", MEMBER)], "", 1),
-        (vec![said("NA", 9, "c1", OTHER)], "s1 (NA) sent two different responses to one request", 1),
-        (vec![said("NA", 1, "c1", OTHER)], "s1 (NA) sent two different responses to one request", 1),
+        (vec![s1_reply("NA", 9, "c1", MEMBER)], "", 1),
+        (vec![s1_reply("NA", 9, "c1", OTHER)], "s1 (NA) sent two different responses to one request", 1),
+        (vec![s1_reply("NA", 1, "c1", OTHER)], "s1 (NA) sent two different responses to one request", 1),
         (
-            vec![said("NA", 9, "c1", OTHER), said("NA", 5, "c1", MEMBER)],
+            vec![s1_reply("NA", 9, "c1", OTHER), s1_reply("NA", 5, "c1", MEMBER)],
             "s1 (NA) sent two different responses to one request",
             2,
         ),
-        (vec![said("NA", 1, "c2", MEMBER)], "s1 (NA) sent two different responses to one request", 1),
-        (vec![said("NA", 2, "c1", "[]")], "s1 (NA) sent two different responses to one request", 0),
+        (vec![s1_reply("NA", 1, "c2", MEMBER)], "s1 (NA) sent two different responses to one request", 1),
+        (vec![s1_reply("NA", 2, "c1", "[]")], "s1 (NA) sent two different responses to one request", 0),
         // Servers of different clusters can share a name, servers of one cluster cannot.
-        (vec![said("NB", 1, "leaf", ALONE)], "", 0),
-        (vec![said("NB", 1, "", ALONE)], "", 0),
+        (vec![s1_reply("NB", 1, "leaf", ALONE)], "", 0),
+        (vec![s1_reply("NB", 1, "", ALONE)], "", 0),
         (
-            vec![said("NB", 1, "c1", ALONE)],
+            vec![s1_reply("NB", 1, "c1", ALONE)],
             "servers with different JetStream states are responding as s1 (NA, NB)",
             0,
         ),
         (
-            vec![said("NB", 1, "c1", OFF), said("NB", 2, "c1", ALONE)],
+            vec![s1_reply("NB", 1, "c1", OFF), s1_reply("NB", 2, "c1", ALONE)],
             "s1 (NB) sent two different responses to one request, servers with different JetStream states \
              are responding as s1 (NA, NB)",
             1,
         ),
         // Two members with the same name are reported elsewhere, where the group is known.
-        (vec![said("NB", 1, "c1", MEMBER)], "", 0),
+        (vec![s1_reply("NB", 1, "c1", MEMBER)], "", 0),
     ] {
         let mut payloads = others.clone();
         payloads.push(member.clone());
@@ -373,44 +373,44 @@ fn answers_that_cannot_all_be_one_servers_are_told_in_whatever_order_they_come()
             epoch.close()
         };
         let expected = gather(&payloads);
-        let words: Vec<String> = expected.conflicts.iter().map(ToString::to_string).collect();
-        assert_eq!(words.join(", "), reported, "{others:?}");
-        assert_eq!(expected.counts.conflicting, words.len() as u64);
+        let descriptions: Vec<String> = expected.conflicts.iter().map(ToString::to_string).collect();
+        assert_eq!(descriptions.join(", "), reported, "{others:?}");
+        assert_eq!(expected.counts.conflicting, descriptions.len() as u64);
         for _ in 0..payloads.len() {
             payloads.rotate_left(1);
             for order in [payloads.clone(), payloads.iter().rev().cloned().collect()] {
-                let gathered = gather(&order);
-                assert_eq!(gathered.replies, expected.replies, "{order:?}");
-                assert_eq!(gathered.conflicts, expected.conflicts, "{order:?}");
-                assert_eq!(gathered.counts.duplicate, duplicates, "{order:?}");
+                let data = gather(&order);
+                assert_eq!(data.replies, expected.replies, "{order:?}");
+                assert_eq!(data.conflicts, expected.conflicts, "{order:?}");
+                assert_eq!(data.counts.duplicate, duplicates, "{order:?}");
             }
         }
     }
 }
 
 #[test]
-fn conflicts_are_bounded_and_cost_no_more_than_the_answers() {
+fn conflict_list_is_bounded() {
     let mut epoch = Epoch::open(plan(&[], &[]), at(0));
     for index in 0..10_000 {
         let data = if index % 2 == 0 { MEMBER } else { ALONE };
-        let payload = said(&format!("N{index}"), 1, "c1", data);
+        let payload = s1_reply(&format!("N{index}"), 1, "c1", data);
         epoch.receive(at(1), EpochInput::Jsz { epoch: 7, payload: payload.as_bytes() });
     }
     for index in 0..2 * EXAMPLES_MAX {
         for data in [MEMBER, OTHER] {
-            let payload = said("NX", 1, "c1", data).replace("s1", &format!("t{index}"));
+            let payload = s1_reply("NX", 1, "c1", data).replace("s1", &format!("t{index}"));
             epoch.receive(at(1), EpochInput::Jsz { epoch: 7, payload: payload.as_bytes() });
         }
     }
-    let gathered = epoch.close(at(500), Ended::Deadline);
-    assert_eq!(gathered.counts.conflicting, 1 + 2 * EXAMPLES_MAX as u64);
-    assert_eq!(gathered.conflicts.len(), EXAMPLES_MAX);
-    assert!(gathered.conflicts.iter().all(|conflict| (1..=8).contains(&conflict.ids.len())));
-    assert!(gathered.conflicts.is_sorted());
+    let data = epoch.close(at(500), Ended::Deadline);
+    assert_eq!(data.counts.conflicting, 1 + 2 * EXAMPLES_MAX as u64);
+    assert_eq!(data.conflicts.len(), EXAMPLES_MAX);
+    assert!(data.conflicts.iter().all(|conflict| (1..=8).contains(&conflict.ids.len())));
+    assert!(data.conflicts.is_sorted());
 }
 
 #[test]
-fn nobody_waits_for_a_peer_whose_id_no_server_can_have() {
+fn invalid_peer_id_is_not_awaited() {
     let list = reply("s1", &["s2", "s3"]).replace("3ahZoO2Q", "\\\"kCGheKT");
     let epoch = TestEpoch::open(plan(&[], &[])).statsz(1, "s1", 2);
     let epoch = epoch.receive(2, EpochInput::Jsz { epoch: 7, payload: list.as_bytes() }).jsz(3, "s2", &[]);

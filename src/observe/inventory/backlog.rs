@@ -27,13 +27,13 @@ impl CatchUpBacklog {
     /// catches up.
     pub(super) fn add(backlogs: &mut BTreeMap<PeerId, Self>, stream: &JudgedAsset<'_>, now_ns: i64) {
         let is_behind =
-            |state, lacks| state == ReplicaState::Behind || (state == ReplicaState::Full && lacks > 0);
+            |state, missing| state == ReplicaState::Behind || (state == ReplicaState::Full && missing > 0);
         let behind =
-            stream.replicas.iter().filter(|(_, own)| is_behind(own.state, own.lacks) && !stream.is_stuck);
+            stream.replicas.iter().filter(|(_, own)| is_behind(own.state, own.missing) && !stream.is_stuck);
         for (peer, replica) in behind {
             let backlog = backlogs.entry(*peer).or_default();
             backlog.streams += 1;
-            backlog.messages = backlog.messages.saturating_add(replica.lacks);
+            backlog.messages = backlog.messages.saturating_add(replica.missing);
             backlog.moved_ns = now_ns;
             backlog.sequences.insert(stream.key.clone(), replica.sequence);
         }

@@ -94,8 +94,7 @@ impl StreamSequences {
     pub(super) fn follow(&mut self, stream: &JudgedAsset<'_>, before: &Self) -> Option<u64> {
         let now = ObservedSequence(held_by_a_quorum(stream), stream.listed_ns / 1_000_000, false);
         // A mirror fetches its messages again.
-        let known =
-            before.get(stream.key).filter(|_| !before.know_a_predecessor_of(stream) && !stream.is_mirror);
+        let known = before.get(stream.key).filter(|_| !before.was_recreated(stream) && !stream.is_mirror);
         let ObservedSequence(earlier, seen_ms, was_lower) = known.unwrap_or_default();
         if earlier <= stream.sequence {
             self.set(stream.key, ObservedSequence(now.0.max(earlier), now.1, false));
@@ -109,7 +108,7 @@ impl StreamSequences {
     }
 
     /// Whether this stream was created after an earlier one of its name was seen with messages.
-    pub(super) fn know_a_predecessor_of(&self, stream: &JudgedAsset<'_>) -> bool {
+    pub(super) fn was_recreated(&self, stream: &JudgedAsset<'_>) -> bool {
         self.get(stream.key)
             .is_some_and(|ObservedSequence(_, seen_ms, _)| stream.created_ns / 1_000_000 > seen_ms)
     }
@@ -120,7 +119,7 @@ impl StreamSequences {
     }
 
     /// Whether a stream was seen with a lower sequence once, so that the next refresh decides.
-    pub(super) fn are_in_doubt(&self) -> bool {
+    pub(super) fn has_unconfirmed_loss(&self) -> bool {
         self.0.values().flat_map(BTreeMap::values).any(|observed| observed.2)
     }
 }

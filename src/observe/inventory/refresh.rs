@@ -42,14 +42,14 @@ impl InventoryRefresh {
         let (empty, targets): (Vec<_>, Vec<_>) =
             TargetServer::all_of(group).into_iter().partition(|target| target.totals == Some((0, 0)));
         let reporter = |target: TargetServer| {
-            let led = group.named_leaders.get(&target.name).is_some_and(Option::is_some);
+            let has_meta_leader = group.named_leaders.get(&target.name).is_some_and(Option::is_some);
             let (run, raftz) = (target.run.clone(), target.raftz());
             (
                 target,
                 ReportingServer {
                     run,
                     totals: (0, 0),
-                    led,
+                    has_meta_leader,
                     raftz,
                     reached_limits: Default::default(),
                     accounts: None,
@@ -105,10 +105,10 @@ impl InventoryRefresh {
         for (key, placement) in streams.into_iter().filter(|(key, _)| !later.assets.contains_key(key)) {
             kept.extend(builder.add_unlisted_stream(&key, placement).then_some(key));
         }
-        builder.lose_what_is_gone();
+        builder.record_restart_losses();
         // A consumer goes with its stream. Otherwise a server that knows the assignments shows that it is deleted.
         for (key, placement) in consumers {
-            let would_list = |peer| snapshot.servers.get(peer).is_some_and(|server| server.led);
+            let would_list = |peer| snapshot.servers.get(peer).is_some_and(|server| server.has_meta_leader);
             let is_hidden =
                 snapshot.assets.contains_key(&key.stream()) && !placement.members.iter().any(would_list);
             if is_hidden || kept.contains(&key.stream()) {
@@ -199,7 +199,7 @@ impl<'a> InventoryBuilder<'a> {
             ahead: ConsumersAhead::default(),
             is_after_full_restart: refresh.before.continuity.is_broken(snapshot),
             gone: Vec::new(),
-            awaits_streams: snapshot.servers.values().any(|server| !server.led),
+            awaits_streams: snapshot.servers.values().any(|server| !server.has_meta_leader),
             loss: MessageLoss { found_ns: now_ns, ..MessageLoss::default() },
             in_doubt: BTreeSet::new(),
             youngest_empty: None,
@@ -219,7 +219,7 @@ impl<'a> InventoryBuilder<'a> {
         self.placements.entry((members, condition, since_ns)).or_default().add(key);
     }
 
-    fn lose<'p>(&mut self, stream: LostStream, members: impl Iterator<Item = &'p PeerId>) {
+    fn record_loss<'p>(&mut self, stream: LostStream, members: impl Iterator<Item = &'p PeerId>) {
         let runs = members.filter_map(|peer| Some(self.snapshot.servers.get(peer)?.run.clone()));
         self.loss.add(stream, runs);
     }
@@ -230,8 +230,8 @@ impl<'a> InventoryBuilder<'a> {
         let Some(earlier) = self.failed.get(asset.key) else { return condition };
         // A gap stops being provable when a consumer's leader moves to the incomplete replica, so it counts for as long
         // as that replica is short. A restart of its server may have been a rebuild, and calls for new proof.
-        let holed = earlier.flaws.iter().filter(|(_, state)| **state == ReplicaState::Holes);
-        for (peer, state) in holed.filter(|(peer, _)| asset.may_be_short(**peer)) {
+        let with_gaps = earlier.flaws.iter().filter(|(_, state)| **state == ReplicaState::Holes);
+        for (peer, state) in with_gaps.filter(|(peer, _)| asset.may_be_short(**peer)) {
             let has_stayed =
                 self.snapshot.servers.get(peer).is_some_and(|it| self.refresh.has_stayed(*peer, &it.run));
             if has_stayed && asset.replicas.contains_key(peer) {
@@ -258,13 +258,13 @@ impl<'a> InventoryBuilder<'a> {
         condition
     }
 
-    fn lose_what_is_gone(&mut self) {
+    fn record_restart_losses(&mut self) {
         if self.refresh.before.continuity.explains(self.gone.len()) {
             return;
         }
         for (key, members) in std::mem::take(&mut self.gone) {
             let stream = LostStream { in_full_restart: true, ..LostStream::new(&key, &self.accounts, None) };
-            self.lose(stream, members.iter());
+            self.record_loss(stream, members.iter());
         }
     }
 
@@ -276,17 +276,17 @@ impl<'a> InventoryBuilder<'a> {
         if let Some(highest) = earlier.max(delivered) {
             let lost = LostStream::new(stream.key, &self.accounts, Some((highest, stream.sequence)));
             if earlier.is_some() || !losses.iter().any(|loss| loss.names(&lost.label)) {
-                self.lose(lost, stream.replicas.keys());
+                self.record_loss(lost, stream.replicas.keys());
             }
         }
         // Many applications create a stream that they do not find.
         if self.is_after_full_restart
-            && sequences.know_a_predecessor_of(stream)
+            && sequences.was_recreated(stream)
             && continuity.ended_before(stream.created_ns)
         {
             self.gone.push((stream.key.clone(), stream.replicas.keys().copied().collect()));
         }
-        if self.sequences.are_ahead_of(stream) || self.ahead.doubts(stream.key) {
+        if self.sequences.are_ahead_of(stream) || self.ahead.is_unconfirmed(stream.key) {
             self.in_doubt.extend(stream.replicas.keys());
         }
     }
@@ -312,8 +312,9 @@ impl<'a> InventoryBuilder<'a> {
             self.accounts.entry(key.account.clone()).or_insert_with(|| name.clone());
         }
         let Placement { members, .. } = placement;
-        let all_know =
-            members.iter().all(|peer| self.snapshot.servers.get(peer).is_some_and(|server| server.led));
+        let all_know = members
+            .iter()
+            .all(|peer| self.snapshot.servers.get(peer).is_some_and(|server| server.has_meta_leader));
         match members.iter().find_map(|peer| self.snapshot.health.get(&(key.clone(), *peer))) {
             Some(UnlistedStreamHealth::Unassigned) => {
                 if self.is_after_full_restart && self.refresh.before.continuity.has_watched(members) {
@@ -323,7 +324,7 @@ impl<'a> InventoryBuilder<'a> {
             }
             // Nothing would ever show that it was deleted, so it is told once and forgotten.
             None if all_know && between(self.since_ns(key, true), self.now_ns) >= BROKEN_AFTER => {
-                self.lose(LostStream::new(key, &self.accounts, None), members.iter());
+                self.record_loss(LostStream::new(key, &self.accounts, None), members.iter());
                 return false;
             }
             Some(UnlistedStreamHealth::Assigned(_)) | None => {}
@@ -397,7 +398,7 @@ impl<'a> InventoryBuilder<'a> {
                 .unchecked()
                 .map(|(peer, why)| (peer, why.to_owned()))
                 .collect(),
-            suspects_loss: self.sequences.are_in_doubt() || self.ahead.are_in_doubt(),
+            suspects_loss: self.sequences.has_unconfirmed_loss() || self.ahead.has_unconfirmed_loss(),
             consumers_ahead: Arc::new(self.ahead),
             continuity: if is_undecided {
                 before.continuity.clone()

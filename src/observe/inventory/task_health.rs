@@ -86,7 +86,7 @@ impl TaskHealth {
     }
 
     /// Whether the last attempt at each task has succeeded.
-    pub(crate) fn is_well(&self, group: &Name) -> bool {
+    pub(crate) fn is_healthy(&self, group: &Name) -> bool {
         matches!(
             (&self.connecting, self.inventories.get(group)),
             (Attempts::Succeeded, Some(Attempts::Succeeded))

@@ -73,7 +73,7 @@ impl AssetCondition {
     }
 
     /// Whether the replica on this server lacks messages and is not being brought up to date.
-    pub(crate) fn is_lacking(&self, peer: PeerId) -> bool {
+    pub(crate) fn is_incomplete(&self, peer: PeerId) -> bool {
         let is_stuck = |state| state == ReplicaState::Behind && self.leaderless;
         self.flaws.get(&peer).is_some_and(|state| state.is_broken() || is_stuck(*state))
     }

@@ -19,8 +19,8 @@ fn judged(
     let mut cluster = FakeCluster::new(5, &[("S", &[1, 2, 3]), ("S/c", &[1, 2, 3])]);
     setup(&mut cluster);
     let mut history = History::default();
-    let gathered = cluster.epoch(|number, now, timeout| history.plan(number, now, timeout));
-    let targets = TargetServer::all_of(&view::merge(&gathered, &mut history, &Rules::default()).groups[0]);
+    let epoch = cluster.epoch(|number, now, timeout| history.plan(number, now, timeout));
+    let targets = TargetServer::all_of(&view::merge(&epoch, &mut history, &Rules::default()).groups[0]);
     let earlier = cluster.snapshot(AssetSnapshot::new(cluster.now), &targets);
     meanwhile(&mut cluster);
     let mut later = cluster.snapshot(AssetSnapshot::new(cluster.now), &targets);
@@ -40,28 +40,40 @@ fn judged(
 const DAY_NS: u64 = 86_400_000_000_000;
 
 #[test]
-fn a_replica_has_holes_only_if_another_keeps_what_it_lacks() {
+fn gap_detection_from_replica_counts() {
     let queue: Edit = |cluster| {
         cluster.change_all("S", "/config/retention", "workqueue");
         cluster.change(1, "S", "/consumer_detail/0/num_pending", 1000);
     };
     let for_a_day: Edit = |cluster| cluster.change_all("S", "/config/max_age", DAY_NS);
     let expiring: Edit = |cluster| cluster.change_all("S", "/config/max_age", 600_000_000_000_u64);
-    let (plain, whole): (Edit, _) = (|_| {}, [1, 1000, 1000]);
+    let (plain, complete): (Edit, _) = (|_| {}, [1, 1000, 1000]);
     let trimmed = [291, 1000, 710];
     let stores = |cluster: &mut FakeCluster, all: [[u64; 3]; 3]| {
         (1..).zip(all).for_each(|(at, it)| cluster.store(at, "S", it))
     };
     let cases: [(&str, Edit, _, Edit, _); 13] = [
-        ("a block is lost", plain, [whole, whole, [1, 1000, 700]], plain, [InSync, InSync, Holes]),
-        ("on the leader", plain, [[1, 1000, 700], whole, whole], plain, [Holes, InSync, InSync]),
-        ("on two", plain, [whole, [1, 1000, 700], [1, 1000, 700]], plain, [InSync, Holes, Holes]),
-        ("the first block", plain, [whole, whole, [301, 1000, 700]], plain, [InSync, InSync, Holes]),
-        ("far from max_age", for_a_day, [whole, whole, [301, 1000, 700]], plain, [InSync, InSync, Holes]),
+        ("a block is lost", plain, [complete, complete, [1, 1000, 700]], plain, [InSync, InSync, Holes]),
+        ("on the leader", plain, [[1, 1000, 700], complete, complete], plain, [Holes, InSync, InSync]),
+        ("on two", plain, [complete, [1, 1000, 700], [1, 1000, 700]], plain, [InSync, Holes, Holes]),
+        ("the first block", plain, [complete, complete, [301, 1000, 700]], plain, [InSync, InSync, Holes]),
+        (
+            "far from max_age",
+            for_a_day,
+            [complete, complete, [301, 1000, 700]],
+            plain,
+            [InSync, InSync, Holes],
+        ),
         ("max_age was raised", for_a_day, [trimmed, trimmed, [301, 1000, 700]], plain, [InSync; 3]),
-        ("a clock is ahead", expiring, [whole, whole, [301, 1000, 700]], plain, [InSync; 3]),
-        ("a block, during expiry", expiring, [whole, whole, [11, 1000, 690]], plain, [InSync, InSync, Holes]),
-        ("a block of a queue", queue, [whole, whole, [1, 1000, 700]], plain, [InSync, InSync, Holes]),
+        ("a clock is ahead", expiring, [complete, complete, [301, 1000, 700]], plain, [InSync; 3]),
+        (
+            "a block, during expiry",
+            expiring,
+            [complete, complete, [11, 1000, 690]],
+            plain,
+            [InSync, InSync, Holes],
+        ),
+        ("a block of a queue", queue, [complete, complete, [1, 1000, 700]], plain, [InSync, InSync, Holes]),
         (
             "a queue keeps acked messages",
             |cluster| {
@@ -75,21 +87,21 @@ fn a_replica_has_holes_only_if_another_keeps_what_it_lacks() {
         (
             "acks are on their way",
             queue,
-            [[301, 1000, 700], whole, whole],
+            [[301, 1000, 700], complete, complete],
             |cluster| (2..=3).for_each(|server| cluster.store(server, "S", [301, 1000, 700])),
             [InSync; 3],
         ),
         (
             "while messages arrive",
             plain,
-            [whole, [1, 1010, 1010], [1, 1020, 720]],
+            [complete, [1, 1010, 1010], [1, 1020, 720]],
             |cluster| {
                 (1..=2).for_each(|server| cluster.store(server, "S", [1, 3000, 3000]));
                 cluster.store(3, "S", [1, 3020, 2720]);
             },
             [InSync, InSync, Holes],
         ),
-        ("it is behind", plain, [whole, whole, [1, 700, 700]], plain, [InSync, InSync, Behind]),
+        ("it is behind", plain, [complete, complete, [1, 700, 700]], plain, [InSync, InSync, Behind]),
     ];
     for (what, config, all, meanwhile, states) in cases {
         let setup = |cluster: &mut FakeCluster| {
@@ -102,7 +114,7 @@ fn a_replica_has_holes_only_if_another_keeps_what_it_lacks() {
 }
 
 #[test]
-fn only_an_empty_mirror_may_have_its_sequence_on_the_leader_alone() {
+fn empty_mirror_followers_are_in_sync() {
     for (mirror, messages, state) in
         [(json!({}), 0, InSync), (json!({}), 1, Behind), (Value::Null, 0, Behind)]
     {
@@ -116,7 +128,7 @@ fn only_an_empty_mirror_may_have_its_sequence_on_the_leader_alone() {
 }
 
 #[test]
-fn a_distant_follower_keeps_up_while_its_lag_is_what_the_leader_has_just_written() {
+fn lag_from_recent_writes_is_in_sync() {
     let setup = |cluster: &mut FakeCluster| {
         cluster.change(1, "S", "/cluster/replicas/1/lag", 236);
         cluster.change(1, "S", "/consumer_detail/0/cluster/replicas/1/lag", 236);
@@ -132,7 +144,7 @@ fn a_distant_follower_keeps_up_while_its_lag_is_what_the_leader_has_just_written
 }
 
 #[test]
-fn what_is_broken_on_running_servers_is_unavailable_or_degraded() {
+fn availability_of_broken_streams() {
     use Availability::{Degraded, Unavailable};
     fn stale_voter(cluster: &mut FakeCluster) {
         cluster.voters = Some([("S".to_owned(), 4)].into());

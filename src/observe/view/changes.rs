@@ -73,11 +73,11 @@ impl GroupChanges {
         &mut self,
         view: &mut GroupView,
         pending: Option<u64>,
-        gathered: &EpochData,
+        epoch: &EpochData,
         rules: &Rules,
     ) {
-        let now = gathered.closed;
-        self.track_reported_elections(view, gathered);
+        let now = epoch.closed;
+        self.track_reported_elections(view, epoch);
         self.track_announced_stop(view);
         if let Some(authority) = &view.authority {
             self.track_leader(authority, view, now);
@@ -93,7 +93,7 @@ impl GroupChanges {
             self.shrunk.take().filter(|shrunk| now.since(shrunk.at) <= CHANGE_SHOWN && !is_back(shrunk));
         match pending {
             Some(pending) if pending > rules.limits.pending => {
-                self.pending = Some(Streak::again(self.pending, gathered));
+                self.pending = Some(Streak::again(self.pending, epoch));
             }
             Some(_) => self.pending = None,
             None => {}
@@ -106,12 +106,12 @@ impl GroupChanges {
     }
 
     /// Remembers who reported an election. Anyone can do so, so it counts only together with a leader's list.
-    fn track_reported_elections(&mut self, view: &GroupView, gathered: &EpochData) {
-        let now = gathered.closed;
+    fn track_reported_elections(&mut self, view: &GroupView, epoch: &EpochData) {
+        let now = epoch.closed;
         let is_recent = |at: Stamp| now.since(at) <= REPORTED_ELECTION_MAX_AGE;
         // An old report must not hide a new one from the same server.
         self.reported.retain(|(at, _)| is_recent(*at));
-        for (at, advisory) in &gathered.advisories {
+        for (at, advisory) in &epoch.advisories {
             let of_the_group = advisory.kind == AdvisoryKind::Elected
                 && is_recent(*at)
                 && advisory.domain == view.domain

@@ -59,7 +59,7 @@ pub(super) const HEARD_LATER_MIN: Duration = Duration::from_secs(1);
 
 /// Whether the leader has heard the peer since it stopped answering us, by comparing the ages of both. A
 /// leader that lost the peer at the same moment has an older contact.
-pub(super) fn leader_still_hears(row: &Row, silence: Option<Streak>, gathered: &EpochData) -> bool {
+pub(super) fn leader_still_hears(row: &Row, silence: Option<Streak>, epoch: &EpochData) -> bool {
     let Some(silence) = silence else { return false };
-    row.last_contact().is_some_and(|ago| ago + HEARD_LATER_MIN < gathered.opened.since(silence.since))
+    row.last_contact().is_some_and(|ago| ago + HEARD_LATER_MIN < epoch.opened.since(silence.since))
 }

@@ -5,20 +5,20 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::grouping::{GroupReplies, are_two};
+use super::grouping::{GroupReplies, are_distinct_servers};
 use super::history::{GroupHistory, History};
 use super::leader::{
-    MemberReplies, authority, claimants, complete, false_claims, list_of, named_leaders, silent_leader,
+    PeerReplies, authority, claimants, complete, false_claims, list_of, named_leaders, silent_leader,
 };
 use super::membership::{
     MembershipEvidence, forget_absent, forget_surplus, learn_names, outsiders, peer_ids,
 };
 use super::mesh::MESH_MAX;
+use super::observation::Observation;
 use super::opinions::Opinions;
 use super::peer::PeerEvidence;
 use super::reply_index::ReplyIndex;
 use super::settled::is_settled;
-use super::sighting::Sighting;
 use super::{Answer, Authority, Contact, GroupView, Inconsistencies, PeerView, Remarks, Streak};
 use crate::base::name::{Name, PeerId};
 use crate::base::rules::Rules;
@@ -32,32 +32,32 @@ const DISPUTED_FOR: Duration = Duration::from_secs(30);
 /// Makes the view of every group: those that answered, and those that are remembered. Also returns the keys
 /// of the groups that continue under another key.
 pub(super) fn merge_all(
-    gathered: &EpochData,
-    mut links: BTreeMap<Name, GroupReplies<'_>>,
+    epoch: &EpochData,
+    mut replies_by_group: BTreeMap<Name, GroupReplies<'_>>,
     history: &mut History,
     rules: &Rules,
     remarks: &mut Remarks,
 ) -> (Vec<GroupView>, BTreeSet<Name>) {
     for (key, group) in history.groups() {
-        let replies = links.entry(key.clone()).or_default();
+        let replies = replies_by_group.entry(key.clone()).or_default();
         // A group never changes its domain, because its key was made from it.
         replies.domain = group.domain.clone();
     }
-    let reply_index = ReplyIndex::new(gathered);
-    let mut views = Vec::with_capacity(links.len());
+    let reply_index = ReplyIndex::new(epoch);
+    let mut views = Vec::with_capacity(replies_by_group.len());
     let mut superseded = BTreeSet::new();
     // Groups with a member that answers come first: they may have taken over peers of the others.
     let (heard, unheard): (Vec<_>, Vec<_>) =
-        links.into_iter().partition(|(_, replies)| !replies.members.is_empty());
+        replies_by_group.into_iter().partition(|(_, replies)| !replies.members.is_empty());
     let mut merge_one =
         |key: Name, replies: &GroupReplies<'_>, mut group: Box<GroupHistory>, history: &mut History| {
             group.domain = replies.domain.clone();
             let moved = moved_away(&key, &group, replies.members.is_empty(), history);
             group.members.retain(|peer| !moved.contains(peer));
-            let merge = MergeContext { gathered, reply_index: &reply_index, rules, history, moved };
+            let merge = MergeContext { epoch, reply_index: &reply_index, rules, history, moved };
             let mut inconsistent = Inconsistencies::default();
             let (view, gone) = merge.group(&key, replies, &mut group, &mut inconsistent);
-            group.settled = inconsistent.is_empty() && is_settled(&view, &group, gathered);
+            group.settled = inconsistent.is_empty() && is_settled(&view, &group, epoch);
             inconsistent.file_under(&key, remarks);
             for peer in gone {
                 history.forget_peer(&ServerKey { peer, domain: group.domain.clone() }, &key);
@@ -69,11 +69,11 @@ pub(super) fn merge_all(
         let group = history.take(&key);
         views.push(merge_one(key, &replies, group, history));
     }
-    let answering_groups = LazyCell::new(|| AnsweringGroups::new(views.iter()));
+    let answering_groups = LazyCell::new(|| RespondingGroups::new(views.iter()));
     let mut silent = Vec::with_capacity(unheard.len());
     for (key, replies) in unheard {
         let group = history.take(&key);
-        if answering_groups.has_one_of(&group, history) {
+        if answering_groups.supersedes(&group, history) {
             // Whoever returns to the old group later is new there.
             for peer in group.peers.keys() {
                 history.forget_peer(&ServerKey { peer: *peer, domain: group.domain.clone() }, &key);
@@ -90,9 +90,9 @@ pub(super) fn merge_all(
 }
 
 /// The groups with a member that answers, by cluster.
-struct AnsweringGroups<'a>(BTreeMap<&'a Name, Vec<&'a GroupView>>);
+struct RespondingGroups<'a>(BTreeMap<&'a Name, Vec<&'a GroupView>>);
 
-impl<'a> AnsweringGroups<'a> {
+impl<'a> RespondingGroups<'a> {
     fn new(views: impl Iterator<Item = &'a GroupView>) -> Self {
         let mut by_cluster: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for view in views.filter(|view| view.answering > 0) {
@@ -104,17 +104,17 @@ impl<'a> AnsweringGroups<'a> {
     /// Whether a group without an answer continues as another group in one of its clusters. Either most of
     /// its members are members there (the same servers with a new domain), or the other group is in the same
     /// domain and has a leader with a complete list (new servers).
-    fn has_one_of(&self, group: &GroupHistory, history: &History) -> bool {
+    fn supersedes(&self, group: &GroupHistory, history: &History) -> bool {
         let is_member = |view: &GroupView, peer: &PeerId| {
             view.peer(*peer).is_some_and(|peer| peer.member)
-                && !are_two(history, *peer, &group.domain, &view.domain)
+                && !are_distinct_servers(history, *peer, &group.domain, &view.domain)
         };
         let in_its_place = group.clusters.iter().filter_map(|cluster| self.0.get(cluster)).flatten();
         in_its_place.into_iter().any(|view| {
-            let whole = view.authority.as_ref().is_some_and(|authority| authority.complete);
+            let has_complete_list = view.authority.as_ref().is_some_and(|authority| authority.complete);
             if view.domain == group.domain {
                 // A cluster has one group per domain. Its servers may have been installed anew.
-                return whole;
+                return has_complete_list;
             }
             let members = group.members.iter().filter(|peer| is_member(view, peer)).count();
             members * 2 > group.members.len()
@@ -133,7 +133,7 @@ fn moved_away(key: &Name, group: &GroupHistory, unheard: bool, history: &History
 
 /// What is needed to merge one group, besides the group itself.
 struct MergeContext<'a> {
-    gathered: &'a EpochData,
+    epoch: &'a EpochData,
     reply_index: &'a ReplyIndex<'a>,
     rules: &'a Rules,
     history: &'a History,
@@ -149,7 +149,7 @@ impl MergeContext<'_> {
         group: &mut GroupHistory,
         inconsistent: &mut Inconsistencies,
     ) -> (GroupView, Vec<PeerId>) {
-        let members = one_each(replies, inconsistent);
+        let members = one_reply_per_peer(replies, inconsistent);
         false_claims(&members, inconsistent);
         let heard = self.is_heard(group, &members);
         self.begin(group, heard);
@@ -166,9 +166,9 @@ impl MergeContext<'_> {
             uncertain: u64::from(meta.unreadable_rows)
                 + list.values().filter(|row| row.offline_unreadable).count() as u64,
         });
-        group.track_leader(authority.as_ref(), &members, self.gathered);
+        group.track_leader(authority.as_ref(), &members, self.epoch);
         let membership = MembershipEvidence {
-            gathered: self.gathered,
+            epoch: self.epoch,
             reply_index: self.reply_index,
             history: self.history,
             members: &members,
@@ -178,31 +178,31 @@ impl MergeContext<'_> {
         };
         membership.learn(group);
         if heard {
-            group.first_heard.get_or_insert(self.gathered.closed);
-            group.last_heard = Some(self.gathered.closed);
+            group.first_heard.get_or_insert(self.epoch.closed);
+            group.last_heard = Some(self.epoch.closed);
         }
         let opinions = Opinions::new(&members, authority.as_ref());
         let ids = peer_ids(group, &members, &list, &opinions);
         learn_names(group, &members, &ids, self.history);
-        let mut view = self.frame(key, group, &members, authority);
+        let mut view = self.base_view(key, group, &members, authority);
         view.heard = heard;
         view.claimants = claimants.iter().map(|(reply, _)| reply.server.name.clone()).collect();
         let rows = |id| (list.get(&id).copied(), members.get(&id).copied());
         view.peers = self.peers(&view, group, ids, rows, &opinions);
         self.finish(&mut view, group, &members);
         let pending = leader.and_then(|(_, meta)| meta.usage.pending.get());
-        group.changes.finish(&mut view, pending, self.gathered, self.rules);
+        group.changes.finish(&mut view, pending, self.epoch, self.rules);
         let disputed = leader.filter(|(reply, _)| {
             let namesakes =
                 replies.members.iter().filter(|(other, _)| other.server.peer == reply.server.peer);
             self.is_contradicted(reply) || namesakes.count() > 1
         });
-        let disputed = disputed.map(|(reply, _)| (reply.server.peer, self.gathered.closed));
-        let is_recent = |(_, at): &(PeerId, Stamp)| self.gathered.closed.since(*at) <= DISPUTED_FOR;
-        group.two_leader_answers = disputed.or(group.two_leader_answers.filter(is_recent));
+        let disputed = disputed.map(|(reply, _)| (reply.server.peer, self.epoch.closed));
+        let is_recent = |(_, at): &(PeerId, Stamp)| self.epoch.closed.since(*at) <= DISPUTED_FOR;
+        group.conflicting_leader_replies = disputed.or(group.conflicting_leader_replies.filter(is_recent));
         self.track_restarts_and_routes(&view, group);
-        group.unheard_peers.update(&view, self.gathered.opened);
-        group.meta_health.update(&view, self.gathered.closed);
+        group.unheard_peers.update(&view, self.epoch.opened);
+        group.meta_health.update(&view, self.epoch.closed);
         let mut gone = forget_absent(group, &view.peers);
         gone.extend(forget_surplus(group, &view.peers));
         (view, gone)
@@ -217,18 +217,18 @@ impl MergeContext<'_> {
                 }
             }
             let new = servers(peer.id).and_then(|server| server.runs.new_run());
-            group.restarts.update(view, peer, new, group.changes.last_leader(), self.gathered, self.rules);
+            group.restarts.update(view, peer, new, group.changes.last_leader(), self.epoch, self.rules);
             if peer.symptoms.answers_statsz && view.peers.len() <= MESH_MAX {
                 let mut all = self.reply_index.statsz(&view.domain, &peer.cluster).iter();
                 let own = all.find(|own| own.server.peer == peer.id && own.unreadable_routes == 0);
                 reports.extend(own.map(|own| (peer.id, *own)));
             }
         }
-        group.mesh.update(view, &reports, self.gathered);
+        group.mesh.update(view, &reports, self.epoch);
     }
 
     /// Whether any member of the group gave a sign of life in this epoch, even if its JetStream is off.
-    fn is_heard(&self, group: &GroupHistory, members: &MemberReplies<'_>) -> bool {
+    fn is_heard(&self, group: &GroupHistory, members: &PeerReplies<'_>) -> bool {
         let answers = |id: &PeerId| self.answer_of(group, *id) != Answer::None;
         !members.is_empty() || group.members.iter().any(answers)
     }
@@ -237,7 +237,7 @@ impl MergeContext<'_> {
     /// so neither answer can end an alert.
     fn is_contradicted(&self, reply: &Reply) -> bool {
         let server = ServerKey::of(&reply.server);
-        self.gathered.conflicts.iter().any(|conflict| conflict.server == server)
+        self.epoch.conflicts.iter().any(|conflict| conflict.server == server)
     }
 
     fn answer_of(&self, group: &GroupHistory, peer: PeerId) -> Answer {
@@ -253,15 +253,15 @@ impl MergeContext<'_> {
     fn begin(&self, group: &mut GroupHistory, heard: bool) {
         let gap = group
             .last_heard
-            .is_some_and(|last| heard && self.gathered.opened.since(last) > self.rules.gap_max());
+            .is_some_and(|last| heard && self.epoch.opened.since(last) > self.rules.gap_max());
         if gap {
             group.restart_clocks();
         }
-        let others = !self.gathered.replies.is_empty() && self.gathered.proves_absence();
+        let others = !self.epoch.replies.is_empty() && self.epoch.proves_absence();
         if heard {
             group.unheard = None;
         } else if others && group.last_heard.is_some() {
-            group.unheard = Some(Streak::again(group.unheard, self.gathered));
+            group.unheard = Some(Streak::again(group.unheard, self.epoch));
         }
     }
 
@@ -270,7 +270,7 @@ impl MergeContext<'_> {
         // A server without a `jetstream` block has no domain. If sites share the name of its cluster, it may
         // be at any of them. The history lacks the group that is being merged.
         let has_namesake =
-            |peer: &PeerId| self.gathered.heard(&ServerKey { domain: Name::default(), peer: *peer });
+            |peer: &PeerId| self.epoch.heard(&ServerKey { domain: Name::default(), peer: *peer });
         let all = || self.history.groups().map(|(_, other)| other).chain([group]);
         let is_shared =
             |cluster| group.members.iter().any(has_namesake) || self.reply_index.is_shared(cluster, all());
@@ -281,14 +281,14 @@ impl MergeContext<'_> {
     }
 
     /// Returns the view of the group without its peers and its clocks.
-    fn frame(
+    fn base_view(
         &self,
         key: &Name,
         group: &GroupHistory,
-        members: &MemberReplies<'_>,
+        members: &PeerReplies<'_>,
         authority: Option<Authority>,
     ) -> GroupView {
-        let lately = |at: Stamp| self.gathered.opened.since(at) <= self.rules.gap_max();
+        let lately = |at: Stamp| self.epoch.opened.since(at) <= self.rules.gap_max();
         let last = group.last_online.as_ref().filter(|(_, at)| lately(*at));
         GroupView {
             key: key.clone(),
@@ -301,7 +301,7 @@ impl MergeContext<'_> {
             rescue: group.rescue,
             answering: members.keys().filter(|peer| group.members.contains(peer)).count() as u64,
             last_online: last.map(|(online, _)| online.clone()),
-            led_for: group.leader_term.and_then(|term| term.led_for(self.gathered.closed)),
+            led_for: group.leader_term.and_then(|term| term.led_for(self.epoch.closed)),
             silent_leader: silent_leader(members),
             followed: group.follows_hidden_leader(members) && !group.leader_unseen,
             unreadable_leader: self.unreadable_leader(group, members),
@@ -316,7 +316,7 @@ impl MergeContext<'_> {
     }
 
     /// Counts the online peers and updates the clocks of the group.
-    fn finish(&self, view: &mut GroupView, group: &mut GroupHistory, members: &MemberReplies<'_>) {
+    fn finish(&self, view: &mut GroupView, group: &mut GroupHistory, members: &PeerReplies<'_>) {
         let heard = view.heard;
         view.heard_by_leader = view.count_heard_by_leader();
         if view.authority.as_ref().is_some_and(|authority| authority.accounts_for_all) {
@@ -326,10 +326,10 @@ impl MergeContext<'_> {
             let online: BTreeSet<PeerId> =
                 view.peers.iter().filter(|peer| peer.online).map(|peer| peer.id).collect();
             view.online = Some(online.len() as u64);
-            group.last_online = Some((online, self.gathered.closed));
+            group.last_online = Some((online, self.epoch.closed));
         }
         if heard {
-            group.run_clocks(view, members, self.gathered);
+            group.run_clocks(view, members, self.epoch);
         }
         view.led = group.is_led(view, members);
         view.leaderless = group.leaderless;
@@ -367,9 +367,9 @@ impl MergeContext<'_> {
             heard(id).1.is_some_and(|(reply, _)| reply.server.domain == group.domain)
                 || self.answer_of(group, id) != Answer::None
         };
-        let others_answer: Vec<PeerId> =
+        let others_respond: Vec<PeerId> =
             ids.iter().copied().filter(|id| counts(id) && lives(*id)).take(2).collect();
-        let may_be_cut_off =
+        let may_be_partitioned =
             view.quorum_gone() && !self.reaches_quorum(group, &ids) && !self.lost_one_by_one(group);
         let is_recent =
             |row: &&Row| row.last_contact().is_none_or(|ago| ago <= self.rules.lost_contact_silent);
@@ -380,10 +380,10 @@ impl MergeContext<'_> {
         for id in ids {
             let (row, reply) = heard(id);
             let server = servers(id);
-            let sighting = Sighting {
+            let observation = Observation {
                 id,
                 answer: if reply.is_some() { Answer::Member } else { self.answer_of(group, id) },
-                gathered: self.gathered,
+                epoch: self.epoch,
                 rules: self.rules,
                 group: view,
                 row,
@@ -391,20 +391,20 @@ impl MergeContext<'_> {
                 run: server.map(|server| &server.id),
                 member: group.members.contains(&id),
                 moved: self.moved.contains(&id),
-                others_answer: others_answer.iter().any(|peer| *peer != id),
-                may_be_cut_off,
+                others_respond: others_respond.iter().any(|peer| *peer != id),
+                may_be_partitioned,
                 leader_hears_majority,
             };
             let evidence =
-                PeerEvidence { sighting, reply_index: self.reply_index, history: self.history, server };
+                PeerEvidence { observation, reply_index: self.reply_index, history: self.history, server };
             peers.push(evidence.merge(opinions, group.peers.entry(id).or_default()));
         }
         peers
     }
 
     /// Returns the leader that members name, if its answer could not be read.
-    fn unreadable_leader(&self, group: &GroupHistory, members: &MemberReplies<'_>) -> Option<Name> {
-        if self.gathered.counts.rejected == 0 {
+    fn unreadable_leader(&self, group: &GroupHistory, members: &PeerReplies<'_>) -> Option<Name> {
+        if self.epoch.counts.rejected == 0 {
             return None;
         }
         let named = members.values().filter_map(|(_, meta)| meta.leader_id.zip(meta.leader.as_ref()));
@@ -438,8 +438,8 @@ impl MergeContext<'_> {
 
 /// Returns one reply per peer. Two servers with the same name are reported, and the greater reply counts,
 /// whatever their order.
-fn one_each<'a>(replies: &GroupReplies<'a>, inconsistent: &mut Inconsistencies) -> MemberReplies<'a> {
-    let mut members: MemberReplies<'a> = BTreeMap::new();
+fn one_reply_per_peer<'a>(replies: &GroupReplies<'a>, inconsistent: &mut Inconsistencies) -> PeerReplies<'a> {
+    let mut members: PeerReplies<'a> = BTreeMap::new();
     for (reply, meta) in &replies.members {
         match members.entry(reply.server.peer) {
             Entry::Vacant(entry) => {

@@ -61,12 +61,12 @@ impl<'a> Component<'a> {
 }
 
 /// Sorts the replies of members into groups, by group key.
-pub(super) fn link<'a>(
-    gathered: &'a EpochData,
+pub(super) fn group_replies<'a>(
+    epoch: &'a EpochData,
     history: &History,
     remarks: &mut Remarks,
 ) -> BTreeMap<Name, GroupReplies<'a>> {
-    let mut components = components(gathered, history, remarks);
+    let mut components = components(epoch, history, remarks);
     // The order in which keys are assigned must not depend on the order of the replies.
     components.sort_by_cached_key(|component| {
         let overlap = component.remembered().map(|(_, hits)| hits);
@@ -166,9 +166,9 @@ fn free_key(component: &Component<'_>, history: &History, groups: &BTreeMap<Name
     Name::new(&format!("{}-{first}", base.as_str()))
 }
 
-fn components<'a>(gathered: &'a EpochData, history: &History, remarks: &mut Remarks) -> Vec<Component<'a>> {
+fn components<'a>(epoch: &'a EpochData, history: &History, remarks: &mut Remarks) -> Vec<Component<'a>> {
     let (mut members, mut nodes, mut sets) = (Vec::new(), Vec::new(), DisjointSets::default());
-    for reply in &gathered.replies {
+    for reply in &epoch.replies {
         let JetStream::Member(meta) = &reply.jetstream else { continue };
         members.push((&**reply, meta));
         let domain = sets.domain(&reply.server.domain);
@@ -216,7 +216,7 @@ struct Node {
 
 /// Whether two servers with the same name, and so with the same peer id, are in these domains. A server that
 /// was only given another domain never answers under both at the same time.
-pub(super) fn are_two(history: &History, peer: PeerId, one: &Name, other: &Name) -> bool {
+pub(super) fn are_distinct_servers(history: &History, peer: PeerId, one: &Name, other: &Name) -> bool {
     let server = |domain: &Name| history.server(&ServerKey { peer, domain: domain.clone() });
     let (Some(one), Some(other)) = (server(one), server(other)) else { return false };
     let began_before_the_end_of = |server: &ServerHistory, other: &ServerHistory| {
@@ -253,15 +253,15 @@ fn join_across_domains(
             let answers = |place: usize| answered.get(place) == Some(&true);
             let is_taken = || {
                 sets.find(&leader.server.domain, server.peer).is_some_and(answers)
-                    || are_two(history, server.peer, &server.domain, &leader.server.domain)
+                    || are_distinct_servers(history, server.peer, &server.domain, &leader.server.domain)
             };
             if lists_it && !is_taken() {
                 sets.join(node.own, *leader_node);
-                let says = format!(
+                let text = format!(
                     "{} reports the domain `{}`, but its leader {} reports `{}`",
                     server.name, server.domain, leader.server.name, leader.server.domain
                 );
-                remarks.add(RemarkKind::Contradiction, RemarkScope::of(server), says);
+                remarks.add(RemarkKind::Contradiction, RemarkScope::of(server), text);
                 break;
             }
         }

@@ -11,9 +11,9 @@ use crate::observe::wire::Reply;
 /// domain, one for each server and ordered by peer.
 ///
 /// Returns `None` unless all follow one leader that lists exactly them, as current, and nothing is unusual.
-pub fn healthy_group(replies: &[Arc<Reply>], gathered: &EpochData, rules: &Rules) -> Option<GroupView> {
+pub fn healthy_group(replies: &[Arc<Reply>], epoch: &EpochData, rules: &Rules) -> Option<GroupView> {
     let domain = &replies.first()?.server.domain;
-    let mut part = gathered.clone();
+    let mut part = epoch.clone();
     part.replies = replies.to_vec();
     part.respondents.retain(|respondent| respondent.key.domain == *domain);
     part.conflicts.retain(|conflict| conflict.server.domain == *domain);
@@ -22,10 +22,10 @@ pub fn healthy_group(replies: &[Arc<Reply>], gathered: &EpochData, rules: &Rules
     let [group] = <[GroupView; 1]>::try_from(view.groups).ok()?;
     let leader = group.authority.as_ref().filter(|authority| authority.complete)?;
     let is_followed = group.named_leaders.values().all(|named| named.as_ref() == Some(&leader.name));
-    let is_well = |peer: &PeerView| {
+    let is_healthy = |peer: &PeerView| {
         let is_current = peer.leader || peer.row.as_ref().is_some_and(|row| row.current);
         let is_accused = peer.opinions.iter().any(|(_, opinion)| *opinion == Opinion::Offline);
         peer.answer == Answer::Member && peer.online && is_current && !is_accused
     };
-    (is_usual && is_followed && group.peers.iter().all(is_well)).then_some(group)
+    (is_usual && is_followed && group.peers.iter().all(is_healthy)).then_some(group)
 }

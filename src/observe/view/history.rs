@@ -1,10 +1,10 @@
 //! What is remembered between epochs: the servers, their groups, and since when each condition has lasted.
 
-mod answers;
 mod domains;
 mod names;
 mod plan;
-mod recall;
+mod queries;
+mod responses;
 mod runs;
 mod saved;
 
@@ -37,15 +37,15 @@ pub use saved::{AlertedGroup, SavedHistory, read_leniently};
 const OUTSIDER_EXPECTED: Duration = Duration::from_secs(60);
 /// An epoch waits for a server that has answered this many consecutive epochs. While there is no such server,
 /// it waits for every server that did not miss the last epoch.
-const ANSWERED_MIN: u32 = 2;
+const RESPONSES_MIN: u32 = 2;
 /// The longest delay that is learned from a late answer. A longer reply timeout would cost more than it gives.
 const LATENESS_MAX: Duration = Duration::from_secs(1);
 /// At most this many groups are remembered. The longest unheard are forgotten first, then the newest.
 const GROUPS_MAX: usize = 4_096;
 /// A group is forgotten when no member has answered for this long.
-const GROUP_FORGOTTEN: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+const GROUP_TTL: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 /// A group that is known only from saved alerts is forgotten when no member has answered for this long.
-const REMEMBERED_FORGOTTEN: Duration = Duration::from_secs(60 * 60);
+const ALERTED_GROUP_TTL: Duration = Duration::from_secs(60 * 60);
 /// At most this many clusters of one group are remembered.
 pub(super) const CLUSTERS_MAX: usize = 256;
 /// At most this many clusters with gateways are remembered.
@@ -78,7 +78,7 @@ pub struct History {
     pub(crate) stores: Stores,
     pub(crate) total_outages: TotalOutages,
     restored_runs: BTreeMap<Name, runs::RestoredRuns>,
-    pub(super) recalled_names: names::RecalledNames,
+    pub(super) restored_names: names::RestoredNames,
 }
 
 /// One server, whether it is a member or not.
@@ -150,7 +150,7 @@ pub(super) struct GroupHistory {
     pub(super) unheard_peers: UnheardPeers,
     pub(super) meta_health: MetaHealths,
     /// The last leader under whose name different answers came, and when.
-    pub(super) two_leader_answers: Option<(PeerId, Stamp)>,
+    pub(super) conflicting_leader_replies: Option<(PeerId, Stamp)>,
     pub(super) first_heard: Option<Stamp>,
     /// When a member last gave a sign of life; before that, when it was taken over from saved alerts.
     pub(super) last_heard: Option<Stamp>,
@@ -251,12 +251,12 @@ impl History {
         let unseen = leader_unseen && !group.leader_unseen;
         group.leader_unseen |= leader_unseen;
         // Servers that answer under names that no member expects are not members.
-        let strangers = !group.has_list && !expected.is_empty() && group.members.is_disjoint(expected);
-        if strangers {
+        let are_outsiders = !group.has_list && !expected.is_empty() && group.members.is_disjoint(expected);
+        if are_outsiders {
             group.members.clone_from(expected);
             (group.has_list, group.knows_all) = (true, true);
         }
-        unseen || strangers
+        unseen || are_outsiders
     }
 
     /// Takes in a member that a running watcher knows. Without a leader, no server may list those that are down.
@@ -306,7 +306,7 @@ impl History {
     /// Takes a group out in order to change it; [`Self::put`] puts it back.
     pub(super) fn take(&mut self, key: &Name) -> Box<GroupHistory> {
         let mut group = self.groups.remove(key).unwrap_or_default();
-        self.deliver_recalled(key, &mut group);
+        self.apply_restored_runs(key, &mut group);
         group
     }
 
@@ -333,8 +333,8 @@ impl History {
     }
 
     /// Whether nothing was seen of the system for more than three intervals before this epoch.
-    pub(super) fn is_blind(&self, gathered: &EpochData, rules: &Rules) -> bool {
-        self.last_informative.is_some_and(|last| gathered.opened.since(last) > rules.gap_max())
+    pub(super) fn is_blind(&self, epoch: &EpochData, rules: &Rules) -> bool {
+        self.last_informative.is_some_and(|last| epoch.opened.since(last) > rules.gap_max())
     }
 
     /// Returns what is remembered of the servers, ordered by key.
@@ -343,42 +343,41 @@ impl History {
     }
 
     /// Takes in who answered, before the groups are merged.
-    pub(super) fn begin(&mut self, gathered: &EpochData, rules: &Rules) {
-        let blind = self.is_blind(gathered, rules);
+    pub(super) fn begin(&mut self, epoch: &EpochData, rules: &Rules) {
+        let blind = self.is_blind(epoch, rules);
         if blind {
             self.groups.values_mut().for_each(|group| group.restart_clocks());
         }
-        let deaf = matches!(gathered.ended, Ended::Disconnected | Ended::Denied | Ended::NoResponders);
-        if deaf || blind {
-            self.blind_until = Some(if deaf { gathered.closed } else { gathered.opened });
+        let denied_or_disconnected =
+            matches!(epoch.ended, Ended::Disconnected | Ended::Denied | Ended::NoResponders);
+        if denied_or_disconnected || blind {
+            self.blind_until = Some(if denied_or_disconnected { epoch.closed } else { epoch.opened });
             // A time in which nothing could be heard does not count towards forgetting a group.
             for group in self.groups.values_mut().filter(|group| group.first_heard.is_none()) {
-                group.last_heard = Some(gathered.closed);
+                group.last_heard = Some(epoch.closed);
             }
         }
-        if !gathered.replies.is_empty() {
-            self.last_informative = Some(gathered.closed);
+        if !epoch.replies.is_empty() {
+            self.last_informative = Some(epoch.closed);
         }
-        self.connected_to = gathered.connected_to;
-        if self.routes_checked.is_none()
-            || (gathered.asked_statsz && self.is_route_check_due(gathered.opened))
-        {
-            (self.routes_checked, self.route_check_wanted) = (Some(gathered.opened), false);
+        self.connected_to = epoch.connected_to;
+        if self.routes_checked.is_none() || (epoch.asked_statsz && self.is_route_check_due(epoch.opened)) {
+            (self.routes_checked, self.route_check_wanted) = (Some(epoch.opened), false);
         }
-        self.openings.push_back((gathered.number, gathered.opened));
+        self.openings.push_back((epoch.number, epoch.opened));
         if self.openings.len() > OPENINGS_MAX {
             self.openings.pop_front();
         }
-        self.receive_all(gathered);
+        self.receive_all(epoch);
         let room = GATEWAYS_MAX.saturating_sub(self.gateways.len());
-        let unknown = gathered.gateways.iter().filter(|cluster| !self.gateways.contains(*cluster));
+        let unknown = epoch.gateways.iter().filter(|cluster| !self.gateways.contains(*cluster));
         let unknown: Vec<Name> = unknown.take(room).cloned().collect();
         self.gateways.extend(unknown);
-        if gathered.proves_absence() && gathered.heard > 0 {
-            for Respondent { key, .. } in gathered.missing() {
+        if epoch.proves_absence() && epoch.heard > 0 {
+            for Respondent { key, .. } in epoch.missing() {
                 let of_a_group = self.group_of(key).is_some();
                 if let Some(server) = self.servers.get_mut(key) {
-                    let once = server.missed == 0 && server.answered < ANSWERED_MIN;
+                    let once = server.missed == 0 && server.answered < RESPONSES_MIN;
                     server.missed = server.missed.saturating_add(1);
                     server.answered = 0;
                     // A server outside every group that answered only once is not expected any more.
@@ -386,8 +385,8 @@ impl History {
                 }
             }
         }
-        self.receive_late(gathered);
-        for (_, announcement) in &gathered.announcements {
+        self.receive_late(epoch);
+        for (_, announcement) in &epoch.announcements {
             if let Some(server) = self.servers.get_mut(&ServerKey::of(&announcement.server))
                 && server.id == announcement.server.id
             {
@@ -401,8 +400,8 @@ impl History {
     }
 
     /// Forgets the servers and groups that are no longer relevant.
-    pub(super) fn end(&mut self, gathered: &EpochData) {
-        let now = gathered.closed;
+    pub(super) fn end(&mut self, epoch: &EpochData) {
+        let now = epoch.closed;
         let of_a_group = |key: &ServerKey| {
             self.group_of.get(&key.domain).is_some_and(|group_of| group_of.contains_key(&key.peer))
         };
@@ -410,7 +409,7 @@ impl History {
             (now.since(server.last_heard) <= OUTSIDER_EXPECTED && !server.stopped) || of_a_group(key)
         });
         let old = |group: &GroupHistory| {
-            let limit = if group.first_heard.is_some() { GROUP_FORGOTTEN } else { REMEMBERED_FORGOTTEN };
+            let limit = if group.first_heard.is_some() { GROUP_TTL } else { ALERTED_GROUP_TTL };
             group.last_heard.is_none_or(|heard| now.since(heard) > limit)
         };
         let mut forgotten: BTreeSet<Name> =

@@ -15,13 +15,13 @@ pub(super) struct Inconsistencies(Vec<(RemarkKind, String)>);
 
 impl Inconsistencies {
     /// Adds a contradiction from which nothing is concluded.
-    pub(super) fn note(&mut self, says: String) {
-        self.0.push((RemarkKind::Contradiction, says));
+    pub(super) fn note(&mut self, text: String) {
+        self.0.push((RemarkKind::Contradiction, text));
     }
 
     /// Adds a contradiction that shows a fault of the system itself.
-    pub(super) fn warn(&mut self, says: String) {
-        self.0.push((RemarkKind::Warning, says));
+    pub(super) fn warn(&mut self, text: String) {
+        self.0.push((RemarkKind::Warning, text));
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -31,13 +31,13 @@ impl Inconsistencies {
     pub(super) fn file_under(self, group: &Name, remarks: &mut Remarks) {
         self.0
             .into_iter()
-            .for_each(|(kind, says)| remarks.add(kind, RemarkScope::Group(group.clone()), says));
+            .for_each(|(kind, text)| remarks.add(kind, RemarkScope::Group(group.clone()), text));
     }
 }
 
 /// Warns of the servers under whose names someone else answers.
-pub(super) fn conflicts(gathered: &EpochData, remarks: &mut Remarks) {
-    for conflict in &gathered.conflicts {
+pub(super) fn conflicts(epoch: &EpochData, remarks: &mut Remarks) {
+    for conflict in &epoch.conflicts {
         let ServerKey { domain, peer } = conflict.server.clone();
         let run = conflict.ids.first().cloned().unwrap_or_default();
         remarks.add(RemarkKind::Warning, RemarkScope::Server { domain, peer, run }, conflict.to_string());
@@ -53,16 +53,16 @@ pub(super) fn sizes(group: &GroupView, remarks: &mut Remarks) {
         by_size.entry(*size).or_default().push(name.to_string());
     }
     let reported = by_size.into_iter().map(|(size, names)| format!("{size} ({})", join_some(names)));
-    let says =
+    let text =
         format!("the peers in meta group {} report different sizes: {}", group.key, join_some(reported));
     let is_fault = streak.epochs == 1 || streak.duration() >= SIZES_DIFFER_MIN;
     let kind = if is_fault { RemarkKind::Warning } else { RemarkKind::Contradiction };
-    remarks.add(kind, RemarkScope::Group(group.key.clone()), says);
+    remarks.add(kind, RemarkScope::Group(group.key.clone()), text);
 }
 
 /// Counts the reported elections of leaders that no group has. Anyone can publish such a report.
-pub(super) fn strange_elections(gathered: &EpochData, groups: &[GroupView], remarks: &mut Remarks) {
-    let is_strange = |advisory: &&Advisory| {
+pub(super) fn unknown_leader_elections(epoch: &EpochData, groups: &[GroupView], remarks: &mut Remarks) {
+    let has_unknown_leader = |advisory: &&Advisory| {
         let mut known =
             groups.iter().filter(|group| group.had_list && group.domain == advisory.domain).peekable();
         advisory.kind == AdvisoryKind::Elected
@@ -70,26 +70,26 @@ pub(super) fn strange_elections(gathered: &EpochData, groups: &[GroupView], rema
             && known.all(|group| group.peer(advisory.peer).is_none())
     };
     let mut counts: BTreeMap<&Name, usize> = BTreeMap::new();
-    for advisory in gathered.advisories.iter().map(|(_, advisory)| advisory).filter(is_strange) {
+    for advisory in epoch.advisories.iter().map(|(_, advisory)| advisory).filter(has_unknown_leader) {
         *counts.entry(&advisory.domain).or_default() += 1;
     }
     for (domain, count) in counts {
         let of = if domain.is_empty() { String::new() } else { format!(" of domain {domain}") };
-        let says = format!("{count} elections were reported for leaders that are in no group{of}");
-        remarks.add(RemarkKind::Contradiction, RemarkScope::Domain(domain.clone()), says);
+        let text = format!("{count} elections were reported for leaders that are in no group{of}");
+        remarks.add(RemarkKind::Contradiction, RemarkScope::Domain(domain.clone()), text);
     }
 }
 
 /// Notes the flaws of answers that were used in part, and the announcements that exceeded their limit.
-pub(super) fn flaws(gathered: &EpochData, remarks: &mut Remarks) {
-    let dropped = gathered.counts.announcements_dropped;
+pub(super) fn flaws(epoch: &EpochData, remarks: &mut Remarks) {
+    let dropped = epoch.counts.announcements_dropped;
     if dropped > 0 {
-        let says =
+        let text =
             format!("{dropped} shutdown or lame duck events were ignored, because there were too many");
-        remarks.add(RemarkKind::Contradiction, RemarkScope::System, says);
+        remarks.add(RemarkKind::Contradiction, RemarkScope::System, text);
     }
-    let replies = gathered.replies.iter().map(|reply| (&reply.server, &reply.flaws));
-    let statsz = gathered.statsz.iter().map(|statsz| (&statsz.server, &statsz.flaws));
+    let replies = epoch.replies.iter().map(|reply| (&reply.server, &reply.flaws));
+    let statsz = epoch.statsz.iter().map(|statsz| (&statsz.server, &statsz.flaws));
     for (server, flaws) in replies.chain(statsz) {
         for flaw in flaws {
             remarks.add(

@@ -15,7 +15,7 @@ use crate::observe::wire::{Meta, Reply, Row};
 const WITHOUT_LIST_MAX: usize = 16;
 
 /// The replies of the members of one group, one per peer.
-pub(super) type MemberReplies<'a> = BTreeMap<PeerId, (&'a Reply, &'a Meta)>;
+pub(super) type PeerReplies<'a> = BTreeMap<PeerId, (&'a Reply, &'a Meta)>;
 
 /// Whether a reply names its own server as the leader.
 pub(super) fn claims(reply: &Reply, meta: &Meta) -> bool {
@@ -34,12 +34,12 @@ pub(super) fn has_list(meta: &Meta) -> bool {
 }
 
 /// Returns the members that name themselves as leader.
-pub(super) fn claimants<'a>(members: &MemberReplies<'a>) -> Vec<(&'a Reply, &'a Meta)> {
+pub(super) fn claimants<'a>(members: &PeerReplies<'a>) -> Vec<(&'a Reply, &'a Meta)> {
     members.values().copied().filter(|(reply, meta)| claims(reply, meta)).collect()
 }
 
 /// Notes the servers that name themselves as leader under the peer id of another. That is no claim to lead.
-pub(super) fn false_claims(members: &MemberReplies<'_>, inconsistent: &mut Inconsistencies) {
+pub(super) fn false_claims(members: &PeerReplies<'_>, inconsistent: &mut Inconsistencies) {
     for (reply, meta) in members.values() {
         let name = &reply.server.name;
         let id = meta.leader_id.filter(|id| meta.leader.as_ref() == Some(name) && *id != reply.server.peer);
@@ -58,7 +58,7 @@ pub(super) fn false_claims(members: &MemberReplies<'_>, inconsistent: &mut Incon
 /// equal, no list counts.
 pub(super) fn authority<'a>(
     claimants: &[(&'a Reply, &'a Meta)],
-    members: &MemberReplies<'_>,
+    members: &PeerReplies<'_>,
 ) -> Option<(&'a Reply, &'a Meta)> {
     let mut with_a_list = claimants.iter().copied().filter(|(_, meta)| has_list(meta)).peekable();
     let first = with_a_list.next()?;
@@ -132,14 +132,14 @@ pub(super) fn list_of<'a>(
 
 /// Returns the leader that the members name, if they all name the same one and it did not answer as a member.
 /// Members that name no leader do not count.
-pub(super) fn silent_leader(members: &MemberReplies<'_>) -> Option<PeerId> {
+pub(super) fn silent_leader(members: &PeerReplies<'_>) -> Option<PeerId> {
     let mut named = members.values().filter_map(|(_, meta)| meta.leader_id);
     let first = named.next().filter(|leader| !members.contains_key(leader))?;
     named.all(|other| other == first).then_some(first)
 }
 
 /// Returns the leader that each answering member names.
-pub(super) fn named_leaders(members: &MemberReplies<'_>) -> BTreeMap<Name, Option<Name>> {
+pub(super) fn named_leaders(members: &PeerReplies<'_>) -> BTreeMap<Name, Option<Name>> {
     members.values().map(|(reply, meta)| (reply.server.name.clone(), meta.leader.clone())).collect()
 }
 
@@ -154,8 +154,8 @@ impl GroupHistory {
     pub(super) fn track_leader(
         &mut self,
         authority: Option<&Authority>,
-        members: &MemberReplies<'_>,
-        gathered: &EpochData,
+        members: &PeerReplies<'_>,
+        epoch: &EpochData,
     ) {
         let Some(authority) = authority else {
             // Members still name a leader whose answer was lost. Once none of them does, it no longer leads.
@@ -177,8 +177,8 @@ impl GroupHistory {
             Some(leader_term) if leader_term.leader == leader => {}
             // The leader took over after the last epoch that showed another one or none.
             Some(_) => {
-                let after = self.last_heard.unwrap_or(gathered.opened);
-                let began = Some(TermStart { after, seen: gathered.closed });
+                let after = self.last_heard.unwrap_or(epoch.opened);
+                let began = Some(TermStart { after, seen: epoch.closed });
                 self.leader_term = Some(LeaderTerm { leader, began });
             }
             None => self.leader_term = Some(LeaderTerm { leader, began: None }),
@@ -186,7 +186,7 @@ impl GroupHistory {
     }
 
     /// Updates the clocks of the whole group, once its peers are known.
-    pub(super) fn run_clocks(&mut self, view: &GroupView, members: &MemberReplies<'_>, gathered: &EpochData) {
+    pub(super) fn run_clocks(&mut self, view: &GroupView, members: &PeerReplies<'_>, epoch: &EpochData) {
         let claims_of = |listed: bool| {
             let of = |(reply, meta): &(&Reply, &Meta)| claims(reply, meta) && (has_list(meta) || !listed);
             members.values().any(of)
@@ -197,25 +197,25 @@ impl GroupHistory {
         if self.is_led(view, members) {
             (self.leaderless, self.claimed) = (None, None);
         } else {
-            self.claimed = claims_of(false).then(|| Streak::again(self.claimed, gathered));
+            self.claimed = claims_of(false).then(|| Streak::again(self.claimed, epoch));
             let settled = self.claimed.is_some_and(|claim| claim.duration() >= LEADERLESS_MIN);
             let running = self.leaderless.is_some();
             // The clock starts with an epoch in which no leader has a list. It continues through claims that
             // nobody follows, until one of them has lasted longer than an election.
             let goes_on = !claims_of(true) || (running && !settled);
-            self.leaderless = goes_on.then(|| Streak::again(self.leaderless, gathered));
+            self.leaderless = goes_on.then(|| Streak::again(self.leaderless, epoch));
         }
-        self.enough = (!view.quorum_gone()).then(|| Streak::again(self.enough, gathered));
+        self.enough = (!view.quorum_gone()).then(|| Streak::again(self.enough, epoch));
         self.track_without_list(members);
         let disagree =
             differ(members.values().filter_map(|(_, meta)| meta.leader_id)) || view.claimants.len() > 1;
-        self.disagreement = disagree.then(|| Streak::again(self.disagreement, gathered));
+        self.disagreement = disagree.then(|| Streak::again(self.disagreement, epoch));
         let sizes = members.values().map(|(_, meta)| meta.size).filter(|size| *size > 0);
-        self.sizes = differ(sizes).then(|| Streak::again(self.sizes, gathered));
+        self.sizes = differ(sizes).then(|| Streak::again(self.sizes, epoch));
         // A peer whose row or flag cannot be read may be online. So may one that has just come back: its
         // leader hears it within a heartbeat, and its flag remains for a moment.
         let is_back = |peer: &&PeerView| {
-            let lately = |back| gathered.closed.since(back) <= HEARD_LATELY;
+            let lately = |back| epoch.closed.since(back) <= HEARD_LATELY;
             let answers_again = peer.answer == Answer::Member && peer.back_since.is_some_and(lately);
             !peer.online && (answers_again || peer.contradicts_its_flag())
         };
@@ -223,7 +223,7 @@ impl GroupHistory {
             + view.peers.iter().filter(is_back).count() as u64;
         self.short = match (view.online, view.quorum) {
             (Some(online), Some(quorum)) if online + uncertain < quorum => {
-                Some(Streak::again(self.short, gathered))
+                Some(Streak::again(self.short, epoch))
             }
             (None, _) => self.short,
             _ => None,
@@ -235,7 +235,7 @@ impl GroupHistory {
     /// because a leader that was cut off claims to lead until it hears of a later term. Such a leader still
     /// lists its old contacts, and its followers still name it for some seconds. So after a time without a
     /// leader, only recent contact to a quorum shows that there is one again.
-    pub(super) fn is_led(&self, view: &GroupView, members: &MemberReplies<'_>) -> bool {
+    pub(super) fn is_led(&self, view: &GroupView, members: &PeerReplies<'_>) -> bool {
         let Some(authority) = &view.authority else { return false };
         let Some(quorum) = view.quorum else { return true };
         if self.leaderless.is_some() {
@@ -249,7 +249,7 @@ impl GroupHistory {
 
     /// Returns how many peers have recently been in contact with this leader, including itself. If the time
     /// of the last contact is unknown, a peer counts if it follows the leader.
-    fn supporters_of(&self, leader: PeerId, view: &GroupView, members: &MemberReplies<'_>) -> u64 {
+    fn supporters_of(&self, leader: PeerId, view: &GroupView, members: &PeerReplies<'_>) -> u64 {
         let follows = |peer: &PeerView| {
             let reply = members.get(&peer.id).filter(|_| self.members.contains(&peer.id));
             reply.is_some_and(|(_, meta)| meta.leader_id == Some(leader))
@@ -265,7 +265,7 @@ impl GroupHistory {
     /// Whether a quorum of members, or all that answer, name one leader that we cannot hear or read. A leader
     /// that answers but does not claim to lead, or has no list, leads nobody. Members stop naming a lost leader
     /// after some seconds (measured: 3.5 to 7.5 s), so in the long run only a running leader is followed.
-    pub(super) fn follows_hidden_leader(&self, members: &MemberReplies<'_>) -> bool {
+    pub(super) fn follows_hidden_leader(&self, members: &PeerReplies<'_>) -> bool {
         let mut followers: BTreeMap<PeerId, u64> = BTreeMap::new();
         for leader in members.values().filter_map(|(_, meta)| meta.leader_id) {
             if !members.contains_key(&leader) {
@@ -283,7 +283,7 @@ impl GroupHistory {
     }
 
     /// Returns how many known members that answer name this leader, including itself.
-    fn followers_of(&self, leader: PeerId, members: &MemberReplies<'_>) -> u64 {
+    fn followers_of(&self, leader: PeerId, members: &PeerReplies<'_>) -> u64 {
         let of_it = |(id, (_, meta)): &(&PeerId, &(&Reply, &Meta))| {
             self.members.contains(*id) && meta.leader_id == Some(leader)
         };
@@ -293,7 +293,7 @@ impl GroupHistory {
     /// Whether a quorum of known members follows a known member that claims to lead without a list, and no
     /// other has claimed to lead since the group lost its leader. A server that was just started lists only
     /// peers that it has already heard from. Servers that were all renamed are not known members.
-    pub(super) fn is_claim_followed(&self, view: &GroupView, members: &MemberReplies<'_>) -> bool {
+    pub(super) fn is_claim_followed(&self, view: &GroupView, members: &PeerReplies<'_>) -> bool {
         let mut claimants = members.iter().filter(|(_, (reply, meta))| claims(reply, meta));
         let (Some((leader, _)), None) = (claimants.next(), claimants.next()) else { return false };
         let followers = self.followers_of(*leader, members);
@@ -304,7 +304,7 @@ impl GroupHistory {
     }
 
     /// Remembers who has claimed to lead without a list since the group lost its leader.
-    fn track_without_list(&mut self, members: &MemberReplies<'_>) {
+    fn track_without_list(&mut self, members: &PeerReplies<'_>) {
         if self.leaderless.is_none() {
             self.without_list.clear();
         }

@@ -163,7 +163,7 @@ pub(super) struct StorageHistory {
 impl StorageHistory {
     /// Samples the stored amount and returns how much it has grown recently. Below half of the available
     /// space, nothing is tracked.
-    pub(super) fn take(&mut self, usage: &Usage, now: Stamp) -> Option<Growth> {
+    pub(super) fn record(&mut self, usage: &Usage, now: Stamp) -> Option<Growth> {
         let room = [usage.max_storage, usage.reserved_storage].into_iter().filter_map(Reading::get);
         let room = room.filter(|room| *room > 0);
         let (Some(stored), Some(room)) = (usage.storage.get(), room.min()) else { return None };
@@ -198,11 +198,11 @@ mod tests {
 
     fn grown(history: &mut StorageHistory, seconds: i64, storage: u64) -> Option<(u64, u64)> {
         let usage = Usage { storage: storage.into(), max_storage: Reading::from(1_000), ..Usage::default() };
-        history.take(&usage, at(seconds)).map(|growth| (growth.bytes, growth.within.as_secs()))
+        history.record(&usage, at(seconds)).map(|growth| (growth.bytes, growth.within.as_secs()))
     }
 
     #[test]
-    fn growth_is_told_after_a_minute_by_the_last_ten_and_forgotten_when_something_is_deleted() {
+    fn storage_growth_rate() {
         let mut history = StorageHistory::default();
         assert_eq!(grown(&mut history, 0, 499), None, "below half of the room nobody asks");
         assert_eq!(grown(&mut history, 10, 600), None);
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn another_run_is_a_restart_unless_it_is_a_new_version_or_runs_beside_the_first() {
+    fn restart_detection_from_server_ids() {
         check(&[(0, "A", "2.14.6")], None);
         check(&[(0, "A", "2.14.6"), (1, "A", "2.14.6")], None);
         check(&[(0, "A", "2.14.6"), (1, "B", "2.14.6")], Some((1, 1)));
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_takeover_a_restart_is_reported_once_the_run_before_it_was_heard() {
+    fn restart_detection_after_takeover() {
         let mut runs = RunHistory::default();
         runs.receive(&Name::new("A"), &server("B", "2.14.6"), at(0), at(9));
         assert_eq!(runs.view(at(9)), Run::Same, "it may have been an upgrade");

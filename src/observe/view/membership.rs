@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::contact::HEARD_LATER_MIN;
 use super::history::{CLUSTERS_MAX, GroupHistory, History, PeerHistory};
-use super::leader::MemberReplies;
+use super::leader::PeerReplies;
 use super::opinions::Opinions;
 use super::reply_index::ReplyIndex;
 use super::{Answer, Authority, PeerView, Removed, Streak, UnagreedRemoval, label};
@@ -25,10 +25,10 @@ const PEERS_MAX: usize = 4_096;
 
 /// What one epoch shows of the members of one group.
 pub(super) struct MembershipEvidence<'a> {
-    pub(super) gathered: &'a EpochData,
+    pub(super) epoch: &'a EpochData,
     pub(super) reply_index: &'a ReplyIndex<'a>,
     pub(super) history: &'a History,
-    pub(super) members: &'a MemberReplies<'a>,
+    pub(super) members: &'a PeerReplies<'a>,
     pub(super) authority: Option<&'a Authority>,
     /// The reply of the authoritative leader.
     pub(super) leader: Option<(&'a Reply, &'a Meta)>,
@@ -51,14 +51,14 @@ impl MembershipEvidence<'_> {
         if !group.has_list {
             self.learn_without_a_list(group);
         } else if self.authority.is_none() {
-            self.learn_the_rest(group);
+            self.learn_remaining_peers(group);
         }
     }
 
     /// Saved alerts only name the members that they are about. The peers that the answering members list
     /// belong to the group too, and up to 2.14, where only a leader lists any, the answering members
     /// themselves. This holds as long as the total does not exceed the known size.
-    fn learn_the_rest(&self, group: &mut GroupHistory) {
+    fn learn_remaining_peers(&self, group: &mut GroupHistory) {
         if group.size.is_none_or(|size| group.members.len() as u64 >= size) {
             return;
         }
@@ -96,7 +96,7 @@ impl MembershipEvidence<'_> {
         group.online_before_gap = None;
         if !is_agreed {
             let streak = group.unagreed_removal.as_ref().map(|held| held.streak);
-            let streak = Streak::again(streak, self.gathered);
+            let streak = Streak::again(streak, self.epoch);
             group.unagreed_removal = Some(UnagreedRemoval { streak, reported: listed.len() as u64, lacks });
             group.members.extend(listed);
             let size = group.members.len() as u64;
@@ -106,12 +106,12 @@ impl MembershipEvidence<'_> {
         if is_smaller {
             let from = group.size.unwrap_or(group.members.len() as u64);
             let removed = lacks.iter().map(|id| as_removed(*id, group.peers.get(id)));
-            group.changes.record_removed(removed, from, self.gathered.closed);
+            group.changes.record_removed(removed, from, self.epoch.closed);
         }
         // After a restart, only the members with open alerts are known. The others are not new.
         if group.knows_all {
             let new = listed.difference(&group.members).copied();
-            group.changes.record_joined(new, self.gathered.closed);
+            group.changes.record_joined(new, self.epoch.closed);
         }
         (group.members, group.has_list, group.unagreed_removal) = (listed, true, None);
         group.knows_all = true;
@@ -146,7 +146,7 @@ impl MembershipEvidence<'_> {
         meta: &Meta,
     ) -> bool {
         let proposed_for =
-            group.unagreed_removal.as_ref().map(|held| self.gathered.opened.since(held.streak.since));
+            group.unagreed_removal.as_ref().map(|held| self.epoch.opened.since(held.streak.since));
         let heard = |row: &&Row| {
             let is_later = row.last_contact().zip(proposed_for).is_some_and(|(ago, proposed)| ago < proposed);
             is_later && !row.offline && !row.offline_unreadable
@@ -176,8 +176,7 @@ impl MembershipEvidence<'_> {
     fn was_online_in_gap(&self, group: &GroupHistory, id: PeerId) -> bool {
         let Some((online, until)) = &group.online_before_gap else { return false };
         let ago = self.list.get(&id).and_then(|row| row.last_contact());
-        online.contains(&id)
-            && ago.is_none_or(|ago| ago + HEARD_LATER_MIN < self.gathered.opened.since(*until))
+        online.contains(&id) && ago.is_none_or(|ago| ago + HEARD_LATER_MIN < self.epoch.opened.since(*until))
     }
 
     /// Whether a removed member answers that it takes no part, and has no other reason for that: it did not do
@@ -201,13 +200,13 @@ impl MembershipEvidence<'_> {
             // While there is a leader, no server lists itself; without one, servers of 2.15 do.
             let led = self.members.iter().filter(|(_, (_, meta))| meta.leader_id.is_some());
             group.members = led.map(|(id, _)| *id).chain(listed).collect();
-        } else if self.come_and_go(group) {
+        } else if self.leaders_keep_changing(group) {
             group.members.clear();
         } else {
             // A server that reports neither a size nor a leader may belong anywhere.
-            let tells = |meta: &Meta| meta.size > 0 || meta.leader_id.is_some();
-            let telling = self.members.iter().filter(|(_, (_, meta))| tells(meta));
-            group.members.extend(telling.map(|(id, _)| *id));
+            let describes_group = |meta: &Meta| meta.size > 0 || meta.leader_id.is_some();
+            let describing = self.members.iter().filter(|(_, (_, meta))| describes_group(meta));
+            group.members.extend(describing.map(|(id, _)| *id));
             // There are no more members than they report. A silent one was never a member, or has another
             // name now.
             if self.reported_size().is_some_and(|size| group.members.len() as u64 > size) {
@@ -234,7 +233,7 @@ impl MembershipEvidence<'_> {
 
     /// Whether leaders without a list come and go although enough servers answer. None of them is then a peer
     /// of the group whose size they report.
-    fn come_and_go(&self, group: &GroupHistory) -> bool {
+    fn leaders_keep_changing(&self, group: &GroupHistory) -> bool {
         // If a server is missing, its absence may be the reason.
         let enough = self.reported_size().is_some_and(|size| self.members.len() as u64 >= size);
         let lasting = group.leaderless.is_some_and(|leaderless| leaderless.epochs > STANDING_EPOCHS_MIN);
@@ -261,7 +260,7 @@ fn quorum_of(needed: Option<i64>, size: u64) -> u64 {
 /// Returns every peer of the group that is shown or remembered, in order.
 pub(super) fn peer_ids(
     group: &GroupHistory,
-    members: &MemberReplies<'_>,
+    members: &PeerReplies<'_>,
     list: &BTreeMap<PeerId, &Row>,
     opinions: &Opinions<'_>,
 ) -> Vec<PeerId> {
@@ -280,7 +279,7 @@ pub(super) fn peer_ids(
 /// names. A name is accepted only if the peer's id is derived from it.
 pub(super) fn learn_names(
     group: &mut GroupHistory,
-    members: &MemberReplies<'_>,
+    members: &PeerReplies<'_>,
     ids: &[PeerId],
     history: &History,
 ) {
@@ -297,7 +296,7 @@ pub(super) fn learn_names(
         }
     }
     for id in ids {
-        if let Some(name) = history.recalled_names.get(*id) {
+        if let Some(name) = history.restored_names.get(*id) {
             group.peers.entry(*id).or_default().name.get_or_insert_with(|| name.clone());
         }
     }
@@ -305,7 +304,7 @@ pub(super) fn learn_names(
 
 /// Returns the names of the servers that answer in the group but are not members. Empty while there is a
 /// leader that can list them.
-pub(super) fn outsiders(group: &GroupHistory, members: &MemberReplies<'_>, led: bool) -> BTreeSet<Name> {
+pub(super) fn outsiders(group: &GroupHistory, members: &PeerReplies<'_>, led: bool) -> BTreeSet<Name> {
     let outside = members.iter().filter(|(id, _)| !led && !group.members.contains(*id));
     outside.map(|(_, (reply, _))| reply.server.name.clone()).collect()
 }

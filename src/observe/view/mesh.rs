@@ -27,9 +27,9 @@ pub(crate) struct RouteMesh {
     stalls: RouteStalls,
     pub(crate) gateways: Gateways,
     /// Whether we saw a missing route come back.
-    mended: bool,
+    recovered: bool,
     /// The last epoch that showed that no route or gateway is missing.
-    whole_at: Option<Stamp>,
+    complete_at: Option<Stamp>,
     /// The only member that answers, if it has no connection to any server; and whether it knows of none.
     alone: Option<(PeerId, bool)>,
 }
@@ -52,21 +52,21 @@ impl RouteMesh {
     }
 
     /// Returns the ends of the routes that were not there lately, and may turn out to be missing.
-    pub(crate) fn doubtful(&self, now: Stamp) -> impl Iterator<Item = &[PeerId; 2]> {
+    pub(crate) fn uncertain(&self, now: Stamp) -> impl Iterator<Item = &[PeerId; 2]> {
         let is_new = move |route: &MissingRoute| matches!(route, MissingRoute::New(streak) if now.since(streak.until) < MISSING_MIN);
         self.missing.iter().filter(move |(_, route)| is_new(route)).map(|(ends, _)| ends)
     }
 
-    pub(crate) fn lacks(&self, one: PeerId, other: PeerId) -> bool {
+    pub(crate) fn is_missing(&self, one: PeerId, other: PeerId) -> bool {
         self.missing.contains_key(&[one.min(other), one.max(other)])
     }
 
-    pub(crate) fn is_whole(&self, now: Stamp) -> bool {
-        self.whole_at == Some(now)
+    pub(crate) fn is_complete(&self, now: Stamp) -> bool {
+        self.complete_at == Some(now)
     }
 
-    pub(super) fn has_gaps(&self) -> bool {
-        !self.missing.is_empty() || self.stalls.is_in_doubt() || self.gateways.has_gaps()
+    pub(super) fn has_missing_connections(&self) -> bool {
+        !self.missing.is_empty() || self.stalls.is_uncertain() || self.gateways.has_missing_connections()
     }
 
     pub(super) fn alone(&self) -> Option<(PeerId, bool)> {
@@ -83,7 +83,7 @@ impl RouteMesh {
         &mut self,
         group: &GroupView,
         reports: &BTreeMap<PeerId, &Statsz>,
-        gathered: &EpochData,
+        epoch: &EpochData,
     ) {
         let Some((id, first)) = reports.first_key_value() else {
             self.alone = self.alone.filter(|_| group.answering <= 1);
@@ -96,14 +96,14 @@ impl RouteMesh {
         for (receiver, report) in members.iter().filter_map(|peer| Some((*peer, reports.get(&peer.id)?))) {
             for sender in &members {
                 let messages = report.route_to(sender.id).and_then(|route| route.received);
-                self.stalls.record([receiver, sender], messages, gathered);
+                self.stalls.record([receiver, sender], messages, epoch);
             }
         }
         let holds = |from: &PeerView, to: &PeerView| {
             Some(reports.get(&from.id)?.route_to(to.id).is_some() && !self.stalls.is_stalled(from.id, to.id))
         };
         // An end without any route is down or cut off, which is not the fault of one route.
-        let is_linked = |end: &PeerView| {
+        let has_routes = |end: &PeerView| {
             reports.get(&end.id).is_some_and(|own| !own.routes.is_empty())
                 || members.iter().any(|third| holds(third, end) == Some(true))
         };
@@ -117,33 +117,36 @@ impl RouteMesh {
                 let held = holds(one, other).into_iter().chain(holds(other, one)).min();
                 let streak = match (before.get(&ends), held) {
                     (Some(MissingRoute::Lasting(_)), Some(true)) => {
-                        self.mended = true;
+                        self.recovered = true;
                         continue;
                     }
                     (Some(route @ MissingRoute::Lasting(_)), _) | (Some(route), None) => {
                         self.missing.insert(ends, *route);
                         continue;
                     }
-                    (Some(route), Some(false)) if is_partial && !(is_linked(one) && is_linked(other)) => {
+                    (Some(route), Some(false)) if is_partial && !(has_routes(one) && has_routes(other)) => {
                         self.missing.insert(ends, *route);
                         continue;
                     }
-                    _ if held != Some(false) || !is_linked(one) || !is_linked(other) => continue,
-                    (Some(MissingRoute::New(streak)), _) => Streak::again(Some(*streak), gathered),
-                    (None, _) => Streak::again(None, gathered),
+                    _ if held != Some(false) || !has_routes(one) || !has_routes(other) => continue,
+                    (Some(MissingRoute::New(streak)), _) => Streak::again(Some(*streak), epoch),
+                    (None, _) => Streak::again(None, epoch),
                 };
-                let lasts = gathered.opened.since(streak.since) >= MISSING_MIN && runs(one) && runs(other);
+                let lasts = epoch.opened.since(streak.since) >= MISSING_MIN && runs(one) && runs(other);
                 self.missing.insert(
                     ends,
                     if lasts { MissingRoute::Lasting(streak.since) } else { MissingRoute::New(streak) },
                 );
             }
         }
-        self.gateways.update(&members, reports, gathered);
+        self.gateways.update(&members, reports, epoch);
         let all_report = reports.len() == members.len() && self.gateways.is_complete();
-        let is_mended = (self.mended || self.gateways.was_mended()) && reports.len() > 1;
-        if self.missing.is_empty() && !self.gateways.has_gaps() && (all_report || is_mended) {
-            self.whole_at = Some(gathered.closed);
+        let has_recovered = (self.recovered || self.gateways.has_recovered()) && reports.len() > 1;
+        if self.missing.is_empty()
+            && !self.gateways.has_missing_connections()
+            && (all_report || has_recovered)
+        {
+            self.complete_at = Some(epoch.closed);
         }
     }
 }

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use super::{Answer, GroupView, PeerView};
 use crate::base::name::{Name, PeerId};
-use crate::base::rules::{HEALTH_ASKED_EVERY, HEALTH_ASKED_EVERY_MAX, HEARD_LATELY};
+use crate::base::rules::{HEALTH_REQUEST_INTERVAL, HEALTH_REQUEST_INTERVAL_MAX, HEARD_LATELY};
 use crate::base::stamp::Stamp;
 
 /// A server that lacks routes is still taken to run for this long after its last direct reply.
-const DIRECT_REPLY_VALID: Duration = HEALTH_ASKED_EVERY_MAX.saturating_add(Duration::from_secs(15));
+const DIRECT_REPLY_VALID: Duration = HEALTH_REQUEST_INTERVAL_MAX.saturating_add(Duration::from_secs(15));
 
 /// One reply of a server about itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,7 +60,7 @@ impl MetaHealth {
     /// thawed does that for a moment, until its routes are up, so it must reply twice.
     pub(crate) fn replies_directly(&self, peer: &PeerView, may_have_thawed: bool) -> bool {
         let has_started = !peer.server_id.is_empty() && peer.server_id != self.run;
-        let lasts = |(first, last): (Stamp, Stamp)| last.since(first) >= HEALTH_ASKED_EVERY / 2;
+        let lasts = |(first, last): (Stamp, Stamp)| last.since(first) >= HEALTH_REQUEST_INTERVAL / 2;
         self.replied.is_some_and(|replied| lasts(replied) || !(has_started || may_have_thawed))
     }
 }

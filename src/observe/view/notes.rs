@@ -12,11 +12,11 @@ use crate::observe::epoch::EpochData;
 use crate::observe::wire::{Advisory, AdvisoryKind};
 
 /// Adds the notes about an epoch.
-pub(super) fn of_epoch(gathered: &EpochData, groups: &[GroupView], rules: &Rules, remarks: &mut Remarks) {
-    for (_, advisory) in &gathered.advisories {
+pub(super) fn of_epoch(epoch: &EpochData, groups: &[GroupView], rules: &Rules, remarks: &mut Remarks) {
+    for (_, advisory) in &epoch.advisories {
         // Anyone can publish an advisory under a name that no peer has.
         if groups.iter().any(|group| group.peer(advisory.peer).is_some())
-            && let Some(text) = in_words(advisory)
+            && let Some(text) = describe_advisory(advisory)
         {
             let Advisory { domain, peer, id, .. } = advisory;
             let scope = RemarkScope::Server { domain: domain.clone(), peer: *peer, run: id.clone() };
@@ -35,7 +35,7 @@ pub(super) fn of_epoch(gathered: &EpochData, groups: &[GroupView], rules: &Rules
 }
 
 /// Describes what a server reported about itself. It is only a note: an operator may have done it on purpose.
-fn in_words(advisory: &Advisory) -> Option<String> {
+fn describe_advisory(advisory: &Advisory) -> Option<String> {
     let name = printable(advisory.name.as_str());
     Some(match &advisory.kind {
         AdvisoryKind::OutOfStorage { stream } if stream.is_empty() => {

@@ -1,6 +1,6 @@
 //! What each reporter says of each peer.
 
-use super::leader::MemberReplies;
+use super::leader::PeerReplies;
 use super::{Authority, Opinion};
 use crate::base::name::{Name, PeerId};
 use crate::observe::wire::Row;
@@ -17,7 +17,7 @@ pub(super) struct Opinions<'a> {
 }
 
 impl<'a> Opinions<'a> {
-    pub(super) fn new(members: &MemberReplies<'a>, authority: Option<&Authority>) -> Self {
+    pub(super) fn new(members: &PeerReplies<'a>, authority: Option<&Authority>) -> Self {
         let mut opinions = Vec::with_capacity(members.values().map(|(_, meta)| meta.rows.len()).sum());
         let mut reporters = Vec::new();
         for (id, (reply, meta)) in members {

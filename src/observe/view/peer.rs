@@ -2,20 +2,20 @@
 
 use super::contact::contact_in_term;
 use super::history::{History, PeerHistory, ServerHistory};
+use super::observation::{Observation, REPORTERS_MAX};
 use super::opinions::Opinions;
 use super::reply_index::ReplyIndex;
-use super::sighting::{REPORTERS_MAX, Sighting};
 use super::trackers::Trackers;
 use super::{Answer, Contact, Load, Opinion, PeerView, Route, Run, Symptoms};
 use crate::base::name::Name;
 use crate::base::rare::Rare;
 use crate::base::rules::NAMESAKE_FLAG_MAX;
 use crate::observe::epoch::ServerKey;
-use crate::observe::wire::{AdvisoryKind, Statsz, answers_in_lame_duck_mode};
+use crate::observe::wire::{AdvisoryKind, Statsz, responds_in_lame_duck_mode};
 
 /// All evidence about one peer in this epoch.
 pub(super) struct PeerEvidence<'a> {
-    pub(super) sighting: Sighting<'a>,
+    pub(super) observation: Observation<'a>,
     pub(super) reply_index: &'a ReplyIndex<'a>,
     pub(super) history: &'a History,
     /// What is remembered of it as a server.
@@ -25,7 +25,7 @@ pub(super) struct PeerEvidence<'a> {
 impl PeerEvidence<'_> {
     /// Combines the evidence of this epoch with what is remembered of the peer.
     pub(super) fn merge(&self, opinions: &Opinions<'_>, peer: &mut PeerHistory) -> PeerView {
-        let Sighting { id, answer, group, row, reply, member, gathered, .. } = self.sighting;
+        let Observation { id, answer, group, row, reply, member, epoch, .. } = self.observation;
         let (contact, symptoms) = match self.contact_if_healthy().filter(|_| peer.trackers.is_default()) {
             Some(contact) => {
                 debug_assert_eq!(self.examine(peer), (contact, Rare::default()));
@@ -34,16 +34,17 @@ impl PeerEvidence<'_> {
             }
             None => self.examine(peer),
         };
-        let said = opinions.of(id);
-        let offline = said.iter().filter(|(.., opinion)| *opinion == Opinion::Offline).count() as u64;
-        let listed = said.iter().take(REPORTERS_MAX).map(|(_, name, opinion)| ((*name).clone(), *opinion));
+        let reported = opinions.of(id);
+        let offline = reported.iter().filter(|(.., opinion)| *opinion == Opinion::Offline).count() as u64;
+        let listed =
+            reported.iter().take(REPORTERS_MAX).map(|(_, name, opinion)| ((*name).clone(), *opinion));
         let mut listed: Vec<_> = listed.collect();
         listed.sort_by(|(one, _), (other, _)| one.cmp(other));
         PeerView {
             id,
             name: peer.name.clone().or_else(|| self.server.map(|server| server.name.clone())),
             cluster: self.cluster(&peer.trackers),
-            server_id: self.sighting.run.cloned().unwrap_or_default(),
+            server_id: self.observation.run.cloned().unwrap_or_default(),
             leader: group.authority.as_ref().is_some_and(|authority| authority.peer == id),
             member,
             outsider: reply.is_some_and(|(reply, _)| group.outsiders.contains(&reply.server.name)),
@@ -53,8 +54,8 @@ impl PeerEvidence<'_> {
             load: reply.map(|(reply, meta)| Load {
                 usage: meta.usage,
                 version: reply.server.version.clone(),
-                growth: peer.storage.take(&meta.usage, gathered.closed),
-                run: self.server.map_or(Run::First, |server| server.runs.view(gathered.closed)),
+                growth: peer.storage.record(&meta.usage, epoch.closed),
+                run: self.server.map_or(Run::First, |server| server.runs.view(epoch.closed)),
             }),
             contact,
             leader_heard: row.and_then(|row| contact_in_term(row, group.led_for)),
@@ -62,7 +63,7 @@ impl PeerEvidence<'_> {
             watched_since_heard: self.server.is_some_and(|own| self.history.watched_since(own.last_heard)),
             hearsay: (if group.authority.is_none() { offline } else { 0 }, opinions.lists_besides(id)),
             opinions: listed,
-            more_opinions: said.len().saturating_sub(REPORTERS_MAX),
+            more_opinions: reported.len().saturating_sub(REPORTERS_MAX),
             last_heard: self.server.map(|server| server.last_heard),
             known_to_leader: peer.known_to_leader,
             symptoms,
@@ -72,7 +73,7 @@ impl PeerEvidence<'_> {
     /// Returns the leader's contact to a peer that needs no examination, like nearly all: it answers as a
     /// member, it leads or is current, and nothing else arrived about it.
     fn contact_if_healthy(&self) -> Option<Contact> {
-        let Sighting { id, group, row, reply, moved, .. } = self.sighting;
+        let Observation { id, group, row, reply, moved, .. } = self.observation;
         let contact = match row {
             Some(row) if row.current && !row.offline => Contact::Fresh,
             None if group.authority.as_ref()?.peer == id => Contact::Unknown,
@@ -84,48 +85,48 @@ impl PeerEvidence<'_> {
 
     /// Updates the trackers, and returns what they show. A tracker that needs another one comes after it.
     fn examine(&self, peer: &mut PeerHistory) -> (Contact, Rare<Symptoms>) {
-        let sighting @ Sighting { id, answer, group, gathered, .. } = &self.sighting;
+        let observation @ Observation { id, answer, group, epoch, .. } = &self.observation;
         let (mut trackers, mut shown) = (peer.trackers.take(), Symptoms::default());
         let (was_away, was_silent) = (trackers.is_away(), trackers.silence.streak().is_some());
         self.deliver_reports(&mut trackers);
         let cluster = self.cluster(&trackers);
         let statsz = self.reply_index.own_statsz(*id, &group.domain, &cluster);
-        shown.answers_statsz = gathered.asked_statsz && statsz.is_some();
+        shown.answers_statsz = epoch.asked_statsz && statsz.is_some();
         if *answer != Answer::None || shown.answers_statsz {
-            let server = sighting.reply.map(|(reply, _)| &reply.server).or(statsz.map(|own| &own.server));
+            let server = observation.reply.map(|(reply, _)| &reply.server).or(statsz.map(|own| &own.server));
             // A version that falls silent in lame duck mode refutes its announcement with any answer.
-            let is_flagged = sighting.row.is_some_and(|row| row.offline);
-            let server = server.filter(|own| is_flagged || answers_in_lame_duck_mode(own.version.as_str()));
-            trackers.announcement.on_answer(gathered.opened, server.map(|server| &server.id));
+            let is_flagged = observation.row.is_some_and(|row| row.offline);
+            let server = server.filter(|own| is_flagged || responds_in_lame_duck_mode(own.version.as_str()));
+            trackers.announcement.on_response(epoch.opened, server.map(|server| &server.id));
         }
         shown.announced = trackers.announcement.get();
         let last_heard = self.server.map(|server| server.last_heard);
-        shown.flagged = trackers.flag.update(sighting, last_heard, shown.announced.is_some());
-        trackers.silence.update(sighting, shown.answers_statsz, trackers.flag.is_set());
-        let is_on_again = trackers.off.update(sighting, || was_away || self.is_another_run());
+        shown.flagged = trackers.flag.update(observation, last_heard, shown.announced.is_some());
+        trackers.silence.update(observation, shown.answers_statsz, trackers.flag.is_set());
+        let is_on_again = trackers.off.update(observation, || was_away || self.is_another_run());
         if is_on_again {
             trackers.contact.on_jetstream_back();
         }
         let is_back = is_on_again || (was_silent && *answer != Answer::None);
         peer.back_since =
-            is_back.then_some(gathered.opened).or(peer.back_since.filter(|_| !sighting.is_missed()));
-        let contact = trackers.contact.update(sighting, &trackers.silence);
+            is_back.then_some(epoch.opened).or(peer.back_since.filter(|_| !observation.is_missed()));
+        let contact = trackers.contact.update(observation, &trackers.silence);
         if *answer != Answer::None {
-            trackers.routes.on_answer();
-        } else if trackers.silence.streak().is_some() && gathered.asked_statsz && !cluster.is_empty() {
+            trackers.routes.on_response();
+        } else if trackers.silence.streak().is_some() && epoch.asked_statsz && !cluster.is_empty() {
             self.deliver_routes(&cluster, &mut trackers, &mut shown);
         }
         // A leader in its cluster that holds no route to it cannot have heard it, whatever its list shows.
         let route = group.authority.as_ref().and_then(|leader| shown.routes.get(&leader.name));
         let in_contact = contact == Contact::Fresh && route != Some(&Route::Lost);
-        shown.leader_still_hears = in_contact && trackers.silence.on_contact(sighting);
-        trackers.peer_list.update(sighting);
+        shown.leader_still_hears = in_contact && trackers.silence.on_contact(observation);
+        trackers.peer_list.update(observation);
 
         trackers.flag.show(&mut shown);
         trackers.silence.show(&mut shown);
         trackers.off.show(&mut shown);
-        trackers.contact.show(sighting, &mut shown);
-        trackers.routes.show(sighting, &mut shown);
+        trackers.contact.show(observation, &mut shown);
+        trackers.routes.show(observation, &mut shown);
         trackers.peer_list.show(&mut shown);
         peer.trackers = trackers.into();
         (contact, shown.into())
@@ -133,23 +134,23 @@ impl PeerEvidence<'_> {
 
     /// Hands the trackers what was reported under the peer's name.
     fn deliver_reports(&self, trackers: &mut Trackers) {
-        let Sighting { id, answer, group, row, gathered, .. } = self.sighting;
+        let Observation { id, answer, group, row, epoch, .. } = self.observation;
         for (at, stop) in self.reply_index.announcements_of(id) {
-            let is_own = self.sighting.has_sent(&stop.server.domain, &stop.server.id);
+            let is_own = self.observation.has_sent(&stop.server.domain, &stop.server.id);
             trackers.flag.on_stop(*at, is_own);
             if is_own {
                 trackers.announcement.on_stop(*at, stop.kind, &stop.server.id);
             }
         }
         let first_heard = self.server.and_then(|server| server.first_heard);
-        let has_just_begun = first_heard.is_some_and(|at| gathered.closed.since(at) <= NAMESAKE_FLAG_MAX);
+        let has_just_begun = first_heard.is_some_and(|at| epoch.closed.since(at) <= NAMESAKE_FLAG_MAX);
         let answers_flagged = answer == Answer::Member && row.is_some_and(|row| row.offline);
         if answers_flagged && has_just_begun && self.reply_index.is_missing_somewhere(id) {
-            trackers.flag.on_missing_namesake(gathered.closed);
+            trackers.flag.on_missing_namesake(epoch.closed);
         }
         for (at, report) in self.reply_index.advisories_of(id) {
             match &report.kind {
-                _ if !self.sighting.has_sent(&report.domain, &report.id) => {}
+                _ if !self.observation.has_sent(&report.domain, &report.id) => {}
                 AdvisoryKind::OutOfStorage { stream } => {
                     trackers.off.on_full_storage(*at, &report.id, stream)
                 }
@@ -168,15 +169,15 @@ impl PeerEvidence<'_> {
     /// Finds out who holds a connection to a silent peer. Routes only connect servers of one cluster. If none
     /// of those answers, it counts whether other clusters hold a gateway connection to that cluster.
     fn deliver_routes(&self, cluster: &Name, trackers: &mut Trackers, shown: &mut Symptoms) {
-        let Sighting { id, group, gathered, .. } = self.sighting;
+        let Observation { id, group, epoch, .. } = self.observation;
         // An unreadable connection may be the one.
-        let reported = |by: &Statsz, held: bool, whole: bool| {
-            (held || whole).then(|| (by.server.name.clone(), if held { Route::Held } else { Route::Lost }))
+        let reported = |by: &Statsz, held: bool, complete: bool| {
+            (held || complete).then(|| (by.server.name.clone(), if held { Route::Held } else { Route::Lost }))
         };
         let mut routes = Vec::new();
         for by in self.reply_index.statsz(&group.domain, cluster).iter().filter(|by| by.server.peer != id) {
             if let Some(received) = by.route_to(id).and_then(|route| route.received) {
-                trackers.routes.on_count(&by.server, received, gathered);
+                trackers.routes.on_count(&by.server, received, epoch);
             }
             routes.extend(reported(by, by.route_to(id).is_some(), by.unreadable_routes == 0));
         }
@@ -192,7 +193,7 @@ impl PeerEvidence<'_> {
         routes.sort_by_key(|(_, route)| *route == Route::Lost);
         match routes.first() {
             Some((_, Route::Lost)) if !shown.answers_statsz => {
-                trackers.routes.on_lost(&self.sighting, &trackers.silence)
+                trackers.routes.on_lost(&self.observation, &trackers.silence)
             }
             Some(_) => trackers.routes.on_held(shown.answers_statsz, &trackers.silence),
             None => {}
@@ -203,7 +204,7 @@ impl PeerEvidence<'_> {
 
     /// Returns the cluster from which it last answered, otherwise the one whose servers hold routes to it.
     fn cluster(&self, trackers: &Trackers) -> Name {
-        let ours = &self.sighting.group.clusters;
+        let ours = &self.observation.group.clusters;
         // A server that never answered as a member may be a server outside the group with the same name.
         let known = self.server.filter(|own| own.member || ours.contains(&own.cluster) || ours.is_empty());
         known.map(|own| &own.cluster).or_else(|| trackers.routes.cluster()).cloned().unwrap_or_default()
@@ -211,7 +212,7 @@ impl PeerEvidence<'_> {
 
     /// Whether the run that answers is not the one that was a member.
     fn is_another_run(&self) -> bool {
-        let key = ServerKey { domain: self.sighting.group.domain.clone(), peer: self.sighting.id };
+        let key = ServerKey { domain: self.observation.group.domain.clone(), peer: self.observation.id };
         self.server.is_some_and(|server| !server.member_run.is_empty() && server.member_run != server.id)
             || self.reply_index.is_off_without_domain(&key, self.history)
     }

@@ -12,7 +12,7 @@ use crate::observe::wire::{Advisory, Announcement, JetStream, Reply, Statsz};
 
 /// Everything that was sent in one epoch, by server. Every group looks up its peers here.
 pub(super) struct ReplyIndex<'a> {
-    gathered: &'a EpochData,
+    epoch: &'a EpochData,
     /// The domains and clusters from which a server answered that is no member of any group.
     with_non_members: OnceCell<BTreeSet<(Name, Name)>>,
     /// The names of clusters that several groups have.
@@ -26,24 +26,24 @@ pub(super) struct ReplyIndex<'a> {
 }
 
 impl<'a> ReplyIndex<'a> {
-    pub(super) fn new(gathered: &'a EpochData) -> Self {
+    pub(super) fn new(epoch: &'a EpochData) -> Self {
         let mut statsz: BTreeMap<_, BTreeMap<_, Vec<&Statsz>>> = BTreeMap::new();
         let mut statsz_of: BTreeMap<_, Vec<&Statsz>> = BTreeMap::new();
-        for reply in &gathered.statsz {
+        for reply in &epoch.statsz {
             let domain = statsz.entry(&reply.server.domain).or_default();
             domain.entry(&reply.server.cluster).or_default().push(reply);
             statsz_of.entry(reply.server.peer).or_default().push(reply);
         }
         let mut announcements: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for (at, announcement) in &gathered.announcements {
+        for (at, announcement) in &epoch.announcements {
             announcements.entry(announcement.server.peer).or_default().push((*at, announcement));
         }
         let mut advisories: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for (at, advisory) in &gathered.advisories {
+        for (at, advisory) in &epoch.advisories {
             advisories.entry(advisory.peer).or_default().push((*at, advisory));
         }
         Self {
-            gathered,
+            epoch,
             with_non_members: OnceCell::new(),
             shared_clusters: OnceCell::new(),
             missing: OnceCell::new(),
@@ -59,10 +59,10 @@ impl<'a> ReplyIndex<'a> {
     /// leaf node that is named like a server of the hub). The reply of such a server is not the peer's
     /// answer.
     pub(super) fn of(&self, server: &ServerKey, history: &History, group: &BTreeSet<Name>) -> Answer {
-        let mut replies = self.gathered.replies_of(server).peekable();
+        let mut replies = self.epoch.replies_of(server).peekable();
         if replies.peek().is_none() {
             // A server that was heard is alive. If its answer cannot be read, there is no reply.
-            if self.gathered.heard(server) {
+            if self.epoch.heard(server) {
                 return Answer::Unreadable;
             }
             return if self.is_off_without_domain(server, history) { Answer::Disabled } else { Answer::None };
@@ -90,19 +90,19 @@ impl<'a> ReplyIndex<'a> {
         let was_watched = old.first_heard.is_some() || history.watched_since(old.last_heard);
         let is_off =
             |reply: &Reply| reply.jetstream == JetStream::Disabled && reply.server.cluster == old.cluster;
-        follows && was_watched && self.gathered.replies_of(&key).any(is_off)
+        follows && was_watched && self.epoch.replies_of(&key).any(is_off)
     }
 
     /// Whether a server with this id, in whichever domain, should have answered and did not.
     pub(super) fn is_missing_somewhere(&self, peer: PeerId) -> bool {
-        let missing = || self.gathered.missing().map(|missing| missing.key.peer).collect();
+        let missing = || self.epoch.missing().map(|missing| missing.key.peer).collect();
         self.missing.get_or_init(missing).contains(&peer)
     }
 
     /// Whether a server of this cluster answered that is no member of any group.
     pub(super) fn has_non_member(&self, domain: &Name, cluster: &Name) -> bool {
         let clusters = self.with_non_members.get_or_init(|| {
-            let others = self.gathered.replies.iter().filter(|reply| answer_of(reply) != Answer::Member);
+            let others = self.epoch.replies.iter().filter(|reply| answer_of(reply) != Answer::Member);
             others.map(|reply| (reply.server.domain.clone(), reply.server.cluster.clone())).collect()
         });
         clusters.contains(&(domain.clone(), cluster.clone()))

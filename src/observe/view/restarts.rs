@@ -38,7 +38,7 @@ pub(crate) struct Restarts {
     /// The runs that were seen to lead, until their servers answer as followers.
     leaders: BTreeMap<PeerId, Name>,
     /// When a leader last outlived its term. The leaders that crashed before and after it are not in a row.
-    row_ended: Option<Stamp>,
+    leader_streak_ended: Option<Stamp>,
 }
 
 #[derive(Clone, Debug)]
@@ -106,8 +106,9 @@ impl Restarts {
     /// Returns the servers that make a loop: those that crashed three times, and the leaders that crashed if three in
     /// a row did.
     pub(crate) fn looping(&self) -> BTreeSet<PeerId> {
-        let of_leaders =
-            || self.recent.iter().filter(|crash| crash.cost_leader && Some(crash.at) >= self.row_ended);
+        let of_leaders = || {
+            self.recent.iter().filter(|crash| crash.cost_leader && Some(crash.at) >= self.leader_streak_ended)
+        };
         // Outages that overlap count once, because one power cut can take a leader and its successor.
         let (mut outages, mut back) = (0, None);
         for crash in of_leaders() {
@@ -139,11 +140,11 @@ impl Restarts {
     /// A run has announced its stop.
     pub(super) fn on_stop(&mut self, at: Stamp, peer: PeerId, run: &Name) {
         self.announced.on_stop(at, peer, run);
-        self.explanation(run);
+        self.mark_stopped(run);
     }
 
     /// The end of this run is no crash.
-    fn explanation(&mut self, run: &Name) {
+    fn mark_stopped(&mut self, run: &Name) {
         if !self.stopped.contains(run) {
             keep(&mut self.stopped, run.clone());
         }
@@ -156,10 +157,10 @@ impl Restarts {
         peer: &PeerView,
         new: Option<&NewRun>,
         leader: Option<PeerId>,
-        gathered: &EpochData,
+        epoch: &EpochData,
         rules: &Rules,
     ) {
-        let (is_ours, now) = (gathered.connected_to == Some(peer.id), gathered.closed);
+        let (is_ours, now) = (epoch.connected_to == Some(peer.id), epoch.closed);
         self.track_leader(group, peer, now);
         if peer.answer == Answer::None {
             // Without a quorum the watcher may be cut off, and another server may have led for long.
@@ -182,7 +183,7 @@ impl Restarts {
         let (run, cost_leader) = match (new, earlier) {
             (Some(new), _) if new.is_upgrade => {
                 self.announced.on_upgrade(&new.after);
-                return self.explanation(&new.after);
+                return self.mark_stopped(&new.after);
             }
             // Nobody has missed it in a long silence, so the watcher was away, and has heard no announcement either.
             (Some(new), _)
@@ -237,7 +238,7 @@ impl Restarts {
         } else if self.leaders.remove(&peer.id).is_some_and(|run| run == peer.server_id)
             && self.running_loop(now).is_none()
         {
-            self.row_ended = Some(now);
+            self.leader_streak_ended = Some(now);
         }
     }
 
@@ -305,7 +306,7 @@ impl Restarts {
         fields.put("away_ms", self.recent.iter().map(|it| millis(it.away)).collect::<Vec<_>>());
         let silent = self.silent.iter().map(|(peer, it)| (*peer, it.run.clone(), it.led, age(it.missed)));
         fields.put("silent_runs", silent.collect::<Vec<_>>());
-        fields.put_time("row_ended_ms", self.row_ended, now);
+        fields.put_time("row_ended_ms", self.leader_streak_ended, now);
         fields.put("stopped_runs", self.stopped.clone());
         fields.put("loop", self.last_loop.map(|it| (age(it.since), it.restarts, age(it.until))));
         self.announced.save(&mut fields, now);
@@ -332,7 +333,7 @@ impl Restarts {
             last_loop: fields.get::<Option<_>>("loop").map(last),
             earlier: BTreeMap::new(),
             leaders: BTreeMap::new(),
-            row_ended: fields.time("row_ended_ms", at),
+            leader_streak_ended: fields.time("row_ended_ms", at),
             silent: fields.get::<Vec<_>>("silent_runs").into_iter().take(KEPT_MAX).map(silent).collect(),
         }
     }
@@ -370,9 +371,9 @@ impl Restarts {
 
     /// Adds the restarts that another watcher has counted.
     pub(super) fn add(&mut self, other: Self, now: Stamp) {
-        other.stopped.iter().for_each(|run| self.explanation(run));
+        other.stopped.iter().for_each(|run| self.mark_stopped(run));
         self.announced.add(other.announced);
-        self.row_ended = self.row_ended.max(other.row_ended);
+        self.leader_streak_ended = self.leader_streak_ended.max(other.leader_streak_ended);
         self.retract(&other.stopped);
         other.silent.into_iter().for_each(|(peer, silent)| self.add_silent(peer, silent));
         for crash in other.recent {

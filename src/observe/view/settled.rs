@@ -7,7 +7,7 @@ use crate::observe::epoch::EpochData;
 
 /// The group must have one leader with a complete list in which every peer is current. Every peer must answer as
 /// a member. There must be no suspicion, and no remembered evidence against a peer.
-pub(super) fn is_settled(view: &GroupView, group: &GroupHistory, gathered: &EpochData) -> bool {
+pub(super) fn is_settled(view: &GroupView, group: &GroupHistory, epoch: &EpochData) -> bool {
     let led = view.authority.as_ref().is_some_and(|leader| {
         leader.complete && leader.accounts_for_all && leader.uncertain == 0 && view.claimants.len() == 1
     });
@@ -17,7 +17,7 @@ pub(super) fn is_settled(view: &GroupView, group: &GroupHistory, gathered: &Epoc
         && !view.followed
         && !group.leader_unseen
         && group.has_list
-        && group.two_leader_answers.is_none()
+        && group.conflicting_leader_replies.is_none()
         && clocks.iter().all(Option::is_none)
         && view.unagreed_removal.is_none()
         && view.sizes.is_none()
@@ -27,14 +27,14 @@ pub(super) fn is_settled(view: &GroupView, group: &GroupHistory, gathered: &Epoc
         && view.outsiders.is_empty();
     let all = group.members.len() == view.peers.len() && group.peers.len() == view.peers.len();
     let remembered = group.last_online.as_ref().map(|(online, _)| online) == view.last_online.as_ref();
-    led && agreed && all && remembered && view.peers.iter().all(|peer| is_well(peer, gathered))
+    led && agreed && all && remembered && view.peers.iter().all(|peer| is_healthy(peer, epoch))
 }
 
-fn is_well(peer: &PeerView, gathered: &EpochData) -> bool {
+fn is_healthy(peer: &PeerView, epoch: &EpochData) -> bool {
     let listed = peer.row.as_ref().is_some_and(|row| row.current && !row.offline && !row.offline_unreadable);
     let takes_part = peer.member && peer.online && peer.answer == Answer::Member;
     let has_a_place = peer.leader || (listed && peer.contact == Contact::Fresh && peer.known_to_leader);
-    let watched = peer.watched_since_heard && peer.last_heard == Some(gathered.closed);
+    let watched = peer.watched_since_heard && peer.last_heard == Some(epoch.closed);
     // Healthy servers are asked for their routes, too, and that they answer is no evidence against them.
     let healthy = Symptoms { answers_statsz: peer.symptoms.answers_statsz, ..Symptoms::default() };
     takes_part && has_a_place && !peer.outsider && *peer.symptoms == healthy && watched

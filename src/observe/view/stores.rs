@@ -66,7 +66,7 @@ impl LostStores {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct MemberStore {
+pub(super) struct PeerStore {
     run: Name,
     /// What it stored last, or before the restart if it `is_emptied`.
     stored: StoreUsage,
@@ -74,7 +74,7 @@ pub(super) struct MemberStore {
     is_emptied: bool,
 }
 
-impl MemberStore {
+impl PeerStore {
     /// Returns its run, whether it had streams, and whether it has lost them.
     pub(super) fn facts(&self) -> (&Name, bool, bool) {
         (&self.run, self.stored.streams > 0, self.is_emptied)
@@ -83,7 +83,7 @@ impl MemberStore {
 
 #[derive(Clone, Debug, Default)]
 struct GroupStores {
-    members: BTreeMap<PeerId, MemberStore>,
+    members: BTreeMap<PeerId, PeerStore>,
     /// Since when a quorum of emptied members has had a leader.
     empty_since: Option<Stamp>,
     loss: Option<LostStores>,
@@ -106,12 +106,12 @@ impl Stores {
         }
     }
 
-    pub(super) fn members(&self, group: &Name) -> Option<&BTreeMap<PeerId, MemberStore>> {
+    pub(super) fn members(&self, group: &Name) -> Option<&BTreeMap<PeerId, PeerStore>> {
         Some(&self.0.get(group)?.members)
     }
 
     /// Continues with what another watcher knew of these members.
-    pub(super) fn recall(&mut self, group: &Name, members: BTreeMap<PeerId, MemberStore>) {
+    pub(super) fn restore(&mut self, group: &Name, members: BTreeMap<PeerId, PeerStore>) {
         self.0.entry(group.clone()).or_default().members.extend(members);
     }
 
@@ -135,10 +135,10 @@ impl GroupStores {
         let may_come = !group.led && self.members.len() <= MESH_MAX;
         self.members.retain(|id, _| may_come || group.peer(*id).is_some());
         for (peer, stored) in group.peers.iter().filter_map(|peer| Some((peer, StoreUsage::of(peer)?))) {
-            let was_restarted = |last: &&MemberStore| last.is_emptied || last.run != peer.server_id;
+            let was_restarted = |last: &&PeerStore| last.is_emptied || last.run != peer.server_id;
             let before = self.members.get(&peer.id).filter(was_restarted).filter(|_| stored.streams == 0);
             let (is_emptied, stored) = before.map_or((false, stored), |before| (true, before.stored));
-            self.members.insert(peer.id, MemberStore { run: peer.server_id.clone(), stored, is_emptied });
+            self.members.insert(peer.id, PeerStore { run: peer.server_id.clone(), stored, is_emptied });
         }
     }
 

@@ -18,9 +18,9 @@ pub struct Streak {
 
 impl Streak {
     /// Extends the streak by one epoch, or starts a new one.
-    pub(super) fn again(previous: Option<Self>, gathered: &EpochData) -> Self {
-        let (since, epochs) = previous.map_or((gathered.opened, 0), |streak| (streak.since, streak.epochs));
-        Self { since, until: gathered.closed, epochs: epochs.saturating_add(1) }
+    pub(super) fn again(previous: Option<Self>, epoch: &EpochData) -> Self {
+        let (since, epochs) = previous.map_or((epoch.opened, 0), |streak| (streak.since, streak.epochs));
+        Self { since, until: epoch.closed, epochs: epochs.saturating_add(1) }
     }
 
     /// Returns how long it has lasted, as far as epochs showed it.

@@ -124,11 +124,11 @@ impl TotalOutages {
             self.0.entry(group.key.clone()).or_default().follow(group, view, mesh_of(&group.key));
         }
         // A group that was only recalled is in no view before it answers.
-        let is_recalled = |group: &GroupOutages| {
+        let is_restored = |group: &GroupOutages| {
             matches!(group.silence_reason, SilenceReason::WatcherDied | SilenceReason::WatcherStopped)
         };
         if self.0.len() > view.groups.len() {
-            self.0.retain(|key, group| is_recalled(group) || view.group(key).is_some());
+            self.0.retain(|key, group| is_restored(group) || view.group(key).is_some());
         }
     }
 
@@ -158,7 +158,7 @@ impl TotalOutages {
     }
 
     /// Continues with what an earlier run of this watcher, or the active watcher, knew.
-    pub(super) fn recall(&mut self, key: &Name, saved_state: SavedGroupState<'_>) {
+    pub(super) fn restore(&mut self, key: &Name, saved_state: SavedGroupState<'_>) {
         let SavedGroupState { saved, runs, times, was_stopped } = saved_state;
         let heard = saved.unheard_ms.map_or(times.confirmed, |age| times.ago(age));
         let last = saved.total_outage.clone().map(|(since, until, facts)| TotalOutage {
@@ -215,8 +215,8 @@ impl GroupOutages {
         }
         if let Some(last) = self.last.as_mut().filter(|last| last.facts.stage == OutageStage::Possible) {
             // One server knows no leader for a moment in a rolling restart, too.
-            let is_telling = !group.quorum_gone() || now.since(last.until) >= ROLLING_RESTART_MIN;
-            last.facts.is_certain |= is_telling && !group.led && !group.followed;
+            let is_conclusive = !group.quorum_gone() || now.since(last.until) >= ROLLING_RESTART_MIN;
+            last.facts.is_certain |= is_conclusive && !group.led && !group.followed;
         }
         self.last.take_if(|last| {
             let back_for = now.since(last.until);

@@ -80,19 +80,19 @@ pub fn decode_advisory(subject: &str, payload: &[u8]) -> Option<Result<Advisory,
         return None;
     }
     let read = || {
-        let Object(spelled) = match strict::<Object<AdvisoryJson<'_>>>(payload)? {
-            Ok(spelled) => spelled,
+        let Object(json) = match strict::<Object<AdvisoryJson<'_>>>(payload)? {
+            Ok(json) => json,
             Err(error) => return Err(malformed(&error.to_string(), lenient::Text::of(payload).sender())),
         };
-        if spelled.server.is_empty() {
+        if json.server.is_empty() {
             return Err(malformed("the advisory names no server", None));
         }
-        let stream = Name::new(&spelled.stream);
+        let stream = Name::new(&json.stream);
         Ok(Advisory {
-            name: Name::new(&spelled.server),
-            peer: PeerId::of_server(&spelled.server),
-            id: Name::new(&spelled.server_id),
-            domain: Name::new(&spelled.domain),
+            name: Name::new(&json.server),
+            peer: PeerId::of_server(&json.server),
+            id: Name::new(&json.server_id),
+            domain: Name::new(&json.domain),
             kind: match kind {
                 "OUT_OF_STORAGE" => AdvisoryKind::OutOfStorage { stream },
                 "REMOVED" => AdvisoryKind::Removed,
@@ -104,11 +104,11 @@ pub fn decode_advisory(subject: &str, payload: &[u8]) -> Option<Result<Advisory,
 }
 
 fn decode_election(payload: &[u8]) -> Result<Advisory, Reject> {
-    let Object(spelled) = strict::<Object<ElectionJson<'_>>>(payload)?
+    let Object(json) = strict::<Object<ElectionJson<'_>>>(payload)?
         .map_err(|error| malformed(&error.to_string(), lenient::Text::of(payload).sender()))?;
-    let peer = PeerId::parse(&spelled.leader).filter(PeerId::is_valid);
+    let peer = PeerId::parse(&json.leader).filter(PeerId::is_valid);
     let peer = peer.ok_or_else(|| malformed("the advisory names no leader", None))?;
-    let (domain, kind) = (Name::new(&spelled.domain), AdvisoryKind::Elected);
+    let (domain, kind) = (Name::new(&json.domain), AdvisoryKind::Elected);
     Ok(Advisory { name: Name::default(), peer, id: Name::default(), domain, kind })
 }
 
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn what_servers_send_is_read() {
+    fn decodes_server_advisories() {
         let full = read("OUT_OF_STORAGE", OUT_OF_STORAGE).unwrap().unwrap();
         assert_eq!((full.name.as_str(), full.id.as_str(), full.domain.as_str()), ("s3", "NAG5", ""));
         assert_eq!(full.kind, AdvisoryKind::OutOfStorage { stream: Name::new("FILL") });
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn the_word_on_an_election_names_the_leader_by_its_peer_id() {
+    fn decodes_leader_elected_advisory() {
         let elected = |payload: &str| decode_advisory(ELECTIONS, payload.as_bytes()).unwrap();
         let s2 = PeerId::of_server("s2");
         let reported = elected(&format!(
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_one_is_refused() {
+    fn rejects_malformed_advisories() {
         assert!(read("SOMETHING_NEW", REMOVED).is_none());
         for odd in ["", "[]", "{}", r#"{"server":""}"#, r#"{"server":7}"#, r#"{"server":"s1","stream":[]}"#] {
             assert!(read("REMOVED", odd).unwrap().is_err(), "{odd}");

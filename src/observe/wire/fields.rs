@@ -26,7 +26,7 @@ impl Flaws {
         }
     }
 
-    pub(super) fn into_words(self) -> Vec<String> {
+    pub(super) fn into_descriptions(self) -> Vec<String> {
         self.0
     }
 }

@@ -85,12 +85,12 @@ pub fn decode_healthz(payload: &[u8]) -> Result<Health, Reject> {
     let Some(Object(data)) = data else {
         return Err(malformed("the reply holds neither data nor an error", Some(server)));
     };
-    let well = data.status == "ok";
-    let words = if data.error.is_empty() { data.status } else { data.error };
-    if words.is_empty() {
+    let healthy = data.status == "ok";
+    let text = if data.error.is_empty() { data.status } else { data.error };
+    if text.is_empty() {
         return Err(malformed("the reply has no status", Some(server)));
     }
-    Ok(Health { server, error: (!well).then(|| bounded(&words)) })
+    Ok(Health { server, error: (!healthy).then(|| bounded(&text)) })
 }
 
 /// Decodes one reply to `RAFTZ`; `None` from a server that is in no meta group.
@@ -237,7 +237,7 @@ impl RaftData {
             term: self.term,
             ever_had_leader: self.ever_had_leader,
             observer: self.observer,
-            wal_error: self.wal_error.map(|error| bounded(&error_in_words(&error))),
+            wal_error: self.wal_error.map(|error| bounded(&describe_error(&error))),
             unreadable_peers: u32::try_from(all - peers.len()).unwrap_or(u32::MAX),
             peers,
         }
@@ -246,16 +246,16 @@ impl RaftData {
 
 /// Go encodes an error of the file system by its fields, with the number that the operating system gave, and most
 /// other errors as an empty object.
-fn error_in_words(error: &Value) -> String {
+fn describe_error(error: &Value) -> String {
     let (Some(operation), Some(path)) = (error["Op"].as_str(), error["Path"].as_str()) else {
         return error.as_str().unwrap_or_default().to_owned();
     };
-    let reason = errno_in_words(error).map(|reason| format!(": {reason}")).unwrap_or_default();
+    let reason = describe_errno(error).map(|reason| format!(": {reason}")).unwrap_or_default();
     format!("{operation} {path}{reason}")
 }
 
 /// Returns the reason for such an error. These numbers mean the same on Linux, macOS and the BSDs.
-pub(crate) fn errno_in_words(error: &Value) -> Option<String> {
+pub(crate) fn describe_errno(error: &Value) -> Option<String> {
     Some(match error["Err"].as_u64()? {
         5 => "input/output error".to_owned(),
         13 => "permission denied".to_owned(),
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_says_what_it_lacks() {
+    fn decodes_healthz_errors() {
         let health = |data: &str| decode_healthz(format!("{{{SERVER},\"data\":{data}}}").as_bytes());
         assert_eq!(health(r#"{"status":"ok","status_code":200}"#).unwrap().error, None);
         let lacks = health(r#"{"status":"unavailable","status_code":503,"error":"JetStream not enabled"}"#);
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_tells_when_it_last_saw_whom() {
+    fn decodes_raftz_of_leader() {
         // 2.15.1, 12 s after s1 was frozen; abridged.
         let raft = raftz(
             r#"{"id":"3ahZoO2Q","state":"LEADER","size":3,"quorum_needed":2,"leader":"3ahZoO2Q",
@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_without_a_leader_and_one_with_a_broken_log_say_so() {
+    fn decodes_candidate_and_wal_error() {
         let raft = raftz(r#"{"state":"CANDIDATE","ever_had_leader":false,"peers":null,"wal_error":null}"#);
         assert_eq!((raft.role, raft.leader), (Role::Candidate, None));
         assert!(!raft.ever_had_leader && raft.wal_error.is_none() && raft.peers.is_empty());
@@ -343,12 +343,12 @@ mod tests {
     }
 
     #[test]
-    fn hostile_replies_are_data() {
+    fn malformed_raftz_and_healthz_replies() {
         let decode = |data: &str| decode_raftz(format!("{{{SERVER},{data}}}").as_bytes());
         assert_eq!(decode(r#""data":{"APP":{"x":{}}}"#).unwrap(), None);
         assert_eq!(decode(r#""data":null"#).unwrap(), None);
-        let refused = decode(r#""error":{"code":404,"description":"no\u0007"}"#).unwrap_err();
-        assert_eq!(refused.reason, RejectReason::ServerError);
+        let rejected = decode(r#""error":{"code":404,"description":"no\u0007"}"#).unwrap_err();
+        assert_eq!(rejected.reason, RejectReason::ServerError);
         for wrong in ["[]", r#"{"_meta_":1}"#, r#"{"SYS":{"_meta_":[]}}"#, r#"{"SYS":{},"APP":3}"#, "{"] {
             let reject = decode(&format!("\"data\":{wrong}")).unwrap_err();
             assert_eq!(reject.server.expect(wrong).name, Name::new("s2"));
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn one_bad_peer_costs_one_peer_and_one_bad_field_one_field() {
+    fn raftz_skips_invalid_peers_and_fields() {
         let raft = raftz(
             r#"{"state":7,"leader":"3ahZoO2Q","ever_had_leader":"no","wal_error":{"a":[]},"peers":{
                 "3ahZoO2Q":{"name":1,"last_seen":"1s"},"noC8kOtg":5,"\"kCGheKT":{"last_seen":9}}}"#,
@@ -382,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn health_is_told_as_far_as_it_can_be_read() {
+    fn healthz_skips_invalid_fields() {
         let health = |data: &str| decode_healthz(format!(r#"{{{SERVER},"data":{data}}}"#).as_bytes());
         let error = |data: &str| health(data).unwrap().error;
         assert_eq!(error(r#"{"status":"ok","error":[]}"#), None);
@@ -394,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_are_read_as_go_spells_them() {
+    fn parses_go_durations() {
         let millis = |text: &str| last_seen(text).map(|duration| duration.as_millis());
         for (text, expected) in [
             ("706.5ms", Some(706)),

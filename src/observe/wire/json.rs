@@ -207,9 +207,12 @@ impl JszData<'_> {
                     ("max_storage", UsageField::MaxStorage, max_storage),
                 ];
                 let extra = [extra, of_config, of_meta].into_iter().flat_map(ExtraAmounts::named);
-                reported.into_iter().chain(extra).for_each(|reported| take(reported, &mut usage, &mut flaws));
+                reported
+                    .into_iter()
+                    .chain(extra)
+                    .for_each(|reported| record_amount(reported, &mut usage, &mut flaws));
                 let meta = meta.into_meta(&server, usage, &mut flaws);
-                if meta.tells_nothing() {
+                if meta.is_uninformative() {
                     return Err(malformed(
                         "its meta group has neither a size, a leader nor peers",
                         Some(server),
@@ -224,12 +227,16 @@ impl JszData<'_> {
             }
             (Some(false), None) => JetStream::Standalone,
         };
-        Ok(Reply { server, jetstream, flaws: flaws.into_words() })
+        Ok(Reply { server, jetstream, flaws: flaws.into_descriptions() })
     }
 }
 
 /// Stores one number of the server's load. An invalid number is reported as a flaw and counts as absent.
-fn take((name, field, amount): (&str, UsageField, Option<Amount>), usage: &mut Usage, flaws: &mut Flaws) {
+fn record_amount(
+    (name, field, amount): (&str, UsageField, Option<Amount>),
+    usage: &mut Usage,
+    flaws: &mut Flaws,
+) {
     if let Some(Amount(number)) = amount
         && !usage.set(field, number)
     {
@@ -251,9 +258,9 @@ impl MetaCluster<'_> {
         let itself = || (leader_id == Some(server.peer)).then(|| server.name.clone());
         let snapshot = self.snapshot.map(|Object(snapshot)| (snapshot.last_duration, snapshot.last_time));
         let (duration, time) = snapshot.unwrap_or_default();
-        take(("pending", UsageField::Pending, self.pending), &mut usage, flaws);
-        take(("snapshot.last_duration", UsageField::Snapshot, duration), &mut usage, flaws);
-        take(("snapshot.last_time", UsageField::SnapshotTime, time), &mut usage, flaws);
+        record_amount(("pending", UsageField::Pending, self.pending), &mut usage, flaws);
+        record_amount(("snapshot.last_duration", UsageField::Snapshot, duration), &mut usage, flaws);
+        record_amount(("snapshot.last_time", UsageField::SnapshotTime, time), &mut usage, flaws);
         Meta {
             cluster: Name::new(&self.name),
             leader: named.or_else(itself),
@@ -274,7 +281,7 @@ impl Replica<'_> {
         let known = is_name(&self.name);
         let reported = match (&*self.peer, known) {
             ("", true) => Some(PeerId::of_server(&self.name)),
-            ("", false) => id_in_words(&self.name),
+            ("", false) => id_from_placeholder_name(&self.name),
             (reported, _) => PeerId::parse(reported),
         };
         let Some(peer) = reported else {
@@ -300,7 +307,7 @@ pub(super) fn is_name(text: &str) -> bool {
 }
 
 /// Returns the id in `Server name unknown at this time (peerID: …)`. 2.9.0 has no separate field for it.
-fn id_in_words(name: &str) -> Option<PeerId> {
+fn id_from_placeholder_name(name: &str) -> Option<PeerId> {
     let (_, id) = name.split_once("(peerID: ")?;
     PeerId::parse(id.strip_suffix(')')?)
 }

@@ -127,7 +127,7 @@ impl StatszData<'_> {
             gateways,
             unreadable_gateways: count(unreadable_gateways),
             active_servers: self.active_servers,
-            flaws: flaws.into_words(),
+            flaws: flaws.into_descriptions(),
         }
     }
 }
@@ -159,7 +159,7 @@ mod tests {
     use crate::observe::wire::decode_statsz;
 
     #[test]
-    fn statsz_tells_each_route_once() {
+    fn deduplicates_routes() {
         let text = r#"{"server":{"name":"s1"},"statsz":{"active_servers":3,"routes":[
             {"rid":1,"name":"s3"},{"rid":2,"name":"s2"},{"rid":3,"name":"s3"}]}}"#;
         let statsz = decode_statsz(text.as_bytes()).unwrap();
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_connection_of_the_system_account_counts() {
+    fn counts_only_system_account_traffic() {
         // Each letter is a connection to that server, and has received a power of ten by its place among those.
         let received_from_a = |letters: &str| {
             let rows = letters.char_indices().map(|(place, peer)| {
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn one_bad_route_costs_one_route() {
+    fn invalid_route_keeps_other_routes() {
         let statsz = |statsz: &str| {
             let text = format!(r#"{{"server":{{"name":"s1"}},"statsz":{statsz}}}"#);
             let statsz = decode_statsz(text.as_bytes()).unwrap();

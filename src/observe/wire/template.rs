@@ -32,14 +32,14 @@ const FAILURES_MAX: u32 = 64;
 pub struct Template {
     /// The text that stays the same, without the gaps.
     fixed: Box<[u8]>,
-    gaps: Box<[Gap]>,
+    placeholders: Box<[Placeholder]>,
     /// What the decoder produces for such a reply, without its strings.
     blank: Reply,
 }
 
 /// A position at which the replies of one template differ.
 #[derive(Clone, Copy, Debug)]
-struct Gap {
+struct Placeholder {
     /// How many bytes of the fixed text come before it.
     after: usize,
     value: Value,
@@ -118,8 +118,8 @@ impl Template {
             return None;
         }
         strict::<JszReply<'_>>(payload).ok()?.ok()?;
-        let (fixed, gaps) = scan::scan(payload)?;
-        let template = Self { fixed, gaps, blank: blank(reply.clone()) };
+        let (fixed, placeholders) = scan::scan(payload)?;
+        let template = Self { fixed, placeholders, blank: blank(reply.clone()) };
         // The scan must have seen the same as the decoder, and the decoder must have derived no name or id.
         (template.read(std::str::from_utf8(payload).ok()?)? == *reply).then_some(template)
     }
@@ -133,7 +133,7 @@ impl Template {
         mut fill: impl FnMut(Value, &'a [u8]) -> Option<usize>,
     ) -> Option<()> {
         let (mut rest, mut from) = (payload, 0);
-        for Gap { after, value } in &self.gaps {
+        for Placeholder { after, value } in &self.placeholders {
             rest = after_prefix(rest, &self.fixed[from..*after])?;
             let length = match value {
                 Value::Number => number(rest)?,
@@ -174,7 +174,7 @@ impl Template {
             meta.usage = usage;
         }
         let is_usual =
-            |meta: &Meta| meta.leader.is_some() == meta.leader_id.is_some() && !meta.tells_nothing();
+            |meta: &Meta| meta.leader.is_some() == meta.leader_id.is_some() && !meta.is_uninformative();
         reply.jetstream.meta().is_none_or(is_usual).then_some(reply)
     }
 
@@ -373,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn times_and_counters_change_without_a_new_reading() {
+    fn changed_counters_reuse_last_reply() {
         assert!(repeats(REPLY));
         for (from, to) in [
             ("\"seq\":41", "\"seq\":4294967296"),
@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn other_texts_of_the_same_form_are_read_without_the_decoder() {
+    fn changed_strings_fit_template() {
         for (from, to) in [
             ("\"s2\"", "\"s4\""),
             ("\"s2\"", "\"Server name unknown at this time (peerID: x)\""),
@@ -428,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_else_differs_is_read_anew() {
+    fn other_changes_do_not_reuse_last_reply() {
         for (from, to) in [
             ("\"s2\"", "\"s4\""),
             ("\"lag\":3", "\"lag\":4"),
@@ -460,7 +460,7 @@ mod tests {
     }
 
     #[test]
-    fn a_windows_path_keeps_its_template_and_hopeless_replies_are_given_up() {
+    fn windows_paths_and_failure_limit() {
         for path in [r"C:\\nats\\data", r"D:\\", r"/a\u0026b"] {
             let text = REPLY.replace("/data", path);
             assert!(template(&text).is_some() && repeats(&text), "{path}");
@@ -477,8 +477,8 @@ mod tests {
 
     /// Changes each value in turn. A field that only some of the decoders know gives different replies.
     #[test]
-    fn the_strict_the_lenient_and_the_template_decoder_read_the_same_fields() {
-        let whole = REPLY
+    fn all_decoders_read_same_fields() {
+        let complete = REPLY
             .replace("\"lag\":3", "\"lag\":3,\"offline\":false")
             .replace("\"seq\"", "\"domain\":\"d\",\"seq\"")
             .replace("\"max_storage\"", "\"max_memory\":50,\"max_storage\"")
@@ -488,10 +488,10 @@ mod tests {
                 r#""disabled":false,"consumers":4,"messages":6,"bytes":7,"ha_assets":2,"streams""#,
             )
             .replace("\"storage\"", r#""reserved_memory":3,"reserved_storage":9,"accounts":1,"storage""#);
-        let (template, error) = (template(&whole).unwrap(), serde_json::from_str::<u8>("").unwrap_err());
+        let (template, error) = (template(&complete).unwrap(), serde_json::from_str::<u8>("").unwrap_err());
         let mut fitted = 0;
-        for (at, _) in whole.match_indices("\":") {
-            let (head, value) = whole.split_at(at + 2);
+        for (at, _) in complete.match_indices("\":") {
+            let (head, value) = complete.split_at(at + 2);
             let value = match value.as_bytes()[0] {
                 b'"' => format!("\"3{}", &value[2..]),
                 b't' => value.replacen("true", "false", 1),
@@ -511,7 +511,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_server_sends_gets_no_template() {
+    fn unusual_json_gets_no_template() {
         assert!(template(REPLY).is_some());
         for (from, to) in [
             ("\"seq\"", "\"s\\u0065q\""),
@@ -527,7 +527,7 @@ mod tests {
     }
 
     #[test]
-    fn what_another_answer_told_is_never_taken_for_this_one() {
+    fn changes_do_not_leak_between_replies() {
         let mut changes = Changes::default();
         let other = decode_jsz(REPLY.as_bytes()).unwrap();
         assert!(template(REPLY).unwrap().repeats(REPLY.as_bytes(), &other, &mut changes));

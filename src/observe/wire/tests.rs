@@ -17,7 +17,7 @@ fn rejected(payload: &str, reason: RejectReason, detail: &str) -> Reject {
 }
 
 #[test]
-fn a_leader_of_any_version_is_read() {
+fn decodes_leader_reply() {
     let text = reply(
         r#"{"name":"c1","leader":"s1","peer":"k2My6qdB","cluster_size":3,"replicas":[
             {"name":"s2","current":true,"active":5,"peer":"noC8kOtg","lag":2},
@@ -32,7 +32,7 @@ fn a_leader_of_any_version_is_read() {
 }
 
 #[test]
-fn the_hash_of_the_empty_name_is_no_leader() {
+fn empty_name_hash_means_no_leader() {
     let text = reply(r#"{"name":"c1","peer":"fqA4S4SK","cluster_size":3,"snapshot":null}"#);
     let decoded = decode_jsz(text.as_bytes()).unwrap();
     let JetStream::Member(meta) = decoded.jetstream else { panic!("{decoded:?}") };
@@ -55,7 +55,7 @@ fn check_usage(data: &str, max_storage: &str, meta: &str, expected: [Option<u64>
 }
 
 #[test]
-fn the_load_of_a_server_is_read_and_what_cannot_be_counts_as_absent() {
+fn decodes_usage_and_drops_invalid_values() {
     check_usage(
         r#""streams":3,"consumers":4,"storage":5,"reserved_storage":6,"#,
         "7",
@@ -87,7 +87,7 @@ fn the_load_of_a_server_is_read_and_what_cannot_be_counts_as_absent() {
 }
 
 #[test]
-fn a_server_says_disabled_or_standalone() {
+fn decodes_disabled_and_standalone() {
     let disabled = r#"{"server":{"name":"s1","jetstream":true},"data":{"disabled":true}}"#;
     let standalone = r#"{"server":{"name":"s1"},"data":{"config":{"domain":"leaf"}}}"#;
     assert_eq!(decode_jsz(disabled.as_bytes()).unwrap().jetstream, JetStream::Disabled);
@@ -96,7 +96,7 @@ fn a_server_says_disabled_or_standalone() {
 }
 
 #[test]
-fn bad_replies_are_told_apart_and_still_name_their_sender() {
+fn reject_reasons_for_bad_replies() {
     use RejectReason::{Malformed, ServerError, TooLarge};
     rejected("", Malformed, "EOF");
     rejected("{}", Malformed, "missing field `server`");
@@ -114,16 +114,16 @@ fn bad_replies_are_told_apart_and_still_name_their_sender() {
 }
 
 #[test]
-fn what_cannot_be_read_at_all_still_comes_from_somebody_alive() {
-    let whole = reply(r#"{"leader":"s1","cluster_size":1}"#);
-    let cut = &whole[..whole.len() - 3];
+fn malformed_reply_keeps_sender() {
+    let complete = reply(r#"{"leader":"s1","cluster_size":1}"#);
+    let cut = &complete[..complete.len() - 3];
     let data = |data: &str| format!(r#"{{"server":{{"name":"s1"}},"data":{data}}}"#);
     for (payload, detail) in [
         (cut.to_owned(), "EOF"),
-        (format!("{whole}}}"), "trailing characters"),
-        (format!("{whole}{whole}"), "trailing characters"),
-        (whole.replace("leader", "lea\u{7}der"), "control character"),
-        (whole.replace("cluster_size\":1", "cluster_size\":1e"), "number"),
+        (format!("{complete}}}"), "trailing characters"),
+        (format!("{complete}{complete}"), "trailing characters"),
+        (complete.replace("leader", "lea\u{7}der"), "control character"),
+        (complete.replace("cluster_size\":1", "cluster_size\":1e"), "number"),
         (data("[]"), "`data` is not an object"),
         (data("[false,{},null]"), "`data` is not an object"),
         (data("\"off\""), "`data` is not an object"),
@@ -205,7 +205,7 @@ fn check_read(cases: &[(String, String, &[&str])]) {
 }
 
 #[test]
-fn one_bad_row_costs_one_row() {
+fn invalid_replica_row_keeps_other_rows() {
     check_read(&[
         (rows(DAMAGED), after_s2(" · ?/\"kCGheKT 0 0 offline"), &[]),
         (rows(r#"{"name":"s3"}"#), after_s2(" · s3/3ahZoO2Q 0 0"), &[]),
@@ -251,7 +251,7 @@ fn one_bad_row_costs_one_row() {
 }
 
 #[test]
-fn numbers_become_the_nearest_that_there_is() {
+fn out_of_range_numbers_are_clamped() {
     check_read(&[
         (
             rows(r#"{"name":"s3","active":99999999999999999999,"lag":-1}"#),
@@ -268,7 +268,7 @@ fn numbers_become_the_nearest_that_there_is() {
 }
 
 #[test]
-fn a_field_that_comes_twice_costs_nothing_else() {
+fn duplicate_json_fields() {
     check_read(&[
         // For flags the worse value wins, for other fields the last readable one.
         (
@@ -286,7 +286,7 @@ fn a_field_that_comes_twice_costs_nothing_else() {
 }
 
 #[test]
-fn one_bad_field_costs_one_field() {
+fn invalid_field_keeps_other_fields() {
     check_read(&[
         (
             led(r#""replicas":{"a":1}"#),
@@ -338,7 +338,7 @@ fn one_bad_field_costs_one_field() {
 }
 
 #[test]
-fn more_rows_than_are_read_are_counted() {
+fn rows_over_limit_count_as_unreadable() {
     let row = r#"{"name":"s2","peer":"noC8kOtg"}"#;
     for (odd, flaws) in [("{}", 0), (r#"{"peer":1}"#, FLAWS_MAX)] {
         let rows = [vec![row; ROWS_MAX - 1], vec![odd; 6]].concat().join(",");
@@ -351,7 +351,7 @@ fn more_rows_than_are_read_are_counted() {
 }
 
 #[test]
-fn an_envelope_is_read_field_by_field() {
+fn invalid_server_fields_are_skipped() {
     let text = r#"{"server":{"name":"s1","id":5,"cluster":"c\ud800","ver":null,"seq":-3,"seq":1e30,"domain":[]},
         "error":"none","data":{"config":{"domain":"hub"},"x":[[[[]]]],"meta_cluster":{"cluster_size":3}}}"#;
     let decoded = decode_jsz(text.as_bytes()).unwrap();
@@ -367,7 +367,7 @@ fn an_envelope_is_read_field_by_field() {
 }
 
 #[test]
-fn depth_and_length_cost_no_more_than_they_weigh() {
+fn deeply_nested_and_long_payloads() {
     let deep = "[".repeat(1 << 20) + &"]".repeat(1 << 20);
     let meta = format!(r#"{{"leader":"s1","cluster_size":3,"x":{deep},"replicas":[{deep}],"name":{deep}}}"#);
     let meta = &meta[..meta.len().min(REPLY_BYTES_MAX)];
@@ -381,14 +381,14 @@ fn depth_and_length_cost_no_more_than_they_weigh() {
 }
 
 #[test]
-fn odd_numbers_that_a_clock_jump_can_make_are_kept_as_they_are() {
+fn negative_size_and_active_are_kept() {
     let text = reply(r#"{"cluster_size":-1,"replicas":[{"name":"s2","peer":"noC8kOtg","active":-5}]}"#);
     let JetStream::Member(meta) = decode_jsz(text.as_bytes()).unwrap().jetstream else { panic!("no member") };
     assert_eq!((meta.size, meta.rows[0].active_ns), (-1, -5));
 }
 
 #[test]
-fn only_the_two_events_of_a_stopping_server_are_read() {
+fn decodes_shutdown_and_lameduck_events() {
     let payload = br#"{"name":"s3","id":"NX","cluster":"c1","ver":"2.15.1"}"#;
     let event = decode_event("$SYS.SERVER.NX.SHUTDOWN", payload).unwrap().unwrap();
     assert_eq!((event.kind, event.server.name), (AnnouncementKind::Shutdown, Name::new("s3")));
@@ -442,7 +442,7 @@ fn places_below(value: &Value, place: String, places: &mut Vec<String>) {
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn whatever_becomes_of_the_rest_a_reply_of_any_version_keeps_its_sender() {
+fn mutated_real_replies_keep_sender() {
     use serde_json::json;
     let odd = [json!(null), json!(-1), json!(1e300), json!("x"), json!([7]), json!({"a": {}}), json!(true)];
     let mut tried = 0;
@@ -476,20 +476,20 @@ fn whatever_becomes_of_the_rest_a_reply_of_any_version_keeps_its_sender() {
 }
 
 #[test]
-fn a_leader_whose_list_is_partly_unreadable_is_still_the_leader() {
+fn unreadable_row_keeps_leader() {
     let mut leaders = 0;
     for real in real_replies() {
-        let JetStream::Member(whole) = decode_jsz(real.to_string().as_bytes()).unwrap().jetstream else {
+        let JetStream::Member(complete) = decode_jsz(real.to_string().as_bytes()).unwrap().jetstream else {
             continue;
         };
-        for index in 0..whole.rows.len() {
+        for index in 0..complete.rows.len() {
             let mut mutated = real.clone();
             mutated["data"]["meta_cluster"]["replicas"][index] = serde_json::json!("gone");
             let decoded = decode_jsz(mutated.to_string().as_bytes()).unwrap();
             let JetStream::Member(mut meta) = decoded.jetstream else { panic!("{mutated}") };
             assert_eq!((std::mem::take(&mut meta.unreadable_rows), decoded.flaws.len()), (1, 1));
-            meta.rows.insert(index, whole.rows[index].clone());
-            assert_eq!(meta, whole);
+            meta.rows.insert(index, complete.rows[index].clone());
+            assert_eq!(meta, complete);
             leaders += 1;
         }
     }

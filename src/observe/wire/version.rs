@@ -49,7 +49,7 @@ pub fn decides_alone(text: &str) -> Option<bool> {
 
 /// Whether a server of this version may go on answering and voting in lame duck mode, while its leader flags it
 /// as offline. Measured: 2.14.10 and 2.15.3 do; 2.10.25 to 2.14.6 and 2.15.1 fall silent at once.
-pub(crate) fn answers_in_lame_duck_mode(text: &str) -> bool {
+pub(crate) fn responds_in_lame_duck_mode(text: &str) -> bool {
     version(text).is_some_and(|(major, minor, patch, _)| match (major, minor) {
         (2, 14) => patch > 6,
         (2, 15) => patch > 1,
@@ -116,6 +116,6 @@ pub(crate) fn has_message_tracing(text: &str) -> bool {
 }
 
 /// Whether a server tells each client its account (nats-server `server/client.go`, `processPing`).
-pub(crate) fn tells_account(text: &str) -> bool {
+pub(crate) fn reports_account(text: &str) -> bool {
     release(text) >= Some((2, 12))
 }

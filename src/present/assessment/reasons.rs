@@ -9,17 +9,17 @@ use crate::observe::view::{Answer, ClusterView, Contact, EpochFacts, GroupView, 
 use crate::publish::event;
 
 /// The largest number of reasons.
-const TOLD_MAX: usize = 16;
+const REASONS_MAX: usize = 16;
 /// How many unreadable replies, and how many contradictions, are quoted.
-const UNREADABLE_TOLD_MAX: usize = 3;
+const QUOTED_MAX: usize = 3;
 /// The reason when `--group` selects only groups that are known to a watcher, but did not respond.
 pub(crate) const SELECTION_UNREACHABLE: &str = "no server in the selected meta group responded";
 
 /// Returns why some verdicts are unknown; empty if everything is known.
 pub(super) fn reasons(view: &ClusterView, findings: &[Finding]) -> Vec<String> {
-    let mut reasons: Vec<String> = why_epoch(view).into_iter().collect();
+    let mut reasons: Vec<String> = epoch_reason(view).into_iter().collect();
     for (group, found) in by_group(view, findings) {
-        reasons.extend(not_complete(group));
+        reasons.extend(incomplete_list_reason(group));
         // Findings about a member's load are unknown whenever its answer is missing, so one reason is enough.
         let unknown = |finding: &&Finding| {
             finding.verdict == Verdict::Unknown
@@ -27,16 +27,16 @@ pub(super) fn reasons(view: &ClusterView, findings: &[Finding]) -> Vec<String> {
         };
         for finding in found.iter().filter(unknown) {
             // Further ones would be cut off.
-            if reasons.len() >= TOLD_MAX {
+            if reasons.len() >= REASONS_MAX {
                 break;
             }
             let why = match finding.peer {
                 Some(id) => {
                     // Without a list, nothing is known about any peer. The group gives that reason once.
                     let has_leader = group.authority.is_some();
-                    group.peer(id).filter(|_| has_leader).map(|peer| why_peer(&view.epoch, group, peer))
+                    group.peer(id).filter(|_| has_leader).map(|peer| peer_reason(&view.epoch, group, peer))
                 }
-                None => why_group(group, finding.check),
+                None => group_reason(group, finding.check),
             };
             reasons.extend(why.filter(|why| !reasons.contains(why)));
         }
@@ -46,18 +46,18 @@ pub(super) fn reasons(view: &ClusterView, findings: &[Finding]) -> Vec<String> {
         reasons.push(format!("no peer in meta group {} lists {names}, which responded", group.key));
     }
     if view.epoch.informative {
-        let rejects = view.epoch.rejects.iter().take(UNREADABLE_TOLD_MAX);
+        let rejects = view.epoch.rejects.iter().take(QUOTED_MAX);
         reasons.extend(rejects.map(|(_, detail)| format!("a reply cannot be read ({detail})")));
         let contradictions =
             view.inconsistent.iter().filter(|contradiction| !view.warnings.contains(*contradiction));
-        let contradictions = contradictions.take(UNREADABLE_TOLD_MAX);
+        let contradictions = contradictions.take(QUOTED_MAX);
         reasons.extend(contradictions.map(|contradiction| format!("inconsistent: {contradiction}")));
     }
-    reasons.truncate(TOLD_MAX);
+    reasons.truncate(REASONS_MAX);
     reasons
 }
 
-fn why_epoch(view: &ClusterView) -> Option<String> {
+fn epoch_reason(view: &ClusterView) -> Option<String> {
     let epoch = &view.epoch;
     let why = match epoch.ended {
         Ended::NoResponders => "no responders for the request, so this is not the system account".to_owned(),
@@ -99,24 +99,24 @@ pub(crate) fn no_group(view: &ClusterView) -> String {
     }
 }
 
-pub(crate) fn not_complete(group: &GroupView) -> Option<String> {
+pub(crate) fn incomplete_list_reason(group: &GroupView) -> Option<String> {
     let authority = group.authority.as_ref().filter(|authority| !authority.complete)?;
     Some(format!("the peer list from leader {} is incomplete", authority.name))
 }
 
-pub(crate) fn why_group(group: &GroupView, check: &str) -> Option<String> {
+pub(crate) fn group_reason(group: &GroupView, check: &str) -> Option<String> {
     let key = &group.key;
     if group.authority.is_none() {
         return Some(if group.answering == 0 {
             format!("no peer in meta group {key} responded")
         } else {
-            no_list(group)
+            missing_list_reason(group)
         });
     }
     if check == code::META_002 {
         return Some(format!("the peers in meta group {key} do not agree on their leader yet"));
     }
-    if let Some(why) = not_complete(group) {
+    if let Some(why) = incomplete_list_reason(group) {
         return Some(why);
     }
     Some(if group.led {
@@ -127,17 +127,17 @@ pub(crate) fn why_group(group: &GroupView, check: &str) -> Option<String> {
 }
 
 /// Whether no answer of a peer was due, as in a file with the reply of its leader alone.
-pub(crate) fn was_not_asked(epoch: &EpochFacts, peer: &PeerView) -> bool {
-    let is_unheard = peer.answer == Answer::None && peer.last_heard.is_none();
-    is_unheard && epoch.informative && epoch.heard == epoch.expected && peer.id.is_valid()
+pub(crate) fn was_not_polled(epoch: &EpochFacts, peer: &PeerView) -> bool {
+    let never_responded = peer.answer == Answer::None && peer.last_heard.is_none();
+    never_responded && epoch.informative && epoch.heard == epoch.expected && peer.id.is_valid()
 }
 
-pub(crate) fn why_peer(epoch: &EpochFacts, group: &GroupView, peer: &PeerView) -> String {
+pub(crate) fn peer_reason(epoch: &EpochFacts, group: &GroupView, peer: &PeerView) -> String {
     let name = peer.label();
     let flagged = peer.row.as_ref().is_some_and(|row| row.offline);
     match peer.answer {
         Answer::None if peer.last_heard.is_some() => format!("{name} did not respond to this poll"),
-        Answer::None if was_not_asked(epoch, peer) => {
+        Answer::None if was_not_polled(epoch, peer) => {
             format!("there is not enough data to tell whether {name} is online")
         }
         Answer::None => format!("{name} did not respond"),
@@ -158,12 +158,12 @@ pub(crate) fn why_peer(epoch: &EpochFacts, group: &GroupView, peer: &PeerView) -
     }
 }
 
-pub(crate) fn no_list(group: &GroupView) -> String {
+pub(crate) fn missing_list_reason(group: &GroupView) -> String {
     format!("{} (meta group {})", event::without_a_list(group), group.key)
 }
 
 /// Returns the summary for an alert whose subject the epoch does not show.
-pub(crate) fn unshown(alert: &Alert) -> String {
+pub(crate) fn last_known_state(alert: &Alert) -> String {
     let subject = match alert.identity.peer {
         Some(id) => label(Some(&alert.subject_name), id),
         None => format!("meta group {}", alert.identity.group),

@@ -209,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_gets_openmetrics_only_where_it_asks_for_it() {
+    fn accept_header_selects_format() {
         let prometheus_2 = "application/openmetrics-text;version=1.0.0,application/openmetrics-text;\
             version=0.0.1;q=0.75,text/plain;version=0.0.4;q=0.5,*/*;q=0.1";
         let prometheus_3 = "application/openmetrics-text;version=1.0.0;escaping=allow-utf-8;q=0.6,\
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn both_formats_hold_the_same_samples() {
+    fn same_samples_in_both_formats() {
         let page = |format| {
             let mut page = Exposition::new(format);
             page.gauge("m_wait_seconds", "How \"long\".").single(number(Some(0.5)));
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn a_label_cannot_leave_its_quotes() {
+    fn label_values_are_escaped() {
         for (value, text) in [
             ("s1", "s1"),
             ("a\"} 1", "a\\\"} 1"),

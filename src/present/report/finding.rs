@@ -88,7 +88,7 @@ impl FindingReport {
                 }
                 None => (own.headline, own.advice),
             },
-            None => (settled(finding, group, peer, &subject, assessment), Vec::new()),
+            None => (summary_without_fault(finding, group, peer, &subject, assessment), Vec::new()),
         };
         let summary = match held {
             Some(_) if finding.verdict.is_well() => {
@@ -164,7 +164,7 @@ fn title(finding: &Finding) -> &'static str {
 }
 
 /// Returns the summary of a finding that reports no problem.
-fn settled(
+fn summary_without_fault(
     finding: &Finding,
     group: &GroupView,
     peer: Option<&PeerView>,
@@ -180,8 +180,8 @@ fn settled(
         (Verdict::Unknown, _) if finding.about() == Subject::Condition => {
             format!("not enough data to check {subject} for {}", title(finding))
         }
-        (Verdict::Unknown, Some(peer)) => reasons::why_peer(&assessment.step.view.epoch, group, peer),
-        (Verdict::Unknown, None) => reasons::why_group(group, finding.check)
+        (Verdict::Unknown, Some(peer)) => reasons::peer_reason(&assessment.step.view.epoch, group, peer),
+        (Verdict::Unknown, None) => reasons::group_reason(group, finding.check)
             .or_else(|| assessment.unknown.first().cloned())
             .unwrap_or_default(),
         _ => check.map_or_else(|| subject.to_owned(), |check| event::well(check, subject)),

@@ -11,14 +11,14 @@ use crate::base::name::printable;
 /// If `value` cannot be represented as JSON. All values of this crate can.
 pub fn document<T: Serialize>(value: &T, indented: bool) -> Result<String, serde_json::Error> {
     let text = if indented { serde_json::to_string_pretty(value) } else { serde_json::to_string(value) };
-    let mut text = visible(&text?);
+    let mut text = escape_hidden(&text?);
     text.push('\n');
     Ok(text)
 }
 
 /// Escapes all characters that could affect a terminal. JSON itself escapes only the control characters below
 /// U+0020. Hidden characters occur only in strings, where an escape is always valid.
-fn visible(json: &str) -> String {
+fn escape_hidden(json: &str) -> String {
     if json.is_ascii() && !json.contains('\u{7f}') {
         return json.to_owned();
     }
@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hidden_characters_are_escaped_and_mean_the_same() {
+    fn hidden_character_escapes_round_trip() {
         let text = "a\u{1b}[31m\u{9b}31m\u{7f}\u{202e}\u{e0001}größe\n";
         let json = document(&text, false).expect("JSON");
         assert_eq!(json, "\"a\\u001b[31m\\u009b31m\\u007f\\u202e\\udb40\\udc01größe\\n\"\n");

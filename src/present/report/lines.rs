@@ -86,14 +86,14 @@ pub fn as_text(event: &AlertEvent, style: Style) -> String {
 /// Returns an incident that only a heartbeat reported as a line:
 /// `2026-11-22T20:43:42.300Z CRITICAL firing    META_001 default s3  since …, according to the heartbeat …`
 pub fn missed_as_text(at: &str, incident: &ActiveIncident, style: Style) -> String {
-    let words = match incident.state {
+    let description = match incident.state {
         State::Resolved => "resolved, according to the heartbeat (the event was missed)".to_owned(),
         State::Suspected | State::Firing => {
             format!("since {}, according to the heartbeat (the event was missed)", incident.since)
         }
     };
     let status = super::Status::of_incident(incident.state, incident.severity);
-    incident_as_text(at, incident, &words, status, style)
+    incident_as_text(at, incident, &description, status, style)
 }
 
 /// Returns an incident that only a heartbeat reported as one line of JSON.
@@ -168,7 +168,7 @@ pub fn other_sender(other_sender: &OtherSender) -> String {
 fn incident_as_text(
     at: &str,
     incident: &ActiveIncident,
-    words: &str,
+    description: &str,
     status: super::Status,
     style: Style,
 ) -> String {
@@ -181,6 +181,6 @@ fn incident_as_text(
         incident.state.as_str(),
         printable(&incident.check),
         printable(&incident.group),
-        printable(words),
+        printable(description),
     )
 }

@@ -18,11 +18,11 @@ pub(crate) fn render(Report { check: report, assets }: Report<'_>) -> String {
     let mut text = format!(
         "{} metawatch {} | {}\n",
         report.status.as_str(),
-        clean(&shortened(&report.summary, LINE_PART_MAX)),
-        performance(report)
+        sanitize(&shortened(&report.summary, LINE_PART_MAX)),
+        performance_data(report)
     );
     text.push_str(&assets.lines());
-    let mut line = |line: String| text.extend([&clean(&line), "\n"]);
+    let mut line = |line: String| text.extend([&sanitize(&line), "\n"]);
     for finding in report.bad().take(FINDINGS_MAX) {
         line(format!("{} {} {}", finding.check, finding.group, finding.summary));
         if let Some(cause) = &finding.cause {
@@ -46,11 +46,11 @@ pub(crate) fn render(Report { check: report, assets }: Report<'_>) -> String {
 }
 
 /// Removes characters with a special meaning: `|` starts the performance data, a line end the next line.
-fn clean(text: &str) -> String {
+fn sanitize(text: &str) -> String {
     printable(text).replace('|', "/")
 }
 
-fn performance(report: &CheckReport) -> String {
+fn performance_data(report: &CheckReport) -> String {
     let named = of_groups(&report.groups);
     let fits = |named: &Vec<String>| report.groups.len() <= GROUPS_NAMED_MAX && size(named) <= LINE_PART_MAX;
     let (mut data, named) = match named {
@@ -78,7 +78,7 @@ fn of_groups(groups: &[GroupNumbers]) -> Option<Vec<String>> {
         let prefix =
             if groups.len() > 1 { format!("{}.", label(&group.numbers.name)) } else { String::new() };
         let mut own = combined(std::slice::from_ref(group));
-        own.insert(2, format!("quorum={}", known(group.numbers.quorum)));
+        own.insert(2, format!("quorum={}", value_or_unknown(group.numbers.quorum)));
         data.extend(own.iter().map(|one| format!("{prefix}{one}")));
         (size(&data) <= GROUP_LABELS_MAX).then_some(data)
     })
@@ -98,22 +98,22 @@ fn combined(groups: &[GroupNumbers]) -> Vec<String> {
     // Only a value may be unknown, a maximum is a number or absent.
     let most = peers.map_or_else(String::new, |peers| peers.to_string());
     vec![
-        format!("peers={}", known(peers)),
-        format!("online={};;;0;{most}", known(sum(|group| group.numbers.online))),
+        format!("peers={}", value_or_unknown(peers)),
+        format!("online={};;;0;{most}", value_or_unknown(sum(|group| group.numbers.online))),
         format!(
             "failures_left={}",
-            known(groups.iter().map(|group| group.numbers.failures_left).min().flatten())
+            value_or_unknown(groups.iter().map(|group| group.numbers.failures_left).min().flatten())
         ),
-        format!("offline={}", known(sum(|group| Some(group.offline)))),
-        format!("suspected={}", known(sum(|group| Some(group.suspected)))),
-        format!("silent={}", known(sum(|group| Some(group.silent)))),
-        format!("not_current={}", known(sum(|group| Some(group.not_current)))),
-        format!("lag={}", known(groups.iter().filter_map(|group| group.lag).max())),
+        format!("offline={}", value_or_unknown(sum(|group| Some(group.offline)))),
+        format!("suspected={}", value_or_unknown(sum(|group| Some(group.suspected)))),
+        format!("silent={}", value_or_unknown(sum(|group| Some(group.silent)))),
+        format!("not_current={}", value_or_unknown(sum(|group| Some(group.not_current)))),
+        format!("lag={}", value_or_unknown(groups.iter().filter_map(|group| group.lag).max())),
     ]
 }
 
 /// In performance data, `U` is an unknown value.
-fn known(value: Option<impl ToString>) -> String {
+fn value_or_unknown(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "U".to_owned(), |value| value.to_string())
 }
 

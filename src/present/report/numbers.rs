@@ -35,7 +35,7 @@ impl GroupNumbers {
             numbers: event::event_group(group, assessed.impact()),
             offline: assessed.count(Verdict::Fault),
             suspected: assessed.count(Verdict::Suspect),
-            silent: silent.filter(|peer| !reasons::was_not_asked(assessed.epoch, peer)).count() as u64,
+            silent: silent.filter(|peer| !reasons::was_not_polled(assessed.epoch, peer)).count() as u64,
             not_current: group.peers.iter().filter(|peer| peer.symptoms.behind.is_some()).count() as u64,
             lag: group.peers.iter().filter_map(|peer| peer.row.as_ref()).map(|row| row.lag).max(),
         }

@@ -183,11 +183,11 @@ mod tests {
             "check": check, "group": group, "peer": peer.map(PeerId::of_server), "name": peer.unwrap_or("_"),
             "state": "firing", "severity": severity, "incident": "a", "seq": 1, "since": "2026-01-31T22:00:00Z",
         }]));
-        CheckReport::whole(&assessment, 1).with_alerts(&alerts.expect("alerts"), &assessment, &rules)
+        CheckReport::full(&assessment, 1).with_alerts(&alerts.expect("alerts"), &assessment, &rules)
     }
 
     #[test]
-    fn a_critical_alert_that_one_look_cannot_see_is_its_verdict() {
+    fn watcher_critical_alert_sets_status() {
         let looping = report(Rules::default(), "META_103", None, "critical");
         assert_eq!((looping.status, looping.code, looping.bad().count()), (Status::Critical, 2, 1));
         assert!(looping.summary.starts_with("meta group default: NATS Crash Loop"), "{}", looping.summary);
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_warning_that_one_look_cannot_see_is_mentioned() {
+    fn watcher_warnings_included_unless_outdated() {
         for (check, group, status) in [
             ("META_101", "edge", Status::Warning),
             ("META_101", "default", Status::Ok),
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn lost_site_is_not_contradicted() {
+    fn lost_site_omits_server_counts() {
         for selected in [vec![], vec!["lyon".to_owned()]] {
             let chosen = ChosenGroups::new(&selected);
             let report = report_of_selection(&chosen, "lyon", Rules::default(), "META_101", None, "critical");
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn the_flags_of_the_look_hold() {
+    fn command_flags_filter_watcher_alerts() {
         let only = Rules { checks: Some(["META_001"].into()), ..Rules::default() };
         let reported = Rules { basis: Basis::Reported, ..Rules::default() };
         for report in

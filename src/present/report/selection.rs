@@ -11,9 +11,9 @@ use crate::observe::view::GroupView;
 use crate::pipeline::{EpochResult, Step};
 
 /// How many existing names are suggested for a name that does not exist.
-const NEAR_MAX: usize = 5;
+const SUGGESTIONS_MAX: usize = 5;
 /// The smallest similarity of two names that count as alike, from 0 to 1.
-const ALIKE_MIN: f64 = 0.6;
+const SIMILARITY_MIN: f64 = 0.6;
 /// How many keys of selected groups are remembered. Far fewer groups of a system share a name.
 const KEYS_MAX: usize = 1_000;
 
@@ -57,7 +57,7 @@ impl ChosenGroups {
             let is_named = |group: &&GroupView| group.key.as_str() == name || group.domain.as_str() == name;
             let mut groups = step.view.groups.iter().filter(is_named).peekable();
             if groups.peek().is_none() && unknown.is_ok() {
-                unknown = Err(UnknownGroup { name: name.clone(), there_are: near(step, name) });
+                unknown = Err(UnknownGroup { name: name.clone(), there_are: suggest_groups(step, name) });
             }
             let room = KEYS_MAX.saturating_sub(self.keys.len());
             self.keys.extend(groups.take(room).map(|group| group.key.clone()));
@@ -113,7 +113,7 @@ pub(crate) fn retain(step: &mut Step, wanted: impl Fn(&str) -> bool) {
     step.heartbeat.active.retain(|incident| wanted(&incident.group));
 }
 
-fn near(step: &Step, name: &str) -> String {
+fn suggest_groups(step: &Step, name: &str) -> String {
     let mut names: Vec<(f64, &str)> = step
         .view
         .groups
@@ -124,11 +124,11 @@ fn near(step: &Step, name: &str) -> String {
     if names.is_empty() {
         return "no server reported a meta group".to_owned();
     }
-    let many = names.len() > NEAR_MAX;
-    if many && names.iter().any(|(alike, _)| *alike >= ALIKE_MIN) {
-        names.retain(|(alike, _)| *alike >= ALIKE_MIN);
+    let many = names.len() > SUGGESTIONS_MAX;
+    if many && names.iter().any(|(similarity, _)| *similarity >= SIMILARITY_MIN) {
+        names.retain(|(similarity, _)| *similarity >= SIMILARITY_MIN);
     }
-    let shown: Vec<String> = names.iter().take(NEAR_MAX).map(|(_, name)| (*name).to_owned()).collect();
+    let shown: Vec<String> = names.iter().take(SUGGESTIONS_MAX).map(|(_, name)| (*name).to_owned()).collect();
     if many {
         format!("similar groups: {}", shown.join(", "))
     } else {

@@ -62,7 +62,9 @@ impl Settled {
         let led = closed.since(*self.led_since.get_or_insert(opened));
         if led < SETTLED || epochs < EPOCHS_MIN {
             More::Yes
-        } else if led < certain_within(step) && step.findings.iter().any(|finding| settles(step, finding)) {
+        } else if led < certain_within(step)
+            && step.findings.iter().any(|finding| may_be_confirmed(step, finding))
+        {
             More::ForCertainty
         } else {
             More::No
@@ -75,7 +77,7 @@ impl Settled {
 pub(crate) fn certain_within(step: &Step) -> Duration {
     let is_open = |finding: &&Finding| matches!(finding.verdict, Verdict::Unknown | Verdict::Suspect);
     let mut open = check::peers_of(&step.findings).filter(is_open);
-    if open.any(|finding| answers_unheard(step, finding)) {
+    if open.any(|finding| responds_without_leader_contact(step, finding)) {
         ELECTION * LOST_CONTACT_ALONE_FACTOR
     } else {
         ELECTION
@@ -83,17 +85,17 @@ pub(crate) fn certain_within(step: &Step) -> Duration {
 }
 
 /// Whether the finding is about a peer that answers, and that a leader with a majority has not heard lately.
-fn answers_unheard(step: &Step, finding: &Finding) -> bool {
+fn responds_without_leader_contact(step: &Step, finding: &Finding) -> bool {
     let group = step.view.group(&finding.group).filter(|group| group.has_majority());
     finding.peer.and_then(|id| group?.peer(id)).is_some_and(|peer| {
-        let answers = peer.answer != Answer::None || peer.symptoms.answers_statsz;
-        answers && (matches!(peer.contact, Contact::Away(_)) || peer.leader_heard > Some(HEARD_LATELY))
+        let responds = peer.answer != Answer::None || peer.symptoms.answers_statsz;
+        responds && (matches!(peer.contact, Contact::Away(_)) || peer.leader_heard > Some(HEARD_LATELY))
     })
 }
 
 /// Whether a suspicion can become certain: the leader needs to be without contact to the peer, or its list
 /// without the peer, for long enough. A flag that was meant for a namesake usually goes away in that time.
-fn settles(step: &Step, finding: &Finding) -> bool {
+fn may_be_confirmed(step: &Step, finding: &Finding) -> bool {
     // A missing route counts only after some seconds.
     if finding.check == code::META_104 {
         return finding.verdict == Verdict::Unknown;
@@ -101,7 +103,7 @@ fn settles(step: &Step, finding: &Finding) -> bool {
     let group = step.view.group(&finding.group);
     let peer = finding.peer.and_then(|id| group?.peer(id));
     peer.is_some_and(|peer| match finding.verdict {
-        Verdict::Unknown | Verdict::Suspect if answers_unheard(step, finding) => true,
+        Verdict::Unknown | Verdict::Suspect if responds_without_leader_contact(step, finding) => true,
         Verdict::Unknown => peer.symptoms.unlisted.is_some() || peer.contradicts_its_flag(),
         Verdict::Suspect => {
             let takes_no_part = matches!(peer.answer, Answer::None | Answer::Disabled);
@@ -127,7 +129,7 @@ mod tests {
 
     /// Returns when a check of one server, which names this leader, has seen enough: the time and the number
     /// of epochs.
-    fn ends(leader: Option<&str>) -> (i64, u32) {
+    fn time_to_settle(leader: Option<&str>) -> (i64, u32) {
         let monitor = Monitor { name: "m".into(), version: "0".into(), instance: "i".into() };
         let settings =
             Settings { rules: Rules::default(), life: AlertRules::default(), monitor, prefix: "m".into() };
@@ -151,9 +153,9 @@ mod tests {
     }
 
     #[test]
-    fn what_is_well_is_known_at_once_and_a_leader_is_waited_for_as_long_as_an_election_may_last() {
-        assert_eq!(ends(Some("s1")), (0, 1));
-        let (took, epochs) = ends(None);
+    fn waits_for_election_only_without_leader() {
+        assert_eq!(time_to_settle(Some("s1")), (0, 1));
+        let (took, epochs) = time_to_settle(None);
         let limit = i64::try_from(ELECTION.as_millis()).unwrap();
         assert!((limit..limit + 250).contains(&took) && epochs > EPOCHS_MIN, "{took} ms, {epochs} epochs");
     }

@@ -2,7 +2,7 @@
 
 use super::finding::FindingReport;
 use crate::base::name::shortened;
-use crate::decide::asset_words::counted;
+use crate::decide::asset_text::counted;
 use crate::decide::check::Verdict;
 use crate::present::assessment::{AssessedFinding, Assessment, GroupAssessment, Status, reasons};
 use crate::publish::event;
@@ -48,16 +48,16 @@ fn problem(assessment: &Assessment<'_>, findings: &[FindingReport]) -> Option<St
         (None, Status::Ok) => return None,
         // The numbers of a single group already say that there is no complete list.
         (None, Status::Unknown) => {
-            let is_told = |why: &String| {
+            let is_redundant = |why: &String| {
                 groups.len() == 1
-                    && reasons::not_complete(groups[0].view)
-                        .unwrap_or_else(|| reasons::no_list(groups[0].view))
+                    && reasons::incomplete_list_reason(groups[0].view)
+                        .unwrap_or_else(|| reasons::missing_list_reason(groups[0].view))
                         == *why
             };
-            unknown.iter().find(|why| !is_told(why))?.clone()
+            unknown.iter().find(|why| !is_redundant(why))?.clone()
         }
         (None, Status::Warning | Status::Critical) => match incidents.first() {
-            Some(alert) => reasons::unshown(alert),
+            Some(alert) => reasons::last_known_state(alert),
             None => step.view.warnings.first()?.clone(),
         },
     };

@@ -2,7 +2,7 @@
 
 use super::style::{Style, Tone};
 use super::{FINDINGS_MAX, FindingReport, Report, Status};
-use crate::base::name::{FEW, ShortNames, printable};
+use crate::base::name::{NAMES_LISTED_MAX, ShortNames, printable};
 pub use crate::compat::present::text_page as page;
 use crate::decide::advice::Advice;
 use crate::present::text::names::in_explanation;
@@ -40,13 +40,13 @@ pub(crate) fn render_with_names(
     // Its block says that there is no leader, and how many servers answer.
     let lost_quorum = blocks.iter().find(|finding| finding.is_lost_quorum());
     let is_one_lost_quorum = report.groups.len() == 1 && lost_quorum.is_some();
-    let is_only_that = report.unknown.len() == 1
+    let only_quorum_is_unknown = report.unknown.len() == 1
         && lost_quorum.is_some_and(|lost| {
             report.findings.iter().all(|it| it.group == lost.group || it.status() == Status::Ok)
         });
     let unknown: Vec<_> = report
         .other_reasons()
-        .filter(|reason| !is_only_that && !report.summary.starts_with(reason.as_str()))
+        .filter(|reason| !only_quorum_is_unknown && !report.summary.starts_with(reason.as_str()))
         .collect();
     let remarks = report.warnings.len() + report.notes.len();
     if remarks > 0 || !unknown.is_empty() {
@@ -80,7 +80,7 @@ fn reasons(finding: &FindingReport, parts: &[&FindingReport], names: &ShortNames
         let mut own =
             parts.iter().filter(|part| part.group == finding.group).map(|part| part.summary.clone());
         // This covers all the peers that a supercluster of nine can be missing.
-        let mut listed: Vec<String> = own.by_ref().take(2 * FEW).collect();
+        let mut listed: Vec<String> = own.by_ref().take(2 * NAMES_LISTED_MAX).collect();
         if let more @ 1.. = own.count() {
             listed.push(format!("and {more} more"));
         }
@@ -89,10 +89,10 @@ fn reasons(finding: &FindingReport, parts: &[&FindingReport], names: &ShortNames
     } else {
         lines.extend(finding.cause.iter().flat_map(|cause| &cause.because).map(|it| ("because", it.clone())));
     }
-    let says = finding.diagnosis.iter().map(|it| ("detail", format!("{} ({})", it.in_words(), it.asked)));
+    let details = finding.diagnosis.iter().map(|it| ("detail", format!("{} ({})", it.in_words(), it.asked)));
     lines
         .into_iter()
-        .chain(says)
+        .chain(details)
         .map(|(label, line)| {
             format!("  {label:<9}{}\n", printable(&in_explanation(&line, finding.cause.as_ref(), names)))
         })

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::style::ago;
 use crate::base::name::{join_some, thousands};
 pub use crate::compat::present::peer_state as state;
-use crate::decide::asset_words::counted;
+use crate::decide::asset_text::counted;
 use crate::decide::check::{CauseKind, Verdict, Witness};
 use crate::observe::view::{Answer, Contact, Opinion, PeerView, Route};
 
@@ -13,7 +13,7 @@ use crate::observe::view::{Answer, Contact, Opinion, PeerView, Route};
 const NAMED_MAX: usize = 8;
 
 /// What people read for the verdict on a peer. Documents keep the words of [`Verdict`].
-pub(crate) const VERDICTS: [(Verdict, &str); 5] = [
+pub(crate) const VERDICT_LABELS: [(Verdict, &str); 5] = [
     (Verdict::Clear, "online"),
     (Verdict::Gone, "removed"),
     (Verdict::Unknown, "unknown"),
@@ -22,7 +22,7 @@ pub(crate) const VERDICTS: [(Verdict, &str); 5] = [
 ];
 
 /// What people read for each witness against a peer.
-pub(crate) const WITNESSES: [(Witness, &str); 14] = [
+pub(crate) const EVIDENCE_LABELS: [(Witness, &str); 14] = [
     (Witness::Flag, "the leader marked it offline"),
     (Witness::Contact, "the leader has lost contact with it"),
     (Witness::Silence, "it is not responding"),
@@ -40,7 +40,7 @@ pub(crate) const WITNESSES: [(Witness, &str); 14] = [
 ];
 
 /// Display text for the causes whose JSON value is not self-explanatory.
-pub(crate) const CAUSES: [(CauseKind, &str); 14] = [
+pub(crate) const CAUSE_LABELS: [(CauseKind, &str); 14] = [
     (CauseKind::Stopping, "shutdown"),
     (CauseKind::JetstreamDisabled, "JetStream disabled"),
     (CauseKind::Ghost, "gone for a long time"),
@@ -59,7 +59,7 @@ pub(crate) const CAUSES: [(CauseKind, &str); 14] = [
 
 /// Returns the display text for the JSON value of a cause.
 pub(crate) fn cause_label(cause: &str) -> String {
-    for_people(&CAUSES, cause).replace('_', " ")
+    display_text(&CAUSE_LABELS, cause).replace('_', " ")
 }
 
 /// Returns how many more peers a group can lose, or `None` if it has already lost too many.
@@ -71,7 +71,7 @@ pub(crate) fn tolerance(failures_left: i64) -> Option<String> {
 }
 
 /// Returns what people read for a word of the documents.
-pub(crate) fn for_people<'a>(table: &[(impl ToString, &'a str)], word: &'a str) -> &'a str {
+pub(crate) fn display_text<'a>(table: &[(impl ToString, &'a str)], word: &'a str) -> &'a str {
     table.iter().find(|(known, _)| known.to_string() == word).map_or(word, |(_, text)| text)
 }
 
@@ -86,7 +86,7 @@ pub fn no_answer(named: &[String], expected: u64, heard: u64) -> String {
 pub(crate) const WITHOUT_LEADER: (&str, &str) = ("no leader", "running");
 
 /// Returns what the leader's list says about a peer, and how the peer answered.
-pub(crate) fn state_of(peer: &PeerView, was_asked: bool, is_leaderless: bool) -> String {
+pub(crate) fn state_of(peer: &PeerView, was_polled: bool, is_leaderless: bool) -> String {
     let listed = match &peer.row {
         _ if peer.leader => "leader",
         None if is_leaderless && peer.answer == Answer::Member => WITHOUT_LEADER.0,
@@ -97,7 +97,7 @@ pub(crate) fn state_of(peer: &PeerView, was_asked: bool, is_leaderless: bool) ->
         None => "not listed",
     };
     let answer = match peer.answer {
-        Answer::None if was_asked => ", no reply",
+        Answer::None if was_polled => ", no reply",
         Answer::Unreadable => ", unreadable",
         Answer::Disabled => ", JetStream off",
         Answer::Standalone => ", standalone",
@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn servers_that_did_not_answer_are_counted_if_they_are_not_named() {
+    fn counts_unnamed_silent_servers() {
         let named = ["s1".to_owned(), "s2".to_owned()];
         assert_eq!(no_answer(&named, 5, 3), "no response from s1, s2");
         assert_eq!(no_answer(&named, 10_008, 8_968), "no response from s1, s2 and 1,038 more");

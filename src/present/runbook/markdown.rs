@@ -74,14 +74,14 @@ mod tests {
     }
 
     #[test]
-    fn a_code_block_stands_apart_and_is_never_wrapped() {
+    fn code_blocks_are_not_wrapped() {
         let markdown = "\nIt is down, so start it again.\n\n```sh\n# On its host\nsystemctl start nats-server\n```\n\nWait.\n";
         let expected = "  It is down, so start\n  it again.\n\n    # On its host\n    systemctl start nats-server\n\n  Wait.\n";
         assert_eq!(narrow(markdown), expected);
     }
 
     #[test]
-    fn list_items_have_a_hanging_indent() {
+    fn list_items_have_hanging_indent() {
         let markdown = "1. Stop the **old** server first.\n\n   ```sh\n   a &&\n     b\n   ```\n\n   - Or wait for it to exit.\n10. Run `nats server list` now.";
         let expected = [
             "  1. Stop the old",
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn links_are_replaced_and_other_brackets_stay() {
+    fn replaces_links_but_not_other_brackets() {
         assert_eq!(narrow("[0] [a](b) ([c](d))"), "  [0] a <b> (c <d>)\n");
     }
 }

@@ -3,11 +3,11 @@
 use super::{Size, since};
 use crate::base::name::{ShortNames, printable};
 use crate::decide::advice::Advice;
-use crate::decide::asset_words::counted;
+use crate::decide::asset_text::counted;
 use crate::present::assessment::Status;
 use crate::present::status::{IncidentStatus, SystemStatus};
 use crate::present::text::command::command_lines;
-use crate::present::text::line::{Line, filled};
+use crate::present::text::line::{Line, hard_wrapped};
 use crate::present::text::names::in_explanation;
 use crate::present::text::style::Tone;
 use crate::publish::event::runbook_command;
@@ -65,10 +65,10 @@ fn head(incident: &IncidentStatus, is_in_title: bool, now_ns: i64, names: &Short
 fn body(incident: &IncidentStatus, room: usize, columns: usize, names: &ShortNames) -> Vec<Line> {
     let short = |text: &str| in_explanation(text, incident.cause.as_ref(), names);
     let because = incident.cause.iter().flat_map(|cause| &cause.because);
-    let says = incident.diagnosis.iter().map(|it| format!("{} ({})", it.in_words(), it.asked));
+    let details = incident.diagnosis.iter().map(|it| format!("{} ({})", it.in_words(), it.asked));
     let because = because.flat_map(|text| labelled("because", &short(text), columns));
     let reasons: Vec<Line> =
-        because.chain(says.flat_map(|text| labelled("detail", &short(&text), columns))).collect();
+        because.chain(details.flat_map(|text| labelled("detail", &short(&text), columns))).collect();
     let runbook = runbook_command(&incident.incident.check, incident.cause.as_ref(), &incident.advice);
     let runbook = runbook.map(|text| command("runbook", &text, columns)).unwrap_or_default();
     let mut steps = incident
@@ -107,7 +107,7 @@ fn margin(label: &str, columns: usize) -> Line {
 
 /// Returns a text such as `  because  …`, wrapped to as many lines as it needs.
 pub(super) fn labelled(label: &str, text: &str, columns: usize) -> Vec<Line> {
-    let pieces = filled(&printable(text), columns.saturating_sub(indent(columns)));
+    let pieces = hard_wrapped(&printable(text), columns.saturating_sub(indent(columns)));
     let lines = pieces.iter().enumerate().map(|(index, piece)| {
         let mut line = margin(if index == 0 { label } else { "" }, columns);
         line.push(None, piece);

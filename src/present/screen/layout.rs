@@ -11,7 +11,7 @@ use crate::present::report::Status;
 use crate::present::report::style::{Tone, ago};
 use crate::present::report::words::{no_answer, tolerance};
 use crate::present::status::{GroupStatus, PeerStatus, RecentEvent, SystemStatus};
-use crate::present::text::line::{Line, filled};
+use crate::present::text::line::{Line, hard_wrapped};
 
 /// The largest number of events.
 const EVENTS_MAX: usize = 12;
@@ -189,11 +189,13 @@ fn notes(status: &SystemStatus, columns: usize, names: &ShortNames, lines: &mut 
     let is_listed = |name: &String| peers.clone().any(|peer| peer.name.as_ref() == Some(name));
     if !epoch.missing.iter().all(is_listed) {
         let text = names.apply(&no_answer(&epoch.missing, epoch.expected, epoch.heard));
-        lines.extend(filled(&printable(&text), columns).iter().map(|line| Line::toned(Tone::Unknown, line)));
+        lines.extend(
+            hard_wrapped(&printable(&text), columns).iter().map(|line| Line::toned(Tone::Unknown, line)),
+        );
     }
     for note in &status.notes {
         let text = format!("note: {}", names.apply(note));
-        lines.extend(filled(&printable(&text), columns).iter().map(|line| Line::plain(line)));
+        lines.extend(hard_wrapped(&printable(&text), columns).iter().map(|line| Line::plain(line)));
     }
 }
 
@@ -211,21 +213,21 @@ pub(super) fn help(columns: usize) -> Vec<Line> {
         ("?", "back"),
     ];
     let mut lines = vec![Line::toned(Tone::Strong, "KEYS")];
-    for (key, does) in keys {
+    for (key, action) in keys {
         let mut line = Line::default();
         line.push(Some(Tone::Strong), &format!("  {key:<15} "));
-        line.push(None, does);
+        line.push(None, action);
         lines.push(line.cut(columns));
     }
     lines.push(Line::default());
-    let says = "Alerts, with their causes and ages, come from a running watcher. Without one, this command \
+    let note = "Alerts, with their causes and ages, come from a running watcher. Without one, this command \
         only knows what has happened since it started. It publishes nothing.";
-    lines.extend(filled(says, columns).iter().map(|line| Line::toned(Tone::Faint, line)));
+    lines.extend(hard_wrapped(note, columns).iter().map(|line| Line::toned(Tone::Faint, line)));
     lines
 }
 
 /// Returns the last line: the keys, and which part of the body is shown.
-pub(super) fn foot(controls: &Controls, (from, to, of): (usize, usize, usize), columns: usize) -> Line {
+pub(super) fn footer(controls: &Controls, (from, to, of): (usize, usize, usize), columns: usize) -> Line {
     let place = if from == 0 && to == of { String::new() } else { format!(" {}-{to} of {of}", from + 1) };
     let pause = if controls.paused { "p resume" } else { "p pause" };
     let only = if controls.only_problems { "o show all" } else { "o problems only" };

@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_port_alone_is_this_host_alone() {
+    fn bare_port_listens_on_localhost() {
         let read = |text| listen_address(text).map(|address| address.to_string());
         for (text, address) in [
             ("8222", "127.0.0.1:8222"),
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn only_names_that_nobody_else_can_own_are_ours() {
+    fn host_header_allow_list() {
         let names = ["page.example.org".to_owned()];
         for host in [
             "localhost",

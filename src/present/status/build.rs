@@ -11,7 +11,7 @@ use crate::base::name::Name;
 use crate::base::rejection::Rejection;
 use crate::base::stamp::Stamp;
 use crate::decide::alert::{Alert, AlertTable, Identity, State};
-use crate::decide::asset_words::counted;
+use crate::decide::asset_text::counted;
 use crate::decide::check::{self, Verdict};
 use crate::decide::impact::carries_impact;
 use crate::observe::view::PeerView;
@@ -147,13 +147,13 @@ impl SystemStatus {
             },
         };
         status.summary = summary(assessment, &status);
-        let lacks = [
+        let omitted = [
             ("groups", counts.groups - status.groups.len() as u64),
             ("incidents", counts.incidents - status.incidents.len() as u64),
             ("notes", view.remarks().count().saturating_sub(NOTES_MAX) as u64),
         ];
-        let lacks = lacks.into_iter().filter(|(_, lacks)| *lacks > 0);
-        status.left_out = lacks.map(|(list, lacks)| (list.to_owned(), lacks)).collect();
+        let omitted = omitted.into_iter().filter(|(_, omitted)| *omitted > 0);
+        status.left_out = omitted.map(|(list, omitted)| (list.to_owned(), omitted)).collect();
         status
     }
 }
@@ -266,7 +266,7 @@ fn peer_status(
         leader: peer.leader,
         verdict: assessed.map_or(Verdict::Unknown, |assessed| assessed.verdict),
         cause: assessed.and_then(|assessed| assessed.finding.cause()),
-        state: words::state_of(peer, !reasons::was_not_asked(group.epoch, peer), is_leaderless),
+        state: words::state_of(peer, !reasons::was_not_polled(group.epoch, peer), is_leaderless),
         contact: words::contact(peer),
         active_ns: peer.row.as_ref().map(|row| row.active_ns),
         lag: peer.row.as_ref().map(|row| row.lag),
@@ -297,7 +297,7 @@ fn incident(alert: &Alert, assessment: &Assessment<'_>, login: &str) -> Incident
         title: check::by_code(check).map_or(*check, |check| check.title).to_owned(),
         summary: reported
             .as_ref()
-            .map_or_else(|| reasons::unshown(alert), |reported| reported.summary.clone()),
+            .map_or_else(|| reasons::last_known_state(alert), |reported| reported.summary.clone()),
         verdict: finding.map(|finding| finding.verdict),
         basis: reported.as_ref().and_then(|reported| reported.basis),
         cause: reported.and_then(|reported| reported.cause),

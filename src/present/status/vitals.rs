@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watcher_without_servers_is_healthy_and_not_ready() {
+    fn healthy_but_not_ready_without_servers() {
         let vitals = |complete, follows| Vitals { interval: seconds(2), complete, follows, stuck: false };
         let none = "no server has been reached yet";
         let never = "no poll has completed yet, because no server has responded";
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watcher_that_hangs_is_neither() {
+    fn stuck_watcher_fails_both_probes() {
         let vitals =
             Vitals { interval: seconds(3_600), complete: Some(seconds(0)), follows: true, stuck: false };
         let stuck = Vitals { stuck: true, ..vitals };

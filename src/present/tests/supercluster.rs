@@ -19,7 +19,7 @@ fn outputs(in_west: &[u8], fault: impl Fn(&mut FakeCluster)) -> (String, SystemS
         if let Some(event) = events.find(|it| it["state"] == "firing" && it["peer"]["name"] == "s4") {
             let assets = &AssetOverview::of(&result);
             let assessment = Assessment::new(&result, pipeline.alert_table()).with_assets(assets);
-            let check = nagios::render(Report { check: &CheckReport::whole(&assessment, 1), assets });
+            let check = nagios::render(Report { check: &CheckReport::full(&assessment, 1), assets });
             return (check, status(&pipeline, &assessment, &ChosenGroups::default()), event);
         }
         if let Some(refresh) = pipeline.keeper().due(&result.step.view, now) {
@@ -44,18 +44,18 @@ fn assert_local((check, status, event): &(String, SystemStatus, Value)) {
 }
 
 #[test]
-fn streams_of_a_silent_cluster_are_down_from_here() {
+fn silent_cluster_has_local_impact() {
     let outputs = outputs(&[4, 5], |cluster| (cluster.mute, cluster.unheard) = ([4, 5].into(), Some(4)));
     assert_local(&outputs);
 }
 
 #[test]
-fn streams_of_a_running_peer_in_another_cluster_are_down_from_here() {
+fn running_remote_peer_has_local_impact() {
     assert_local(&outputs(&[4, 5], |cluster| cluster.unheard = Some(4)));
 }
 
 #[test]
-fn streams_are_down_after_a_stop_or_within_the_leaders_cluster() {
+fn global_impact_if_stopped_or_in_leader_cluster() {
     for (check, status, event) in [
         outputs(&[4, 5], |cluster| cluster.dead = [4, 5].into()),
         outputs(&[3, 4, 5], |cluster| cluster.dead = [4, 5].into()),

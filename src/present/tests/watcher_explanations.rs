@@ -36,7 +36,7 @@ impl Observer {
     fn poll(&mut self, script: &Script, now: Stamp) {
         let mut replies = Replies::default();
         script.health.iter().for_each(|(question, reply)| replies.receive(question, reply.as_bytes()));
-        self.pipeline.take_meta_health(&replies);
+        self.pipeline.record_meta_health(&replies);
         self.epochs += 1;
         let plan = self.pipeline.plan(self.epochs, now, Duration::from_secs(5));
         let statsz = if plan.ask_statsz { script.world.statsz() } else { Vec::new() };
@@ -61,7 +61,7 @@ impl Observer {
     }
 
     /// Returns what `check` says about the worst problem.
-    fn story(&self) -> Value {
+    fn explanation_json(&self) -> Value {
         let (assessment, rules) = (self.assessment(), &self.pipeline.settings().rules);
         let report =
             CheckReport::brief(&assessment, 1).with_alerts(&self.pipeline.watcher_alerts, &assessment, rules);
@@ -111,11 +111,11 @@ impl System {
     }
 
     /// Returns a command that has looked for 15 s. Like `view --watch`, it may ask the watcher before each poll.
-    fn command(&mut self, asks: bool) -> Observer {
+    fn command(&mut self, queries_watcher: bool) -> Observer {
         let mut command = Observer::new();
         for _ in 0..15 {
             self.poll();
-            command.pipeline.hear_watcher(if asks { self.alerts() } else { Vec::new() });
+            command.pipeline.record_watcher_alerts(if queries_watcher { self.alerts() } else { Vec::new() });
             command.poll(&self.script, self.now);
         }
         command
@@ -134,40 +134,43 @@ const TWO_CRASHES: &[(u32, &str)] =
     &[(9, "s3 crashed; s1 says s3 lost 11s"), (20, "s2 crashed; nobody leads")];
 
 #[test]
-fn check_and_view_tell_what_the_watcher_has_paged() {
-    for (lines, cause, words) in [
+fn check_and_view_adopt_watcher_cause() {
+    for (lines, cause, expected) in [
         (FROZEN, "frozen_or_partitioned", "s3 is offline (frozen or partitioned)"),
         (REPLACED, "replaced", "s3 is offline (possibly replaced)"),
         (TWO_CRASHES, "too_few_members", "has lost its quorum, so the JetStream API is down"),
     ] {
         let mut system = System::after(lines);
         let mut command = system.command(false);
-        let paged = system.watcher.story();
+        let paged = system.watcher.explanation_json();
         assert_eq!(paged[3]["kind"], cause, "{paged:#}");
-        assert_ne!(command.story(), paged, "by itself, the command knows less");
+        assert_ne!(command.explanation_json(), paged, "by itself, the command knows less");
         command.adopt(&system.alerts());
-        assert_eq!(command.story(), paged);
+        assert_eq!(command.explanation_json(), paged);
 
         let assessment = command.assessment();
         let report = table::problems(&assessment);
         let view = table::render(&assessment, &report, Shown::All, Style::new(false), None);
         let document = json!(table::document(&assessment, report, Shown::All)).to_string();
-        assert!(view.contains(words) && document.contains(cause), "{view}");
+        assert!(view.contains(expected) && document.contains(cause), "{view}");
         assert!(cause == "too_few_members" || !document.contains("crashed"), "{document}");
 
         let screen = system.command(true);
-        assert_eq!((screen.title(), screen.story()), (system.watcher.title(), system.watcher.story()));
+        assert_eq!(
+            (screen.title(), screen.explanation_json()),
+            (system.watcher.title(), system.watcher.explanation_json())
+        );
     }
 }
 
 #[test]
-fn a_command_that_starts_in_a_lost_quorum_tells_it_in_two_polls_and_on_one_screen() {
+fn lost_quorum_reported_within_two_polls() {
     let mut system = System::after(TWO_CRASHES);
     let mut command = Observer::new();
     for _ in 0..2 {
         system.poll();
         command.poll(&system.script, system.now);
-        command.pipeline.hear_watcher(system.alerts());
+        command.pipeline.record_watcher_alerts(system.alerts());
     }
     let (assessment, style) = (command.assessment(), Style::new(false));
     let check = CheckReport::brief(&assessment, 2);
@@ -186,7 +189,7 @@ fn a_command_that_starts_in_a_lost_quorum_tells_it_in_two_polls_and_on_one_scree
 }
 
 #[test]
-fn only_servers_that_have_a_rescue_are_offered_one() {
+fn rescue_advice_requires_2_15() {
     for (version, is_offered) in [("2.12", false), ("2.14", false), ("2.15", true)] {
         let advice = System::on(version, TWO_CRASHES).alerts().remove(0).explanation.advice;
         assert!(
@@ -197,40 +200,44 @@ fn only_servers_that_have_a_rescue_are_offered_one() {
 }
 
 #[test]
-fn a_command_tells_a_planned_stop_as_a_stop() {
+fn command_adopts_planned_stop_cause() {
     let mut system = System::after(FROZEN);
     let mut command = system.command(false);
     let mut alerts = system.alerts();
     alerts[0].severity = Severity::Warning;
     alerts[0].explanation.cause = Some(Cause { kind: CauseKind::Stopping, because: Vec::new() });
     command.adopt(&alerts);
-    let story = command.story();
-    assert_eq!((&story[0], &story[3]["kind"]), (&json!("CRITICAL"), &json!("stopping")), "{story:#}");
+    let explanation_json = command.explanation_json();
+    assert_eq!(
+        (&explanation_json[0], &explanation_json[3]["kind"]),
+        (&json!("CRITICAL"), &json!("stopping")),
+        "{explanation_json:#}"
+    );
 }
 
 #[test]
-fn released_watchers_give_what_they_know() {
+fn older_watchers_omit_explanation_fields() {
     let mut system = System::after(FROZEN);
     let mut command = system.command(false);
-    let (alone, mut alerts) = (command.story(), system.alerts());
+    let (alone, mut alerts) = (command.explanation_json(), system.alerts());
     // Up to 0.2.0 they explain nothing.
     let explanation = std::mem::take(&mut alerts[0].explanation);
     command.adopt(&alerts);
-    assert_eq!(command.story(), alone);
+    assert_eq!(command.explanation_json(), alone);
     alerts[0].explanation = explanation;
     (alerts[0].explanation.headline, alerts[0].explanation.page) = (None, None);
     command.adopt(&alerts);
-    assert_eq!(command.story(), system.watcher.story());
+    assert_eq!(command.explanation_json(), system.watcher.explanation_json());
 }
 
 #[test]
-fn what_a_server_says_itself_and_a_recovery_hold_over_the_watcher() {
+fn direct_evidence_overrides_watcher_cause() {
     let alerts = System::after(&[(9, "s3 crashed; s1 says s3 lost 11s")]).alerts();
     for clauses in ["s3 disabled; s1 says s3 lost 11s", "s3 replies RAFTZ with a write error"] {
         let mut command = System::after(&[(1, clauses)]).command(false);
-        let alone = command.story();
+        let alone = command.explanation_json();
         command.adopt(&alerts);
-        assert_eq!((command.story(), &alone[0]), (alone.clone(), &json!("CRITICAL")), "{clauses}");
+        assert_eq!((command.explanation_json(), &alone[0]), (alone.clone(), &json!("CRITICAL")), "{clauses}");
     }
     let mut command = System::after(&[]).command(false);
     command.adopt(&alerts);

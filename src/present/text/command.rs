@@ -3,7 +3,7 @@
 use super::style::width;
 
 /// What ends a line between two words.
-const CONTINUES: &str = " \\";
+const CONTINUATION: &str = " \\";
 
 /// Returns the lines of a command for so many columns, with their indent. A word that is too long for a line is
 /// continued at the left edge, because blanks would split it.
@@ -14,8 +14,8 @@ pub(crate) fn command_lines(command: &str, indent: usize, columns: usize) -> Vec
     }
     let (mut lines, mut line) = (Vec::new(), margin.clone());
     for (index, word) in words(command).into_iter().enumerate() {
-        if index > 0 && width(&line) + 1 + width(word) + CONTINUES.len() > columns {
-            lines.push(std::mem::replace(&mut line, margin.clone()) + CONTINUES);
+        if index > 0 && width(&line) + 1 + width(word) + CONTINUATION.len() > columns {
+            lines.push(std::mem::replace(&mut line, margin.clone()) + CONTINUATION);
         } else if index > 0 {
             line.push(' ');
         }
@@ -23,8 +23,8 @@ pub(crate) fn command_lines(command: &str, indent: usize, columns: usize) -> Vec
         for character in word.chars() {
             // One more column is kept for the character that a backslash escapes.
             let is_full =
-                width(&line) + width(character.encode_utf8(&mut [0; 4])) + 1 + CONTINUES.len() > columns;
-            if is_full && !quoting.escapes && width(word) + indent + CONTINUES.len() > columns {
+                width(&line) + width(character.encode_utf8(&mut [0; 4])) + 1 + CONTINUATION.len() > columns;
+            if is_full && !quoting.escapes && width(word) + indent + CONTINUATION.len() > columns {
                 // Between single quotes a backslash is only a backslash.
                 let quote = if quoting.quote == Some('\'') { "'" } else { "" };
                 lines.push(std::mem::replace(&mut line, quote.to_owned()) + quote + "\\");
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_shell_reads_the_same_words_however_narrow_the_screen_is() {
+    fn wrapped_command_parses_identically() {
         let command = r#"printf '<%s>' --server nats://a.example.org:4222,nats://b.example.org:4222 --name='it'\''s 日本 a'\''b'\''c long name' --password "${UNSET:-set it first, please}" list"#;
         let mut script = format!("{command}; echo\n");
         for columns in 20..90 {

@@ -93,7 +93,7 @@ fn cut(text: &str, columns: usize) -> String {
 
 /// Wraps `text` into lines of at most this many columns, between words if possible. Nothing is left out, so
 /// that commands can be copied.
-pub(crate) fn filled(text: &str, columns: usize) -> Vec<String> {
+pub(crate) fn hard_wrapped(text: &str, columns: usize) -> Vec<String> {
     let mut lines = Vec::new();
     for line in wrapped(text, columns) {
         let mut piece = String::new();
@@ -114,12 +114,12 @@ pub(crate) fn filled(text: &str, columns: usize) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::filled;
+    use super::hard_wrapped;
 
     #[test]
-    fn a_long_word_breaks_after_a_comma_if_it_has_one() {
-        assert_eq!(filled("s1:4222,s2:4222,s3:4222", 20), ["s1:4222,s2:4222,", "s3:4222"]);
-        assert_eq!(filled("a,bcdefgh", 3), ["a,", "bcd", "efg", "h"]);
-        assert_eq!(filled(",ab日", 3), [",", "ab", "日"]);
+    fn long_word_breaks_after_comma() {
+        assert_eq!(hard_wrapped("s1:4222,s2:4222,s3:4222", 20), ["s1:4222,s2:4222,", "s3:4222"]);
+        assert_eq!(hard_wrapped("a,bcdefgh", 3), ["a,", "bcd", "efg", "h"]);
+        assert_eq!(hard_wrapped(",ab日", 3), [",", "ab", "日"]);
     }
 }

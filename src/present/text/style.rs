@@ -228,7 +228,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_stay_whole_and_colours_take_no_room() {
+    fn wrapping_keeps_words_and_ignores_colours() {
         let painted = Style::new(true).paint(Tone::Bad, "CRITICAL");
         assert_eq!(
             wrapped(&format!("{painted} s1 is offline"), 11),
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_goes_on_under_its_text_and_keeps_its_commands_whole() {
+    fn wrapping_aligns_text_and_skips_commands() {
         let command = "             nats --server nats://127.0.0.1:4222 server list";
         let report = format!("CRITICAL  s1 is offline (crashed)\n\n  next     start s1 again\n{command}\n");
         let folded = folded(&report, 20);
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_line_up_whatever_the_script() {
+    fn columns_align_with_wide_characters() {
         let rows = [["s1", "x"], ["größe", "x"], ["服务器", "x"], ["e\u{301}", "x"]];
         let rows = rows.map(|row| row.map(Cell::plain).to_vec());
         let text = columns(&rows, "", Style::new(false));

@@ -63,8 +63,8 @@ pub(crate) fn build(
     // A group that no server shows has no numbers.
     let impact = context.impacts.get(&group.key).copied().unwrap_or_else(|| check::impact(group, &[]));
     let condition = check.about == check::Subject::Condition;
-    let over = !alert.is_open();
-    let reported = result.filter(|result| result.verdict.is_bad() && !over);
+    let is_resolved = !alert.is_open();
+    let reported = result.filter(|result| result.verdict.is_bad() && !is_resolved);
     let advise = |check_result: &CheckResult| {
         let losses = assets.get(&group.key).zip(check_result.peer).map(|(report, peer)| report.losses(peer));
         let (view, findings, diagnosis) = (context.view, context.findings, &alert.diagnosis[..]);
@@ -80,8 +80,8 @@ pub(crate) fn build(
     details.well_since = alert.settled_since().map(|since| since.to_string());
     details.rule = result.and_then(|result| result.rule).map(str::to_owned);
     let cause = reported.and_then(CheckResult::topic);
-    details.explain = (!over).then(|| explain_command(check.code, cause.as_deref()));
-    let words = words_of(transition, result, check, group, impact, now);
+    details.explain = (!is_resolved).then(|| explain_command(check.code, cause.as_deref()));
+    let words = event_text(transition, result, check, group, impact, now);
     let summary = summarize(transition, words, &Labels::new(system_name, group, peer, result), &mut details);
     let mut event = AlertEvent {
         event_type: format!("{EVENT_TYPE}.{}", check.event),
@@ -101,7 +101,7 @@ pub(crate) fn build(
         summary,
         peer: alert.identity.peer.map(|id| event_peer(id, &alert.subject_name, peer)),
         group: group_of_event(group, impact),
-        basis: if over { None } else { alert.grounds.filter(|_| alert.fired) },
+        basis: if is_resolved { None } else { alert.grounds.filter(|_| alert.fired) },
         evidence: peer.filter(|_| !condition).map(|peer| evidence(peer, result.map(|it| &it.finding))),
         measure: result.and_then(|result| result.measure),
         cause: reported.and_then(|result| result.problem.cause.clone()),
@@ -131,14 +131,14 @@ pub(crate) fn page_summary(
     let check = check::by_code(alert.identity.check)?;
     let peer = alert.identity.peer.and_then(|id| group.peer(id));
     let transition = Transition { alert: alert.clone(), reason: Reason::Observed, finding: None };
-    let words = words_of(&transition, Some(result), check, group, impact, now);
+    let words = event_text(&transition, Some(result), check, group, impact, now);
     let assets = assets.filter(|_| carries_impact(check.code)).cloned();
     let local_impact = assets.clone().filter(|_| is_impact_local(group, Some(result)));
     let mut details = Details { impact: assets, local_impact, ..Details::default() };
     Some(summarize(&transition, words, &Labels::new(system_name, group, peer, Some(result)), &mut details))
 }
 
-fn words_of(
+fn event_text(
     transition: &Transition,
     result: Option<&CheckResult>,
     check: &Check,
@@ -153,7 +153,7 @@ fn words_of(
         }
         None => format!("meta group {}", group.key),
     };
-    summary::of_unconfirmed_end(*reason, &subject).unwrap_or_else(|| match alert.identity.peer {
+    summary::of_unconfirmed_resolution(*reason, &subject).unwrap_or_else(|| match alert.identity.peer {
         _ if check.about == check::Subject::Condition => {
             summary::of_condition(alert, *reason, result, check, &subject, now)
         }
@@ -175,12 +175,14 @@ fn summarize(
     let impact = details.impact.as_ref().filter(|_| alert.is_open() && alert.fired);
     let is_local = details.local_impact.is_some();
     let side = if is_local { "Impact from here: " } else { "Impact: " };
-    description.extend(impact.and_then(AssetImpact::words).map(|words| format!(". {side}{words}")));
+    description.extend(
+        impact.and_then(AssetImpact::description).map(|description| format!(". {side}{description}")),
+    );
     if let Some(catch_up) =
         details.catch_up.as_ref().filter(|catch_up| catch_up.state != CatchUpState::CaughtUp)
     {
-        description += &format!(". {}", catch_up.words());
-        match catch_up.loss_in_words() {
+        description += &format!(". {}", catch_up.description());
+        match catch_up.describe_loss() {
             Some(loss) => headline += &format!(", but {loss}"),
             None if catch_up.lacking.is_some() => headline += ", but some of its replicas are incomplete",
             None if catch_up.state == CatchUpState::Unknown => headline += ", and may be behind",
@@ -242,7 +244,7 @@ fn is_impact_local(group: &GroupView, result: Option<&CheckResult>) -> bool {
 /// Returns what people call the system: its given name or else its cluster, and the group if that has a name.
 fn system_label(given: Option<&str>, group: &GroupView, peer: Option<&PeerView>) -> String {
     let clusters = || group.clusters.iter().map(Name::as_str).collect::<Vec<_>>().join("+");
-    let system = given.map(str::to_owned).or_else(|| known(&peer?.cluster)).unwrap_or_else(clusters);
+    let system = given.map(str::to_owned).or_else(|| non_empty(&peer?.cluster)).unwrap_or_else(clusters);
     let label = match group.key.as_str() {
         key if key == "default" || key == system => system,
         key if system.is_empty() => key.to_owned(),
@@ -255,7 +257,7 @@ fn text(name: &Name) -> String {
     name.as_str().to_owned()
 }
 
-fn known(name: &Name) -> Option<String> {
+fn non_empty(name: &Name) -> Option<String> {
     (!name.is_empty()).then(|| text(name))
 }
 
@@ -267,9 +269,9 @@ fn event_peer(id: PeerId, subject_name: &Name, peer: Option<&PeerView>) -> Event
             Some(peer) => {
                 peer.name.as_ref().or(Some(subject_name).filter(|it| it.as_str() != id.as_str())).map(text)
             }
-            None => known(subject_name),
+            None => non_empty(subject_name),
         },
-        cluster: peer.and_then(|peer| known(&peer.cluster)),
+        cluster: peer.and_then(|peer| non_empty(&peer.cluster)),
         last_heard: peer.and_then(|peer| peer.last_heard).map(|heard| heard.to_string()),
     }
 }
@@ -288,8 +290,8 @@ fn left_out(group: &GroupView, peer: Option<&PeerView>, view: &ClusterView) -> B
         ("missing", missing, LIST_MAX),
         ("notes", view.remarks().count(), NOTES_MAX),
     ];
-    let cut = lists.into_iter().filter(|(_, entries, max)| entries > max);
-    cut.map(|(list, entries, max)| (list.to_owned(), (entries - max) as u64)).collect()
+    let truncated = lists.into_iter().filter(|(_, entries, max)| entries > max);
+    truncated.map(|(list, entries, max)| (list.to_owned(), (entries - max) as u64)).collect()
 }
 
 /// Returns the numbers of a group as events carry them.
@@ -390,7 +392,7 @@ mod tests {
         let mut details = Details { impact: serde_json::from_value(impact).unwrap(), ..Details::default() };
         let group = GroupView::unshown(Name::new("default"), Name::default());
         let check = check::by_code("META_006").unwrap();
-        let words = words_of(&transition, None, check, &group, check::impact(&group, &[]), now);
+        let words = event_text(&transition, None, check, &group, check::impact(&group, &[]), now);
         let summary = summarize(&transition, words, &Labels::new(None, &group, None, None), &mut details);
         assert!(details.impact.is_some());
         [summary, details.description.unwrap()]

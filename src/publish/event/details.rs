@@ -56,7 +56,7 @@ impl Details {
 
     /// Removes the description, which repeats other fields, or else the last entry of a list. Returns the name
     /// under which `left_out` counts it.
-    pub(super) fn cut(&mut self) -> Option<&'static str> {
+    pub(super) fn drop_entry(&mut self) -> Option<&'static str> {
         let description = self.description.take().map(|_| "description");
         description.or_else(|| {
             let lists = [&mut self.impact, &mut self.local_impact].into_iter().flatten();

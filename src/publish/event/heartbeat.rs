@@ -217,17 +217,17 @@ impl Heartbeat {
     ) -> Self {
         let status = status(view, findings, table);
         // Only needed if there are many groups.
-        let unwell = if view.groups.len() > GROUPS_NAMED_MAX.min(LIST_MAX) {
+        let unhealthy = if view.groups.len() > GROUPS_NAMED_MAX.min(LIST_MAX) {
             check::unhealthy_groups(view, findings)
         } else {
             Vec::new()
         };
-        let groups = worst_groups_first(view, &unwell).into_iter().take(LIST_MAX);
+        let groups = worst_groups_first(view, &unhealthy).into_iter().take(LIST_MAX);
         Self {
             v: 1,
             timestamp: view.epoch.closed.to_string(),
             status,
-            summary: summary(view, findings, table, status, &unwell),
+            summary: summary(view, findings, table, status, &unhealthy),
             epoch: event_epoch(&view.epoch, monitor),
             groups: groups.map(|group| event_group(group, table.impact(group, findings))).collect(),
             interval_ms: millis(interval),
@@ -275,17 +275,21 @@ fn left_out(view: &ClusterView, table: &AlertTable) -> BTreeMap<String, u64> {
         ("notes", beyond(view.remarks().count(), NOTES_MAX)),
         ("announcements", view.epoch.counts.announcements_dropped),
     ];
-    lists.into_iter().filter(|(_, lacks)| *lacks > 0).map(|(list, lacks)| (list.to_owned(), lacks)).collect()
+    lists
+        .into_iter()
+        .filter(|(_, omitted)| *omitted > 0)
+        .map(|(list, omitted)| (list.to_owned(), omitted))
+        .collect()
 }
 
 /// Returns the groups with problems first, so that only healthy ones are cut from the list.
-fn worst_groups_first<'a>(view: &'a ClusterView, unwell: &[&'a GroupView]) -> Vec<&'a GroupView> {
+fn worst_groups_first<'a>(view: &'a ClusterView, unhealthy: &[&'a GroupView]) -> Vec<&'a GroupView> {
     if view.groups.len() <= LIST_MAX {
         return view.groups.iter().collect();
     }
-    let keys: BTreeSet<&Name> = unwell.iter().map(|group| &group.key).collect();
-    let well = view.groups.iter().filter(|group| !keys.contains(&group.key));
-    unwell.iter().copied().chain(well).collect()
+    let keys: BTreeSet<&Name> = unhealthy.iter().map(|group| &group.key).collect();
+    let healthy = view.groups.iter().filter(|group| !keys.contains(&group.key));
+    unhealthy.iter().copied().chain(healthy).collect()
 }
 
 fn summary(
@@ -293,10 +297,10 @@ fn summary(
     findings: &[Finding],
     table: &AlertTable,
     status: Status,
-    unwell: &[&GroupView],
+    unhealthy: &[&GroupView],
 ) -> String {
     if view.groups.len() > GROUPS_NAMED_MAX {
-        return summary_of_many(view, findings, table, status, unwell);
+        return summary_of_many(view, findings, table, status, unhealthy);
     }
     let heard = format!("{} of {} servers responded", view.epoch.heard, view.epoch.expected);
     let groups = view.groups.iter().map(|group| {
@@ -318,14 +322,14 @@ fn summary_of_many(
     findings: &[Finding],
     table: &AlertTable,
     status: Status,
-    unwell: &[&GroupView],
+    unhealthy: &[&GroupView],
 ) -> String {
     let mut text = format!("{}: {}", status.as_str(), super::summary::sums(view.groups.len(), &view.epoch));
-    for group in unwell.iter().take(WORST_NAMED_MAX) {
+    for group in unhealthy.iter().take(WORST_NAMED_MAX) {
         let online = super::summary::peers_online(group, table.impact(group, findings));
         text.push_str(&format!("; {}: {online}", group.key));
     }
-    match unwell.len().saturating_sub(WORST_NAMED_MAX) {
+    match unhealthy.len().saturating_sub(WORST_NAMED_MAX) {
         0 => {}
         more => text.push_str(&format!("; {}", super::summary::more_unwell(more as u64))),
     }

@@ -38,10 +38,10 @@ const KNOWN_MAX: usize = 1_000;
 /// How many systems are followed.
 pub(crate) const SYSTEMS_MAX: usize = 64;
 /// For this long after an event, heartbeats that were written before it may still arrive.
-const OVERTAKEN_FOR: Duration = Duration::from_secs(5);
+const REORDER_WINDOW: Duration = Duration::from_secs(5);
 /// A watcher that takes over may lack the last events: for this long, and at most this many.
-const AHEAD_FOR: Duration = Duration::from_secs(3);
-const AHEAD_MAX: u64 = 64;
+const SEQ_LEAD_TIMEOUT: Duration = Duration::from_secs(3);
+const SEQ_LEAD_MAX: u64 = 64;
 
 /// The known incidents and systems.
 ///
@@ -75,7 +75,7 @@ pub struct Incidents {
     /// By their ids. All watchers of versions without system ids count as one system.
     systems: BTreeMap<Option<String>, System>,
     /// Whether it was reported that no heartbeat was ever received.
-    nobody: bool,
+    initial_silence_reported: bool,
     /// The system of a blind watcher that does not know its id.
     unidentified: Option<System>,
     /// No heartbeat is reported as missing before this time.
@@ -111,15 +111,15 @@ struct KnownIncident {
 
 impl KnownIncident {
     /// Whether this report was written after a heartbeat that arrives now.
-    fn has_overtaken(&self, heartbeat: &Heartbeat, shown: &ActiveIncident, now: Duration) -> bool {
+    fn is_newer_than(&self, heartbeat: &Heartbeat, shown: &ActiveIncident, now: Duration) -> bool {
         self.by == heartbeat.monitor.instance
             && self.order >= MessageOrder::of(&heartbeat.epoch, &heartbeat.timestamp)
-            && now.saturating_sub(self.at) <= OVERTAKEN_FOR
+            && now.saturating_sub(self.at) <= REORDER_WINDOW
             && !self.is_far_ahead_of(shown)
     }
 
     fn is_far_ahead_of(&self, shown: &ActiveIncident) -> bool {
-        self.incident.seq.saturating_sub(shown.seq) > AHEAD_MAX
+        self.incident.seq.saturating_sub(shown.seq) > SEQ_LEAD_MAX
     }
 
     /// Whether a heartbeat shows another state or check, or a higher severity.
@@ -129,7 +129,7 @@ impl KnownIncident {
     }
 
     /// Returns the seq of the last event received. One beyond what the watcher has sent was not its own.
-    fn heard_of(&self, shown: &ActiveIncident) -> u64 {
+    fn last_received_seq(&self, shown: &ActiveIncident) -> u64 {
         if self.heard > shown.seq { shown.seq.saturating_sub(1) } else { self.heard }
     }
 }
@@ -200,7 +200,7 @@ impl Incidents {
     /// Continues with the incidents of an earlier run.
     pub fn restore(saved: SavedIncidents) -> Self {
         let mut incidents = Self::default();
-        saved.0.into_iter().take(KNOWN_MAX).for_each(|known| incidents.keep(known));
+        saved.0.into_iter().take(KNOWN_MAX).for_each(|known| incidents.store(known));
         incidents
     }
 
@@ -257,7 +257,7 @@ impl Incidents {
         let ended = self.known.iter().filter(|(_, known)| {
             known.system == heartbeat.system
                 && known.incident.state != State::Resolved
-                && lists_nothing_about(heartbeat, &known.incident)
+                && is_absent_from_complete_list(heartbeat, &known.incident)
         });
         behind
             .map(|incident| (incident.incident.clone(), incident.seq))
@@ -283,7 +283,7 @@ impl Incidents {
     }
 
     /// Whether the event before this one has not arrived, and no earlier one has shown its incident to be open.
-    pub(crate) fn lacks_beginning_of(&self, event: &AlertEvent) -> bool {
+    pub(crate) fn missed_start_of(&self, event: &AlertEvent) -> bool {
         let Some(KnownIncident { incident, heard, .. }) = self.known.get(&event.incident) else {
             return event.seq > 1;
         };
@@ -317,7 +317,7 @@ impl Incidents {
         }
         let incident = ActiveIncident::reported_by(event);
         let (system, by) = (system.clone(), by.clone());
-        self.keep(KnownIncident {
+        self.store(KnownIncident {
             incident,
             heard: event.seq,
             system,
@@ -339,38 +339,39 @@ impl Incidents {
     /// it is open again, whatever the seq of that event.
     pub fn heartbeat(&mut self, heartbeat: &Heartbeat, now: Duration) -> Learned {
         let instance = &heartbeat.monitor.instance;
-        let left = self.move_here(instance, &heartbeat.system);
+        let left = self.reassign_watcher(instance, &heartbeat.system);
         let mut back = left.is_some();
         let (left, promised) = left.unzip();
         if !self.systems.contains_key(&heartbeat.system) && !self.has_room() {
             self.unfollowed = self.unfollowed.saturating_add(1);
             return Learned { too_many: self.unfollowed == 1, ..Learned::default() };
         }
-        back |= std::mem::take(&mut self.nobody);
+        back |= std::mem::take(&mut self.initial_silence_reported);
         let other_sender = self.other_sender(&heartbeat.system, now);
         let promised = promised.unwrap_or(Duration::from_millis(heartbeat.interval_ms));
         let system =
             self.systems.entry(heartbeat.system.clone()).or_insert_with(|| System::new(now, promised));
-        back |= system.beat(heartbeat, now);
+        back |= system.record_heartbeat(heartbeat, now);
         let aliases = heartbeat.system_aliases.iter().take(SYSTEMS_MAX);
         system.ids = heartbeat.system.iter().chain(aliases.clone()).cloned().collect();
         let name = &heartbeat.monitor.name;
-        let rival = system.record_sender(heartbeat, now);
+        let competitor = system.record_sender(heartbeat, now);
         system.record_delay(instance, &heartbeat.timestamp, now);
-        let rival = rival.map(|rival| OtherSender::Watcher { names: [rival, name.clone()] });
+        let competitor =
+            competitor.map(|competitor| OtherSender::Watcher { names: [competitor, name.clone()] });
         if heartbeat.groups.iter().any(|group| group.leader.is_some()) {
             system.groups = heartbeat.groups.iter().take(LIST_MAX).cloned().collect();
         }
-        self.find_twin();
+        self.match_unnamed_system();
         let renamed = self.follow_renaming(|system| system.quiet);
         back |= renamed.is_some();
         for alias in aliases.cloned().map(Some) {
             // Incidents from an earlier run of this listener.
             if !self.systems.contains_key(&alias) {
-                self.hand_over(&alias, &heartbeat.system);
+                self.reassign_incidents(&alias, &heartbeat.system);
             }
         }
-        let mut reported = self.reported_by(heartbeat, now);
+        let mut reported = self.changes_in(heartbeat, now);
         if self.is_late(&heartbeat.system, instance, &heartbeat.timestamp, now) {
             reported.retain(|incident| incident.state == State::Resolved);
         }
@@ -379,12 +380,13 @@ impl Incidents {
         let confirmed = self.systems.get_mut(&heartbeat.system).map(|system| system.confirm(instance, keys));
         let confirmed = confirmed.unwrap_or_default();
         reported.retain(|incident| {
-            confirmed.contains(&key(incident)) && self.outweighs(heartbeat, incident, now)
+            confirmed.contains(&key(incident)) && self.overrides_known(heartbeat, incident, now)
         });
         self.refresh(heartbeat, now);
-        let missed = reported.into_iter().map(|incident| self.learn(incident, heartbeat, now)).collect();
+        let missed =
+            reported.into_iter().map(|incident| self.record_missed(incident, heartbeat, now)).collect();
         let formerly = left.or(renamed).flatten();
-        Learned { missed, back, formerly, other_sender: rival.or(other_sender), too_many: false }
+        Learned { missed, back, formerly, other_sender: competitor.or(other_sender), too_many: false }
     }
 
     /// How many heartbeats were ignored because 64 other systems were followed already.
@@ -403,13 +405,14 @@ impl Incidents {
     }
 
     /// Returns the incidents whose state in this heartbeat is not the known one.
-    fn reported_by(&self, heartbeat: &Heartbeat, now: Duration) -> Vec<ActiveIncident> {
+    fn changes_in(&self, heartbeat: &Heartbeat, now: Duration) -> Vec<ActiveIncident> {
         let instance = &heartbeat.monitor.instance;
-        let is_news = |incident: &&ActiveIncident| {
+        let is_changed = |incident: &&ActiveIncident| {
             let known = self.known.get(&incident.incident);
             (1..=SEQ_MAX).contains(&incident.seq) && known.is_none_or(|known| known.differs_from(incident))
         };
-        let mut reported: Vec<_> = heartbeat.active.iter().take(KNOWN_MAX).filter(is_news).cloned().collect();
+        let mut reported: Vec<_> =
+            heartbeat.active.iter().take(KNOWN_MAX).filter(is_changed).cloned().collect();
         if let Some(system) = self.systems.get(&heartbeat.system) {
             let is_ok = heartbeat.status == Status::Ok;
             let is_disproved = |known: &KnownIncident| {
@@ -422,20 +425,22 @@ impl Incidents {
                     || (check == code::META_006 && has_quorum)
             };
             let is_missing = |known: &KnownIncident| {
-                lists_nothing_about(heartbeat, &known.incident) && system.would_list(instance, &known.by, now)
+                is_absent_from_complete_list(heartbeat, &known.incident)
+                    && system.would_list(instance, &known.by, now)
             };
-            let may_end = |known: &&KnownIncident| {
+            let may_resolve = |known: &&KnownIncident| {
                 known.incident.state != State::Resolved
                     && (is_ok || is_disproved(known) || known.ended_as_part || is_missing(known))
                     && !heartbeat.active.iter().any(|one| one.incident == known.incident.incident)
                     && known.system == heartbeat.system
-                    && (known.by == *instance || system.follows(instance, &known.by, known.at, now))
+                    && (known.by == *instance
+                        || system.has_taken_over_from(instance, &known.by, known.at, now))
             };
-            let over = self.known.values().filter(may_end).map(|known| known.incident.clone());
+            let over = self.known.values().filter(may_resolve).map(|known| known.incident.clone());
             reported.extend(over.map(|incident| ActiveIncident { state: State::Resolved, ..incident }));
         }
         let is_outdated = |shown: &ActiveIncident| {
-            self.known.get(&shown.incident).is_some_and(|known| known.has_overtaken(heartbeat, shown, now))
+            self.known.get(&shown.incident).is_some_and(|known| known.is_newer_than(heartbeat, shown, now))
         };
         reported.retain(|shown| !is_outdated(shown));
         reported
@@ -443,23 +448,23 @@ impl Incidents {
 
     /// Whether what a heartbeat shows of an incident replaces what is known of it: it is newer, or the other
     /// report only claims to be, and no watcher stands behind that.
-    fn outweighs(&self, heartbeat: &Heartbeat, shown: &ActiveIncident, now: Duration) -> bool {
+    fn overrides_known(&self, heartbeat: &Heartbeat, shown: &ActiveIncident, now: Duration) -> bool {
         let Some(known) = self.known.get(&shown.incident) else { return true };
         let is_backed = known.by != heartbeat.monitor.instance
-            && self.systems.get(&known.system).is_some_and(|system| system.hears(&known.by, now));
-        let is_void = known.is_far_ahead_of(shown) || now.saturating_sub(known.at) >= AHEAD_FOR;
-        !known.has_overtaken(heartbeat, shown, now)
-            && (shown.seq >= known.incident.seq || (is_void && !is_backed))
+            && self.systems.get(&known.system).is_some_and(|system| system.is_sending(&known.by, now));
+        let is_discredited = known.is_far_ahead_of(shown) || now.saturating_sub(known.at) >= SEQ_LEAD_TIMEOUT;
+        !known.is_newer_than(heartbeat, shown, now)
+            && (shown.seq >= known.incident.seq || (is_discredited && !is_backed))
     }
 
     /// Makes this watcher the latest source for the incidents that it lists.
     fn refresh(&mut self, heartbeat: &Heartbeat, now: Duration) {
         let order = MessageOrder::of(&heartbeat.epoch, &heartbeat.timestamp);
         for incident in heartbeat.active.iter().take(KNOWN_MAX) {
-            let counts = self.outweighs(heartbeat, incident, now);
+            let counts = self.overrides_known(heartbeat, incident, now);
             let known = self.known.get_mut(&incident.incident);
             if let Some(known) = known.filter(|known| counts && !known.differs_from(incident)) {
-                known.heard = known.heard_of(incident);
+                known.heard = known.last_received_seq(incident);
                 known.incident.seq = incident.seq.min(SEQ_MAX);
                 known.system.clone_from(&heartbeat.system);
                 known.by.clone_from(&heartbeat.monitor.instance);
@@ -468,11 +473,11 @@ impl Incidents {
         }
     }
 
-    fn learn(&mut self, incident: ActiveIncident, heartbeat: &Heartbeat, now: Duration) -> Missed {
+    fn record_missed(&mut self, incident: ActiveIncident, heartbeat: &Heartbeat, now: Duration) -> Missed {
         let known = self.known.get(&incident.incident);
         let before = known.map(|known| known.incident.state);
-        let heard = known.map_or(0, |known| known.heard_of(&incident));
-        self.keep(KnownIncident {
+        let heard = known.map_or(0, |known| known.last_received_seq(&incident));
+        self.store(KnownIncident {
             incident: incident.clone(),
             heard,
             system: heartbeat.system.clone(),
@@ -501,7 +506,7 @@ impl Incidents {
         Some(OtherSender::System { system, other })
     }
 
-    fn keep(&mut self, mut known: KnownIncident) {
+    fn store(&mut self, mut known: KnownIncident) {
         if let Some(before) = self.known.remove(&known.incident.incident) {
             let reopens = before.incident.state == State::Resolved && known.incident.state != State::Resolved;
             known.reopened_at = if reopens { Some(known.order.1.clone()) } else { before.reopened_at };
@@ -521,7 +526,7 @@ impl Incidents {
 
 /// Whether the list of a heartbeat is complete and has no incident about the same subject. An incident that
 /// became part of another one is not listed itself, but goes on as long as that one.
-fn lists_nothing_about(heartbeat: &Heartbeat, incident: &ActiveIncident) -> bool {
+fn is_absent_from_complete_list(heartbeat: &Heartbeat, incident: &ActiveIncident) -> bool {
     let is_same = |one: &ActiveIncident| {
         one.check == incident.check && one.group == incident.group && one.peer == incident.peer
     };

@@ -53,7 +53,7 @@ fn sentence(text: &str, group: &GroupView) -> String {
 }
 
 /// Returns the words for an alert that ends without evidence; `None` for any other reason.
-pub(super) fn of_unconfirmed_end(reason: Reason, subject: &str) -> Option<EventText> {
+pub(super) fn of_unconfirmed_resolution(reason: Reason, subject: &str) -> Option<EventText> {
     let (headline, description) = if reason == Reason::Forgotten {
         let gone = format!("no server reports {subject} any more");
         (format!("{gone}. Recovery not confirmed"), format!("{gone}, so its alert was closed"))
@@ -148,11 +148,11 @@ pub(super) fn of_group(
             return EventText { description: with_reasons(&headline, result), headline, peers: None };
         }
         let description = group_fault(check, group, result, diagnosis);
-        let headline = group_words(check, group, result, diagnosis).0;
+        let headline = group_phrases(check, group, result, diagnosis).0;
         let is_short = result.and_then(|result| result.cause()) == Some(CauseKind::TooFewMembers);
         let absentees = absentees(group, lost_clusters(result)).filter(|_| is_short);
         return EventText {
-            peers: peers_answering(group).filter(|_| absentees.is_none()),
+            peers: peers_responding(group).filter(|_| absentees.is_none()),
             headline: absentees.map_or(headline.to_owned(), |absentees| format!("{headline}. {absentees}")),
             description,
         };
@@ -311,7 +311,7 @@ pub(crate) fn group_headline(
     if check == code::META_101 {
         return site_headline(group, result.is_some_and(|result| result.verdict == Verdict::Suspect));
     }
-    if let Some(lost) = clusters::unreachable_in_words(lost_clusters(result)) {
+    if let Some(lost) = clusters::describe_unreachable(lost_clusters(result)) {
         return format!(
             "meta group {} has lost its quorum ({lost}), so the JetStream API is down here",
             group.key
@@ -324,7 +324,7 @@ pub(crate) fn group_headline(
             group.key
         );
     }
-    format!("meta group {} {}", group.key, group_words(check, group, result, diagnosis).1)
+    format!("meta group {} {}", group.key, group_phrases(check, group, result, diagnosis).1)
 }
 
 /// Returns the clusters to which a lost quorum is attributed.
@@ -333,7 +333,7 @@ fn lost_clusters(result: Option<&CheckResult>) -> &[Name] {
 }
 
 /// Returns what is wrong with a group: briefly, and as it follows the name of the group.
-fn group_words(
+fn group_phrases(
     check: &str,
     group: &GroupView,
     result: Option<&CheckResult>,
@@ -364,7 +364,7 @@ fn group_words(
             "only one peer is left, JetStream API down",
             "has only one peer left, so the JetStream API is down",
         ),
-        Some(Plain(CauseKind::TooFewMembers) | ProbableCause::GroupOutOfSight)
+        Some(Plain(CauseKind::TooFewMembers) | ProbableCause::WatcherIsolatedFromGroup)
             if is_new(diagnosis) && !group.had_list =>
         {
             (
@@ -372,7 +372,7 @@ fn group_words(
                 "has not elected a leader yet, so the JetStream API is down",
             )
         }
-        Some(ProbableCause::GroupOutOfSight) => (
+        Some(ProbableCause::WatcherIsolatedFromGroup) => (
             "quorum lost, or metawatch's server is partitioned",
             "is unreachable from metawatch's server, which may itself be partitioned",
         ),
@@ -462,7 +462,9 @@ fn peers_in_summary(group: &GroupView, impact: Impact) -> Option<String> {
     if group.answering == 0 {
         return impact.last_online.map(|online| format!("{online} of {size} peers online at the last count"));
     }
-    let Some((online, left)) = impact.online.zip(impact.failures_left) else { return peers_answering(group) };
+    let Some((online, left)) = impact.online.zip(impact.failures_left) else {
+        return peers_responding(group);
+    };
     let is_only_suspected = left.saturating_add_unsigned(impact.suspected) >= 0;
     match left {
         0.. => Some(format!("{online} of {size} peers online")),
@@ -471,13 +473,13 @@ fn peers_in_summary(group: &GroupView, impact: Impact) -> Option<String> {
             || may_work_elsewhere(group)
             || group.peers.iter().any(PeerView::contradicts_its_flag) =>
         {
-            peers_answering(group)
+            peers_responding(group)
         }
         _ => Some(format!("{online} of {size} peers online, quorum lost")),
     }
 }
 
-fn peers_answering(group: &GroupView) -> Option<String> {
+fn peers_responding(group: &GroupView) -> Option<String> {
     Some(format!("{} of {} peers responding", group.answering, group.size?))
 }
 
@@ -530,13 +532,13 @@ pub(crate) fn failures_survived(failures_left: i64) -> String {
 }
 
 fn why_suspected(result: &CheckResult) -> &'static str {
-    let says = |witness| result.problem.witnesses.contains(&witness);
+    let has_evidence = |witness| result.problem.witnesses.contains(&witness);
     match () {
-        () if says(Witness::Disabled) => "it reports that JetStream is disabled",
-        () if says(Witness::Announced) => "it announced a shutdown",
-        () if says(Witness::Silence) => "it is not responding",
-        () if says(Witness::Contact) => "the leader has lost contact with it",
-        () if says(Witness::Hearsay) => "other peers report it as offline",
+        () if has_evidence(Witness::Disabled) => "it reports that JetStream is disabled",
+        () if has_evidence(Witness::Announced) => "it announced a shutdown",
+        () if has_evidence(Witness::Silence) => "it is not responding",
+        () if has_evidence(Witness::Contact) => "the leader has lost contact with it",
+        () if has_evidence(Witness::Hearsay) => "other peers report it as offline",
         () => "reason unknown",
     }
 }
@@ -568,7 +570,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_group_has_not_lost_its_quorum() {
+    fn new_group_not_reported_as_quorum_loss() {
         let group = GroupView::unshown(Name::new("default"), Name::default());
         let because = vec!["1 of 3 peers responding".to_owned()];
         let cause = Some(Cause { kind: CauseKind::TooFewMembers, because });

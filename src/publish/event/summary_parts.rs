@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use crate::base::name::{ShortNames, elided, printable, thousands};
-use crate::decide::asset_words::assets_in_words;
+use crate::decide::asset_text::describe_asset_counts;
 use crate::decide::impact::AssetImpact;
 
 /// The most characters in the first line of a page.
@@ -148,7 +148,7 @@ fn unavailable(impact: &AssetImpact, named_max: usize, name_max: usize) -> Optio
     let what = match streams - names.len() as u64 {
         _ if names.is_empty() => {
             let consumers = if streams == 0 { impact.consumers.unavailable } else { 0 };
-            format!("{at_least}{}", assets_in_words(streams, consumers)?)
+            format!("{at_least}{}", describe_asset_counts(streams, consumers)?)
         }
         0 if impact.complete => names.join(", "),
         0 => format!("{}, possibly more", names.join(", ")),
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_down_is_named() {
+    fn names_only_unavailable_streams() {
         for (impact, down) in [
             (impact([1, 4], true, &["LOGS", "DEGRADED"]), " Down: LOGS."),
             (impact([0, 0], true, &["DEGRADED"]), ""),
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn long_cluster_names_leave_room_for_the_peer_and_the_silent_host() {
+    fn long_cluster_names_keep_server_names() {
         let [east, west] = ["east", "west"].map(|site| format!("production-messaging-{site}"));
         let [server, host] = [format!("{east}-nats-2"), format!("{west}-nats-1")];
         let (places, impact) =
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn long_names_keep_their_ends_and_what_has_happened() {
+    fn long_names_are_elided_to_fit() {
         let (server, stream) = ("nats-2.nats-headless.messaging.svc.cluster.local", "ORDERS_".repeat(30));
         assert_eq!(
             line("prod", server, "crashed", &impact([2, 0], true, &[&stream, "LOGS"])),

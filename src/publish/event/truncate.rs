@@ -8,7 +8,7 @@ use super::{AlertEvent, Details, EVENT_BYTES_MAX, Extended, Outgoing};
 /// Removes entries from the longest list until the event has at most [`EVENT_BYTES_MAX`] bytes or all lists
 /// are empty. The state, the names, the numbers and the summary stay complete.
 pub(super) fn fit(event: &mut AlertEvent) {
-    cut_to(event, &mut Details::default(), EVENT_BYTES_MAX);
+    truncate_to(event, &mut Details::default(), EVENT_BYTES_MAX);
 }
 
 impl Outgoing {
@@ -17,16 +17,16 @@ impl Outgoing {
         let mut details = self.details();
         change(&mut details);
         if details != Details::default() {
-            cut_to(&mut self.event, &mut details, EVENT_BYTES_MAX);
+            truncate_to(&mut self.event, &mut details, EVENT_BYTES_MAX);
         }
         self.set_details(&details);
     }
 }
 
 /// Cuts lists until the payload has at most `limit` bytes, first those of the details.
-fn cut_to(event: &mut AlertEvent, details: &mut Details, limit: usize) {
+fn truncate_to(event: &mut AlertEvent, details: &mut Details, limit: usize) {
     while bytes(&Extended { base: &*event, extra_fields: &*details }) > limit {
-        let Some(list) = details.cut().or_else(|| cut(event)) else { return };
+        let Some(list) = details.drop_entry().or_else(|| drop_entry(event)) else { return };
         *event.left_out.entry(list.to_owned()).or_default() += 1;
     }
 }
@@ -58,7 +58,7 @@ pub fn fit_to(outgoing: &mut Outgoing, limit: usize) -> Fit {
     let too_large = |outgoing: &Outgoing| message_bytes(outgoing) > limit;
     outgoing.headers.retain(|(name, _)| HEADERS_NEEDED.contains(name) || name.starts_with("Metawatch-"));
     let (mut details, room) = (outgoing.details(), limit.saturating_sub(sent_header_bytes(outgoing)));
-    cut_to(&mut outgoing.event, &mut details, room);
+    truncate_to(&mut outgoing.event, &mut details, room);
     outgoing.set_details(&details);
     if too_large(outgoing) {
         outgoing.headers.retain(|(name, _)| HEADERS_NEEDED.contains(name));
@@ -109,7 +109,7 @@ fn bytes(event: &impl serde::Serialize) -> usize {
 
 /// Removes the last entry of the longest list and returns the name of the list. Of equally long lists, it
 /// takes the least important one.
-fn cut(event: &mut AlertEvent) -> Option<&'static str> {
+fn drop_entry(event: &mut AlertEvent) -> Option<&'static str> {
     let mut none = BTreeMap::new();
     let mut nothing = Vec::new();
     let (reporters, routes) = match &mut event.evidence {
@@ -165,14 +165,14 @@ mod tests {
     use crate::decide::diagnosis::Diagnosis;
 
     /// A real event with as much content as possible, from servers whose names have this many bytes.
-    fn wordy(name_bytes: usize) -> AlertEvent {
+    fn largest_event(name_bytes: usize) -> AlertEvent {
         let kept = include_str!("../../../tests/data/events/v1/meta_001-firing-diagnosed.json");
         let mut event: AlertEvent = serde_json::from_str(kept).expect("an event");
         let names: Vec<String> =
             (1..=5).map(|number| format!("s{number:0>width$}", width = name_bytes - 1)).collect();
-        let say = |word: &str| names.iter().map(|name| (name.clone(), word.to_owned())).collect();
+        let for_each_server = |word: &str| names.iter().map(|name| (name.clone(), word.to_owned())).collect();
         let evidence = event.evidence.as_mut().expect("evidence");
-        (evidence.routes, evidence.reporters) = (say("held"), say("offline"));
+        (evidence.routes, evidence.reporters) = (for_each_server("held"), for_each_server("offline"));
         let diagnosis = |server: &String| {
             let (server, asked) = (server.clone(), "RAFTZ".to_owned());
             Diagnosis { server, asked, says: "é".repeat(200), kind: None, missing: Vec::new() }
@@ -185,53 +185,56 @@ mod tests {
     }
 
     #[test]
-    fn lists_are_cut_until_the_event_fits_and_what_they_lack_is_counted() {
+    fn truncated_list_entries_are_counted() {
         for name_bytes in [2, 63, 128] {
-            let whole = wordy(name_bytes);
-            let mut event = whole.clone();
+            let original = largest_event(name_bytes);
+            let mut event = original.clone();
             fit(&mut event);
             assert!(bytes(&event) <= EVENT_BYTES_MAX, "{name_bytes}: {} bytes", bytes(&event));
             assert!(bytes(&event) > EVENT_BYTES_MAX * 3 / 4, "{name_bytes}: no more is cut than must be");
-            let lacks = |list: &str| event.left_out.get(list).map_or(0, |count| *count as usize);
-            let (before, after) = (whole.evidence.unwrap(), event.evidence.as_ref().unwrap());
-            assert_eq!(after.reporters.len() + lacks("reporters"), before.reporters.len());
-            assert_eq!(after.routes.len() + lacks("routes"), before.routes.len());
-            assert_eq!(event.diagnosis.len() + lacks("diagnosis"), whole.diagnosis.len());
-            assert_eq!(event.epoch.missing.len() + lacks("missing"), whole.epoch.missing.len());
-            assert_eq!(event.group.clusters.len() + lacks("clusters"), whole.group.clusters.len());
-            assert_eq!(event.summary, whole.summary);
+            let omitted = |list: &str| event.left_out.get(list).map_or(0, |count| *count as usize);
+            let (before, after) = (original.evidence.unwrap(), event.evidence.as_ref().unwrap());
+            assert_eq!(after.reporters.len() + omitted("reporters"), before.reporters.len());
+            assert_eq!(after.routes.len() + omitted("routes"), before.routes.len());
+            assert_eq!(event.diagnosis.len() + omitted("diagnosis"), original.diagnosis.len());
+            assert_eq!(event.epoch.missing.len() + omitted("missing"), original.epoch.missing.len());
+            assert_eq!(event.group.clusters.len() + omitted("clusters"), original.group.clusters.len());
+            assert_eq!(event.summary, original.summary);
             assert!(!event.advice.is_empty() && !event.cause.as_ref().unwrap().because.is_empty());
         }
     }
 
     fn outgoing(name_bytes: usize) -> Outgoing {
-        let event = wordy(name_bytes);
+        let event = largest_event(name_bytes);
         let subject = event.subject("metawatch", "s1");
         Outgoing { headers: event.headers(&subject), subject, event }
     }
 
     #[test]
-    fn an_event_fits_into_the_messages_of_its_server_or_is_known_not_to() {
+    fn fits_max_payload_or_reports_too_large() {
         for name_bytes in [2, 63, 128] {
             for limit in [64, 600, 1_024, 1_400, 2_048, 4_096, 1 << 20] {
-                let whole = outgoing(name_bytes);
-                let mut fitted = whole.clone();
+                let original = outgoing(name_bytes);
+                let mut fitted = original.clone();
                 let fit = fit_to(&mut fitted, limit);
                 let size = message_bytes(&fitted);
                 match fit {
-                    Fit::Whole => assert_eq!(fitted, whole),
-                    Fit::Shortened => assert!(message_bytes(&whole) > limit && size <= limit),
+                    Fit::Whole => assert_eq!(fitted, original),
+                    Fit::Shortened => assert!(message_bytes(&original) > limit && size <= limit),
                     Fit::TooLarge(bytes) => assert!(bytes == size && size > limit && limit < 1_400, "{size}"),
                 }
                 let reported = (&fitted.event.id, &fitted.event.peer, fitted.event.state, &fitted.subject);
-                assert_eq!(reported, (&whole.event.id, &whole.event.peer, whole.event.state, &whole.subject));
+                assert_eq!(
+                    reported,
+                    (&original.event.id, &original.event.peer, original.event.state, &original.subject)
+                );
                 assert!(fitted.headers.iter().any(|(name, _)| *name == "Nats-Msg-Id"));
             }
         }
     }
 
     #[test]
-    fn an_event_of_a_usual_server_fits_into_1024_bytes() {
+    fn typical_event_fits_1024_bytes() {
         let kept = include_str!("../../../tests/data/events/v1/meta_001-firing-reported.json");
         let event: AlertEvent = serde_json::from_str(kept).expect("an event");
         let subject = event.subject("metawatch", "s3");
@@ -240,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_that_fits_is_left_as_it_is() {
+    fn small_event_is_unchanged() {
         let kept = include_str!("../../../tests/data/events/v1/meta_001-firing-observed.json");
         let event: AlertEvent = serde_json::from_str(kept).expect("an event");
         let mut fitted = event.clone();

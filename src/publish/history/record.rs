@@ -92,14 +92,14 @@ impl Description {
     /// The latest event tells most, unless it is milder. So a stop never hides a crash before it, and the
     /// election that ends a lost quorum does not hide the loss.
     fn weight(&self) -> impl Ord + use<> {
-        (self.gravity(), self.chosen_at.unwrap_or(self.described_by), self.described_by)
+        (self.seriousness(), self.chosen_at.unwrap_or(self.described_by), self.described_by)
     }
 
-    fn gravity(&self) -> impl Ord + use<> {
+    fn seriousness(&self) -> impl Ord + use<> {
         let mild = [CauseKind::Stopping, CauseKind::ElectionUnderWay];
-        let is_grave = self.cause.as_ref().map(|cause| mild.iter().all(|mild| *cause != mild.to_string()));
+        let is_serious = self.cause.as_ref().map(|cause| mild.iter().all(|mild| *cause != mild.to_string()));
         let fewest = Reverse(self.answering.unwrap_or(u64::MAX));
-        (self.severity, self.fired, self.described_by > 0, is_grave, fewest)
+        (self.severity, self.fired, self.described_by > 0, is_serious, fewest)
     }
 }
 

@@ -24,7 +24,7 @@ fn event(incident: &str, seq: u64, state: State) -> Outgoing {
 fn log_of(events: impl IntoIterator<Item = Outgoing>) -> IncidentLog {
     let mut log = IncidentLog::default();
     for event in events {
-        assert!(log.take(&event) && !log.take(&event));
+        assert!(log.record(&event) && !log.record(&event));
     }
     log.prune(at(10));
     serde_json::from_str(&serde_json::to_string(&log).unwrap()).unwrap()
@@ -32,7 +32,7 @@ fn log_of(events: impl IntoIterator<Item = Outgoing>) -> IncidentLog {
 
 proptest! {
     #[test]
-    fn copies_merge_to_one_record_in_any_order(order in Just(vec![1_u8, 2, 2, 3, 4, 5, 5]).prop_shuffle()) {
+    fn merge_is_order_independent(order in Just(vec![1_u8, 2, 2, 3, 4, 5, 5]).prop_shuffle()) {
         let mut log = IncidentLog::default();
         for seq in order {
             let state = [Suspected, Firing, Resolved, Suspected, Resolved][usize::from(seq) - 1];
@@ -53,29 +53,29 @@ proptest! {
 }
 
 #[test]
-fn a_crash_between_two_stops_is_not_lost() {
+fn crash_between_stops_is_kept() {
     let causes = [CauseKind::Stopping, CauseKind::Crashed, CauseKind::Stopping];
     let periods = (0..).zip(causes).flat_map(|(flap, cause)| {
         let seq = 2 * u64::from(flap) + 1;
         [event("a", seq, Firing), event("a", seq + 1, Resolved)].map(|mut one| {
             (one.event.flaps, one.event.since) = (flap, at(seq).to_string());
-            one.event.cause.iter_mut().for_each(|told| told.kind = cause);
+            one.event.cause.iter_mut().for_each(|reported| reported.kind = cause);
             one.event.severity = if flap == 0 { Severity::Warning } else { Severity::Critical };
             one
         })
     });
     let record = &log_of(periods).incidents["a"];
     assert_eq!(record.worst.cause.as_deref(), Some("crashed"));
-    let told = record
+    let reported = record
         .described_periods()
         .map(|(period, worst)| (period.duration_ms(), worst.severity, worst.cause.as_deref()));
     let wanted =
         [(Severity::Warning, "stopping"), (Severity::Critical, "crashed"), (Severity::Critical, "stopping")];
-    assert!(told.eq(wanted.map(|(severity, cause)| (Some(1_000), severity, Some(cause)))), "{record:#?}");
+    assert!(reported.eq(wanted.map(|(severity, cause)| (Some(1_000), severity, Some(cause)))), "{record:#?}");
 }
 
 #[test]
-fn one_fault_that_two_watchers_reported_is_listed_once() {
+fn merged_incidents_listed_once() {
     let naming = |own: &str, other: &str| {
         let mut one = event(own, 1, Firing);
         one.event.merged = vec![other.to_owned()];
@@ -86,24 +86,24 @@ fn one_fault_that_two_watchers_reported_is_listed_once() {
 }
 
 #[test]
-fn an_incident_that_was_lost_with_its_state_is_neither_open_nor_resolved() {
+fn lost_state_marks_resolution_unknown() {
     let mut log = log_of([event("a", 1, Firing), event("b", 1, Firing)]);
-    assert!(log.compare(&["b"].into()) && !log.compare(&["b"].into()));
+    assert!(log.mark_untracked(&["b"].into()) && !log.mark_untracked(&["b"].into()));
     let lost = &log.incidents["a"];
     assert!(!lost.is_open() && lost.ended.is_none() && log.incidents["b"].is_open());
 }
 
 #[test]
-fn limits_cost_the_least_severe_and_the_old() {
+fn limits_drop_warnings_and_old_incidents() {
     let warnings = (0..RECORDS_MAX).map(|number| event(&format!("w{number}"), 3, Suspected));
     let mut log = log_of([event("a", 1, Firing), event("a", 2, Resolved)].into_iter().chain(warnings));
-    let ask = |since: &str, events, limit| {
+    let request = |since: &str, events, limit| {
         log.reply_to(&HistoryQuery { since: Some(since.to_owned()), events }, limit, None, at(10)).unwrap()
     };
-    assert_eq!(ask("9s", false, 1 << 20).incidents.len(), RECORDS_MAX);
-    assert_eq!(ask("7s", false, 1 << 20).incidents.len(), RECORDS_MAX - 1);
-    assert_eq!(ask("9s", true, 1 << 20).incidents.len(), WITH_EVENTS_MAX + 1);
-    let small = ask("1h", false, 1_024);
+    assert_eq!(request("9s", false, 1 << 20).incidents.len(), RECORDS_MAX);
+    assert_eq!(request("7s", false, 1 << 20).incidents.len(), RECORDS_MAX - 1);
+    assert_eq!(request("9s", true, 1 << 20).incidents.len(), WITH_EVENTS_MAX + 1);
+    let small = request("1h", false, 1_024);
     assert_eq!((small.incidents[0].incident.as_str(), small.left_out), ("a", RECORDS_MAX - 1));
     assert!(serde_json::to_vec(&small).unwrap().len() <= 1_024);
     log.prune(at(10).plus(KEPT_FOR));
@@ -111,7 +111,7 @@ fn limits_cost_the_least_severe_and_the_old() {
 }
 
 #[test]
-fn the_worst_impact_is_kept() {
+fn keeps_worst_impact() {
     let log = log_of([(1, Firing, 3), (2, Firing, 58), (3, Firing, 7), (4, Resolved, 99)].map(
         |(seq, state, count)| {
             let counts = serde_json::json!({"unavailable": count, "no_margin": 0});
@@ -138,7 +138,7 @@ fn crash_loop(seq: u64) -> Outgoing {
 
 proptest! {
     #[test]
-    fn a_crash_loop_has_each_outage_whichever_copies_are_merged(cut in 0_usize..10, is_swapped: bool) {
+    fn merge_keeps_crash_loop_outages(cut in 0_usize..10, is_swapped: bool) {
         let seqs = [1, 2, 9, 21, 22, 25, 26, 41, 47, 90];
         let mut copies = [&seqs[..cut], &seqs[..]].map(|seqs| log_of(seqs.iter().copied().map(crash_loop)));
         if is_swapped {
@@ -147,18 +147,18 @@ proptest! {
         let [mut log, other] = copies;
         log.merge(other);
         let record = &log.incidents["a"];
-        let told: Vec<_> = record
+        let reported: Vec<_> = record
             .described_periods()
             .map(|(period, worst)| (period.since.clone(), period.duration_ms(), worst.cause.as_deref()))
             .collect();
         let outages = [(0, 9_000), (20, 5_000), (40, 7_000)];
-        prop_assert_eq!(told, outages.map(|(since, lasted)| (at(since).to_string(), Some(lasted), Some("crashed"))));
+        prop_assert_eq!(reported, outages.map(|(since, lasted)| (at(since).to_string(), Some(lasted), Some("crashed"))));
         prop_assert_eq!((record.outages(), record.worst.cause.as_deref()), (3, Some("crashed")));
     }
 }
 
 #[test]
-fn a_lost_quorum_is_described_by_its_worst_moment() {
+fn quorum_loss_keeps_worst_summary() {
     use CauseKind::{ElectionUnderWay, NoLeaderElected, TooFewMembers};
     let moments = [
         (TooFewMembers, 2),
@@ -190,7 +190,7 @@ fn outage(causes: &[(u64, CauseKind)], end: u64) -> Vec<Outgoing> {
 }
 
 #[test]
-fn an_outage_keeps_its_cause_and_not_that_of_its_last_seconds() {
+fn outage_keeps_longest_lasting_cause() {
     use CauseKind::*;
     for (causes, end, kept) in [
         (&[(4, FrozenOrPartitioned), (299, PartlyCutOff)][..], 300, FrozenOrPartitioned),
@@ -216,9 +216,9 @@ fn an_outage_keeps_its_cause_and_not_that_of_its_last_seconds() {
         let events = outage(causes, end);
         let (last, open) = events.split_last().unwrap();
         let stale = log_of(open.iter().cloned());
-        let told = |log: &IncidentLog| log.incidents["a"].worst.summary.clone();
+        let reported = |log: &IncidentLog| log.incidents["a"].worst.summary.clone();
         assert_eq!(
-            told(&stale),
+            reported(&stale),
             open.last().unwrap().event.summary,
             "while it is open, the last cause holds"
         );
@@ -233,7 +233,7 @@ fn an_outage_keeps_its_cause_and_not_that_of_its_last_seconds() {
         for log in [whole, late] {
             let record = &log.incidents["a"];
             assert_eq!(
-                (told(&log), &record.worst.cause),
+                (reported(&log), &record.worst.cause),
                 (kept.to_string(), &Some(kept.to_string())),
                 "{causes:?}"
             );
@@ -243,7 +243,7 @@ fn an_outage_keeps_its_cause_and_not_that_of_its_last_seconds() {
 }
 
 #[test]
-fn each_outage_of_an_incident_keeps_its_own_cause() {
+fn each_outage_keeps_own_cause() {
     use CauseKind::{Crashed, FrozenOrPartitioned, PartlyCutOff};
     let mut again = outage(&[(310, Crashed), (399, FrozenOrPartitioned)], 400);
     again.iter_mut().for_each(|one| (one.event.flaps, one.event.since) = (1, at(309).to_string()));

@@ -42,7 +42,7 @@ fn ids(batch: &[Dispatched]) -> Vec<&str> {
     batch.iter().map(|event| event.outgoing.event.id.as_str()).collect()
 }
 
-fn hand(outbox: &mut Outbox, batch: &[Dispatched], generation: u64, millis: u64) {
+fn accept_all(outbox: &mut Outbox, batch: &[Dispatched], generation: u64, millis: u64) {
     for event in batch {
         outbox.accepted(event.place, generation, at(millis));
     }
@@ -67,7 +67,7 @@ fn check(outbox: &Outbox) {
 }
 
 #[test]
-fn nothing_is_published_before_it_is_released_and_then_in_order() {
+fn events_held_until_released() {
     let mut outbox = Outbox::new(9);
     for (incident, seq) in [("a", 1), ("b", 1), ("a", 2)] {
         outbox.enqueue(outgoing(incident, seq, Firing), None);
@@ -81,7 +81,7 @@ fn nothing_is_published_before_it_is_released_and_then_in_order() {
 }
 
 #[test]
-fn what_is_decided_after_a_state_was_saved_waits_for_the_next_one() {
+fn unsaved_events_stay_held() {
     let mut outbox = Outbox::new(9);
     for (incident, seq) in [("a", 1), ("b", 2)] {
         outbox.enqueue(outgoing(incident, seq, Firing), None);
@@ -99,17 +99,17 @@ fn what_is_decided_after_a_state_was_saved_waits_for_the_next_one() {
 }
 
 #[test]
-fn an_event_that_is_decided_twice_is_one() {
+fn duplicate_event_is_enqueued_once() {
     let mut outbox = filled(9, &[("a", 1, Firing)]);
     enqueue(&mut outbox, "a", 1, Firing);
     assert_eq!(left(&outbox), ["a.1"]);
 }
 
 #[test]
-fn only_what_was_handed_over_before_the_request_on_the_same_connection_is_confirmed() {
+fn confirms_only_earlier_accepted_events() {
     let mut outbox = filled(9, &[("a", 1, Firing), ("b", 1, Firing), ("c", 1, Firing)]);
     let batch = outbox.dispatch(9, 1, false);
-    hand(&mut outbox, &batch[..2], 1, 10);
+    accept_all(&mut outbox, &batch[..2], 1, 10);
     assert_eq!(outbox.confirm(1, at(9)), 0, "the request was sent before");
     assert_eq!(outbox.confirm(2, at(20)), 0, "on another connection");
     assert_eq!(outbox.confirm(1, at(10)), 2);
@@ -118,10 +118,10 @@ fn only_what_was_handed_over_before_the_request_on_the_same_connection_is_confir
 }
 
 #[test]
-fn what_was_not_confirmed_before_a_loss_is_published_again_in_order() {
+fn reconnect_resends_unconfirmed_events() {
     let mut outbox = filled(9, &[("a", 1, Suspected), ("a", 2, Firing)]);
     let batch = outbox.dispatch(9, 1, false);
-    hand(&mut outbox, &batch, 1, 0);
+    accept_all(&mut outbox, &batch, 1, 0);
     outbox.reconnected(2);
     enqueue(&mut outbox, "a", 3, Resolved);
     assert_eq!(ids(&outbox.dispatch(9, 2, false)), ["a.1", "a.2", "a.3"]);
@@ -134,7 +134,7 @@ fn what_was_not_confirmed_before_a_loss_is_published_again_in_order() {
 }
 
 #[test]
-fn where_order_depends_on_it_one_event_of_an_incident_is_in_flight() {
+fn one_event_in_flight_per_incident() {
     let mut outbox = filled(9, &[("a", 1, Suspected), ("a", 2, Firing), ("b", 1, Firing)]);
     let batch = outbox.dispatch(9, 1, true);
     assert_eq!(ids(&batch), ["a.1", "b.1"]);
@@ -145,7 +145,7 @@ fn where_order_depends_on_it_one_event_of_an_incident_is_in_flight() {
 }
 
 #[test]
-fn one_that_is_not_active_any_more_publishes_nothing_and_forgets_nothing() {
+fn inactive_watcher_holds_events() {
     let mut outbox = filled(9, &[("a", 1, Firing), ("b", 1, Firing)]);
     let batch = outbox.dispatch(1, 1, false);
     outbox.hold();
@@ -161,7 +161,7 @@ fn one_that_is_not_active_any_more_publishes_nothing_and_forgets_nothing() {
 }
 
 #[test]
-fn events_of_another_watcher_come_before_later_ones_of_their_incident() {
+fn merge_keeps_incident_order() {
     let mut outbox = filled(9, &[("a", 2, Firing), ("b", 1, Firing)]);
     outbox.merge(vec![outgoing("a", 1, Suspected), outgoing("c", 1, Firing), outgoing("b", 1, Firing)]);
     outbox.release(u64::MAX);
@@ -170,7 +170,7 @@ fn events_of_another_watcher_come_before_later_ones_of_their_incident() {
 }
 
 #[test]
-fn what_is_refused_is_parked_by_itself_and_a_newer_event_takes_its_place() {
+fn newer_event_replaces_rejected_event() {
     let mut outbox = filled(9, &[("a", 1, Suspected), ("b", 1, Firing), ("b", 2, Resolved)]);
     let batch = outbox.dispatch_to_stream(9, 9, 1);
     assert_eq!(ids(&batch), ["a.1", "b.1"]);
@@ -190,7 +190,7 @@ fn what_is_refused_is_parked_by_itself_and_a_newer_event_takes_its_place() {
 }
 
 #[test]
-fn what_no_stream_has_taken_keeps_its_order_and_what_failed_leaves_room_for_what_has_not() {
+fn retries_keep_order_and_yield_to_new_events() {
     let mut outbox = filled(9, &[("a", 1, Suspected), ("a", 2, Firing), ("b", 1, Firing), ("c", 1, Firing)]);
     for event in outbox.dispatch_to_stream(2, 9, 1) {
         outbox.park(event.place, at(500), false);
@@ -207,14 +207,14 @@ fn what_no_stream_has_taken_keeps_its_order_and_what_failed_leaves_room_for_what
 }
 
 #[test]
-fn what_may_not_have_been_heard_is_published_once_more_unless_it_is_outdated() {
+fn repeats_once_unless_superseded() {
     let mut outbox = Outbox::new(9);
     for incident in ["a", "b"] {
         outbox.enqueue(outgoing(incident, 1, Firing), Some(at(3_000)));
     }
     outbox.release(u64::MAX);
     let batch = outbox.dispatch(9, 1, false);
-    hand(&mut outbox, &batch, 1, 5);
+    accept_all(&mut outbox, &batch, 1, 5);
     assert_eq!((outbox.confirm(1, at(5)), outbox.waiting()), (2, 0), "both have arrived");
     assert_eq!(left(&outbox), ["a.1", "b.1"], "and would be repeated by a successor");
     enqueue(&mut outbox, "b", 2, Resolved);
@@ -222,14 +222,14 @@ fn what_may_not_have_been_heard_is_published_once_more_unless_it_is_outdated() {
     outbox.wake(at(3_000));
     let batch = outbox.dispatch(9, 1, false);
     assert_eq!(ids(&batch), ["a.1", "b.2"]);
-    hand(&mut outbox, &batch, 1, 3_001);
+    accept_all(&mut outbox, &batch, 1, 3_001);
     outbox.confirm(1, at(3_001));
     assert!(outbox.is_empty(), "once");
     check(&outbox);
 }
 
 #[test]
-fn what_can_never_be_published_is_dropped_and_told() {
+fn unpublishable_event_reported_as_dropped() {
     let mut outbox = filled(9, &[("a", 1, Firing), ("a", 2, Resolved)]);
     let batch = outbox.dispatch(9, 1, true);
     outbox.give_up(batch[0].place, "too large".to_owned());
@@ -240,7 +240,7 @@ fn what_can_never_be_published_is_dropped_and_told() {
 }
 
 #[test]
-fn when_it_is_full_the_newest_state_of_a_firing_alert_goes_last() {
+fn overflow_drops_firing_events_last() {
     let mut outbox = filled(3, &[("a", 3, Resolved), ("b", 1, Suspected), ("b", 2, Firing)]);
     enqueue(&mut outbox, "c", 1, Firing);
     assert_eq!((left(&outbox), outbox.dropped()), (vec!["a.3", "b.2", "c.1"], 1), "overtaken ones go first");
@@ -259,7 +259,7 @@ fn when_it_is_full_the_newest_state_of_a_firing_alert_goes_last() {
 
 /// `bench growth` measures how long such a burst takes.
 #[test]
-fn a_burst_while_nobody_can_be_told_leaves_the_newest_event_of_each_incident() {
+fn overflow_keeps_newest_event_per_incident() {
     const LIMIT: usize = 10_000;
     let event = outgoing("", 1, Firing);
     let mut outbox = Outbox::new(LIMIT);
@@ -287,7 +287,7 @@ fn a_burst_while_nobody_can_be_told_leaves_the_newest_event_of_each_incident() {
 /// Does everything that can happen in random order: no event is lost without being counted.
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn in_any_order_of_things_nothing_leaves_but_by_delivery_or_a_counted_drop() {
+fn random_operations_account_for_all_events() {
     let mut random = 1_u64;
     let mut below = move |limit: u64| {
         random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -348,7 +348,7 @@ fn in_any_order_of_things_nothing_leaves_but_by_delivery_or_a_counted_drop() {
 }
 
 #[test]
-fn warnings_push_no_critical_event_out() {
+fn warnings_do_not_evict_critical_events() {
     let mut outbox = filled(3, &[("a", 1, Firing), ("a", 2, Resolved)]);
     for incident in ["b", "c", "d"] {
         let mut warning = outgoing(incident, 1, Firing);

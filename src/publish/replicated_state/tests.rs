@@ -27,7 +27,7 @@ fn read(text: &str) -> Restored {
 }
 
 #[test]
-fn a_state_is_read_as_it_was_written() {
+fn serialization_round_trip() {
     let restored = read(&serde_json::json!({ "alerts": [alert()] }).to_string());
     assert_eq!((restored.alerts.len(), restored.refused), (1, 0));
     assert_eq!(restored.alerts[0].verdict, Verdict::Unknown, "what the servers say now is not known");
@@ -43,7 +43,7 @@ fn a_state_is_read_as_it_was_written() {
 }
 
 #[test]
-fn an_alert_that_cannot_be_ours_is_left_out() {
+fn invalid_alert_is_skipped() {
     let changes = [
         ("check", serde_json::json!("META_999")),
         ("peer", serde_json::json!("no id of any peer")),
@@ -70,7 +70,7 @@ fn null<T>() -> Option<T> {
 }
 
 #[test]
-fn an_alert_from_the_future_began_now() {
+fn future_start_time_is_clamped() {
     let mut early = alert();
     early["since_ns"] = serde_json::json!(i64::MAX);
     let restored = read(&serde_json::json!({ "alerts": [early] }).to_string());
@@ -78,12 +78,12 @@ fn an_alert_from_the_future_began_now() {
 }
 
 #[test]
-fn no_event_is_ever_published_outside_its_own_subject() {
+fn event_with_wrong_subject_is_rejected() {
     let waiting = [outgoing()];
-    let sound =
+    let valid =
         serde_json::to_value(ReplicatedState::new(&AlertTable::default(), waiting.iter(), "metawatch"))
             .unwrap();
-    assert_eq!(sound["waiting"][0]["subject"], "alert.META_001.default.s3.firing");
+    assert_eq!(valid["waiting"][0]["subject"], "alert.META_001.default.s3.firing");
     let subjects = [
         "heartbeat",
         "alert.META_001.default.s3.resolved",
@@ -97,22 +97,22 @@ fn no_event_is_ever_published_outside_its_own_subject() {
         "alert.META_001.a\r\nPUB.s3.firing",
     ];
     for subject in subjects {
-        let mut changed = sound.clone();
+        let mut changed = valid.clone();
         changed["waiting"][0]["subject"] = serde_json::json!(subject);
         let restored = read(&changed.to_string());
         assert_eq!((restored.waiting.len(), restored.refused), (0, 1), "{subject:?}");
     }
-    let mut foreign_id = sound.clone();
+    let mut foreign_id = valid.clone();
     foreign_id["waiting"][0]["event"]["id"] = serde_json::json!("other.1");
     assert_eq!(read(&foreign_id.to_string()).refused, 1);
     // The next run publishes under its own prefix.
-    let elsewhere = serde_json::from_value::<ReplicatedState>(sound).unwrap().read("other", now());
+    let elsewhere = serde_json::from_value::<ReplicatedState>(valid).unwrap().read("other", now());
     assert_eq!(elsewhere.waiting[0].subject, "other.alert.META_001.default.s3.firing");
 }
 
 proptest::proptest! {
     #[test]
-    fn no_number_in_an_alert_wraps(seq: u64, since: i64, sent: i64, flaps: u32) {
+    fn alert_numbers_do_not_overflow(seq: u64, since: i64, sent: i64, flaps: u32) {
         let mut changed = alert();
         for (field, value) in [("seq", seq.into()), ("since_ns", since.into()), ("told_ns", sent.into())] {
             changed[field] = value;
@@ -128,9 +128,9 @@ proptest::proptest! {
 }
 
 #[test]
-fn an_event_with_numbers_beyond_reason_is_left_out() {
+fn invalid_seq_or_timestamp_is_rejected() {
     let waiting = [outgoing()];
-    let sound =
+    let valid =
         serde_json::to_value(ReplicatedState::new(&AlertTable::default(), waiting.iter(), "metawatch"))
             .unwrap();
     let changes = [
@@ -140,7 +140,7 @@ fn an_event_with_numbers_beyond_reason_is_left_out() {
         ("since", serde_json::json!("yesterday")),
     ];
     for (field, value) in changes {
-        let mut changed = sound.clone();
+        let mut changed = valid.clone();
         let event = &mut changed["waiting"][0]["event"];
         event[field] = value;
         event["id"] = format!("{}.{}", event["incident"].as_str().unwrap(), event["seq"]).into();
@@ -150,7 +150,7 @@ fn an_event_with_numbers_beyond_reason_is_left_out() {
 }
 
 #[test]
-fn details_survive_a_takeover_and_a_small_max_payload() {
+fn details_survive_takeover_and_truncation() {
     let mut sent = outgoing();
     sent.update_details(|details| details.rule = Some("crashed".to_owned()));
     let state = ReplicatedState::new(&AlertTable::default(), [&sent].into_iter(), "metawatch");

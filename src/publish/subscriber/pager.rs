@@ -140,7 +140,7 @@ impl System {
         }
         self.blind_since = None;
         let mut changes = self.open_pages(id, heartbeat, now);
-        changes.extend(self.end_pages(heartbeat, now).into_iter().map(|key| PageChange::Ended { key }));
+        changes.extend(self.resolve_pages(heartbeat, now).into_iter().map(|key| PageChange::Ended { key }));
         changes
     }
 
@@ -162,14 +162,14 @@ impl System {
 
     /// Returns the keys of the pages that end. Those about a lost quorum and about missing heartbeats stand for other
     /// faults, so they wait for the alerts that may be about to page.
-    fn end_pages(&mut self, heartbeat: &Heartbeat, now: Duration) -> Vec<String> {
+    fn resolve_pages(&mut self, heartbeat: &Heartbeat, now: Duration) -> Vec<String> {
         let alerts = || heartbeat.active.iter();
         let lists_all = heartbeat.status == Status::Alerting && alerts().len() as u64 == heartbeat.incidents;
         let may_page =
             |it: &ActiveAlert| it.state == State::Suspected || it.details.quorum_incident.is_some();
         // The first release sends no `calm`.
         let is_calm = heartbeat.calm || heartbeat.status == Status::Ok;
-        let mut ended = Vec::new();
+        let mut resolved = Vec::new();
         self.pages.retain(|own, (key, listed_at)| {
             let (check, group, _) = own;
             let is_open = alerts().any(|it| {
@@ -177,13 +177,13 @@ impl System {
             });
             let is_over =
                 (is_calm || (lists_all && !is_open)) && now.saturating_sub(*listed_at) > UNLISTED_FOR;
-            ended.extend(is_over.then(|| key.clone()));
+            resolved.extend(is_over.then(|| key.clone()));
             !is_over
         });
         let lists_a_page = self.pages.values().any(|(_, listed_at)| *listed_at == now);
         let has_verdict = is_calm || lists_a_page || (lists_all && !alerts().any(may_page));
-        ended.extend(self.quiet_key.take_if(|_| has_verdict || !self.had_meta_group));
-        ended
+        resolved.extend(self.quiet_key.take_if(|_| has_verdict || !self.had_meta_group));
+        resolved
     }
 
     fn poll_silence(&mut self, id: &str, now: Duration) -> Option<PageChange> {

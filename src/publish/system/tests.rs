@@ -5,7 +5,7 @@ fn now() -> Stamp {
 }
 
 #[test]
-fn an_id_is_a_few_plain_characters() {
+fn system_id_validation() {
     for good in ["prod", "EU-west.1_a", &"x".repeat(SYSTEM_MAX)] {
         assert_eq!(SystemId::parse(good).expect("an id").to_string(), good);
     }
@@ -15,7 +15,7 @@ fn an_id_is_a_few_plain_characters() {
 }
 
 #[test]
-fn what_was_given_stays_and_what_was_learned_follows_the_speaker() {
+fn configured_id_overrides_learned_id() {
     let mut known = KnownSystem::given(SystemId::parse("prod").expect("an id"));
     assert_eq!((known.learn("prod", now()), known.take_other()), (Ok(()), None));
     assert_eq!((known.learn("other", now()), known.id()), (Ok(()), Some("prod")));
@@ -30,7 +30,7 @@ fn what_was_given_stays_and_what_was_learned_follows_the_speaker() {
 }
 
 #[test]
-fn former_ids_are_remembered_up_to_a_limit() {
+fn former_ids_are_bounded() {
     let later = |seconds| now().plus(Duration::from_secs(seconds));
     let former = |known: &KnownSystem| known.former().into_keys().collect::<Vec<_>>();
     let mut known = KnownSystem::given(SystemId::parse("prod").expect("an id"));

@@ -342,7 +342,7 @@ mod tests {
     use crate::shell::commands::CommandLine;
 
     #[test]
-    fn every_example_is_a_valid_command_line() {
+    fn help_examples_parse() {
         for (name, text) in COMMANDS {
             let examples: Vec<&str> = text.lines().filter(|line| line.starts_with("  metawatch ")).collect();
             assert!(!examples.is_empty(), "{name}");

@@ -2,7 +2,7 @@
 
 use clap::{Args, ValueEnum};
 
-use crate::shell::nats::config::{ConnectFlags, Secret, some_server};
+use crate::shell::nats::config::{ConnectFlags, Secret, parse_server_flag};
 use crate::shell::nats::publish::Mode;
 
 const HEADING: &str = "Where alerts go";
@@ -29,7 +29,7 @@ pub struct DeliveryFlags {
     pub alert_context: Option<String>,
     /// Publish through these servers [default: the monitored servers]
     #[arg(long, env = "METAWATCH_ALERT_SERVER", hide_env_values = true, help_heading = HEADING, value_name = "URLS")]
-    #[arg(value_parser = some_server)]
+    #[arg(value_parser = parse_server_flag)]
     pub alert_server: Option<Secret>,
     /// Publish as this user
     #[arg(long, env = "METAWATCH_ALERT_USER", hide_env_values = true, help_heading = HEADING, value_name = "NAME")]

@@ -80,7 +80,7 @@ impl ForwardFlags {
 }
 
 /// How an address, or a pointer to one, can begin.
-const BEGINNINGS: [&str; 5] = ["http://", "https://", "env://", "file://", "data:"];
+const SCHEMES: [&str; 5] = ["http://", "https://", "env://", "file://", "data:"];
 
 /// Returns the addresses in these values. A variable holds several of them, separated by commas; a comma may
 /// also be part of an address.
@@ -88,7 +88,7 @@ fn addresses(values: &[Secret]) -> Vec<Secret> {
     let mut found: Vec<String> = Vec::new();
     for value in values {
         for (place, part) in value.expose().split(',').enumerate() {
-            let begins = BEGINNINGS.iter().any(|beginning| part.trim_start().starts_with(beginning));
+            let begins = SCHEMES.iter().any(|scheme| part.trim_start().starts_with(scheme));
             match found.last_mut() {
                 Some(last) if place > 0 && !begins => {
                     last.push(',');
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn several_addresses_stand_in_one_value_and_a_comma_may_be_part_of_one() {
+    fn splits_urls_but_keeps_embedded_commas() {
         for (values, found) in [
             (
                 ["http://a:1,https://b/x", "http://c"].as_slice(),

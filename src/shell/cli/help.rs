@@ -225,7 +225,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_and_columns_stay_on_one_line_of_80_columns() {
+    fn indented_lines_fit_80_columns() {
         let all = [
             TOP,
             TOP_LONG,

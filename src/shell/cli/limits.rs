@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[track_caller]
-    fn check_chosen(words: &str, expected: Option<&[&str]>) {
+    fn assert_chosen(words: &str, expected: Option<&[&str]>) {
         let cli = parsed(&format!("check {words}")).expect("a command");
         let Some(Command::Check(flags)) = cli.command else { panic!("no check") };
         let codes = flags.rules.limits.checks().map(|codes| codes.into_iter().collect::<Vec<_>>());
@@ -157,11 +157,11 @@ mod tests {
     }
 
     #[test]
-    fn checks_are_chosen_by_code_and_added_to_the_usual_ones() {
-        check_chosen("", None);
-        check_chosen("--checks default", None);
-        check_chosen("--checks META_001", Some(&["META_001"]));
-        check_chosen("--checks server_008,META_003", Some(&["META_003", "SERVER_008"]));
+    fn checks_flag_accepts_codes_default_and_all() {
+        assert_chosen("", None);
+        assert_chosen("--checks default", None);
+        assert_chosen("--checks META_001", Some(&["META_001"]));
+        assert_chosen("--checks server_008,META_003", Some(&["META_003", "SERVER_008"]));
         let usual = [
             "META_001",
             "META_002",
@@ -179,28 +179,28 @@ mod tests {
             "META_111",
             "SERVER_019",
         ];
-        check_chosen("--checks META_004,default", Some(&usual));
+        assert_chosen("--checks META_004,default", Some(&usual));
         let all: BTreeSet<&str> = CHECKS.iter().map(|check| check.code).collect();
-        check_chosen("--checks all", Some(&all.into_iter().collect::<Vec<_>>()));
+        assert_chosen("--checks all", Some(&all.into_iter().collect::<Vec<_>>()));
     }
 
     #[track_caller]
-    fn check_refused(words: &str, why: &str) {
+    fn assert_rejected(words: &str, why: &str) {
         let error = parsed(words).expect_err(words);
         assert!(error.contains(why), "{words}: {error}");
     }
 
     #[test]
-    fn limits_that_cannot_be_are_refused() {
-        check_refused("check --checks META_9", "there is no such check; choose from META_001, ");
-        check_refused("check --checks", "a value is required");
-        check_refused("run --storage-warning 101", "101 is not in 1..=100");
-        check_refused("run --storage-warning 96", "--storage-warning is more than --storage-critical");
-        check_refused("view --snapshot-warning 31s", "--snapshot-warning is longer than");
-        check_refused("run --leader-changes 0", "0 is not in 1..=50");
-        check_refused("run --leader-window 1s", "at least 10s");
-        check_refused("replay x --max-pending 0", "0 is not in");
-        check_refused("run --restarts page", "possible values: warning, critical");
+    fn rejects_invalid_limits() {
+        assert_rejected("check --checks META_9", "there is no such check; choose from META_001, ");
+        assert_rejected("check --checks", "a value is required");
+        assert_rejected("run --storage-warning 101", "101 is not in 1..=100");
+        assert_rejected("run --storage-warning 96", "--storage-warning is more than --storage-critical");
+        assert_rejected("view --snapshot-warning 31s", "--snapshot-warning is longer than");
+        assert_rejected("run --leader-changes 0", "0 is not in 1..=50");
+        assert_rejected("run --leader-window 1s", "at least 10s");
+        assert_rejected("replay x --max-pending 0", "0 is not in");
+        assert_rejected("run --restarts page", "possible values: warning, critical");
         assert!(parsed("run --storage-warning 96 --storage-critical 98").is_ok());
     }
 }

@@ -32,8 +32,8 @@ pub(super) fn parse(command: &Command, words: &[OsString]) -> Result<ArgMatches,
     }
     let pairs = contradictions(command);
     // Without these variables, only flags can contradict each other. That stays an error.
-    let has_rival = |arg: &Arg| pairs.iter().any(|pair| pair.contains(arg.get_id()));
-    let flags = without(command.clone(), &has_rival).try_get_matches_from(words)?;
+    let has_conflict = |arg: &Arg| pairs.iter().any(|pair| pair.contains(arg.get_id()));
+    let flags = without(command.clone(), &has_conflict).try_get_matches_from(words)?;
     let given = given(&flags);
     let is_overruled = |arg: &Arg| {
         let is_given = |pair: &[Id; 2]| pair.iter().any(|id| given.contains(id));

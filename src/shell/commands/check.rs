@@ -21,7 +21,7 @@ use crate::present::text::names;
 use crate::shell::cli::{CheckFlags, CheckFormat, UNKNOWN, values};
 use crate::shell::clock::Clock;
 use crate::shell::failure::Failure;
-use crate::shell::nats::ask_watcher::{NoAnswer, watcher_report};
+use crate::shell::nats::ask_watcher::{NoResponse, watcher_report};
 use crate::shell::nats::connect::FailoverHandle;
 use crate::shell::terminal::report::{self, Out};
 
@@ -98,21 +98,27 @@ fn check_report(
     let left = || deadline.map(|deadline| deadline.saturating_sub(clock.now().since(began)));
     let groups = &flags.selection.groups;
     let is_about_assets = args.assets.wanted().is_some() && ASSETS_BROKEN.is_chosen(&rules(&flags.rules));
-    let (mut asked, mut health) = (Ok(Default::default()), HealthChecks::default());
-    let ask = async |link: &FailoverHandle, step: &Step| {
-        let alerts = timeout(left().unwrap_or(Duration::MAX), watcher_report(link, args.assets.prefix()));
+    let (mut watcher_reply, mut health) = (Ok(Default::default()), HealthChecks::default());
+    let query = async |handle: &FailoverHandle, step: &Step| {
+        let alerts = timeout(left().unwrap_or(Duration::MAX), watcher_report(handle, args.assets.prefix()));
         let checks =
-            OptionFuture::from(is_about_assets.then(|| HealthChecks::ask(link, step, groups, left())));
+            OptionFuture::from(is_about_assets.then(|| HealthChecks::request(handle, step, groups, left())));
         let (alerts, checks) = tokio::join!(alerts, checks);
-        (asked, health) = (alerts.unwrap_or(Err(NoAnswer::TimedOut)), checks.unwrap_or_default());
+        (watcher_reply, health) = (alerts.unwrap_or(Err(NoResponse::TimedOut)), checks.unwrap_or_default());
     };
-    let (mut observation, connection) =
-        observe_and_then(flags.from.as_deref(), &flags.rules, invocation, depth, args.assets.prefix(), ask)?;
-    selection::select_known_groups(&mut observation.result, groups, asked.as_ref().ok())?;
-    let alerts = adopt_causes(&mut observation.result, asked, groups, &rules(&flags.rules));
+    let (mut observation, connection) = observe_and_then(
+        flags.from.as_deref(),
+        &flags.rules,
+        invocation,
+        depth,
+        args.assets.prefix(),
+        query,
+    )?;
+    selection::select_known_groups(&mut observation.result, groups, watcher_reply.as_ref().ok())?;
+    let alerts = adopt_causes(&mut observation.result, watcher_reply, groups, &rules(&flags.rules));
     let is_ok = Assessment::new(&observation.result, &observation.alerts).status == Status::Ok
         && !alerts.iter().any(OpenAlert::is_critical);
-    let may_be_broken = health.have_complaints() || alerts.iter().any(|it| it.check == ASSETS_BROKEN.code);
+    let may_be_broken = health.have_errors() || alerts.iter().any(|it| it.check == ASSETS_BROKEN.code);
     // Listing the assets is dear for the servers, and a monitoring system checks all day.
     let (assets, inventories) =
         if !is_ok || (is_about_assets && (may_be_broken || format == CheckFormat::Text)) {
@@ -127,7 +133,7 @@ fn check_report(
         });
     }
     let assessment = Assessment::new(&observation.result, &observation.alerts);
-    let build = if only_problems { CheckReport::brief } else { CheckReport::whole };
+    let build = if only_problems { CheckReport::brief } else { CheckReport::full };
     let assessment = assessment.with_assets(&assets);
     let report =
         build(&assessment, observation.epochs.into()).with_alerts(&alerts, &assessment, &rules(&flags.rules));

@@ -42,7 +42,7 @@ pub(super) fn manual() -> Result<String, Failure> {
 
 /// Where man-db 2.11, bash-completion 2.11, zsh 5.9 and fish 3.6 look for these files, under `share` of a
 /// prefix.
-const PLACES: [(&str, Option<Shell>); 4] = [
+const INSTALL_PATHS: [(&str, Option<Shell>); 4] = [
     ("man/man1/metawatch.1", None),
     ("bash-completion/completions/metawatch", Some(Shell::Bash)),
     ("zsh/site-functions/_metawatch", Some(Shell::Zsh)),
@@ -53,13 +53,13 @@ const PLACES: [(&str, Option<Shell>); 4] = [
 pub(super) fn install(prefix: Option<PathBuf>, env: &Env, out: &mut Out) -> Result<(), Failure> {
     let share = match prefix {
         Some(prefix) => prefix.join("share"),
-        None => usual_share(env)?,
+        None => default_share_dir(env)?,
     };
-    for (place, shell) in PLACES {
+    for (place, shell) in INSTALL_PATHS {
         let path = share.join(place);
-        if let Some(folder) = path.parent() {
-            std::fs::create_dir_all(folder).map_err(|error| {
-                let message = format!("cannot create the directory {}: {error}", folder.display());
+        if let Some(dir) = path.parent() {
+            std::fs::create_dir_all(dir).map_err(|error| {
+                let message = format!("cannot create the directory {}: {error}", dir.display());
                 Failure::new(FailureKind::Io, message, "choose another one with --prefix, or use sudo")
             })?;
         }
@@ -70,7 +70,7 @@ pub(super) fn install(prefix: Option<PathBuf>, env: &Env, out: &mut Out) -> Resu
     Ok(())
 }
 
-fn usual_share(env: &Env) -> Result<PathBuf, Failure> {
+fn default_share_dir(env: &Env) -> Result<PathBuf, Failure> {
     #[cfg(unix)]
     if rustix::process::geteuid().is_root() {
         return Ok(PathBuf::from("/usr/local/share"));

@@ -33,33 +33,33 @@ pub(super) fn examine(args: &DoctorArgs, invocation: &Invocation<'_>, out: &mut 
     let (config, options) = run_options(&flags.run, invocation)?;
     let (style, format) = (out.style(), flags.format);
     let mut items = Vec::new();
-    let mut broken = None;
-    let mut tell = |item: Item| {
-        if format == DoctorFormat::Text && broken.is_none() && !text::is_counted(&item) {
-            broken = out.write(&text::lines(&item, style)).and_then(|()| out.flush()).err();
+    let mut write_error = None;
+    let mut emit = |item: Item| {
+        if format == DoctorFormat::Text && write_error.is_none() && !text::is_counted(&item) {
+            write_error = out.write(&text::lines(&item, style)).and_then(|()| out.flush()).err();
         }
         items.push(item);
     };
     // Without a connection, that is the only finding.
-    let examined = block_on(doctor::examine_users(&config, &options, &mut tell));
+    let examined = block_on(doctor::examine_users(&config, &options, &mut emit));
     if let Err(failure) = &examined {
-        tell(Item::new("connection", Outcome::Failed, failure.to_string()).next(failure.hint()));
+        emit(Item::new("connection", Outcome::Failed, failure.to_string()).next(failure.hint()));
     }
     if let (true, Ok(examined)) = (args.test_alert, &examined) {
         let system = examined.system.clone().or_else(|| options.system.as_ref().map(ToString::to_string));
-        let sent = block_on(doctor::test_alert::send(&config, &options, system, stop_signal(), &mut tell));
+        let sent = block_on(doctor::test_alert::send(&config, &options, system, stop_signal(), &mut emit));
         if let Err(failure) = sent {
-            tell(Item::new("test", Outcome::Failed, format!("not sent: {failure}")).next(failure.hint()));
+            emit(Item::new("test", Outcome::Failed, format!("not sent: {failure}")).next(failure.hint()));
         }
     }
-    if let Some(failure) = broken {
+    if let Some(failure) = write_error {
         return Err(failure);
     }
     let report = DoctorReport::new(items);
     let end = match format {
         DoctorFormat::Text => {
             text::granted(&report, style)
-                + &remedies(&report, &config, &options, &examined.unwrap_or_default().users)?
+                + &permission_fixes(&report, &config, &options, &examined.unwrap_or_default().users)?
                 + &text::end(&report, style)
         }
         DoctorFormat::Json => json::document(&report, out.is_terminal())?,
@@ -69,7 +69,7 @@ pub(super) fn examine(args: &DoctorArgs, invocation: &Invocation<'_>, out: &mut 
 }
 
 /// Returns the permissions to paste for each user that lacks one.
-fn remedies(
+fn permission_fixes(
     report: &DoctorReport,
     config: &ConnectConfig,
     options: &RunOptions,
@@ -88,15 +88,20 @@ fn remedies(
     users.insert(0, (Connection::Watching, config, watching));
     let mut text = String::new();
     for (connection, config, rights) in users {
-        let lacks = |item: &Item| item.is_about(connection) && !item.outcome.is_well();
-        if report.items.iter().any(lacks) {
+        let is_missing_permission = |item: &Item| item.is_about(connection) && !item.outcome.is_well();
+        if report.items.iter().any(is_missing_permission) {
             let user = block_on(async { Ok(connect::jwt_user(&config.auth).await) })?;
             let users = user.map_or(Users::Configured, Users::Jwt);
             let grants =
                 report.items.iter().filter(|item| item.is_about(connection)).flat_map(|item| &item.add);
-            let refused = grants.map(|grant| grant.operation).collect();
-            text += &PermissionFix { connection, needed: &rights, refused, info: infos.get(&connection) }
-                .text(&users);
+            let denied_operations = grants.map(|grant| grant.operation).collect();
+            text += &PermissionFix {
+                connection,
+                needed: &rights,
+                denied_operations,
+                info: infos.get(&connection),
+            }
+            .text(&users);
         }
     }
     Ok(text)

@@ -24,11 +24,11 @@ struct Example {
 }
 
 macro_rules! examples {
-    ($($folder:literal { $($name:literal: $about:literal,)* })*) => {
+    ($($dir:literal { $($name:literal: $about:literal,)* })*) => {
         &[$($(Example {
             name: $name,
             about: $about,
-            text: include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/examples/", $folder, "/", $name)),
+            text: include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/examples/", $dir, "/", $name)),
         },)*)*]
     };
 }

@@ -71,14 +71,14 @@ pub(super) fn run(
 /// Posts a test alert to every receiver, calls the ping URL, and prints the results. Returns the exit code.
 fn test_receivers(config: &ForwardConfig, env: &Env, out: &mut Out) -> Result<u8, Failure> {
     let mut code = 0;
-    for (name, answer, says) in block_on(forward::test(config, env))? {
-        if answer.meaning() == Meaning::Taken {
+    for (name, response, body) in block_on(forward::test(config, env))? {
+        if response.meaning() == Meaning::Taken {
             out.write(&format!("{name} accepted the test alert\n"))?;
             continue;
         }
-        let (why, _) = answer.in_words();
-        let says = if says.is_empty() { says } else { format!(". Response: {says}") };
-        let message = format!("{name} did not accept the test alert: {why}{says}");
+        let (why, _) = response.in_words();
+        let body = if body.is_empty() { body } else { format!(". Response: {body}") };
+        let message = format!("{name} did not accept the test alert: {why}{body}");
         let hint = "check the receiver's URL, its authentication header and its log";
         report::failed(&Failure::new(FailureKind::Unreachable, message, hint));
         code = 1;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::decide::asset_words::unchecked_in_words;
+use crate::decide::asset_text::describe_unchecked;
 use crate::observe::asset_snapshot::{AccountNames, HealthCheck, TargetServer};
 use crate::observe::inventory::is_too_large;
 use crate::observe::view::RemarkKind;
@@ -22,8 +22,8 @@ pub(super) struct HealthChecks(Vec<(TargetServer, Result<HealthCheck, String>)>)
 
 impl HealthChecks {
     /// Asks the members of the groups with these names, in the time that is `left`.
-    pub(super) async fn ask(
-        link: &FailoverHandle,
+    pub(super) async fn request(
+        handle: &FailoverHandle,
         step: &Step,
         names: &[String],
         left: Option<Duration>,
@@ -35,8 +35,8 @@ impl HealthChecks {
         let groups = step.view.groups.iter().filter(|group| chosen.contains(group.key.as_str()));
         let targets: Vec<TargetServer> = groups.flat_map(TargetServer::all_of).collect();
         let checks = async {
-            let answers = health::list_and_check(link, &targets, Clock::new(), TIMEOUT).await;
-            answers.into_iter().map(|answer| answer.check).collect()
+            let responses = health::list_and_check(handle, &targets, Clock::new(), TIMEOUT).await;
+            responses.into_iter().map(|response| response.check).collect()
         };
         let checks = tokio::time::timeout(left.unwrap_or(Duration::MAX), checks).await;
         let checks = checks.unwrap_or_else(|_| {
@@ -45,7 +45,7 @@ impl HealthChecks {
         Self(targets.into_iter().zip(checks).collect())
     }
 
-    pub(super) fn have_complaints(&self) -> bool {
+    pub(super) fn have_errors(&self) -> bool {
         self.0.iter().any(|(_, check)| check.as_ref().is_ok_and(|check| !check.health_errors.is_empty()))
     }
 
@@ -54,9 +54,12 @@ impl HealthChecks {
         let with_streams =
             self.0.iter().filter(|(target, _)| target.totals.is_some_and(|totals| totals.0 > 0));
         let unchecked = with_streams.filter_map(|(it, check)| {
-            Some((it.name.to_string(), check.as_ref().map_or_else(|why| Some(why.as_str()), |it| it.gap())?))
+            Some((
+                it.name.to_string(),
+                check.as_ref().map_or_else(|why| Some(why.as_str()), |it| it.unchecked_reason())?,
+            ))
         });
-        for text in unchecked_in_words(unchecked) {
+        for text in describe_unchecked(unchecked) {
             result.remark(RemarkKind::Note, text);
         }
     }

@@ -10,7 +10,7 @@ use super::runtime::block_on;
 use crate::base::code;
 use crate::base::name::printable;
 use crate::base::stamp::{Stamp, human_duration};
-use crate::decide::asset_words::counted;
+use crate::decide::asset_text::counted;
 use crate::present::report::json;
 use crate::present::report::style::folded;
 use crate::present::report::words::cause_label;
@@ -55,7 +55,8 @@ fn since(text: &str) -> Result<String, InvalidTime> {
 
 pub(super) fn run(args: HistoryArgs, invocation: &Invocation<'_>, out: &mut Out) -> Result<u8, Failure> {
     let HistoryArgs { since, format, prefix } = args;
-    let reply = block_on(ask(&invocation.config()?, &prefix, &HistoryQuery { since, events: false }))?;
+    let reply =
+        block_on(fetch_history(&invocation.config()?, &prefix, &HistoryQuery { since, events: false }))?;
     if reply.left_out > 0 {
         let count = reply.left_out;
         report::warn(&format!("the {count} least severe incidents do not fit into the reply: use --since"));
@@ -71,13 +72,17 @@ pub(super) fn run(args: HistoryArgs, invocation: &Invocation<'_>, out: &mut Out)
     out.write(&text).map(|()| 0)
 }
 
-async fn ask(config: &ConnectConfig, prefix: &str, query: &HistoryQuery) -> Result<HistoryReply, Failure> {
-    let mut link = connect(config, Retry::Once).await?;
+async fn fetch_history(
+    config: &ConnectConfig,
+    prefix: &str,
+    query: &HistoryQuery,
+) -> Result<HistoryReply, Failure> {
+    let mut connection = connect(config, Retry::Once).await?;
     let (subject, body) = request(prefix, query);
     let mut why = String::new();
     for _ in 0..ATTEMPTS {
         let request = async_nats::Request::new().payload(body.clone()).timeout(Some(config.timeout));
-        why = match link.client.send_request(subject.clone(), request).await {
+        why = match connection.client.send_request(subject.clone(), request).await {
             Ok(reply) => match serde_json::from_slice(&reply.payload) {
                 Ok(reply) => return Ok(reply),
                 Err(_) => {
@@ -92,9 +97,9 @@ async fn ask(config: &ConnectConfig, prefix: &str, query: &HistoryQuery) -> Resu
             }
             Err(error) => error.to_string(),
         };
-        while let Ok(event) = link.events.try_recv() {
+        while let Ok(event) = connection.events.try_recv() {
             let LinkEvent::PermissionDenied { operation, subject } = event else { continue };
-            let (right, hint) = match operation {
+            let (permission, hint) = match operation {
                 Operation::Publish => ("publish to", "add that subject to its permissions"),
                 Operation::Subscribe => {
                     ("subscribe to", "set --inbox-prefix to a prefix that this user may subscribe to")
@@ -102,7 +107,7 @@ async fn ask(config: &ConnectConfig, prefix: &str, query: &HistoryQuery) -> Resu
             };
             return Err(Failure::new(
                 FailureKind::Permission,
-                format!("this user is not permitted to {right} {subject}"),
+                format!("this user is not permitted to {permission} {subject}"),
                 hint,
             ));
         }
@@ -140,8 +145,9 @@ fn paragraphs(record: &IncidentRecord) -> impl Iterator<Item = (&str, Vec<String
         let cause =
             worst.cause.as_deref().filter(|cause| !["too_few_members", "group_unheard"].contains(cause));
         let cause = cause.map(|cause| format!(" Likely cause: {}.", cause_label(cause)));
-        let impact =
-            record.impact_of(period).and_then(|impact| Some(format!(" Worst impact: {}.", impact.words()?)));
+        let impact = record
+            .impact_of(period)
+            .and_then(|impact| Some(format!(" Worst impact: {}.", impact.description()?)));
         let mut lines = vec![
             format!("{since} UTC  {:9}  {}  {subject}", severity(worst), record.check),
             format!("    {}", worst.summary),
@@ -196,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_loss_has_its_sequences_and_never_recovers() {
+    fn data_loss_not_shown_as_recovered() {
         let mut loss = record("_", &[period(0, "warning", None, 0)]);
         loss.check = code::META_109.to_owned();
         loss.periods[0].lost = vec!["APP/LOGS: its last sequence fell from at least 468 to 0".to_owned()];
@@ -205,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn each_outage_stands_at_its_own_time_with_its_own_cause_and_impact() {
+    fn outages_listed_separately_in_time_order() {
         let twice = record(
             "s1",
             &[period(0, "critical", Some("crashed"), 5), period(2, "warning", Some("stopping"), 1)],

@@ -68,11 +68,11 @@ pub(super) fn run(flags: &ImpactArgs, invocation: &Invocation<'_>, out: &mut Out
         let ObservationResult {
             observation: FullObservation { mut result, alerts, .. },
             connection,
-            link,
+            nats,
             ..
         } = one_shot::observe_within(&config, settings, how, None, Some(&flags.prefix)).await?;
-        let mut watcher = match link {
-            Some(link) => watcher_report(&link, &flags.prefix).await.unwrap_or_default(),
+        let mut watcher = match nats {
+            Some(nats) => watcher_report(&nats, &flags.prefix).await.unwrap_or_default(),
             None => WatcherReport::default(),
         };
         selection::select_known_groups(&mut result, &flags.group, Some(&watcher))?;
@@ -84,7 +84,7 @@ pub(super) fn run(flags: &ImpactArgs, invocation: &Invocation<'_>, out: &mut Out
             let message = format!("cannot list the streams of more than {PEERS_MAX} peers at once");
             return Err(Failure::new(FailureKind::Input, message, "choose meta groups with --group"));
         }
-        let inventories = inventory::take(&connection, &flags.prefix, &step.view).await;
+        let inventories = inventory::collect(&connection, &flags.prefix, &step.view).await;
         let reports = impact::reports(&inventories, &step.view, &step.findings, &alerts, true);
         if reports.is_empty() && watcher.unreachable().next().is_none() {
             let message = "no meta group peer returned its stream list";

@@ -26,32 +26,32 @@ pub(super) fn run(
             () = over.notified() => {}
         }
     };
-    let mut broken = None;
-    let mut tell = |reported: ListenEvent<'_>, details: &ListDetails| {
-        let of_itself = matches!(reported, ListenEvent::Begun { .. } | ListenEvent::First(_));
-        if of_itself && quiet {
+    let mut write_error = None;
+    let mut on_event = |reported: ListenEvent<'_>, details: &ListDetails| {
+        let is_informational = matches!(reported, ListenEvent::Begun { .. } | ListenEvent::First(_));
+        if is_informational && quiet {
             return;
         }
         if let Err(failure) = print(reported, details, flags, out) {
-            broken = Some(failure);
+            write_error = Some(failure);
         }
-        if broken.is_some() || out.is_closed() {
+        if write_error.is_some() || out.is_closed() {
             over.notify_one();
         }
     };
     let count = if flags.once { Some(1) } else { flags.count };
     let options = ListenOptions { count, state: flags.state.map(Into::into), within: flags.within };
-    let end = block_on(listen::listen_with_details(config, &flags.prefix, options, shutdown, &mut tell))?;
-    if let Some(failure) = broken {
+    let end = block_on(listen::listen_with_details(config, &flags.prefix, options, shutdown, &mut on_event))?;
+    if let Some(failure) = write_error {
         return Err(failure);
     }
-    let too_little = match end {
+    let too_few_alerts = match end {
         ListenEnd::Counted => false,
         ListenEnd::TimedOut => true,
         // A script that waits for an alert must not mistake being stopped for an alert.
         ListenEnd::Stopped => count.is_some(),
     };
-    Ok(too_little.into())
+    Ok(too_few_alerts.into())
 }
 
 fn print(

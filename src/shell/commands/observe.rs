@@ -24,7 +24,7 @@ use crate::publish::event::PREFIX;
 use crate::shell::cli::{RuleFlags, values};
 use crate::shell::failure::Failure;
 use crate::shell::files::offline;
-use crate::shell::nats::ask_watcher::NoAnswer;
+use crate::shell::nats::ask_watcher::NoResponse;
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::FailoverHandle;
 use crate::shell::nats::inventory;
@@ -76,14 +76,14 @@ pub(super) fn assets(
         broken_assets(group, of_group(findings, &group.key), inventory)
     };
     let inventories = block_on(async {
-        let Ok(mut taken) = timeout(limit(), inventory::take(config, &prefix, view)).await else {
+        let Ok(mut listed) = timeout(limit(), inventory::collect(config, &prefix, view)).await else {
             report::warn("the servers did not list their streams in time: see `metawatch impact`");
             return Ok(Inventories::new());
         };
         let groups: Vec<&GroupView> =
-            view.groups.iter().filter(|group| broken(group, &taken).is_some()).collect();
-        timeout(limit(), inventory::confirm(config, &groups, &mut taken)).await.ok();
-        Ok(taken)
+            view.groups.iter().filter(|group| broken(group, &listed).is_some()).collect();
+        timeout(limit(), inventory::confirm(config, &groups, &mut listed)).await.ok();
+        Ok(listed)
     })?;
     let faults: Vec<_> = view.groups.iter().filter_map(|group| broken(group, &inventories)).collect();
     for fault in faults {
@@ -106,18 +106,18 @@ pub(super) enum PollDepth {
 /// Lets a look tell what a running watcher has paged. Returns the watcher's alerts about the chosen `groups`.
 pub(super) fn adopt_causes(
     result: &mut EpochResult,
-    asked: Result<WatcherReport, NoAnswer>,
+    watcher_reply: Result<WatcherReport, NoResponse>,
     groups: &[String],
     rules: &Rules,
 ) -> Vec<OpenAlert> {
-    if matches!(asked, Err(NoAnswer::TimedOut)) {
+    if matches!(watcher_reply, Err(NoResponse::TimedOut)) {
         let text = "no watcher responded in time, so open alerts may be missing";
         result.remark(RemarkKind::Note, text.to_owned());
     }
-    let report = asked.unwrap_or_default();
-    if let Some(unheard) = report.unheard_in(&result.step.view).filter(|_| groups.is_empty()) {
-        let kind = if unheard.forbids_ok { RemarkKind::Warning } else { RemarkKind::Caveat };
-        result.remark(kind, unheard.words());
+    let report = watcher_reply.unwrap_or_default();
+    if let Some(unreachable) = report.unreachable_in(&result.step.view).filter(|_| groups.is_empty()) {
+        let kind = if unreachable.forbids_ok { RemarkKind::Warning } else { RemarkKind::Caveat };
+        result.remark(kind, unreachable.description());
     }
     let (mut alerts, view) = (report.alerts, &result.step.view);
     alerts.retain(|alert| {
@@ -152,11 +152,11 @@ pub(super) fn observe_and_then(
     then: impl AsyncFnOnce(&FailoverHandle, &Step),
 ) -> Result<(FullObservation, Option<ConnectConfig>), Failure> {
     if let Some(path) = path {
-        let settings = ending_at_once(one_shot_settings(flags, monitor(invocation.name(), "file")));
+        let settings = resolving_immediately(one_shot_settings(flags, monitor(invocation.name(), "file")));
         return offline::read(path, settings, &mut report::warn).map(|observation| (observation, None));
     }
     let config = invocation.config()?;
-    let settings = ending_at_once(one_shot_settings(flags, monitor(config.name.clone(), instance())));
+    let settings = resolving_immediately(one_shot_settings(flags, monitor(config.name.clone(), instance())));
     let mut progress = |message: &str| {
         if !invocation.quiet {
             report::note(message);
@@ -168,8 +168,8 @@ pub(super) fn observe_and_then(
     };
     let ObservationResult { mut observation, pipeline, connection, .. } = block_on(async {
         let result = one_shot::observe_within(&config, settings, how, deadline, Some(prefix)).await?;
-        if let Some(link) = &result.link {
-            then(link, &result.observation.result.step).await;
+        if let Some(nats) = &result.nats {
+            then(nats, &result.observation.result.step).await;
         }
         Ok(result)
     })?;
@@ -182,7 +182,7 @@ pub(super) fn observe_and_then(
 }
 
 /// A look ends with the first good epoch, so its alerts do, too.
-fn ending_at_once(mut settings: Settings) -> Settings {
+fn resolving_immediately(mut settings: Settings) -> Settings {
     settings.life.resolve_after = 1;
     settings
 }

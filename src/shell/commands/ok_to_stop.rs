@@ -80,28 +80,28 @@ fn wait(text: &str) -> Result<Duration, String> {
 pub(super) fn run(args: StopArgs, invocation: &Invocation<'_>, out: &mut Out) -> Result<u8, Failure> {
     let StopArgs { names, any, strict, keep_messages, ignore, wait, group, prefix, format } = args;
     let stop = StopRequest { servers: names, any, group, strict, keep_messages, ignore };
-    let mut said = String::new();
+    let mut last_line = String::new();
     let progress = |decision: &GateDecision| {
         let line = StopReport::new(&stop, decision).progress();
-        if !invocation.quiet && line != said {
+        if !invocation.quiet && line != last_line {
             report::note(&format!("waiting: {line}"));
-            said = line;
+            last_line = line;
         }
     };
-    let asked = block_on(async {
-        stop_gate::ask(&invocation.config()?, &stop, &prefix, wait.unwrap_or_default(), progress).await
+    let result = block_on(async {
+        stop_gate::evaluate(&invocation.config()?, &stop, &prefix, wait.unwrap_or_default(), progress).await
     });
-    let (decision, failure) = match asked {
+    let (decision, failure) = match result {
         Ok(decision) => (decision, None),
         Err(failure) => (GateDecision::cannot_tell(failure.to_string()), Some(failure)),
     };
-    let answer = StopReport::new(&stop, &decision);
+    let stop_report = StopReport::new(&stop, &decision);
     out.write(&match format {
-        ImpactFormat::Text if out.is_terminal() => answer.terminal_text(out.columns()),
-        ImpactFormat::Text => answer.text(),
-        ImpactFormat::Json => json::document(&answer, out.is_terminal())?,
+        ImpactFormat::Text if out.is_terminal() => stop_report.terminal_text(out.columns()),
+        ImpactFormat::Text => stop_report.text(),
+        ImpactFormat::Json => json::document(&stop_report, out.is_terminal())?,
     })?;
     out.flush()?;
     failure.iter().for_each(report::hint);
-    Ok(answer.code)
+    Ok(stop_report.code)
 }

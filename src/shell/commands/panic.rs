@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn a_panic_anywhere_ends_the_process_with_the_failure_code_of_its_command() {
+    fn any_panic_exits_with_failure_code() {
         if let Ok(case) = std::env::var(CASE) {
             let (place, line) = case.split_once(": ").unwrap();
             return ignore_a_panic(place, line);

@@ -58,7 +58,7 @@ mod tests {
     use super::size;
 
     #[test]
-    fn sizes_have_decimal_and_binary_units() {
+    fn parses_decimal_and_binary_sizes() {
         for (text, bytes) in
             [("20000", 20_000), ("500MB", 500_000_000), ("1.5 g", 1_500_000_000), ("2Mi", 2 << 20)]
         {

@@ -38,16 +38,24 @@ pub(super) fn run(args: &ViewArgs, invocation: &Invocation<'_>, out: &mut Out) -
         return watch(&config, settings, &args.assets, flags, out);
     }
     let depth = if flags.once { PollDepth::Once } else { PollDepth::Verdict(None) };
-    let mut asked = Ok(Default::default());
-    let ask =
-        async |link: &FailoverHandle, _: &Step| asked = watcher_report(link, args.assets.prefix()).await;
-    let (mut seen, connection) =
-        observe_and_then(flags.from.as_deref(), &flags.rules, invocation, depth, args.assets.prefix(), ask)?;
+    let mut watcher_reply = Ok(Default::default());
+    let query = async |handle: &FailoverHandle, _: &Step| {
+        watcher_reply = watcher_report(handle, args.assets.prefix()).await
+    };
+    let (mut observation, connection) = observe_and_then(
+        flags.from.as_deref(),
+        &flags.rules,
+        invocation,
+        depth,
+        args.assets.prefix(),
+        query,
+    )?;
     let (groups, rules) = (&flags.selection.groups, rules(&flags.rules));
-    selection::select_known_groups(&mut seen.result, groups, asked.as_ref().ok())?;
-    let alerts = adopt_causes(&mut seen.result, asked, groups, &rules);
-    let (assets, _) = assets(&mut seen, &args.assets, connection.as_ref().filter(|_| !flags.once), || None)?;
-    let assessment = Assessment::new(&seen.result, &seen.alerts).with_assets(&assets);
+    selection::select_known_groups(&mut observation.result, groups, watcher_reply.as_ref().ok())?;
+    let alerts = adopt_causes(&mut observation.result, watcher_reply, groups, &rules);
+    let (assets, _) =
+        assets(&mut observation, &args.assets, connection.as_ref().filter(|_| !flags.once), || None)?;
+    let assessment = Assessment::new(&observation.result, &observation.alerts).with_assets(&assets);
     let report = table::problems(&assessment).with_alerts(&alerts, &assessment, &rules);
     let report = with_connection(report, connection.as_ref(), &args.assets);
     let shown = if flags.selection.problems { Shown::Problems } else { Shown::All };
@@ -78,11 +86,11 @@ fn watch(
     let selection = &flags.selection;
     block_on(async {
         let chosen = ChosenGroups::new(&selection.groups);
-        let looking = Observer::start_with_assets(config, settings, chosen, assets.wanted()).await?;
+        let started = Observer::start_with_assets(config, settings, chosen, assets.wanted()).await?;
         if drawn {
-            return watch::on_terminal(looking, selection.problems, style, leave_signal()).await;
+            return watch::on_terminal(started, selection.problems, style, leave_signal()).await;
         }
-        let mut tell = |status: &SystemStatus, line: Option<Line>| {
+        let mut print = |status: &SystemStatus, line: Option<Line>| {
             match (format, line) {
                 (ViewFormat::Json, _) if selection.problems => {
                     out.write(&json::document(&status.only_problems(), false)?)?;
@@ -94,6 +102,6 @@ fn watch(
             out.flush()?;
             Ok(!out.is_closed())
         };
-        watch::in_lines(looking, leave_signal(), &mut tell).await
+        watch::in_lines(started, leave_signal(), &mut print).await
     })
 }

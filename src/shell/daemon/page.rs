@@ -25,12 +25,12 @@ use crate::watcher::election::Role;
 
 /// The loop runs at least this often, so that health checks can detect that it hangs. While this watcher
 /// collects no epochs, the page is updated as often.
-pub(super) const TURN_MAX: Duration = Duration::from_secs(2);
+pub(super) const LOOP_WAIT_MAX: Duration = Duration::from_secs(2);
 /// How far the history on the page goes back, and its largest size in bytes.
 const HISTORY: (&str, usize) = ("7d", 48 << 10);
 /// A reserve rests this long for each watcher between two requests, so the active one answers at most 50 a
 /// second.
-const REST_PER_WATCHER: Duration = Duration::from_millis(20);
+const DELAY_PER_WATCHER: Duration = Duration::from_millis(20);
 /// How long the page of the active watcher is shown without a newer one: longer than a takeover.
 const RELAYED_FOR: Duration = Duration::from_secs(10);
 
@@ -40,11 +40,11 @@ pub(super) struct StatusPage {
     server: Option<HttpServer>,
     /// When the page was last updated.
     shown: Option<Stamp>,
-    asking: JoinSet<Option<RelayedStatus>>,
+    relay_request: JoinSet<Option<RelayedStatus>>,
     /// The page of the active watcher, and when it came.
     relayed: Option<(Stamp, Arc<RelayedStatus>)>,
     /// The observing connection, whose server the suggested commands name.
-    link: Option<(ConnectConfig, FailoverHandle)>,
+    connection: Option<(ConnectConfig, FailoverHandle)>,
     /// Finds out whether the login of this watcher may run the suggested commands.
     is_admin: JoinSet<bool>,
 }
@@ -62,60 +62,63 @@ impl StatusPage {
         }
     }
 
-    pub(super) fn advise_through(&mut self, config: &ConnectConfig, failover_handle: FailoverHandle) {
+    pub(super) fn set_connection(&mut self, config: &ConnectConfig, failover_handle: FailoverHandle) {
         self.show_connecting(None);
-        let config = config.for_the_public();
-        if self.server.is_some() && config.has_login() {
+        let config = config.for_public_display();
+        if self.server.is_some() && config.has_credentials() {
             let failover_handle = failover_handle.clone();
             // On the observing connection, a refusal would be logged as a missing permission.
             self.is_admin.spawn(async move {
-                let Ok(link) = failover_handle.beside("page").await else { return false };
-                is_admin(&link.client).await
+                let Ok(connection) = failover_handle.open_sibling("page").await else { return false };
+                is_admin(&connection.client).await
             });
         }
-        self.link = Some((config, failover_handle));
+        self.connection = Some((config, failover_handle));
     }
 
-    /// Updates the page when there is `news`. While this watcher collects no epochs, it does so every
-    /// [`TURN_MAX`]. `client` is the observing connection.
+    /// Updates the page when there is `has_changed`. While this watcher collects no epochs, it does so every
+    /// [`LOOP_WAIT_MAX`]. `client` is the observing connection.
     pub(super) fn show(
         &mut self,
         daemon: &Daemon,
         roster: &Roster,
-        mut news: bool,
+        mut has_changed: bool,
         client: Option<&Client>,
         now: Stamp,
     ) {
         if let Some(server) = &self.server {
             server.beat(daemon.vitals(now));
         }
-        if let Some(Ok(Some(relayed))) = self.asking.try_join_next() {
-            (self.relayed, news) = (Some((now, Arc::new(relayed))), true);
+        if let Some(Ok(Some(relayed))) = self.relay_request.try_join_next() {
+            (self.relayed, has_changed) = (Some((now, Arc::new(relayed))), true);
         }
-        if !news && self.shown.is_some_and(|shown| now.since(shown) < TURN_MAX) {
+        if !has_changed && self.shown.is_some_and(|shown| now.since(shown) < LOOP_WAIT_MAX) {
             return;
         }
         self.shown = Some(now);
-        if let (Some(Ok(is_admin)), Some((config, _))) = (self.is_admin.try_join_next(), &mut self.link) {
+        if let (Some(Ok(is_admin)), Some((config, _))) = (self.is_admin.try_join_next(), &mut self.connection)
+        {
             config.is_admin = is_admin;
         }
-        let own = || own(daemon, roster, self.link.as_ref(), now);
-        roster.answer(|| (daemon.role() == Role::Active).then(own)?.to_relay(now.wall_ns()));
-        let Some(server) = self.server.as_ref().filter(|_| news || !daemon.answers_requests(now)) else {
+        let own = || own(daemon, roster, self.connection.as_ref(), now);
+        roster.serve_status(|| (daemon.role() == Role::Active).then(own)?.to_relay(now.wall_ns()));
+        let Some(server) = self.server.as_ref().filter(|_| has_changed || !daemon.answers_requests(now))
+        else {
             return;
         };
         let connects = client.map_or(0, |client| client.statistics().connects.load(Ordering::Relaxed));
         let (document, numbers) = (own(), daemon.numbers(connects.saturating_sub(1), now));
-        let rest = REST_PER_WATCHER * u32::try_from(numbers.publishing.watchers).unwrap_or(u32::MAX);
-        if document.status.is_none() && self.asking.is_empty() {
+        let delay = DELAY_PER_WATCHER * u32::try_from(numbers.publishing.watchers).unwrap_or(u32::MAX);
+        if document.status.is_none() && self.relay_request.is_empty() {
             let roster = roster.clone();
-            self.asking.spawn(async move {
-                tokio::time::sleep(rest).await;
-                roster.ask().await
+            self.relay_request.spawn(async move {
+                tokio::time::sleep(delay).await;
+                roster.request_status().await
             });
         }
-        let has_own_news = document.status.is_some() || daemon.rejection.is_some();
-        self.relayed.take_if(|(came, _)| has_own_news || now.since(*came) > RELAYED_FOR + rest);
+        let has_own_status = document.status.is_some() || daemon.rejection.is_some();
+        self.relayed
+            .take_if(|(received_at, _)| has_own_status || now.since(*received_at) > RELAYED_FOR + delay);
         server.serve(StatusDocument {
             relayed: self.relayed.as_ref().map(|(_, relayed)| Arc::clone(relayed)),
             numbers: Some(numbers),
@@ -129,7 +132,7 @@ impl StatusPage {
 fn own(
     daemon: &Daemon,
     roster: &Roster,
-    link: Option<&(ConnectConfig, FailoverHandle)>,
+    connection: Option<&(ConnectConfig, FailoverHandle)>,
     now: Stamp,
 ) -> StatusDocument {
     let extra_fields =
@@ -139,15 +142,15 @@ fn own(
     };
     let assets = AssetOverview::of(result);
     let assessment = Assessment::new(result, daemon.pipeline().alert_table()).with_assets(&assets);
-    let login = link.map(|(config, failover_handle)| {
+    let credential_flags = connection.map(|(config, failover_handle)| {
         config.advice_flags(failover_handle.address().as_ref(), config.is_admin)
     });
-    let mut status = daemon.status_of(&assessment, &login.unwrap_or_default(), Limits::PAGE);
+    let mut status = daemon.status_of(&assessment, &credential_flags.unwrap_or_default(), Limits::PAGE);
     if let Some(rejection) = daemon.rejection {
         status.show_rejection(rejection);
     }
     let prefix = &daemon.pipeline().settings().prefix;
-    status.add_own_flags(&link.map(|(config, _)| config.own_flags(prefix)).unwrap_or_default());
+    status.add_own_flags(&connection.map(|(config, _)| config.own_flags(prefix)).unwrap_or_default());
     let (since, bytes) = HISTORY;
     let history = daemon
         .history(&HistoryQuery { since: Some(since.to_owned()), ..HistoryQuery::default() }, bytes, now)

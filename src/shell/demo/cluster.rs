@@ -22,7 +22,7 @@ pub(super) struct Cluster {
     servers: Vec<Server>,
     watcher: Option<Process>,
     reaper: Reaper,
-    folder: TempDir,
+    dir: TempDir,
 }
 
 struct Server {
@@ -35,30 +35,30 @@ impl Cluster {
     /// Finds or downloads a nats-server, and starts three of them.
     pub(super) fn start() -> io::Result<Self> {
         let binary = nats_server(None)?;
-        let folder = tempfile::Builder::new().prefix("metawatch-demo-").tempdir()?;
-        let reaper = Reaper::start(folder.path())?;
+        let dir = tempfile::Builder::new().prefix("metawatch-demo-").tempdir()?;
+        let reaper = Reaper::start(dir.path())?;
         let ports = NAMES.map(|_| Ok((free_port()?, free_port()?)));
         let ports = ports.into_iter().collect::<io::Result<Vec<(u16, u16)>>>()?;
         let routes: Vec<u16> = ports.iter().map(|(_, route)| *route).collect();
         let mut servers = Vec::new();
         for (name, (port, route)) in NAMES.into_iter().zip(ports) {
             fs::write(
-                folder.path().join(format!("{name}.conf")),
-                configuration(folder.path(), name, port, route, &routes),
+                dir.path().join(format!("{name}.conf")),
+                configuration(dir.path(), name, port, route, &routes),
             )?;
             servers.push(Server { name, port, process: None });
         }
-        let mut cluster = Self { binary, servers, watcher: None, reaper, folder };
+        let mut cluster = Self { binary, servers, watcher: None, reaper, dir };
         for name in NAMES {
             cluster.boot(name)?;
         }
-        fs::write(cluster.folder().join("env"), cluster.environment())?;
+        fs::write(cluster.dir().join("env"), cluster.environment())?;
         Ok(cluster)
     }
 
     /// Returns the folder with the configuration, the logs and the process ids.
-    pub(super) fn folder(&self) -> &Path {
-        self.folder.path()
+    pub(super) fn dir(&self) -> &Path {
+        self.dir.path()
     }
 
     /// Returns the address of a server.
@@ -79,8 +79,8 @@ impl Cluster {
 
     /// Starts a server, for the first time or again.
     pub(super) fn boot(&mut self, name: &str) -> io::Result<()> {
-        let config = self.folder.path().join(format!("{name}.conf"));
-        let log = self.folder.path().join(format!("{name}.log"));
+        let config = self.dir.path().join(format!("{name}.conf"));
+        let log = self.dir.path().join(format!("{name}.log"));
         for server in self.servers.iter_mut().filter(|server| server.name == name) {
             server.process = Some(Process::start(&self.binary, &config, &log, &mut self.reaper)?);
         }
@@ -88,7 +88,7 @@ impl Cluster {
     }
 
     /// Restarts the servers that have ended, and returns their names.
-    pub(super) fn boot_what_ended(&mut self) -> io::Result<Vec<&'static str>> {
+    pub(super) fn restart_exited(&mut self) -> io::Result<Vec<&'static str>> {
         let ended: Vec<&'static str> = self
             .servers
             .iter_mut()
@@ -97,7 +97,7 @@ impl Cluster {
             })
             .collect();
         for name in &ended {
-            self.forget(name)?;
+            self.wait_for_exit(name)?;
             self.boot(name)?;
         }
         Ok(ended)
@@ -110,11 +110,11 @@ impl Cluster {
                 process.signal(signal)?;
             }
         }
-        self.forget(name)
+        self.wait_for_exit(name)
     }
 
     /// Waits for the end of a server that was told to end.
-    fn forget(&mut self, name: &str) -> io::Result<()> {
+    fn wait_for_exit(&mut self, name: &str) -> io::Result<()> {
         for server in self.servers.iter_mut().filter(|server| server.name == name) {
             if let Some(mut process) = server.process.take() {
                 process.reap(&mut self.reaper)?;
@@ -127,22 +127,22 @@ impl Cluster {
     pub(super) fn watch(&mut self) -> io::Result<()> {
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["run", "--interval", "1s", "--state", "none"]);
-        self.log_in(&mut command, &self.urls());
-        let log = self.folder.path().join("metawatch.log");
+        self.add_connection_flags(&mut command, &self.urls());
+        let log = self.dir.path().join("metawatch.log");
         self.watcher = Some(Process::spawn(command, &log, &mut self.reaper)?);
         Ok(())
     }
 
     /// Returns what this command of metawatch prints now, asked through this server.
-    pub(super) fn ask(&self, words: &[&str], through: &str) -> io::Result<String> {
+    pub(super) fn run_command(&self, words: &[&str], through: &str) -> io::Result<String> {
         let mut command = Command::new(std::env::current_exe()?);
         command.args(words).args(["--format", "text", "--quiet"]);
-        self.log_in(&mut command, &self.url(through).unwrap_or_else(|| self.urls()));
+        self.add_connection_flags(&mut command, &self.url(through).unwrap_or_else(|| self.urls()));
         let output = command.output()?;
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
-    fn log_in(&self, command: &mut Command, servers: &str) {
+    fn add_connection_flags(&self, command: &mut Command, servers: &str) {
         // Only the flags given here should count, no variables and no context of the user.
         for (name, _) in std::env::vars_os() {
             let text = name.to_string_lossy();
@@ -150,18 +150,18 @@ impl Cluster {
                 command.env_remove(&name);
             }
         }
-        command.env("XDG_CONFIG_HOME", self.folder.path());
+        command.env("XDG_CONFIG_HOME", self.dir.path());
         command.args(["--server", servers, "--user", USER, "--password", USER]);
     }
 
     /// Returns the name and the last log line of a process that has ended by itself, if there is one.
-    pub(super) fn broken(&mut self) -> Option<(String, String)> {
+    pub(super) fn exited_process(&mut self) -> Option<(String, String)> {
         let servers =
             self.servers.iter_mut().filter_map(|server| Some((server.name, server.process.as_mut()?)));
         let watcher = self.watcher.as_mut().map(|watcher| ("metawatch", watcher));
         let (name, _) =
             servers.chain(watcher).find_map(|(name, process)| process.has_ended().then_some((name, ())))?;
-        let log = fs::read_to_string(self.folder.path().join(format!("{name}.log"))).unwrap_or_default();
+        let log = fs::read_to_string(self.dir.path().join(format!("{name}.log"))).unwrap_or_default();
         let last = log.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or("it wrote no log");
         Some((name.to_owned(), last.trim().to_owned()))
     }
@@ -172,11 +172,11 @@ impl Cluster {
         let path = exe
             .as_deref()
             .and_then(Path::parent)
-            .map(|folder| format!("export PATH='{}':\"$PATH\"\n", folder.display()));
+            .map(|dir| format!("export PATH='{}':\"$PATH\"\n", dir.display()));
         format!(
             "export NATS_URL={} NATS_USER={USER} NATS_PASSWORD={USER}\nexport DEMO='{}'\n{}",
             self.urls(),
-            self.folder.path().display(),
+            self.dir.path().display(),
             path.unwrap_or_default()
         )
     }
@@ -192,8 +192,8 @@ impl Drop for Cluster {
     }
 }
 
-fn configuration(folder: &Path, name: &str, port: u16, route: u16, routes: &[u16]) -> String {
-    let folder = folder.display();
+fn configuration(dir: &Path, name: &str, port: u16, route: u16, routes: &[u16]) -> String {
+    let dir = dir.display();
     let routes: Vec<String> = routes
         .iter()
         .filter(|other| **other != route)
@@ -203,8 +203,8 @@ fn configuration(folder: &Path, name: &str, port: u16, route: u16, routes: &[u16
         "server_name: {name}\n\
          server_tags: [{name}]\n\
          listen: 127.0.0.1:{port}\n\
-         pid_file: \"{folder}/{name}.pid\"\n\
-         jetstream {{ store_dir: \"{folder}/{name}\", max_mem: 64MB, max_file: 256MB }}\n\
+         pid_file: \"{dir}/{name}.pid\"\n\
+         jetstream {{ store_dir: \"{dir}/{name}\", max_mem: 64MB, max_file: 256MB }}\n\
          accounts {{\n  \
            SYS {{ users: [{{ user: {USER}, password: {USER} }}] }}\n  \
            APP {{ jetstream: enabled, users: [{{ user: app, password: app }}] }}\n\

@@ -30,11 +30,11 @@ rm -rf -- "$1"
 "#;
 
 impl Reaper {
-    /// Starts the shell. At the end, it also removes `folder`.
-    pub fn start(folder: &Path) -> io::Result<Self> {
+    /// Starts the shell. At the end, it also removes `dir`.
+    pub fn start(dir: &Path) -> io::Result<Self> {
         let mut shell = Command::new("sh")
             .args(["-c", REAP, "reaper"])
-            .arg(folder)
+            .arg(dir)
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
@@ -44,7 +44,7 @@ impl Reaper {
         Ok(Self { shell, orders })
     }
 
-    fn tell(&mut self, order: char, pid: u32) -> io::Result<()> {
+    fn send(&mut self, order: char, pid: u32) -> io::Result<()> {
         match &mut self.orders {
             Some(orders) => writeln!(orders, "{order} {pid}"),
             None => Ok(()),
@@ -78,7 +78,7 @@ impl Process {
         let log = File::options().create(true).append(true).open(log)?;
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).process_group(0);
         let child = command.spawn()?;
-        reaper.tell('+', child.id())?;
+        reaper.send('+', child.id())?;
         Ok(Self { child })
     }
 
@@ -108,7 +108,7 @@ impl Process {
     /// Waits until it has ended.
     pub fn reap(&mut self, reaper: &mut Reaper) -> io::Result<()> {
         self.child.wait()?;
-        reaper.tell('-', self.child.id())
+        reaper.send('-', self.child.id())
     }
 }
 

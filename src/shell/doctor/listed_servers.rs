@@ -8,18 +8,18 @@ use tokio::time::timeout;
 use crate::shell::failure::FailureKind;
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::{Link, Retry, connect};
-use crate::tools::doctor::logins::{self, Login};
+use crate::tools::doctor::authentication::{self, AuthResult};
 use crate::tools::doctor::{Connection, Item};
 
-/// Reports each listed server that does not admit the login as the server of `link` does.
+/// Reports each listed server that does not admit the login as the server of `nats` does.
 pub(super) async fn items(
     connection: Connection,
     config: &ConnectConfig,
-    link: &Link,
+    nats: &Link,
     tls: bool,
 ) -> Vec<Item> {
     let expects_system_account = match connection {
-        Connection::Watching => link.failover_handle().is_in_system_account().await == Some(true),
+        Connection::Watching => nats.failover_handle().is_in_system_account().await == Some(true),
         Connection::Alerts => false,
     };
     let trials = config.servers.iter().map(|server| async move {
@@ -27,8 +27,8 @@ pub(super) async fn items(
         let needs_name = tls || server.is_websocket();
         let addresses = if needs_name { None } else { several_addresses(config, server).await };
         let addresses = addresses.unwrap_or_else(|| vec![server.clone()]);
-        let tried = addresses.iter().map(|address| log_in(config, address, expects_system_account));
-        logins::judge(connection, &join_all(tried).await)
+        let tried = addresses.iter().map(|address| authenticate(config, address, expects_system_account));
+        authentication::judge(connection, &join_all(tried).await)
     });
     join_all(trials).await.concat()
 }
@@ -40,20 +40,24 @@ async fn several_addresses(config: &ConnectConfig, server: &ServerAddr) -> Optio
     (addresses.len() > 1).then_some(addresses)
 }
 
-async fn log_in(config: &ConnectConfig, server: &ServerAddr, expects_system_account: bool) -> Login {
+async fn authenticate(
+    config: &ConnectConfig,
+    server: &ServerAddr,
+    expects_system_account: bool,
+) -> AuthResult {
     let config = ConnectConfig { servers: vec![server.clone()], preferred: None, ..config.clone() };
-    let link = match connect(&config, Retry::Once).await {
-        Ok(link) => link,
+    let nats = match connect(&config, Retry::Once).await {
+        Ok(nats) => nats,
         Err(failure) if failure.kind() == FailureKind::Unreachable => {
-            return Login::Unreachable { reason: failure.to_string() };
+            return AuthResult::Unreachable { reason: failure.to_string() };
         }
         Err(failure) => {
-            return Login::Refused { reason: failure.to_string(), hint: failure.hint().to_owned() };
+            return AuthResult::Rejected { reason: failure.to_string(), hint: failure.hint().to_owned() };
         }
     };
-    if expects_system_account && link.failover_handle().is_in_system_account().await == Some(false) {
-        Login::OtherAccount { address: server.as_url_str().to_owned() }
+    if expects_system_account && nats.failover_handle().is_in_system_account().await == Some(false) {
+        AuthResult::OtherAccount { address: server.as_url_str().to_owned() }
     } else {
-        Login::Admitted
+        AuthResult::Accepted
     }
 }

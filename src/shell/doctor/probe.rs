@@ -22,14 +22,14 @@ use crate::tools::doctor::{Item, Operation};
 /// The longest wait for a reply.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for a refusal if no reply can arrive.
-const DEAF_TIMEOUT: Duration = Duration::from_millis(500);
+const INBOX_DENIED_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long reports on an undelivered message are collected, if they name a subscriber by then.
-const QUIET: Duration = Duration::from_millis(300);
+const TRACE_WINDOW: Duration = Duration::from_millis(300);
 /// How long to wait for refusals after a reply. They were sent before it, but may arrive later over another
 /// channel.
-const AFTERWARDS: Duration = Duration::from_millis(30);
+const VIOLATION_WINDOW: Duration = Duration::from_millis(30);
 /// The most replies to one request.
-const ANSWERS_MAX: usize = 10_000;
+const REPLIES_MAX: usize = 10_000;
 
 /// How many replies to expect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,24 +44,24 @@ pub(super) type TimedPayload = (Vec<u8>, Stamp);
 
 /// The result of one request.
 #[derive(Debug, Default)]
-pub(super) struct Answers {
-    pub(super) asked: Option<Stamp>,
-    pub(super) came: Vec<TimedPayload>,
+pub(super) struct Responses {
+    pub(super) sent_at: Option<Stamp>,
+    pub(super) replies: Vec<TimedPayload>,
     /// Nobody listens to the request (503).
-    pub(super) nobody: bool,
-    pub(super) refused: bool,
+    pub(super) no_responders: bool,
+    pub(super) denied: bool,
 }
 
-impl Answers {
+impl Responses {
     fn is_over(&self) -> bool {
-        self.nobody || self.refused || self.came.len() >= ANSWERS_MAX
+        self.no_responders || self.denied || self.replies.len() >= REPLIES_MAX
     }
 
     /// Returns the result of the trial.
     pub(super) fn tried(&self) -> Tried {
-        match self.came.len() {
-            _ if self.refused => Tried::Refused,
-            0 if self.nobody => Tried::NobodyThere,
+        match self.replies.len() {
+            _ if self.denied => Tried::Refused,
+            0 if self.no_responders => Tried::NobodyThere,
             0 => Tried::Silence,
             count => Tried::Answered(count),
         }
@@ -71,140 +71,145 @@ impl Answers {
 /// A connection whose permissions are tried.
 #[derive(Debug)]
 pub(super) struct Probe {
-    link: Link,
+    connection: Link,
     clock: Clock,
     inbox: String,
     /// Where reports on undelivered messages go. `None`: not determined yet. `Some(None)`: there is no such
     /// place.
     destination: Option<Option<String>>,
-    answers: Option<Subscriber>,
+    subscription: Option<Subscriber>,
     number: u64,
-    refused: BTreeSet<(Operation, String)>,
-    heard: BTreeMap<u64, Answers>,
+    denied: BTreeSet<(Operation, String)>,
+    responses: BTreeMap<u64, Responses>,
     reports: Vec<Vec<u8>>,
     /// How many servers have answered the poll.
     servers: Option<usize>,
     /// Whether this user may not subscribe to replies.
-    is_deaf: bool,
+    is_inbox_denied: bool,
     /// Whether replies arrive under the shipped inbox prefix, because the configured one was refused.
     uses_shipped_inbox: bool,
 }
 
 impl Probe {
-    pub(super) async fn new(link: Link, clock: Clock) -> Self {
-        let inbox = link.client.new_inbox();
-        let answers = link.client.subscribe(format!("{inbox}.*")).await.ok();
-        let (heard, refused) = (BTreeMap::new(), BTreeSet::new());
+    pub(super) async fn new(connection: Link, clock: Clock) -> Self {
+        let inbox = connection.client.new_inbox();
+        let subscription = connection.client.subscribe(format!("{inbox}.*")).await.ok();
+        let (responses, denied) = (BTreeMap::new(), BTreeSet::new());
         let mut probe = Self {
-            link,
+            connection,
             clock,
             inbox,
             destination: None,
-            answers,
+            subscription,
             number: 0,
-            refused,
-            heard,
+            denied,
+            responses,
             reports: Vec::new(),
             servers: None,
-            is_deaf: false,
+            is_inbox_denied: false,
             uses_shipped_inbox: false,
         };
         probe.barrier().await;
-        if probe.is_deaf {
+        if probe.is_inbox_denied {
             probe.inbox = format!("{SHIPPED_INBOX}.{}", probe.inbox.rsplit('.').next().unwrap_or_default());
-            probe.answers = probe.link.client.subscribe(format!("{}.*", probe.inbox)).await.ok();
-            probe.is_deaf = false;
-            probe.uses_shipped_inbox = probe.barrier().await && !probe.is_deaf;
+            probe.subscription = probe.connection.client.subscribe(format!("{}.*", probe.inbox)).await.ok();
+            probe.is_inbox_denied = false;
+            probe.uses_shipped_inbox = probe.barrier().await && !probe.is_inbox_denied;
         }
         probe
     }
 
     pub(super) fn client(&self) -> &Client {
-        &self.link.client
+        &self.connection.client
     }
 
     /// Returns the result of a trial as an item.
-    pub(super) fn judge(&self, right: &Right, tried: &Tried) -> Item {
-        if self.uses_shipped_inbox && right.is_inbox() { right.forgotten_flag() } else { right.judge(tried) }
+    pub(super) fn judge(&self, permission: &Right, tried: &Tried) -> Item {
+        if self.uses_shipped_inbox && permission.is_inbox() {
+            permission.forgotten_flag()
+        } else {
+            permission.judge(tried)
+        }
     }
 
     /// Asks all servers for `JSZ`, and waits as long as the first epoch of any other command. `statsz` is the reply
     /// of the connected server, which counts the servers.
-    pub(super) async fn poll(&mut self, statsz: Option<&Answers>) -> Answers {
+    pub(super) async fn poll(&mut self, statsz: Option<&Responses>) -> Responses {
         let (opened, number) = (self.clock.now(), self.send(super::PING_JSZ, "", &[]).await);
-        let plan = History::default().plan(number, opened, self.timeout()).for_one_answer();
-        let (mut epoch, mut taken) = (Epoch::open(plan, opened), 0);
-        for (payload, _) in statsz.iter().flat_map(|answers| &answers.came) {
+        let plan = History::default().plan(number, opened, self.timeout()).for_one_shot();
+        let (mut epoch, mut handled) = (Epoch::open(plan, opened), 0);
+        for (payload, _) in statsz.iter().flat_map(|responses| &responses.replies) {
             epoch.receive(opened, EpochInput::Statsz { epoch: number, payload });
         }
         loop {
-            let heard = self.heard.entry(number).or_default();
-            heard.refused |= self.refused.contains(&(Operation::Publish, super::PING_JSZ.to_owned()));
-            for (payload, at) in &heard.came[taken..] {
+            let responses = self.responses.entry(number).or_default();
+            responses.denied |= self.denied.contains(&(Operation::Publish, super::PING_JSZ.to_owned()));
+            for (payload, at) in &responses.replies[handled..] {
                 epoch.receive(*at, EpochInput::Jsz { epoch: number, payload });
             }
-            taken = heard.came.len();
+            handled = responses.replies.len();
             let until = self.clock.instant(epoch.wake_at());
-            if heard.is_over() || !self.receive(until).await {
+            if responses.is_over() || !self.receive(until).await {
                 break;
             }
         }
-        self.servers = (taken > 0).then_some(taken);
-        self.heard.remove(&number).unwrap_or_default()
+        self.servers = (handled > 0).then_some(handled);
+        self.responses.remove(&number).unwrap_or_default()
     }
 
     /// Sends a request and waits for the replies.
-    pub(super) async fn ask(
+    pub(super) async fn request(
         &mut self,
         subject: &str,
         payload: &str,
         expected_replies: ExpectedReplies,
-    ) -> Answers {
+    ) -> Responses {
         let number = self.send(subject, payload, &[]).await;
         let until = self.until(self.timeout());
         let mut quiet_at = until;
         let expected = match expected_replies {
             ExpectedReplies::One => 1,
-            ExpectedReplies::All => self.servers.unwrap_or(ANSWERS_MAX),
+            ExpectedReplies::All => self.servers.unwrap_or(REPLIES_MAX),
         };
         loop {
-            let refused = self.refused.contains(&(Operation::Publish, subject.to_owned()));
-            let heard = self.heard.entry(number).or_default();
-            heard.refused |= refused;
-            if heard.is_over() || heard.came.len() >= expected {
+            let denied = self.denied.contains(&(Operation::Publish, subject.to_owned()));
+            let responses = self.responses.entry(number).or_default();
+            responses.denied |= denied;
+            if responses.is_over() || responses.replies.len() >= expected {
                 break;
             }
-            let before = heard.came.len();
+            let before = responses.replies.len();
             if !self.receive(quiet_at).await {
                 break;
             }
-            let heard = self.heard.entry(number).or_default();
-            if heard.came.len() > before {
+            let responses = self.responses.entry(number).or_default();
+            if responses.replies.len() > before {
                 quiet_at = self.until(REPLY_WINDOW).min(until);
             }
         }
-        self.heard.remove(&number).unwrap_or_default()
+        self.responses.remove(&number).unwrap_or_default()
     }
 
     /// Subscribes to each of these subjects. Returns those that the server refused.
     pub(super) async fn subscribe(&mut self, subjects: impl Iterator<Item = String>) -> BTreeSet<String> {
         let mut subscribers = Vec::new();
         for subject in subjects {
-            subscribers.push(self.link.client.subscribe(subject).await);
+            subscribers.push(self.connection.client.subscribe(subject).await);
         }
         self.barrier().await;
-        let refused = self.refused.iter().filter(|(operation, _)| *operation == Operation::Subscribe);
-        refused.map(|(_, subject)| subject.clone()).collect()
+        let denied = self.denied.iter().filter(|(operation, _)| *operation == Operation::Subscribe);
+        denied.map(|(_, subject)| subject.clone()).collect()
     }
 
     /// Publishes an event, and waits until the server has taken it.
     pub(super) async fn publish(&mut self, outgoing: &Outgoing) -> Result<(), String> {
         let payload = serde_json::to_vec(&outgoing.document()).map_err(|error| error.to_string())?;
         let (subject, headers) = (outgoing.subject.clone(), header_map(outgoing.sent_headers()));
-        let sent = self.link.client.publish_with_headers(subject.clone(), headers, payload.into()).await;
+        let sent =
+            self.connection.client.publish_with_headers(subject.clone(), headers, payload.into()).await;
         sent.map_err(|error| error.to_string())?;
         let reacted = self.barrier().await;
-        if self.refused.contains(&(Operation::Publish, subject)) {
+        if self.denied.contains(&(Operation::Publish, subject)) {
             return Err("this user has no permission to publish to it".to_owned());
         }
         reacted.then_some(()).ok_or_else(|| "the server did not confirm the message".to_owned())
@@ -212,7 +217,7 @@ impl Probe {
 
     /// Tries to publish a message that no server delivers. Returns whether that is allowed, and who would
     /// have received it.
-    pub(super) async fn publish_undelivered(
+    pub(super) async fn publish_trace_only(
         &mut self,
         subject: &str,
         prefix: &str,
@@ -223,7 +228,7 @@ impl Probe {
             Some(_) => Tried::Refused,
             None => Tried::NotTried(why),
         };
-        if !knows_traces(&self.link.client.server_info().version) {
+        if !knows_traces(&self.connection.client.server_info().version) {
             return (
                 by_permissions("not tested, because servers before 2.11 would deliver the test message"),
                 Reach::TooOld,
@@ -237,24 +242,24 @@ impl Probe {
             self.reports.clear();
             let number = self.send(subject, "", &trace_only(&destination)).await;
             let reacted = self.barrier().await;
-            let refused = |subject: &str| (Operation::Publish, subject.to_owned());
-            if self.refused.contains(&refused(&destination)) {
+            let denied = |subject: &str| (Operation::Publish, subject.to_owned());
+            if self.denied.contains(&denied(&destination)) {
                 continue;
             }
             let reports_to_us = destination.starts_with(&self.inbox);
             self.destination = Some(Some(destination));
-            let heard = self.heard.remove(&number).unwrap_or_default();
-            if self.refused.contains(&refused(subject)) {
+            let responses = self.responses.remove(&number).unwrap_or_default();
+            if self.denied.contains(&denied(subject)) {
                 return (
                     Tried::Refused,
                     Reach::Unknown("not tested, because this user cannot publish alerts"),
                 );
             }
-            if heard.nobody {
+            if responses.no_responders {
                 return (Tried::Granted, Reach::Nobody);
             }
             // A missing "no responders" proves a subscriber only if it could have arrived.
-            if self.is_deaf || !reacted {
+            if self.is_inbox_denied || !reacted {
                 return (Tried::Granted, Reach::Unknown("unknown, because this user receives no responses"));
             }
             return (Tried::Granted, self.reach(reports_to_us).await);
@@ -283,7 +288,7 @@ impl Probe {
         if !reports_to_us {
             return Reach::Somebody(BTreeSet::new());
         }
-        let (near, far) = (self.until(QUIET), self.until(REPLY_WINDOW));
+        let (near, far) = (self.until(TRACE_WINDOW), self.until(REPLY_WINDOW));
         while self.receive(near).await {}
         if self.reports.iter().flat_map(|report| reached(report)).next().is_none() {
             while self.receive(far).await {}
@@ -298,9 +303,10 @@ impl Probe {
     async fn send(&mut self, subject: &str, payload: &str, headers: &[(&'static str, String)]) -> u64 {
         self.number += 1;
         let reply = format!("{}.{}", self.inbox, self.number);
-        let asked = Some(self.clock.now());
-        self.heard.insert(self.number, Answers { asked, ..Answers::default() });
-        let (client, subject, payload) = (&self.link.client, subject.to_owned(), payload.to_owned().into());
+        let sent_at = Some(self.clock.now());
+        self.responses.insert(self.number, Responses { sent_at, ..Responses::default() });
+        let (client, subject, payload) =
+            (&self.connection.client, subject.to_owned(), payload.to_owned().into());
         let sent = if headers.is_empty() {
             client.publish_with_reply(subject, reply, payload).await
         } else {
@@ -324,76 +330,77 @@ impl Probe {
     /// Returns whether the reaction arrived.
     async fn barrier(&mut self) -> bool {
         let mut key = (Operation::Publish, USER_INFO.to_owned());
-        let needs_refusal = self.is_deaf || self.refused.contains(&key);
-        if needs_refusal {
+        let needs_violation = self.is_inbox_denied || self.denied.contains(&key);
+        if needs_violation {
             key.1 = format!("{USER_INFO}.doctor.{}", self.number + 1);
         }
         let number = self.send(&key.1, "", &[]).await;
         let until = self.until(self.timeout());
-        let is_answered = |heard: &Answers| heard.is_over() || !heard.came.is_empty();
-        while !self.refused.contains(&key) && !self.heard.get(&number).is_some_and(is_answered) {
+        let has_response = |responses: &Responses| responses.is_over() || !responses.replies.is_empty();
+        while !self.denied.contains(&key) && !self.responses.get(&number).is_some_and(has_response) {
             // The refusal of the inbox comes before this request is handled. No reply will follow.
-            let is_in_vain = self.is_deaf && !needs_refusal;
-            if is_in_vain || !self.receive(until).await {
+            let cannot_get_reply = self.is_inbox_denied && !needs_violation;
+            if cannot_get_reply || !self.receive(until).await {
                 break;
             }
         }
-        let until = self.until(AFTERWARDS);
+        let until = self.until(VIOLATION_WINDOW);
         while self.receive(until).await {}
-        self.heard.remove(&number).as_ref().is_some_and(is_answered) || self.refused.contains(&key)
+        self.responses.remove(&number).as_ref().is_some_and(has_response) || self.denied.contains(&key)
     }
 
     /// Handles what arrives next. Returns false if nothing arrives until `until`.
     async fn receive(&mut self, until: Instant) -> bool {
-        enum Came {
+        enum Incoming {
             Event(LinkEvent),
             Message(Message),
         }
-        let Self { link, answers, .. } = self;
+        let Self { connection, subscription, .. } = self;
         let next = async {
             tokio::select! {
                 biased;
-                Some(event) = link.events.recv() => Came::Event(event),
-                Some(message) = next_of(answers) => Came::Message(message),
+                Some(event) = connection.events.recv() => Incoming::Event(event),
+                Some(message) = next_of(subscription) => Incoming::Message(message),
                 else => std::future::pending().await,
             }
         };
         match timeout_at(until, next).await {
-            Ok(Came::Event(LinkEvent::PermissionDenied { operation, subject })) => {
+            Ok(Incoming::Event(LinkEvent::PermissionDenied { operation, subject })) => {
                 if operation == Operation::Subscribe && subject.starts_with(&self.inbox) {
-                    self.is_deaf = true;
+                    self.is_inbox_denied = true;
                 }
-                self.refused.insert((operation, subject));
+                self.denied.insert((operation, subject));
                 true
             }
-            Ok(Came::Event(_)) => true,
-            Ok(Came::Message(message)) => {
-                self.take(&message);
+            Ok(Incoming::Event(_)) => true,
+            Ok(Incoming::Message(message)) => {
+                self.handle_message(&message);
                 true
             }
             Err(_) => false,
         }
     }
 
-    fn take(&mut self, message: &Message) {
+    fn handle_message(&mut self, message: &Message) {
         let Some(token) = message.subject.rsplit('.').next() else { return };
         if token == "trace" {
             self.reports.push(message.payload.to_vec());
             return;
         }
         let now = self.clock.now();
-        let Some(heard) = token.parse().ok().and_then(|number: u64| self.heard.get_mut(&number)) else {
+        let Some(responses) = token.parse().ok().and_then(|number: u64| self.responses.get_mut(&number))
+        else {
             return;
         };
         match message.status {
-            Some(StatusCode::NO_RESPONDERS) => heard.nobody = true,
+            Some(StatusCode::NO_RESPONDERS) => responses.no_responders = true,
             Some(_) => {}
-            None => heard.came.push((message.payload.to_vec(), now)),
+            None => responses.replies.push((message.payload.to_vec(), now)),
         }
     }
 
     fn timeout(&self) -> Duration {
-        if self.is_deaf { DEAF_TIMEOUT } else { TIMEOUT }
+        if self.is_inbox_denied { INBOX_DENIED_TIMEOUT } else { TIMEOUT }
     }
 
     fn until(&self, duration: Duration) -> Instant {

@@ -14,10 +14,10 @@ pub(super) async fn item(location: &StateLocation) -> Item {
         );
     };
     let file = path.clone();
-    let looking = tokio::task::spawn_blocking(move || usable(&file));
+    let check = tokio::task::spawn_blocking(move || usable(&file));
     let shown = path.to_string_lossy();
     let shown = printable(&shown);
-    match tokio::time::timeout(super::LISTEN[0], looking).await {
+    match tokio::time::timeout(super::LISTEN[0], check).await {
         Ok(Ok(Ok(Usable::New))) => Item::new("state", Outcome::Ok, format!("{shown} is writable")),
         Ok(Ok(Ok(Usable::There))) => {
             Item::new("state", Outcome::Ok, format!("{shown} exists and is writable"))

@@ -13,19 +13,19 @@ use crate::tools::doctor::test_alert::TestAlert;
 use crate::tools::doctor::{Item, Outcome};
 
 /// How long the alert fires. After 10 s, subscribers would learn from the heartbeats that it is not open.
-const LASTS: Duration = Duration::from_secs(5);
+const FIRING_DURATION: Duration = Duration::from_secs(5);
 
-/// Lets the alert fire for [`LASTS`], or until `stop` is ready.
+/// Lets the alert fire for [`FIRING_DURATION`], or until `stop` is ready.
 pub(crate) async fn send(
     config: &ConnectConfig,
     options: &RunOptions,
     system: Option<String>,
     stop: impl Future<Output = ()>,
-    tell: &mut dyn FnMut(Item),
+    emit: &mut dyn FnMut(Item),
 ) -> Result<(), Failure> {
     let clock = Clock::new();
-    let link = connect(options.alerts.as_ref().unwrap_or(config), Retry::Once).await?;
-    let mut probe = Probe::new(link, clock).await;
+    let connection = connect(options.alerts.as_ref().unwrap_or(config), Retry::Once).await?;
+    let mut probe = Probe::new(connection, clock).await;
     let alert = TestAlert { settings: &options.settings, system, since: clock.now() };
     let item = |subject: &str, sent: &Result<(), String>| match sent {
         Ok(()) => Item::new("test", Outcome::Ok, format!("published {subject}")),
@@ -33,14 +33,14 @@ pub(crate) async fn send(
     };
     let firing = async {
         for outgoing in alert.firing() {
-            tell(item(&outgoing.subject, &probe.publish(&outgoing).await));
+            emit(item(&outgoing.subject, &probe.publish(&outgoing).await));
         }
         let text = format!(
             "the test alert resolves in {} s. Alertmanager drops it if group_wait is longer",
-            LASTS.as_secs()
+            FIRING_DURATION.as_secs()
         );
-        tell(Item::new("test", Outcome::Note, text));
-        tokio::time::sleep(LASTS).await;
+        emit(Item::new("test", Outcome::Note, text));
+        tokio::time::sleep(FIRING_DURATION).await;
     };
     // The signal is watched before anything is sent, so that an interruption still sends the end.
     tokio::select! {
@@ -49,7 +49,7 @@ pub(crate) async fn send(
         () = firing => {}
     }
     for outgoing in alert.resolved(clock.now()) {
-        tell(item(&outgoing.subject, &probe.publish(&outgoing).await));
+        emit(item(&outgoing.subject, &probe.publish(&outgoing).await));
     }
     Ok(())
 }

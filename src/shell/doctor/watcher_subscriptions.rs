@@ -11,7 +11,7 @@ use crate::publish::event::Heartbeat;
 use crate::tools::doctor::watchers::Watchers;
 
 /// The most messages that are read in total.
-const HEARD_MAX: usize = 10_000;
+const MESSAGES_MAX: usize = 10_000;
 
 /// The subscriptions to the messages of other watchers.
 pub(super) struct WatcherSubscriptions {
@@ -26,19 +26,19 @@ pub(super) struct WatcherSubscriptions {
 impl WatcherSubscriptions {
     /// Listens on the watching connection.
     pub(super) async fn listen(client: &Client, prefix: &str) -> Self {
-        let words = client.subscribe(format!("{prefix}.watcher.*")).await;
+        let subscriber = client.subscribe(format!("{prefix}.watcher.*")).await;
         let mut others = Self {
-            subscribers: select_all(words),
+            subscribers: select_all(subscriber),
             watchers: Watchers::default(),
             system: None,
             report: WatcherReport::default(),
         };
-        others.listen_beside(client, prefix).await;
+        others.subscribe_to_heartbeats(client, prefix).await;
         others
     }
 
     /// Listens for heartbeats on this connection, too.
-    pub(super) async fn listen_beside(&mut self, client: &Client, prefix: &str) {
+    pub(super) async fn subscribe_to_heartbeats(&mut self, client: &Client, prefix: &str) {
         if let Ok(subscriber) = client.subscribe(format!("{prefix}.heartbeat")).await {
             self.subscribers.push(subscriber);
         }
@@ -47,20 +47,20 @@ impl WatcherSubscriptions {
     /// Handles what has arrived and what arrives until `until`. Waits for nothing more if enough is known,
     /// but what has arrived counts in any case: it may be from a second active watcher, or from another
     /// version.
-    pub(super) async fn hear_until(&mut self, until: Instant) {
-        for _ in 0..HEARD_MAX {
+    pub(super) async fn receive_until(&mut self, until: Instant) {
+        for _ in 0..MESSAGES_MAX {
             let next = self.subscribers.next();
-            let heard = if self.watchers.tell_enough() {
+            let received = if self.watchers.tell_enough() {
                 next.now_or_never()
             } else {
                 timeout_at(until, next).await.ok()
             };
-            let Some(Some(message)) = heard else { return };
-            self.take(&message);
+            let Some(Some(message)) = received else { return };
+            self.handle_message(&message);
         }
     }
 
-    fn take(&mut self, message: &Message) {
+    fn handle_message(&mut self, message: &Message) {
         if message.subject.ends_with(".heartbeat") {
             self.watchers.heartbeat(&message.payload);
             let heartbeat: Option<Heartbeat> = serde_json::from_slice(&message.payload).ok();

@@ -65,7 +65,7 @@ impl<'a> Report<'a> {
         let Some(reply) = self.as_leader() else { return Status::Unknown };
         let mut result =
             player.run_epoch(&RecordedEpoch { replies: vec![&reply], ..RecordedEpoch::of_replies() });
-        LatestAnswers::default().correct(&mut result);
+        LatestResponses::default().correct(&mut result);
         Assessment::new(&result, player.pipeline().alert_table()).status
     }
 
@@ -78,7 +78,7 @@ impl<'a> Report<'a> {
         RawValue::from_string(format!(r#"{{"server":{server},"data":{}}}"#, self.data)).ok()
     }
 
-    fn in_words(&self) -> String {
+    fn describe(&self) -> String {
         let meta = match &self.reply.jetstream {
             JetStream::Member(meta) => meta,
             JetStream::Standalone => return "a server that is not in a meta group".to_owned(),
@@ -97,7 +97,7 @@ impl<'a> Report<'a> {
 
 /// The responses in a file that are evaluated.
 #[derive(Default)]
-pub(super) struct LatestAnswers {
+pub(super) struct LatestResponses {
     /// Those of leaders, as replies.
     pub(super) leaders: Vec<Box<RawValue>>,
     /// The members that follow none of these leaders, in words, by domain.
@@ -106,19 +106,19 @@ pub(super) struct LatestAnswers {
     has_unordered_views: bool,
 }
 
-impl LatestAnswers {
+impl LatestResponses {
     pub(super) fn new(
-        answers: &[Box<RawValue>],
+        responses: &[Box<RawValue>],
         name: &str,
         new_player: &dyn Fn() -> Player,
     ) -> Result<Self, Failure> {
-        let mut reports: Vec<_> = answers.iter().filter_map(|answer| Report::read(answer)).collect();
+        let mut reports: Vec<_> = responses.iter().filter_map(|response| Report::read(response)).collect();
         reports.sort_by_key(|report| report.time);
         let status = |report: &Report<'_>| report.status(new_player());
         let (leaders, others): (Vec<_>, Vec<_>) =
             selection::without_outdated(&reports, &status).into_iter().partition(|report| report.is_leader());
         if leaders.is_empty() {
-            let message = match reports.last().map(Report::in_words) {
+            let message = match reports.last().map(Report::describe) {
                 Some(server) => format!(
                     "{name} cannot show which peers are online. It is the /jsz of {server}, and only the leader's peer list is reliable"
                 ),
@@ -127,12 +127,13 @@ impl LatestAnswers {
             let hint = "pass the /jsz of the meta leader, or the output of `nats server request jetstream`";
             return Err(Failure::new(FailureKind::Input, message, hint));
         }
-        let members = others.iter().filter(|report| report.reply.jetstream.meta().is_some());
+        let peers = others.iter().filter(|report| report.reply.jetstream.meta().is_some());
         let mut dissenters: BTreeMap<Name, Vec<String>> = BTreeMap::new();
-        for report in members.filter(|report| !leaders.iter().any(|leader| report.has_same_leader(leader))) {
-            dissenters.entry(report.reply.server.domain.clone()).or_default().push(report.in_words());
+        for report in peers.filter(|report| !leaders.iter().any(|leader| report.has_same_leader(leader))) {
+            dissenters.entry(report.reply.server.domain.clone()).or_default().push(report.describe());
         }
-        let dissenters = dissenters.into_iter().map(|(domain, words)| (domain, join_some(words))).collect();
+        let dissenters =
+            dissenters.into_iter().map(|(domain, descriptions)| (domain, join_some(descriptions))).collect();
         let worst = selection::worst_of_each_group(leaders.clone(), &status);
         let has_unordered_views = worst.len() < leaders.len();
         Ok(Self {
@@ -146,13 +147,13 @@ impl LatestAnswers {
     /// The leader's fresh contact stands in for an answer.
     pub(super) fn correct(&self, result: &mut EpochResult) {
         let Step { view, findings, heartbeat, .. } = &mut result.step;
-        let is_heard = |row: &Row| row.last_contact().is_some_and(|ago| ago <= HEARD_LATELY);
+        let has_recent_contact = |row: &Row| row.last_contact().is_some_and(|ago| ago <= HEARD_LATELY);
         findings.retain_mut(|finding| {
             let peer = finding.peer.and_then(|id| view.group(&finding.group)?.peer(id));
-            let unasked =
+            let unqueried =
                 peer.filter(|peer| peer.answer == Answer::None && finding.verdict == Verdict::Unknown);
-            let Some(peer) = unasked else { return true };
-            if peer.online && peer.row.as_ref().is_some_and(is_heard) {
+            let Some(peer) = unqueried else { return true };
+            if peer.online && peer.row.as_ref().is_some_and(has_recent_contact) {
                 finding.verdict = Verdict::Clear;
             }
             finding.about() == Subject::Membership

@@ -10,14 +10,15 @@ use crate::publish::event::Outgoing;
 use crate::shell::failure::Failure;
 use crate::shell::one_shot::FullObservation;
 
-/// Runs everything in `path` through the pipeline. What cannot be read is reported to `complain`.
+/// Runs everything in `path` through the pipeline. What cannot be read is reported to `report_unreadable`.
 pub(crate) fn read(
     path: &Path,
     settings: Settings,
-    complain: &mut dyn FnMut(&str),
+    report_unreadable: &mut dyn FnMut(&str),
 ) -> Result<FullObservation, Failure> {
     let PlaybackResult { result, player, counts } =
-        InputReader::new(path, Purpose::Verdict, settings, None, &mut UnreadableLineSink(complain)).read()?;
+        InputReader::new(path, Purpose::Verdict, settings, None, &mut UnreadableLineSink(report_unreadable))
+            .read()?;
     let epochs = u32::try_from(counts.epochs).unwrap_or(u32::MAX);
     Ok(FullObservation { result, alerts: player.pipeline().alert_table().clone(), epochs })
 }

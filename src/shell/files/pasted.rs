@@ -99,7 +99,7 @@ fn parse(bytes: &[u8]) -> Result<Option<Paste>, Unusable> {
         return Err(Unusable { reason, hint: report::RUN_REPORT });
     }
     snapshots.sort_by_key(|snapshot| snapshot.line);
-    remarks.extend(rival_leaders(&snapshots).map(|warning| (RemarkKind::Warning, warning)));
+    remarks.extend(competing_leaders_warning(&snapshots).map(|warning| (RemarkKind::Warning, warning)));
     remarks
         .extend(flags_offline(&without(&rest, &ranges)).then(|| (RemarkKind::Warning, SKIPPED.to_owned())));
     let responses = snapshots.iter().filter_map(Snapshot::as_jsz).chain(complete.as_jsz()).collect();
@@ -128,7 +128,7 @@ fn flags_offline(text: &str) -> bool {
 }
 
 /// One run of the CLI prints a table for each server that claims to lead.
-fn rival_leaders(snapshots: &[Snapshot]) -> Option<String> {
+fn competing_leaders_warning(snapshots: &[Snapshot]) -> Option<String> {
     snapshots.iter().enumerate().find_map(|(index, earlier)| {
         let leader = earlier.leader()?;
         let later = snapshots[index + 1..].iter().find(|later| {
@@ -156,7 +156,7 @@ impl Snapshot {
     }
 
     /// A follower lists either nobody, or the leader among the others.
-    fn is_of_leader(&self) -> bool {
+    fn is_leader_view(&self) -> bool {
         self.leader().is_some_and(|leader| self.replicas().all(|name| name != leader))
             && self.replicas().next().is_some()
     }
@@ -165,11 +165,11 @@ impl Snapshot {
     fn leads_group_of(&self, earlier: &Self) -> bool {
         let is_known = |snapshot: &Self| !snapshot.domain.is_empty();
         let domains_differ = is_known(self) && is_known(earlier) && self.domain != earlier.domain;
-        let mut members = self.replicas().chain(self.leader());
+        let mut peers = self.replicas().chain(self.leader());
         !domains_differ
-            && members.any(|name| earlier.is_led_by(name))
-            && self.is_of_leader()
-            && earlier.is_of_leader()
+            && peers.any(|name| earlier.is_led_by(name))
+            && self.is_leader_view()
+            && earlier.is_leader_view()
     }
 
     fn as_jsz(&self) -> Option<Box<RawValue>> {

@@ -12,7 +12,7 @@ use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 
 use super::archive;
-use super::monitoring_port::LatestAnswers;
+use super::monitoring_port::LatestResponses;
 use super::pasted::{self, Paste};
 use super::unpack::{self, FileContent, unreadable};
 use super::values::{ReadBuffer, VALUE_BYTES_MAX, is_of_other_endpoint, sent_at, without_accounts};
@@ -30,13 +30,13 @@ use crate::tools::recording::{
 /// The most bytes of bare replies.
 const HELD_BYTES_MAX: usize = 128 << 20;
 /// The most bytes of epochs that are read ahead to learn the time between them.
-const AHEAD_BYTES_MAX: usize = 32 << 20;
+const READ_AHEAD_BYTES_MAX: usize = 32 << 20;
 /// Reading ends after this many lines or values in a row that are of no use.
-const USELESS_MAX: u64 = 100_000;
-const WHAT_IS_READ: &str = "pass a recording from `metawatch run --record`, the output of `nats server request \
+const SKIPPED_MAX: u64 = 100_000;
+const SUPPORTED_INPUT_HINT: &str = "pass a recording from `metawatch run --record`, the output of `nats server request \
     jetstream` or `curl HOST:8222/jsz`, or an archive from `nats audit gather`. `--from` also reads the output of \
     `nats server report jetstream`";
-const ONE_MOMENT: &str = "the file is a single snapshot, so it doesn't show how long a state has lasted, or \
+const SNAPSHOT_CAVEAT: &str = "the file is a single snapshot, so it doesn't show how long a state has lasted, or \
     whether a server that didn't reply was down, slow or never queried";
 
 /// The result of a replay.
@@ -89,14 +89,14 @@ pub(super) struct InputReader<'a> {
     is_recording: Option<bool>,
     /// Epochs and replies that cannot be played yet.
     held: Vec<Box<RawValue>>,
-    port_answers: Vec<Box<RawValue>>,
+    port_responses: Vec<Box<RawValue>>,
     held_bytes: usize,
     player: Option<Player>,
     last: Option<EpochResult>,
     events: u64,
     bad_lines: BadLines,
     /// The line of a broken value after which nothing was of use.
-    broken_end: Option<u64>,
+    damaged_tail_line: Option<u64>,
     /// Whether text that could not be read may show an outage.
     has_skipped_outage: bool,
     /// Whether the input was read only as JSON because of its size.
@@ -124,13 +124,13 @@ impl<'a> InputReader<'a> {
             is_closed: false,
             is_recording: None,
             held: Vec::new(),
-            port_answers: Vec::new(),
+            port_responses: Vec::new(),
             held_bytes: 0,
             player: None,
             last: None,
             events: 0,
             bad_lines: BadLines::default(),
-            broken_end: None,
+            damaged_tail_line: None,
             has_skipped_outage: false,
             is_over_paste_limit: false,
         }
@@ -143,25 +143,25 @@ impl<'a> InputReader<'a> {
                 remarks = self.read_paste_or_json(text)?
             }
             FileContent::Text(text) => self.read_text(text)?,
-            FileContent::Zip(zip) => self.play_together(&archive::replies(zip, &self.name)?)?,
+            FileContent::Zip(zip) => self.play_as_one_epoch(&archive::replies(zip, &self.name)?)?,
         }
-        let answers = self.play_port_answers()?;
+        let responses = self.play_port_responses()?;
         self.bad_lines.end(&self.name, &mut |message| self.sink.bad_line(message));
         let Some((mut result, player)) = self.last.take().zip(self.player.take()) else {
             if self.is_over_paste_limit {
                 return Err(pasted::too_large(&self.name));
             }
-            return Err(self.refused("contains no readable poll or server reply"));
+            return Err(self.input_error("contains no readable poll or server reply"));
         };
         let is_open = result
             .step
             .findings
             .iter()
             .any(|finding| matches!(finding.verdict, Verdict::Unknown | Verdict::Suspect));
-        match answers {
-            Some(answers) => answers.correct(&mut result),
+        match responses {
+            Some(responses) => responses.correct(&mut result),
             None if player.epochs() == 1 && is_open => {
-                result.remark(RemarkKind::Caveat, ONE_MOMENT.to_owned())
+                result.remark(RemarkKind::Caveat, SNAPSHOT_CAVEAT.to_owned())
             }
             None => {}
         }
@@ -172,7 +172,7 @@ impl<'a> InputReader<'a> {
         for (kind, text) in remarks {
             result.remark(kind, text);
         }
-        if let Some(line) = self.broken_end {
+        if let Some(line) = self.damaged_tail_line {
             let text = format!(
                 "the end of the file, from line {line} on, is cut off or damaged, so this is the state at {}",
                 result.step.view.epoch.closed
@@ -196,7 +196,7 @@ impl<'a> InputReader<'a> {
         }
         let json = match pasted::read(&head, &self.name)? {
             Some(Paste::Views { responses, remarks }) => {
-                self.port_answers = responses;
+                self.port_responses = responses;
                 return Ok(remarks);
             }
             Some(Paste::Json(unquoted)) => unquoted.into_bytes(),
@@ -209,30 +209,30 @@ impl<'a> InputReader<'a> {
 
     fn read_text(&mut self, text: Box<dyn Read>) -> Result<(), Failure> {
         let mut buffer = ReadBuffer::new(text);
-        let (mut useful_line, mut useless_values) = (1_u64, 0_u64);
+        let (mut useful_line, mut skipped_values) = (1_u64, 0_u64);
         while !buffer.is_last && !self.is_closed {
             if !buffer.grow().map_err(|error| unreadable(&self.name, &error))? {
                 let (limit, line) = (VALUE_BYTES_MAX >> 20, buffer.line);
-                return Err(self.refused(format_args!(
+                return Err(self.input_error(format_args!(
                     "has a line or value over the limit of {limit} MiB, at line {line}"
                 )));
             }
             let (mut items, mut start) = (buffer.items(), 0);
-            while useless_values <= USELESS_MAX
+            while skipped_values <= SKIPPED_MAX
                 && let Some(found) = items.next_value(buffer.is_last)
             {
-                useless_values += 1;
-                if self.take(found)? {
-                    (useful_line, useless_values) = (items.line, 0);
+                skipped_values += 1;
+                if self.handle_object(found)? {
+                    (useful_line, skipped_values) = (items.line, 0);
                 } else {
                     self.has_skipped_outage |= pasted::may_show_outage(&buffer.bytes()[start..items.at]);
                 }
                 start = items.at;
             }
             let (at, line) = (items.at, items.line);
-            if useless_values.max(line - useful_line) > USELESS_MAX {
-                return Err(self.refused(format_args!(
-                    "contains no poll or server reply in the {USELESS_MAX} lines or values after line {useful_line}, \
+            if skipped_values.max(line - useful_line) > SKIPPED_MAX {
+                return Err(self.input_error(format_args!(
+                    "contains no poll or server reply in the {SKIPPED_MAX} lines or values after line {useful_line}, \
                      which is the limit"
                 )));
             }
@@ -256,29 +256,30 @@ impl<'a> InputReader<'a> {
     }
 
     /// Plays, holds or reports a value. Returns whether it was of use.
-    fn take(&mut self, object: JsonObject<'_>) -> Result<bool, Failure> {
+    fn handle_object(&mut self, object: JsonObject<'_>) -> Result<bool, Failure> {
         let bad = match object {
-            Ok((line, value)) => self.take_value(line, value)?.map(|detail| BadLine { line, detail }),
+            Ok((line, value)) => self.handle_value(line, value)?.map(|detail| BadLine { line, detail }),
             Err(bad) => {
-                self.broken_end = self.broken_end.or((bad.detail != NO_VALUE).then_some(bad.line));
+                self.damaged_tail_line =
+                    self.damaged_tail_line.or((bad.detail != NO_VALUE).then_some(bad.line));
                 Some(bad)
             }
         };
-        self.broken_end.take_if(|_| bad.is_none());
-        if self.held_bytes > HELD_BYTES_MAX || self.held.len() + self.port_answers.len() > ENTRIES_MAX {
+        self.damaged_tail_line.take_if(|_| bad.is_none());
+        if self.held_bytes > HELD_BYTES_MAX || self.held.len() + self.port_responses.len() > ENTRIES_MAX {
             let (name, limit) = (&self.name, HELD_BYTES_MAX >> 20);
             let message =
                 format!("{name} has too many server replies: the limit is {ENTRIES_MAX}, or {limit} MiB");
             let hint = "pass only the end of the file, or use `metawatch run --record`, whose recordings have no size limit";
             return Err(Failure::new(FailureKind::Input, message, hint));
         }
-        Ok(bad.inspect(|bad| self.complain(bad)).is_none())
+        Ok(bad.inspect(|bad| self.report_unreadable(bad)).is_none())
     }
 
     /// Returns why the value is skipped, if it is.
-    fn take_value(&mut self, line: u64, value: &RawValue) -> Result<Option<String>, Failure> {
+    fn handle_value(&mut self, line: u64, value: &RawValue) -> Result<Option<String>, Failure> {
         match item_of(value, line) {
-            Ok(Item::Epoch(epoch)) => self.take_epoch(&epoch, value)?,
+            Ok(Item::Epoch(epoch)) => self.handle_epoch(&epoch, value)?,
             Ok(Item::Jsz(_) | Item::Statsz(_)) => {
                 if *self.is_recording.get_or_insert(false) && self.purpose == Purpose::Events {
                     return Ok(Some(
@@ -289,9 +290,9 @@ impl<'a> InputReader<'a> {
                 self.hold(without_accounts(value));
             }
             Err(InvalidItem::OfMonitoringPort) if self.is_recording.is_none() => {
-                let answer = without_accounts(value);
-                self.held_bytes += answer.get().len();
-                self.port_answers.push(answer);
+                let response = without_accounts(value);
+                self.held_bytes += response.get().len();
+                self.port_responses.push(response);
             }
             // Skipping it would judge the system by older epochs.
             Err(newer @ InvalidItem::Newer(_)) => {
@@ -307,10 +308,10 @@ impl<'a> InputReader<'a> {
         Ok(None)
     }
 
-    fn take_epoch(&mut self, epoch: &RecordedEpoch<'_>, value: &RawValue) -> Result<(), Failure> {
+    fn handle_epoch(&mut self, epoch: &RecordedEpoch<'_>, value: &RawValue) -> Result<(), Failure> {
         self.is_recording.get_or_insert(true);
         self.interval = self.interval.or(epoch.interval_ms.map(Duration::from_millis));
-        let has_room = self.held.len() < SAMPLED_EPOCHS && self.held_bytes < AHEAD_BYTES_MAX;
+        let has_room = self.held.len() < SAMPLED_EPOCHS && self.held_bytes < READ_AHEAD_BYTES_MAX;
         if self.player.is_none() && self.interval.is_none() && has_room {
             self.hold(value.to_owned());
             return Ok(());
@@ -343,25 +344,25 @@ impl<'a> InputReader<'a> {
         epochs.iter().try_for_each(|epoch| self.play(epoch))
     }
 
-    fn play_port_answers(&mut self) -> Result<Option<LatestAnswers>, Failure> {
-        if self.port_answers.is_empty() {
+    fn play_port_responses(&mut self) -> Result<Option<LatestResponses>, Failure> {
+        if self.port_responses.is_empty() {
             return Ok(None);
         }
         if self.player.is_some() {
-            self.complain(InvalidItem::OfMonitoringPort);
+            self.report_unreadable(InvalidItem::OfMonitoringPort);
             self.has_skipped_outage |=
-                self.port_answers.iter().any(|it| pasted::may_show_outage(it.get().as_bytes()));
+                self.port_responses.iter().any(|it| pasted::may_show_outage(it.get().as_bytes()));
             return Ok(None);
         }
         let new_player = || self.new_player().asking_only_leaders();
-        let answers = LatestAnswers::new(&self.port_answers, &self.name, &new_player)?;
+        let responses = LatestResponses::new(&self.port_responses, &self.name, &new_player)?;
         self.player = Some(new_player());
-        self.play_together(&answers.leaders)?;
-        Ok(Some(answers))
+        self.play_as_one_epoch(&responses.leaders)?;
+        Ok(Some(responses))
     }
 
     /// Plays replies as one epoch, although the servers were asked one after the other.
-    fn play_together(&mut self, replies: &[Box<RawValue>]) -> Result<(), Failure> {
+    fn play_as_one_epoch(&mut self, replies: &[Box<RawValue>]) -> Result<(), Failure> {
         self.play(&RecordedEpoch {
             replies: replies.iter().map(AsRef::as_ref).collect(),
             ..RecordedEpoch::of_replies()
@@ -385,12 +386,12 @@ impl<'a> InputReader<'a> {
         Ok(())
     }
 
-    fn complain(&mut self, what: impl Display) {
+    fn report_unreadable(&mut self, what: impl Display) {
         self.bad_lines.tell(&format!("{}, {what}", self.name), &mut |message| self.sink.bad_line(message));
     }
 
-    fn refused(&self, why: impl Display) -> Failure {
-        Failure::new(FailureKind::Input, format!("{} {why}", self.name), WHAT_IS_READ)
+    fn input_error(&self, why: impl Display) -> Failure {
+        Failure::new(FailureKind::Input, format!("{} {why}", self.name), SUPPORTED_INPUT_HINT)
     }
 }
 

@@ -21,14 +21,14 @@ use crate::shell::clock::Clock;
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::nats::collect::Capture;
 use crate::shell::nats::config::reason;
-use crate::shell::nats::follow_up::AnswerLog;
+use crate::shell::nats::follow_up::ReplyLog;
 use crate::tools::recording::{RecordedEpoch, RecordedEvent, VERSION};
 use destination::Destination;
 
 /// How many epochs may wait for the disk; further ones are not recorded.
 const WAITING_MAX: usize = 4;
 /// How long to wait after a failure before trying again.
-const PAUSE: Duration = Duration::from_secs(60);
+const RETRY_PAUSE: Duration = Duration::from_secs(60);
 /// How many bytes are kept of a reply that is not JSON.
 const UNREADABLE_BYTES_MAX: usize = 4_096;
 
@@ -79,7 +79,7 @@ impl Recorder {
         let failed = |error: &io::Error| {
             Failure::new(
                 FailureKind::Io,
-                format!("cannot write the recording {}: {}", path.display(), why(error)),
+                format!("cannot write the recording {}: {}", path.display(), error_reason(error)),
                 "choose a --record file in an existing directory that this user can write to",
             )
         };
@@ -102,10 +102,10 @@ impl Recorder {
         Ok(Self { epochs, done, interval, left_out, answers: None })
     }
 
-    pub(crate) fn answer_log(&mut self, clock: Clock) -> AnswerLog {
+    pub(crate) fn reply_log(&mut self, clock: Clock) -> ReplyLog {
         let (answers, received) = mpsc::channel(WAITING_MAX);
         self.answers = Some(received);
-        AnswerLog { answers, clock }
+        ReplyLog { answers, clock }
     }
 
     /// Records an epoch without waiting. If the disk is too slow, the epoch is left out.
@@ -161,17 +161,17 @@ fn write_all<O: FnMut() -> io::Result<OpenFile<Destination>>>(
             (writer.file, writer.failed) = (None, None);
         }
         let wrote = writer.write(&line, job.closed);
-        let missing = matches!(wrote, WriteResult::Failed(_) | WriteResult::Nothing);
+        let missing = matches!(wrote, WriteResult::Failed(_) | WriteResult::Skipped);
         left_out.fetch_add(missing.into(), Ordering::Relaxed);
         match wrote {
             WriteResult::Failed(error) => tracing::error!(
                 file = %path.display(),
-                reason = why(&error),
+                reason = error_reason(&error),
                 hint = "free disk space or fix the file. metawatch retries every minute",
                 "the recording is paused, but monitoring continues",
             ),
-            WriteResult::Again => tracing::warn!(file = %path.display(), "the recording has resumed"),
-            WriteResult::Line | WriteResult::Nothing => {}
+            WriteResult::Resumed => tracing::warn!(file = %path.display(), "the recording has resumed"),
+            WriteResult::Written | WriteResult::Skipped => {}
         }
     }
 }
@@ -180,11 +180,11 @@ fn write_all<O: FnMut() -> io::Result<OpenFile<Destination>>>(
 #[derive(Debug)]
 struct OpenFile<W> {
     file: W,
-    within_line: bool,
+    has_partial_line: bool,
 }
 
 /// Returns the reason of an error, in our own words if there are any.
-fn why(error: &io::Error) -> String {
+fn error_reason(error: &io::Error) -> String {
     error.get_ref().map_or_else(|| reason(error), ToString::to_string)
 }
 
@@ -192,13 +192,13 @@ fn why(error: &io::Error) -> String {
 #[derive(Debug)]
 enum WriteResult {
     /// It was written.
-    Line,
+    Written,
     /// It was written, as the first one after a pause.
-    Again,
+    Resumed,
     /// It could not be written. Only the first failure in a row is reported this way.
     Failed(io::Error),
     /// It was left out, because the last attempt failed a short time ago or the failure has been reported.
-    Nothing,
+    Skipped,
 }
 
 /// Writes whole lines. Pauses after a failure.
@@ -214,18 +214,18 @@ impl<W: Write, O: FnMut() -> io::Result<OpenFile<W>>> LineWriter<W, O> {
     }
 
     fn write(&mut self, line: &[u8], now: Stamp) -> WriteResult {
-        if self.failed.is_some_and(|failed| now.since(failed) < PAUSE) {
-            return WriteResult::Nothing;
+        if self.failed.is_some_and(|failed| now.since(failed) < RETRY_PAUSE) {
+            return WriteResult::Skipped;
         }
         match self.try_write(line) {
-            Ok(()) if self.failed.take().is_some() => WriteResult::Again,
-            Ok(()) => WriteResult::Line,
+            Ok(()) if self.failed.take().is_some() => WriteResult::Resumed,
+            Ok(()) => WriteResult::Written,
             Err(error) => {
                 // The file is opened again next time: it may have been moved away, and its last byte shows
                 // whether a line is incomplete.
                 self.file = None;
                 let reported = self.failed.replace(now).is_some();
-                if reported { WriteResult::Nothing } else { WriteResult::Failed(error) }
+                if reported { WriteResult::Skipped } else { WriteResult::Failed(error) }
             }
         }
     }
@@ -235,13 +235,13 @@ impl<W: Write, O: FnMut() -> io::Result<OpenFile<W>>> LineWriter<W, O> {
             Some(opened) => opened,
             None => self.file.insert((self.open)()?),
         };
-        if opened.within_line {
+        if opened.has_partial_line {
             opened.file.write_all(b"\n")?;
         }
-        opened.within_line = true;
+        opened.has_partial_line = true;
         opened.file.write_all(line)?;
         opened.file.flush()?;
-        opened.within_line = false;
+        opened.has_partial_line = false;
         Ok(())
     }
 }

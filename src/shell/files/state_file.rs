@@ -32,7 +32,7 @@ const VERSION: u32 = 1;
 /// The largest file, in bytes. A longer one is not ours.
 const BYTES_MAX: u64 = 256 << 20;
 /// How often to try again to lock the file. [`usable`] also locks it, for a moment.
-const LOCK_AGAIN: u32 = 5;
+const LOCK_RETRIES: u32 = 5;
 /// The pause before each of these tries.
 const LOCK_PAUSE: Duration = Duration::from_millis(20);
 
@@ -52,12 +52,12 @@ impl StateLocation {
     /// otherwise in `$XDG_STATE_HOME` or `~/.local/state`. Its name depends on the servers and the prefix, so
     /// that the state of one system is never taken for that of another.
     pub fn usual(env: &Env, config: &ConnectConfig, prefix: &str) -> Self {
-        Self::among_ours::<ReplicatedState>(env, config, prefix, &[], "state")
+        Self::in_default_dir::<ReplicatedState>(env, config, prefix, &[], "state")
     }
 
     /// The same for `forward`. The file name also depends on the names of the receivers.
     pub fn usual_of_forward(env: &Env, config: &ConnectConfig, prefix: &str, receivers: &[&str]) -> Self {
-        Self::among_ours::<SavedForward>(env, config, prefix, receivers, "forward")
+        Self::in_default_dir::<SavedForward>(env, config, prefix, receivers, "forward")
     }
 
     /// Returns the location that the user chose: a file, or `none`.
@@ -65,7 +65,7 @@ impl StateLocation {
         if path.as_os_str() == "none" { Self::Nowhere } else { Self::In(path.to_owned()) }
     }
 
-    fn among_ours<T: Persistent>(
+    fn in_default_dir<T: Persistent>(
         env: &Env,
         config: &ConnectConfig,
         prefix: &str,
@@ -78,13 +78,13 @@ impl StateLocation {
             let home = named.or_else(|| Some(env.home()?.join(".local/state")))?;
             Some(home.join("metawatch"))
         };
-        let Some(folder) = given.map(PathBuf::from).or_else(own) else {
+        let Some(dir) = given.map(PathBuf::from).or_else(own) else {
             let hint = "pass --state FILE, or --state none";
             tracing::warn!(hint, "there is no state file because HOME is not set, so {}", T::WITHOUT);
             return Self::Nowhere;
         };
         let which = file_stem(&urls(config), config, prefix, receivers);
-        Self::IfPossible(folder.join(format!("{which}.{ending}")))
+        Self::IfPossible(dir.join(format!("{which}.{ending}")))
     }
 }
 
@@ -141,12 +141,12 @@ struct Header {
 struct Unreadable {
     why: String,
     /// Whether it is a valid file of another command, which must not be set aside.
-    is_anothers: bool,
+    is_from_other_command: bool,
 }
 
 impl From<String> for Unreadable {
     fn from(why: String) -> Self {
-        Self { why, is_anothers: false }
+        Self { why, is_from_other_command: false }
     }
 }
 
@@ -170,14 +170,14 @@ impl StateFile {
     /// memory. Damaged content is set aside and is no error. Errors are a place that cannot be written to,
     /// and a file that another watcher or another command uses.
     pub fn open<T: Persistent>(location: &StateLocation) -> Result<Option<(Self, Option<T>)>, Failure> {
-        let (path, demanded) = match location {
+        let (path, is_required) = match location {
             StateLocation::Nowhere => return Ok(None),
             StateLocation::IfPossible(path) => (path, false),
             StateLocation::In(path) => (path, true),
         };
         match Self::open_at(path) {
             Ok(opened) => Ok(Some(opened)),
-            Err(failure) if demanded => Err(failure),
+            Err(failure) if is_required => Err(failure),
             Err(failure) => {
                 tracing::warn!(hint = failure.hint(), "{failure}, so {}", T::WITHOUT);
                 Ok(None)
@@ -189,8 +189,8 @@ impl StateFile {
         let failed = |why: &str| cannot_use(path, why);
         let unusable = |error: &io::Error| unusable(path, error);
         check_kind(path)?;
-        if let Some(folder) = path.parent().filter(|folder| !folder.as_os_str().is_empty()) {
-            fs::create_dir_all(folder).map_err(|error| unusable(&error))?;
+        if let Some(dir) = path.parent().filter(|dir| !dir.as_os_str().is_empty()) {
+            fs::create_dir_all(dir).map_err(|error| unusable(&error))?;
         }
         let lock =
             open_regular(&companion_of(path, "lock"), &mut options()).map_err(|error| unusable(&error))?;
@@ -207,7 +207,9 @@ impl StateFile {
         }
         let held = match read(path) {
             Ok(held) => held,
-            Err(Unreadable { why, is_anothers: true }) => return Err(of_another(path, &why)),
+            Err(Unreadable { why, is_from_other_command: true }) => {
+                return Err(other_command_error(path, &why));
+            }
             Err(Unreadable { why, .. }) => {
                 let aside = set_aside(path).map_err(|error| unusable(&error))?;
                 tracing::error!(
@@ -297,15 +299,15 @@ pub fn usable(path: &Path) -> Result<Usable, Failure> {
     {
         return Ok(Usable::Held);
     }
-    let mut folders =
-        path.ancestors().skip(1).map(|folder| if folder == Path::new("") { Path::new(".") } else { folder });
-    let there = folders.find(|folder| folder.exists()).unwrap_or(Path::new("."));
+    let mut dirs =
+        path.ancestors().skip(1).map(|dir| if dir == Path::new("") { Path::new(".") } else { dir });
+    let there = dirs.find(|dir| dir.exists()).unwrap_or(Path::new("."));
     let trial = tempfile::Builder::new().prefix(".metawatch-").tempfile_in(there);
     drop(trial.map_err(|error| cannot_use(path, &format!("{}: {}", there.display(), reason(&error))))?);
     match read::<ReplicatedState>(path) {
         Ok(None) => Ok(Usable::New),
         Ok(Some(_)) => Ok(Usable::There),
-        Err(Unreadable { why, is_anothers: true }) => Err(of_another(path, &why)),
+        Err(Unreadable { why, is_from_other_command: true }) => Err(other_command_error(path, &why)),
         Err(Unreadable { why, .. }) => {
             let message = format!("the state file {} {why}", path.display());
             Err(Failure::new(
@@ -319,7 +321,7 @@ pub fn usable(path: &Path) -> Result<Usable, Failure> {
 
 fn try_lock(lock: &File) -> Result<(), TryLockError> {
     let mut locked = lock.try_lock();
-    for _ in 0..LOCK_AGAIN {
+    for _ in 0..LOCK_RETRIES {
         if !matches!(locked, Err(TryLockError::WouldBlock)) {
             break;
         }
@@ -335,7 +337,7 @@ fn cannot_use(path: &Path, why: &str) -> Failure {
     Failure::new(FailureKind::Io, message, hint)
 }
 
-fn of_another(path: &Path, why: &str) -> Failure {
+fn other_command_error(path: &Path, why: &str) -> Failure {
     let message = format!("the state file {} {why}", path.display());
     Failure::new(FailureKind::Io, message, "give each command its own --state FILE")
 }
@@ -382,7 +384,7 @@ fn encode<T: Persistent>(state: &T) -> serde_json::Result<Vec<u8>> {
     let mut bytes = serde_json::to_vec(&Header {
         metawatch_state: VERSION,
         of: T::OF.map(str::to_owned),
-        sha256: sum(&body),
+        sha256: checksum(&body),
     })?;
     bytes.push(b'\n');
     bytes.extend(body);
@@ -390,7 +392,7 @@ fn encode<T: Persistent>(state: &T) -> serde_json::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-fn sum(body: &[u8]) -> String {
+fn checksum(body: &[u8]) -> String {
     Sha256::digest(body).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
@@ -423,10 +425,10 @@ fn decode<T: Persistent>(bytes: &[u8]) -> Result<T, Unreadable> {
         let whose = header.of.unwrap_or_else(|| "run".to_owned());
         return Err(Unreadable {
             why: format!("belongs to metawatch {}", printable(&whose)),
-            is_anothers: true,
+            is_from_other_command: true,
         });
     }
-    if header.sha256 != sum(body) {
+    if header.sha256 != checksum(body) {
         return Err("is damaged (its checksum does not match)".to_owned().into());
     }
     serde_json::from_slice(body).map_err(|error| format!("cannot be parsed ({})", parser_error(error)).into())

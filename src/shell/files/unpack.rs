@@ -12,7 +12,7 @@ use crate::shell::nats::config::reason;
 use crate::shell::text_file::as_utf8;
 
 /// How many bytes at the beginning identify the format.
-const HEAD: usize = 6;
+const MAGIC_BYTES: usize = 6;
 /// The first bytes of gzip (RFC 1952).
 const GZIP: &[u8] = b"\x1f\x8b";
 /// The first bytes of a zip archive, and of an empty one.
@@ -20,9 +20,9 @@ const ZIP: [&[u8]; 2] = [b"PK\x03\x04", b"PK\x05\x06"];
 /// How many times larger than its packed form a text may be. Real recordings stay below 100.
 const RATIO_MAX: u64 = 250;
 /// A text of this many bytes may have any ratio.
-const SMALL: u64 = 256 << 10;
+const RATIO_EXEMPT_BYTES: u64 = 256 << 10;
 /// The first bytes of other formats, their names, and the commands that unpack them to stdout.
-const OTHERS: [(&[u8], &str, &str); 6] = [
+const UNSUPPORTED_FORMATS: [(&[u8], &str, &str); 6] = [
     (b"\x28\xb5\x2f\xfd", "zstd", "zstd -dc"),
     (b"\xfd7zXZ\0", "xz", "xz -dc"),
     (b"BZh", "bzip2", "bzip2 -dc"),
@@ -45,9 +45,13 @@ pub(super) fn open(path: &Path, name: &str) -> Result<FileContent, Failure> {
     } else {
         Box::new(File::open(path).map_err(|error| unreadable(name, &error))?)
     };
-    let mut head = Vec::with_capacity(HEAD);
-    packed.by_ref().take(HEAD as u64).read_to_end(&mut head).map_err(|error| unreadable(name, &error))?;
-    let other = OTHERS.iter().find(|(begin, _, _)| head.starts_with(begin));
+    let mut head = Vec::with_capacity(MAGIC_BYTES);
+    packed
+        .by_ref()
+        .take(MAGIC_BYTES as u64)
+        .read_to_end(&mut head)
+        .map_err(|error| unreadable(name, &error))?;
+    let other = UNSUPPORTED_FORMATS.iter().find(|(begin, _, _)| head.starts_with(begin));
     if let Some((_, what, command)) = other {
         return Err(Failure::new(
             FailureKind::Input,
@@ -72,7 +76,7 @@ pub(super) fn open(path: &Path, name: &str) -> Result<FileContent, Failure> {
 
 /// Refuses a decompression bomb.
 pub(super) fn check_ratio(packed: u64, unpacked: u64) -> io::Result<()> {
-    if unpacked <= packed.saturating_mul(RATIO_MAX).max(SMALL) {
+    if unpacked <= packed.saturating_mul(RATIO_MAX).max(RATIO_EXEMPT_BYTES) {
         return Ok(());
     }
     let why = format!("it unpacks to more than {RATIO_MAX} times its size, which is the limit");

@@ -31,7 +31,7 @@ impl BodyFormat {
     }
 
     /// Returns the flag of its address, and its word in messages.
-    pub(super) fn words(&self) -> (&'static str, &'static str) {
+    pub(super) fn flag_and_name(&self) -> (&'static str, &'static str) {
         match self {
             Self::Alertmanager => ("--alertmanager", "alertmanager"),
             Self::Webhook(_) => ("--webhook", "webhook"),

@@ -5,7 +5,7 @@ use tokio::task::JoinSet;
 use url::Url;
 
 use super::ForwardConfig;
-use super::receiver::{Endpoint, in_words, read_beginning, trust};
+use super::receiver::{Endpoint, describe_error, read_beginning, tls_config};
 use crate::base::stamp::Stamp;
 use crate::shell::daemon::log;
 use crate::shell::failure::Failure;
@@ -26,16 +26,17 @@ impl PingService {
     /// Returns `None` if `--ping-url` is not given.
     pub(super) fn from_config(config: &ForwardConfig, env: &Env) -> Result<Option<Self>, Failure> {
         let Some(given) = &config.ping_url else { return Ok(None) };
-        let tls = trust(config.options.tls_ca.as_deref())?;
-        let login_hint = "use a URL that has its token in the path or the query, such as ?apiKey=KEY";
-        let Endpoint { origin, url, client } = Endpoint::parse("--ping-url", given, login_hint, &tls, env)?;
+        let tls = tls_config(config.options.tls_ca.as_deref())?;
+        let credentials_hint = "use a URL that has its token in the path or the query, such as ?apiKey=KEY";
+        let Endpoint { origin, url, client } =
+            Endpoint::parse("--ping-url", given, credentials_hint, &tls, env)?;
         Ok(Some(Self { name: format!("ping service {origin}"), url, client }))
     }
 
     /// Sends one ping. It is a GET, because older versions of Uptime Kuma accept nothing else. healthchecks.io, Dead
     /// Man's Snitch, Opsgenie and Grafana OnCall accept GET too.
     pub(super) async fn ping(self) -> Result<(), String> {
-        let response = self.client.get(self.url).send().await.map_err(in_words)?;
+        let response = self.client.get(self.url).send().await.map_err(describe_error)?;
         outcome(response.status().as_u16(), &read_beginning(response).await)
     }
 }

@@ -15,20 +15,20 @@ use super::format::BodyFormat;
 use crate::base::name::{base62, printable, shortened};
 use crate::base::stamp::Stamp;
 use crate::shell::failure::{Failure, FailureKind};
-use crate::shell::nats::config::{Env, Secret, pointed_to};
+use crate::shell::nats::config::{Env, Secret, resolve_secret};
 use crate::shell::nats::connect::{authorities, public_authorities};
 use crate::shell::text_file;
 use crate::tools::forward::Post;
 use crate::tools::forward::answer::Answer;
 
 /// How long a receiver may take to answer. After that, the post counts as not delivered.
-const ANSWER_MAX: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long it may take to connect. The addresses of a host share this time.
-const CONNECT_MAX: Duration = Duration::from_secs(9);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(9);
 /// How many bytes of a response body are read.
 const BODY_READ_MAX: usize = 8 << 10;
 /// How many bytes of a refusal are shown.
-const REFUSAL_SHOWN_MAX: usize = 300;
+const REJECTION_SHOWN_MAX: usize = 300;
 /// The path of an Alertmanager's API. Source: prometheus/alertmanager 0.16 and later, `api/v2/openapi.yaml`.
 const ALERTS_PATH: &str = "/api/v2/alerts";
 
@@ -68,7 +68,7 @@ pub(super) struct Header {
 }
 
 impl PostResult {
-    pub(super) fn was_answered(&self) -> bool {
+    pub(super) fn has_response(&self) -> bool {
         self.response.is_some()
     }
 }
@@ -96,7 +96,7 @@ impl Header {
 
     fn read(&self, env: &Env) -> Result<HeaderValue, Failure> {
         let name = format!("the header {}", self.name);
-        let value = pointed_to(&name, self.value.expose(), env)?;
+        let value = resolve_secret(&name, self.value.expose(), env)?;
         let mut value = HeaderValue::from_str(value.expose()).map_err(|_| {
             Failure::new(
                 FailureKind::Config,
@@ -114,13 +114,13 @@ impl Endpoint {
     pub(super) fn parse(
         flag: &str,
         given: &Secret,
-        login_hint: &str,
+        credentials_hint: &str,
         tls: &ClientConfig,
         env: &Env,
     ) -> Result<Self, Failure> {
         let bad = |what: &str, hint: &str| Failure::new(FailureKind::Config, format!("{flag} {what}"), hint);
         let hint = "write http://HOST:PORT/PATH or https://HOST/PATH, or point to it with env://NAME";
-        let text = pointed_to(flag, given.expose(), env)?;
+        let text = resolve_secret(flag, given.expose(), env)?;
         let text = text.expose().trim();
         let url = Url::parse(text).map_err(|error| bad(&format!("is not a valid URL: {error}"), hint))?;
         let authority = text.split_once("://").and_then(|(_, rest)| rest.split(['/', '?', '#', '\\']).next());
@@ -132,11 +132,11 @@ impl Endpoint {
             return Err(bad(&format!("is not a valid URL: character {} is whitespace", place + 1), hint));
         }
         if authority.contains('@') {
-            return Err(bad("has credentials in its URL", login_hint));
+            return Err(bad("has credentials in its URL", credentials_hint));
         }
         let origin = format!("{scheme}://{}", printable(authority));
-        let client =
-            client(&url, tls).map_err(|error| bad(&format!("cannot be used: {}", in_words(error)), hint))?;
+        let client = client(&url, tls)
+            .map_err(|error| bad(&format!("cannot be used: {}", describe_error(error)), hint))?;
         Ok(Self { origin, url, client })
     }
 }
@@ -150,10 +150,10 @@ impl HttpReceiver {
         tls: &ClientConfig,
         env: &Env,
     ) -> Result<Self, Failure> {
-        let (flag, word) = format.words();
-        let login_hint = "pass the credentials in a header: --webhook-header or --alertmanager-header \
+        let (flag, word) = format.flag_and_name();
+        let credentials_hint = "pass the credentials in a header: --webhook-header or --alertmanager-header \
             'Authorization: env://NAME'";
-        let Endpoint { origin, mut url, client } = Endpoint::parse(flag, given, login_hint, tls, env)?;
+        let Endpoint { origin, mut url, client } = Endpoint::parse(flag, given, credentials_hint, tls, env)?;
         // As it was written: saved queues and the default state file go by this name.
         let name = format!("{word} {origin}");
         if format.routing_key().is_some() && url.path() == "/" {
@@ -176,13 +176,13 @@ impl HttpReceiver {
 
     /// Sends one post.
     pub(super) async fn post(&self, post: &Post, is_already_over: bool, now: Stamp) -> PostResult {
-        let unanswered = |answer| PostResult { answer, clock_ns: None, response: None };
+        let without_response = |answer| PostResult { answer, clock_ns: None, response: None };
         let Some(body) = self.format.body(&post.body, is_already_over) else {
-            return unanswered(Answer::Status { code: 204, retry_after: None });
+            return without_response(Answer::Status { code: 204, retry_after: None });
         };
         let response = match self.send(post.key.as_deref(), is_already_over, body).await {
             Ok(response) => response,
-            Err(why) => return unanswered(Answer::None(why)),
+            Err(why) => return without_response(Answer::None(why)),
         };
         let header = |name: HeaderName| Some(response.headers().get(name)?.to_str().ok()?.trim());
         let clock_ns = header(DATE).and_then(date_ns);
@@ -213,7 +213,7 @@ impl HttpReceiver {
             headers.insert("metawatch-already-over", HeaderValue::from_static("true"));
         }
         let request = self.client.post(self.url.clone()).headers(headers);
-        request.body(body).send().await.map_err(in_words)
+        request.body(body).send().await.map_err(describe_error)
     }
 
     /// Returns the beginning of what the receiver wrote in its answer, without our address, headers and key.
@@ -230,7 +230,7 @@ impl HttpReceiver {
         let values = self.headers.iter().filter_map(|header| header.read(&self.env).ok());
         secrets.extend(values.map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned()));
         let text = String::from_utf8_lossy(&body).split_whitespace().collect::<Vec<_>>().join(" ");
-        shortened(&printable(&redacted(&text, &secrets)), REFUSAL_SHOWN_MAX)
+        shortened(&printable(&redacted(&text, &secrets)), REJECTION_SHOWN_MAX)
     }
 }
 
@@ -265,8 +265,8 @@ fn client(url: &Url, tls: &ClientConfig) -> reqwest::Result<Client> {
         .redirect(redirect::Policy::none())
         // A page must not wait for a connection that a firewall has forgotten.
         .pool_max_idle_per_host(0)
-        .connect_timeout(CONNECT_MAX)
-        .timeout(ANSWER_MAX);
+        .connect_timeout(CONNECT_TIMEOUT)
+        .timeout(RESPONSE_TIMEOUT);
     let is_local = url.host().is_some_and(|host| match host {
         Host::Domain(name) => name == "localhost",
         Host::Ipv4(address) => address.is_loopback(),
@@ -281,7 +281,7 @@ fn date_ns(text: &str) -> Option<i64> {
 }
 
 /// Returns why a post failed, without its address.
-pub(super) fn in_words(error: reqwest::Error) -> String {
+pub(super) fn describe_error(error: reqwest::Error) -> String {
     let error = error.without_url();
     let mut cause: &(dyn Error + 'static) = &error;
     let mut way = "";
@@ -303,7 +303,7 @@ pub(super) fn in_words(error: reqwest::Error) -> String {
     } else if error.is_connect() {
         format!("cannot connect{way} ({why})")
     } else if error.is_timeout() {
-        format!("no response within {} s", ANSWER_MAX.as_secs())
+        format!("no response within {} s", RESPONSE_TIMEOUT.as_secs())
     } else {
         format!("connection closed ({why})")
     }
@@ -311,7 +311,7 @@ pub(super) fn in_words(error: reqwest::Error) -> String {
 
 /// Returns the TLS configuration. It trusts the public authorities, and those in this file: one forwarder
 /// serves private and public receivers.
-pub(super) fn trust(ca: Option<&Path>) -> Result<ClientConfig, Failure> {
+pub(super) fn tls_config(ca: Option<&Path>) -> Result<ClientConfig, Failure> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(public_authorities());
     if let Some(path) = ca {
@@ -329,7 +329,7 @@ mod tests {
 
     /// Returns the result of a post to a receiver that sends `first`, and then `rest` for as long as anyone
     /// reads it.
-    async fn answer_to(first: &'static str, rest: &'static str) -> Answer {
+    async fn post_to_mock(first: &'static str, rest: &'static str) -> Answer {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = format!("http://{}/secret", listener.local_addr().expect("its address"));
         tokio::spawn(async move {
@@ -343,7 +343,7 @@ mod tests {
             let mut rest = Vec::new();
             stream.read_to_end(&mut rest).await.ok();
         });
-        let (tls, env) = (trust(None).expect("authorities"), Env::default());
+        let (tls, env) = (tls_config(None).expect("authorities"), Env::default());
         let receiver = HttpReceiver::parse(
             BodyFormat::Webhook(None),
             &Secret::from(address.as_str()),
@@ -356,19 +356,19 @@ mod tests {
     }
 
     #[test]
-    fn a_ca_file_may_begin_with_a_byte_order_mark() {
+    fn ca_file_with_byte_order_mark() {
         let ca = rcgen::generate_simple_self_signed(["ca".to_owned()]).expect("a certificate").cert.pem();
         let file = tempfile::NamedTempFile::new().expect("a file");
         for (content, is_read) in
             [(format!("\u{feff}{}", ca.replace('\n', "\r\n")), true), ("x".into(), false)]
         {
             std::fs::write(&file, content).expect("it is written");
-            assert_eq!(trust(Some(file.path())).is_ok(), is_read);
+            assert_eq!(tls_config(Some(file.path())).is_ok(), is_read);
         }
     }
 
     #[tokio::test]
-    async fn a_date_to_retry_at_counts_by_the_clock_of_the_receiver() {
+    async fn retry_after_date_uses_receiver_clock() {
         for (head, retry_after) in [
             ("HTTP/1.1 429 X\r\nRetry-After: 7\r\n\r\n", Some(7)),
             ("HTTP/1.1 429 X\r\nRetry-After: Thu, 01 Jan 1970 00:00:30 GMT\r\n\r\n", Some(30)),
@@ -380,17 +380,17 @@ mod tests {
             ("HTTP/1.1 429 X\r\nRetry-After: 1337\r\nX-RateLimit-Reset-After: 1.337\r\n\r\n", Some(2)),
             ("HTTP/1.1 429 X\r\nRetry-After: soon\r\n\r\n", None),
         ] {
-            assert_eq!(answer_to(head, "").await, Answer::Status { code: 429, retry_after });
+            assert_eq!(post_to_mock(head, "").await, Answer::Status { code: 429, retry_after });
         }
     }
 
     #[tokio::test]
-    async fn a_receiver_that_never_ends_its_answer_costs_neither_time_nor_memory() {
-        let taken = Answer::Status { code: 200, retry_after: None };
-        assert_eq!(answer_to("HTTP/1.1 200 OK\r\n\r\n", "body").await, taken, "only the head matters");
-        assert_eq!(answer_to("HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\n\r\n", "").await, taken);
+    async fn endless_response_does_not_hang() {
+        let accepted = Answer::Status { code: 200, retry_after: None };
+        assert_eq!(post_to_mock("HTTP/1.1 200 OK\r\n\r\n", "body").await, accepted, "only the head matters");
+        assert_eq!(post_to_mock("HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\n\r\n", "").await, accepted);
         for rest in ["HTTP/1.1 100 Continue\r\n\r\n", "X-Header: 1\r\n", "\0"] {
-            let answer = answer_to("HTTP/1.1 102 Processing\r\n", rest).await;
+            let answer = post_to_mock("HTTP/1.1 102 Processing\r\n", rest).await;
             let Answer::None(why) = answer else { panic!("{rest:?}: {answer:?}") };
             assert!(why.starts_with("connection closed"), "{rest:?}: {why}");
         }

@@ -17,7 +17,7 @@ use crate::tools::forward::{Forward, ReceiverKind, SavedForward};
 /// The shortest pause between two saves. The first change is saved at once.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// The pause is at least this many times as long as it took to copy the state.
-const TAKES: u32 = 20;
+const PAUSE_FACTOR: u32 = 20;
 /// The shortest pause after the disk did not accept the state.
 const PAUSE_FAILED: Duration = Duration::from_secs(10);
 /// How often to check whether the last state is written.
@@ -29,10 +29,10 @@ pub(super) struct Saver {
     file: Option<(StateWriter<SavedForward>, Arc<SaveResult>)>,
     pub(super) path: Option<PathBuf>,
     /// How many states were passed to the writer.
-    given: u64,
+    submitted: u64,
     /// The revision of the last of them.
     revision: u64,
-    again_at: Option<Stamp>,
+    next_save_at: Option<Stamp>,
 }
 
 /// What the writer has reported.
@@ -45,7 +45,7 @@ struct SaveResult {
 impl Saver {
     /// Opens the file, and returns the saved state.
     pub(super) fn open(location: &StateLocation) -> Result<(Self, Option<SavedForward>), Failure> {
-        let Some((file, held)) = StateFile::open(location)? else { return Ok((Self::default(), None)) };
+        let Some((file, restored)) = StateFile::open(location)? else { return Ok((Self::default(), None)) };
         let path = file.path().to_owned();
         tracing::debug!(file = %path.display(), "saving undelivered alerts to the state file");
         let save_result = Arc::new(SaveResult::default());
@@ -68,14 +68,14 @@ impl Saver {
             let hint = "check how many threads this process may start (ulimit -u)";
             Failure::new(FailureKind::Io, message, hint)
         })?;
-        Ok((Self { file: Some((writer, save_result)), path: Some(path), ..Self::default() }, held))
+        Ok((Self { file: Some((writer, save_result)), path: Some(path), ..Self::default() }, restored))
     }
 
     /// Returns when to save, if there is something to save.
     pub(super) fn next_at(&self, forward: &Forward, now: Stamp) -> Option<Stamp> {
         let (_, result) = self.file.as_ref()?;
         let due = forward.revision() != self.revision || result.failing.load(Ordering::SeqCst);
-        due.then(|| self.again_at.filter(|at| !now.has_reached(*at)).unwrap_or(now))
+        due.then(|| self.next_save_at.filter(|at| !now.has_reached(*at)).unwrap_or(now))
     }
 
     /// Saves what is due.
@@ -90,15 +90,15 @@ impl Saver {
     fn save_now(&mut self, forward: &Forward, clock: &Clock) -> bool {
         let Some((writer, result)) = &self.file else { return true };
         let began = clock.now();
-        let given = writer.save(forward.save());
-        if given {
-            (self.given, self.revision) = (self.given + 1, forward.revision());
+        let submitted = writer.save(forward.save());
+        if submitted {
+            (self.submitted, self.revision) = (self.submitted + 1, forward.revision());
         }
-        let took = clock.now().since(began).saturating_mul(TAKES);
+        let took = clock.now().since(began).saturating_mul(PAUSE_FACTOR);
         let failing = result.failing.load(Ordering::SeqCst);
         let pause = if failing { PAUSE_FAILED } else { PAUSE_MIN }.max(took);
-        self.again_at = Some(clock.now().plus(pause));
-        given
+        self.next_save_at = Some(clock.now().plus(pause));
+        submitted
     }
 
     /// Saves the last state, and waits until it is written.
@@ -107,14 +107,14 @@ impl Saver {
             sleep(POLL_INTERVAL).await;
         }
         let Some((_, result)) = &self.file else { return };
-        while result.done.load(Ordering::SeqCst) < self.given {
+        while result.done.load(Ordering::SeqCst) < self.submitted {
             sleep(POLL_INTERVAL).await;
         }
     }
 }
 
 /// Returns the default location. If there is no file yet, that of this forwarder's last configuration is moved there.
-pub(super) fn usual_location(
+pub(super) fn default_location(
     env: &Env,
     connection: &ConnectConfig,
     prefix: &str,
@@ -124,6 +124,12 @@ pub(super) fn usual_location(
     let alertmanagers = receivers.iter().take_while(|(kind, _)| *kind == ReceiverKind::Alertmanager).count();
     let location = StateLocation::usual_of_forward(env, connection, prefix, &names);
     // The shipped units give the watcher and the forwarder the same variables.
-    location.inherit_of_forward(connection, prefix, env.variable("METAWATCH_SYSTEM"), &names, alertmanagers);
+    location.inherit_for_forwarder(
+        connection,
+        prefix,
+        env.variable("METAWATCH_SYSTEM"),
+        &names,
+        alertmanagers,
+    );
     location
 }

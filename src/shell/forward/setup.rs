@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use super::ForwardConfig;
 use super::format::BodyFormat;
-use super::receiver::{Header, HttpReceiver, trust};
+use super::receiver::{Header, HttpReceiver, tls_config};
 use crate::shell::failure::{Failure, FailureKind};
-use crate::shell::nats::config::{Env, Secret, pointed_to, reason};
+use crate::shell::nats::config::{Env, Secret, reason, resolve_secret};
 use crate::tools::forward::template::{BYTES_MAX, BodyTemplate};
 
 const PAGERDUTY: &str = "https://events.pagerduty.com";
@@ -61,10 +61,12 @@ pub(super) fn receivers(config: &ForwardConfig, env: &Env) -> Result<Vec<HttpRec
             "pass --alertmanager http://HOST:9093, --slack URL, --pagerduty KEY or --webhook URL",
         );
     }
-    let tls = trust(options.tls_ca.as_deref())?;
+    let tls = tls_config(options.tls_ca.as_deref())?;
     let mut receivers: Vec<HttpReceiver> = Vec::new();
     for (format, address, headers) in given {
-        let place = receivers.iter().filter(|other| other.format.words() == format.words()).count() + 1;
+        let place =
+            receivers.iter().filter(|other| other.format.flag_and_name() == format.flag_and_name()).count()
+                + 1;
         receivers.push(HttpReceiver::parse(format, address, headers, &tls, env).map_err(
             |failure| match place {
                 1 => failure,
@@ -76,7 +78,7 @@ pub(super) fn receivers(config: &ForwardConfig, env: &Env) -> Result<Vec<HttpRec
 }
 
 fn routing_key(given: &Secret, env: &Env) -> Result<Secret, Failure> {
-    let key = pointed_to("--pagerduty", given.expose(), env)?;
+    let key = resolve_secret("--pagerduty", given.expose(), env)?;
     let key = key.expose().trim();
     if key.len() != ROUTING_KEY_LENGTH {
         let message = format!("--pagerduty has {} characters instead of {ROUTING_KEY_LENGTH}", key.len());

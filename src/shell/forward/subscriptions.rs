@@ -15,14 +15,14 @@ use crate::shell::clock::Clock;
 use crate::shell::daemon::log;
 use crate::shell::failure::Failure;
 use crate::shell::nats::connect::{Link, LinkEvent, Operation};
-use crate::shell::nats::listen::{overdue, read, refused, subscribe};
+use crate::shell::nats::listen::{handle_denied_subscription, read, subscribe, wait_until};
 use crate::shell::nats::service::history::request;
 use crate::tools::doctor::forwarders;
 use crate::tools::doctor::rights::SHIPPED_INBOX;
 use crate::tools::forward::{self, Forward};
 
 /// How long heartbeats wait for a reply. They would report the same incidents, without cause and advice.
-const REPLY_MAX: Duration = Duration::from_secs(1);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The subscriptions of one connection.
 pub(super) struct Subscriptions {
@@ -36,7 +36,7 @@ pub(super) struct Subscriptions {
     inbox: String,
     replies: Subscriber,
     /// Until when a reply is waited for.
-    awaited: Option<Instant>,
+    reply_deadline: Option<Instant>,
     /// Whether the server has refused a request or its inbox on this connection.
     denied: bool,
 }
@@ -45,7 +45,7 @@ pub(super) struct Subscriptions {
 pub(super) enum FeedMessage {
     Link(LinkEvent),
     /// Servers have begun or ceased to reject the credentials, which leaves the connection in this state.
-    Rejection(forward::LinkState),
+    Rejection(forward::ConnectionStatus),
     Alert(Message),
     Heartbeat(Message),
     Reply(Message),
@@ -54,9 +54,9 @@ pub(super) enum FeedMessage {
 
 impl FeedMessage {
     /// Returns the state of the connection, if this input changes it.
-    pub(super) fn link(&self) -> Option<forward::LinkState> {
+    pub(super) fn link(&self) -> Option<forward::ConnectionStatus> {
         match self {
-            Self::Link(event) => link_after(event),
+            Self::Link(event) => status_after(event),
             Self::Rejection(link) => Some(*link),
             Self::Alert(_) | Self::Heartbeat(_) | Self::Reply(_) | Self::NoReply => None,
         }
@@ -68,10 +68,10 @@ pub(super) fn subjects(prefix: &str) -> (String, String) {
     (format!("{prefix}.alert.>"), format!("{prefix}.heartbeat"))
 }
 
-fn link_after(event: &LinkEvent) -> Option<forward::LinkState> {
+fn status_after(event: &LinkEvent) -> Option<forward::ConnectionStatus> {
     match event {
-        LinkEvent::Connected => Some(forward::LinkState::Up),
-        LinkEvent::Disconnected => Some(forward::LinkState::Lost),
+        LinkEvent::Connected => Some(forward::ConnectionStatus::Up),
+        LinkEvent::Disconnected => Some(forward::ConnectionStatus::Lost),
         // One server's rejection says nothing about the others.
         LinkEvent::AuthorizationViolation
         | LinkEvent::PermissionDenied { .. }
@@ -94,11 +94,11 @@ impl Subscriptions {
             rejection: link.failover_handle().rejection(),
             link,
             prefix: prefix.to_owned(),
-            awaited: None,
+            reply_deadline: None,
             denied: false,
         };
         // The log says next that alerts are forwarded. After a failure, the next connection subscribes again.
-        timeout(REPLY_MAX, subscriptions.link.client.flush()).await.ok();
+        timeout(REPLY_TIMEOUT, subscriptions.link.client.flush()).await.ok();
         Ok(subscriptions)
     }
 
@@ -107,20 +107,20 @@ impl Subscriptions {
         tokio::select! {
             biased;
             Some(event) = self.link.events.recv() => FeedMessage::Link(event),
-            Ok(()) = self.rejection.changed() => FeedMessage::Rejection(self.link_state()),
+            Ok(()) = self.rejection.changed() => FeedMessage::Rejection(self.connection_status()),
             Some(message) = self.alerts.next() => FeedMessage::Alert(message),
             Some(message) = self.marker.next() => FeedMessage::Alert(message),
             Some(message) = self.replies.next() => FeedMessage::Reply(message),
-            Some(message) = self.heartbeats.next(), if self.awaited.is_none() => FeedMessage::Heartbeat(message),
-            () = overdue(self.awaited) => FeedMessage::NoReply,
+            Some(message) = self.heartbeats.next(), if self.reply_deadline.is_none() => FeedMessage::Heartbeat(message),
+            () = wait_until(self.reply_deadline) => FeedMessage::NoReply,
         }
     }
 
-    fn link_state(&self) -> forward::LinkState {
+    fn connection_status(&self) -> forward::ConnectionStatus {
         if self.link.client.connection_state() == async_nats::connection::State::Connected {
-            return forward::LinkState::Up;
+            return forward::ConnectionStatus::Up;
         }
-        self.rejection.borrow().map_or(forward::LinkState::Lost, forward::LinkState::Rejected)
+        self.rejection.borrow().map_or(forward::ConnectionStatus::Lost, forward::ConnectionStatus::Rejected)
     }
 
     /// Passes an input on, and asks the watchers if events may have been missed.
@@ -138,11 +138,11 @@ impl Subscriptions {
         match input {
             FeedMessage::Link(event) => {
                 let (alerts, heartbeats) = subjects(&self.prefix);
-                refused(&event, &alerts, &heartbeats, &mut forward.deaf)?;
-                link_after(&event).into_iter().for_each(|link| forward.set_link(link, now));
-                is_behind = self.take_news(&event).await?;
+                handle_denied_subscription(&event, &alerts, &heartbeats, &mut forward.deaf)?;
+                status_after(&event).into_iter().for_each(|link| forward.set_connection_status(link, now));
+                is_behind = self.handle_connection_event(&event).await?;
             }
-            FeedMessage::Rejection(link) => forward.set_link(link, now),
+            FeedMessage::Rejection(link) => forward.set_connection_status(link, now),
             FeedMessage::Alert(message) => {
                 match (read::<AlertEvent>(&message.payload), str::from_utf8(&message.payload)) {
                     (Ok(event), Ok(raw)) => forward.handle_event(&event, raw, now).iter().for_each(log),
@@ -159,29 +159,32 @@ impl Subscriptions {
                 Err(detail) => unreadable(&message, detail),
             },
             FeedMessage::Reply(message) => {
-                self.awaited = None;
+                self.reply_deadline = None;
                 match serde_json::from_slice(&message.payload) {
                     Ok(excerpt) => forward.catch_up(&excerpt, now).iter().for_each(log),
                     Err(error) => tracing::debug!(%error, "no watcher has returned its history"),
                 }
             }
-            FeedMessage::NoReply => self.awaited = None,
+            FeedMessage::NoReply => self.reply_deadline = None,
         }
         if is_behind && !self.denied {
             let (subject, body) = request(&self.prefix, &forward.query(now));
-            let sent =
-                timeout(REPLY_MAX, self.link.client.publish_with_reply(subject, self.inbox.clone(), body));
-            self.awaited = matches!(sent.await, Ok(Ok(()))).then(|| clock.instant(now.plus(REPLY_MAX)));
+            let sent = timeout(
+                REPLY_TIMEOUT,
+                self.link.client.publish_with_reply(subject, self.inbox.clone(), body),
+            );
+            self.reply_deadline =
+                matches!(sent.await, Ok(Ok(()))).then(|| clock.instant(now.plus(REPLY_TIMEOUT)));
         }
         Ok(())
     }
 
     /// Handles an event of the connection. Returns whether to ask the watchers.
-    async fn take_news(&mut self, event: &LinkEvent) -> Result<bool, Failure> {
+    async fn handle_connection_event(&mut self, event: &LinkEvent) -> Result<bool, Failure> {
         let LinkEvent::PermissionDenied { operation, subject } = event else {
             let has_gap = matches!(event, LinkEvent::Connected | LinkEvent::SlowConsumer);
             self.denied &= !has_gap;
-            return Ok(has_gap && self.awaited.is_none());
+            return Ok(has_gap && self.reply_deadline.is_none());
         };
         if *subject == self.inbox && !subject.starts_with(SHIPPED_INBOX) {
             self.inbox = format!("{SHIPPED_INBOX}.{subject}");

@@ -17,7 +17,7 @@ use crate::present::status::metrics;
 use crate::present::status_document::StatusDocument;
 
 /// After this time without news, a comment shows that the connection still works.
-const SIGN_OF_LIFE: Duration = Duration::from_secs(15);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 /// How long an event stream lasts. After that, the browser opens another one.
 const STREAM_MAX: Duration = Duration::from_secs(3_600);
 /// Tells a browser to wait 2,000 ms before it reconnects.
@@ -83,7 +83,7 @@ impl StatusSnapshot {
 #[derive(Debug)]
 pub(super) enum ResponseBody {
     /// A complete body.
-    Whole(Option<Bytes>),
+    Full(Option<Bytes>),
     /// A stream of snapshots.
     Events(mpsc::Receiver<Bytes>),
 }
@@ -104,12 +104,12 @@ impl ResponseBody {
             }
             snapshots.mark_changed();
             loop {
-                let news = tokio::select! {
+                let update = tokio::select! {
                     () = sender.closed() => break,
                     () = sleep_until(until) => break,
-                    news = timeout(SIGN_OF_LIFE, snapshots.changed()) => news,
+                    update = timeout(KEEPALIVE_INTERVAL, snapshots.changed()) => update,
                 };
-                let event = match news {
+                let event = match update {
                     Ok(Ok(())) => snapshots.borrow_and_update().event(),
                     Ok(Err(_)) => break,
                     Err(_) => Bytes::from_static(b": still here\n\n"),
@@ -133,7 +133,7 @@ impl Body for ResponseBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
         match self.get_mut() {
-            Self::Whole(bytes) => Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes)))),
+            Self::Full(bytes) => Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes)))),
             Self::Events(events) => {
                 events.poll_recv(context).map(|event| event.map(|bytes| Ok(Frame::data(bytes))))
             }
@@ -141,12 +141,12 @@ impl Body for ResponseBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        matches!(self, Self::Whole(None))
+        matches!(self, Self::Full(None))
     }
 
     fn size_hint(&self) -> SizeHint {
         match self {
-            Self::Whole(bytes) => SizeHint::with_exact(bytes.as_ref().map_or(0, |bytes| bytes.len() as u64)),
+            Self::Full(bytes) => SizeHint::with_exact(bytes.as_ref().map_or(0, |bytes| bytes.len() as u64)),
             Self::Events(_) => SizeHint::default(),
         }
     }

@@ -24,7 +24,11 @@ impl WriteTimeoutStream {
     }
 
     /// Returns the result of a write, or an error if it has been pending for too long.
-    fn judge<T>(&mut self, context: &mut Context<'_>, written: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+    fn apply_timeout<T>(
+        &mut self,
+        context: &mut Context<'_>,
+        written: Poll<io::Result<T>>,
+    ) -> Poll<io::Result<T>> {
         if written.is_ready() {
             self.timeout = None;
             return written;
@@ -49,7 +53,7 @@ impl AsyncWrite for WriteTimeoutStream {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         let written = Pin::new(&mut this.stream).poll_write(context, bytes);
-        this.judge(context, written)
+        this.apply_timeout(context, written)
     }
 
     fn poll_write_vectored(
@@ -59,7 +63,7 @@ impl AsyncWrite for WriteTimeoutStream {
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         let written = Pin::new(&mut this.stream).poll_write_vectored(context, parts);
-        this.judge(context, written)
+        this.apply_timeout(context, written)
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -11,7 +11,7 @@ use crate::tools::doctor::Operation;
 use crate::tools::doctor::user_info::{USER_INFO, UserInfo};
 
 /// How long each reply may take. A login that may not even ask gets no answer.
-const ANSWER_MAX: Duration = Duration::from_millis(700);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(700);
 /// Up to 2.11.6 any server of the cluster may answer, but only ours knows the permissions.
 const TRIES: usize = 20;
 /// What the `nats` CLI uses for these commands.
@@ -26,23 +26,24 @@ const NEEDED: [(Operation, &str); 5] = [
 /// Whether the login is known to be that of an admin of the system account.
 pub(crate) async fn is_admin(client: &Client) -> bool {
     let server = client.server_info().server_id;
-    let asking = async {
+    let requesting = async {
         for _ in 0..TRIES {
-            let Some(info) = UserInfo::decode(&ask(client, USER_INFO).await?.payload, &server) else {
+            let Some(info) = UserInfo::decode(&send_request(client, USER_INFO).await?.payload, &server)
+            else {
                 continue;
             };
             // A user of another account may publish anything, and no server listens.
             let subject = format!("$SYS.REQ.SERVER.{server}.IDZ");
             let mut needed = NEEDED.into_iter().chain([(Operation::Publish, subject.as_str())]);
             needed.all(|(operation, subject)| info.may(operation, subject)).then_some(())?;
-            return ask(client, &subject).await;
+            return send_request(client, &subject).await;
         }
         None
     };
-    asking.await.is_some()
+    requesting.await.is_some()
 }
 
-async fn ask(client: &Client, subject: &str) -> Option<Message> {
+async fn send_request(client: &Client, subject: &str) -> Option<Message> {
     let reply = async { OpenRequest::new(subject, "").send(client).await.ok()?.next().await };
-    timeout(ANSWER_MAX, reply).await.ok()?
+    timeout(RESPONSE_TIMEOUT, reply).await.ok()?
 }

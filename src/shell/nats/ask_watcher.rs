@@ -18,7 +18,7 @@ const REPEAT: Duration = Duration::from_millis(250);
 
 /// Why there is no answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum NoAnswer {
+pub(crate) enum NoResponse {
     NoWatcher,
     NoPermission,
     /// A watcher hangs or is busy, or the subscriber is no watcher.
@@ -26,36 +26,36 @@ pub(crate) enum NoAnswer {
 }
 
 /// Returns the open alerts and the meta groups of the watchers under this prefix.
-pub(crate) async fn watcher_report(link: &FailoverHandle, prefix: &str) -> Result<WatcherReport, NoAnswer> {
-    ask(link, format!("{prefix}.alerts"), Bytes::new()).await
+pub(crate) async fn watcher_report(link: &FailoverHandle, prefix: &str) -> Result<WatcherReport, NoResponse> {
+    query_watcher(link, format!("{prefix}.alerts"), Bytes::new()).await
 }
 
 /// Returns all open alerts of the watchers under this prefix.
-pub(crate) async fn open_alerts(link: &FailoverHandle, prefix: &str) -> Result<Vec<OpenAlert>, NoAnswer> {
+pub(crate) async fn open_alerts(link: &FailoverHandle, prefix: &str) -> Result<Vec<OpenAlert>, NoResponse> {
     Ok(watcher_report(link, prefix).await?.alerts)
 }
 
 /// Returns the first reply that is a `T`.
-pub(in crate::shell) async fn ask<T: DeserializeOwned>(
+pub(in crate::shell) async fn query_watcher<T: DeserializeOwned>(
     link: &FailoverHandle,
     subject: String,
     body: Bytes,
-) -> Result<T, NoAnswer> {
-    let (client, mut refusals) = (&link.client, link.refusals());
+) -> Result<T, NoResponse> {
+    let (client, mut denials) = (&link.client, link.denials());
     let inbox = client.new_inbox();
-    let asking = async {
-        let mut replies = client.subscribe(inbox.clone()).await.map_err(|_| NoAnswer::TimedOut)?;
+    let requesting = async {
+        let mut replies = client.subscribe(inbox.clone()).await.map_err(|_| NoResponse::TimedOut)?;
         let mut repeat = interval(REPEAT);
         loop {
             tokio::select! {
                 biased;
                 Some(reply) = replies.next() => match serde_json::from_slice(&reply.payload) {
-                    Ok(answer) => return Ok(answer),
-                    Err(_) if reply.status.is_some() => return Err(NoAnswer::NoWatcher),
+                    Ok(response) => return Ok(response),
+                    Err(_) if reply.status.is_some() => return Err(NoResponse::NoWatcher),
                     Err(error) => tracing::debug!(%error, subject, "invalid reply from a watcher"),
                 },
-                Ok(refused) = refusals.recv() => if refused == subject || refused == inbox {
-                    return Err(NoAnswer::NoPermission);
+                Ok(denied) = denials.recv() => if denied == subject || denied == inbox {
+                    return Err(NoResponse::NoPermission);
                 },
                 _ = repeat.tick() => {
                     client.publish_with_reply(subject.clone(), inbox.clone(), body.clone()).await.ok();
@@ -65,7 +65,7 @@ pub(in crate::shell) async fn ask<T: DeserializeOwned>(
     };
     tokio::select! {
         biased;
-        answer = asking => answer,
-        () = sleep(TIMEOUT) => Err(NoAnswer::TimedOut),
+        response = requesting => response,
+        () = sleep(TIMEOUT) => Err(NoResponse::TimedOut),
     }
 }

@@ -25,7 +25,7 @@ use crate::observe::asset_snapshot::{
 use crate::observe::replication::sample_wanted;
 
 /// How many small requests a server gets at once.
-const AT_ONCE: usize = 8;
+const CONCURRENCY: usize = 8;
 /// About how many streams a server is asked in one round.
 const HEALTH_MAX: usize = 256;
 /// The pause before a sample, in which what was on its way in the last one arrives.
@@ -36,7 +36,7 @@ const ASSET_BYTES: u64 = 1_000;
 const UNCOMPRESSED_MAX: u64 = 8;
 
 /// Adds the lists of these servers to a snapshot. Each reply may take as long as `reply_timeout`.
-pub(crate) async fn take(
+pub(crate) async fn collect(
     link: &mut Link,
     mut snapshot: AssetSnapshot,
     targets: &[TargetServer],
@@ -89,13 +89,13 @@ pub(crate) async fn sample(
     for (account, detail) in scope.requests() {
         // A list of all accounts also grows with their number.
         let gzip = account.is_none() || needs_gzip(link, &targets, detail);
-        let asked = targets.iter().map(|it| {
-            ask(&client, PING_JSZ, it.sample_request(account, detail), &it.run, gzip, reply_timeout)
+        let requests = targets.iter().map(|it| {
+            send_request(&client, PING_JSZ, it.sample_request(account, detail), &it.run, gzip, reply_timeout)
         });
         let replies = tokio::select! {
             biased;
-            replies = join_all(asked) => replies,
-            why = broken(link, |refused| refused == PING_JSZ) => targets.iter().map(|_| Err(why.clone())).collect(),
+            replies = join_all(requests) => replies,
+            why = connection_failure(link, |denied| denied == PING_JSZ) => targets.iter().map(|_| Err(why.clone())).collect(),
         };
         let has_failed = replies.iter().any(Result::is_err);
         targets.iter().zip(replies).for_each(|(target, reply)| sample.add(target, detail, reply));
@@ -119,7 +119,8 @@ pub(crate) async fn count_voters(
         }
         let accounts = snapshot.replicated_accounts(target.peer);
         let payloads = accounts.iter().map(|account| target.voters_request(account)).collect();
-        let replies = ask_all(link, &Question::Raft.subject(), payloads, &target.run, reply_timeout).await;
+        let replies =
+            request_all(link, &Question::Raft.subject(), payloads, &target.run, reply_timeout).await;
         snapshot.add_voters(target, accounts, replies);
     }
 }
@@ -132,7 +133,7 @@ pub(crate) async fn add_system_groups(
     reply_timeout: Duration,
 ) {
     let payloads = vec![target.voters_request("")];
-    let replies = ask_all(link, &Question::Raft.subject(), payloads, &target.run, reply_timeout).await;
+    let replies = request_all(link, &Question::Raft.subject(), payloads, &target.run, reply_timeout).await;
     snapshot.add_voters(target, ["".into()], replies);
 }
 
@@ -152,7 +153,7 @@ pub(crate) async fn explain(
     for ((peer, run), streams) in by_server {
         let (keys, payloads): (Vec<_>, Vec<_>) = streams.into_iter().take(HEALTH_MAX).unzip();
         let replies =
-            ask_all(link, &Question::Health(run.clone()).subject(), payloads, &run, reply_timeout).await;
+            request_all(link, &Question::Health(run.clone()).subject(), payloads, &run, reply_timeout).await;
         for (key, reply) in keys.into_iter().zip(replies.unwrap_or_default()) {
             snapshot.add_health(peer, key, reply);
         }
@@ -168,11 +169,11 @@ async fn list(
     reply_timeout: Duration,
 ) -> Result<AssetListReply, String> {
     let own = link.client.server_info();
-    if !is_near(link, target) && target.may_exceed(own.max_payload) {
+    if !is_same_cluster(link, target) && target.may_exceed(own.max_payload) {
         let subject = format!("$SYS.REQ.SERVER.{}.STATSZ", own.server_id);
         let run = Name::new(&own.server_id);
-        let asked = ask_all::<Gateways>(link, &subject, vec!["{}".to_owned()], &run, reply_timeout);
-        if !asked.await.is_ok_and(|replies| replies.iter().any(|it| it.has_gateway_to(&target.cluster))) {
+        let requests = request_all::<Gateways>(link, &subject, vec!["{}".to_owned()], &run, reply_timeout);
+        if !requests.await.is_ok_and(|replies| replies.iter().any(|it| it.has_gateway_to(&target.cluster))) {
             return Err(format!(
                 "skipped, because a reply above max_payload ({}) would close a leaf node connection; \
                  connect to a server in its cluster",
@@ -181,7 +182,7 @@ async fn list(
         }
     }
     let replies =
-        ask_all(link, PING_JSZ, vec![target.list_request(detail)], &target.run, reply_timeout).await?;
+        request_all(link, PING_JSZ, vec![target.list_request(detail)], &target.run, reply_timeout).await?;
     replies.into_iter().next().ok_or_else(|| "no reply".to_owned())
 }
 
@@ -193,18 +194,18 @@ fn needs_gzip(link: &Link, targets: &[&TargetServer], detail: ListDetail) -> boo
     let assets = targets.iter().map(|target| target.totals.map_or(u64::MAX, listed));
     let size = assets.fold(0, u64::saturating_add).saturating_mul(ASSET_BYTES);
     size > UNCOMPRESSED_MAX.saturating_mul(link.client.server_info().max_payload as u64)
-        || !targets.iter().all(|target| is_near(link, target))
+        || !targets.iter().all(|target| is_same_cluster(link, target))
 }
 
 /// Whether a server is in the cluster that we are connected to.
-fn is_near(link: &Link, target: &TargetServer) -> bool {
+fn is_same_cluster(link: &Link, target: &TargetServer) -> bool {
     let own = link.client.server_info();
     own.server_id == target.run.as_str()
         || own.cluster.as_deref().is_some_and(|cluster| Name::new(cluster) == target.cluster)
 }
 
 /// Sends requests to the server with this id, and returns its replies in the same order.
-async fn ask_all<D: DeserializeOwned + Send + 'static>(
+async fn request_all<D: DeserializeOwned + Send + 'static>(
     link: &mut Link,
     subject: &str,
     payloads: Vec<String>,
@@ -213,19 +214,19 @@ async fn ask_all<D: DeserializeOwned + Send + 'static>(
 ) -> Result<Vec<ApiReply<D>>, String> {
     while link.events.try_recv().is_ok() {}
     let client = link.client.clone();
-    let asked =
-        stream::iter(payloads).map(|payload| ask(&client, subject, payload, run, true, reply_timeout));
-    let replies = asked.buffered(AT_ONCE).try_collect();
+    let requests = stream::iter(payloads)
+        .map(|payload| send_request(&client, subject, payload, run, true, reply_timeout));
+    let replies = requests.buffered(CONCURRENCY).try_collect();
     // The refusal of an earlier request may still be on its way.
-    let concerns_us = |refused: &str| refused == subject || !refused.starts_with("$SYS.");
+    let concerns_us = |denied: &str| denied == subject || !denied.starts_with("$SYS.");
     tokio::select! {
         biased;
         replies = replies => replies,
-        why = broken(link, concerns_us) => Err(why),
+        why = connection_failure(link, concerns_us) => Err(why),
     }
 }
 
-async fn ask<D: DeserializeOwned + Send + 'static>(
+async fn send_request<D: DeserializeOwned + Send + 'static>(
     client: &Client,
     subject: &str,
     payload: String,
@@ -241,7 +242,7 @@ async fn ask<D: DeserializeOwned + Send + 'static>(
 }
 
 /// Returns, with the reason, once the connection shows that no reply will come.
-pub(super) async fn broken(link: &mut Link, concerns_us: impl Fn(&str) -> bool) -> String {
+pub(super) async fn connection_failure(link: &mut Link, concerns_us: impl Fn(&str) -> bool) -> String {
     loop {
         match link.events.recv().await {
             Some(LinkEvent::PermissionDenied { subject, .. }) if concerns_us(&subject) => {

@@ -41,7 +41,7 @@ pub(crate) const PING_JSZ: &str = "$SYS.REQ.SERVER.PING.JSZ";
 pub(crate) const PING_STATSZ: &str = "$SYS.REQ.SERVER.PING.STATSZ";
 
 /// How many connection events are kept for [`Collector::take_news`]; more are dropped.
-const NEWS_MAX: usize = 64;
+const CONNECTION_EVENTS_MAX: usize = 64;
 /// How many messages are taken in before the epoch is asked again whether it has ended.
 const BATCH: usize = 1_024;
 /// An epoch that wakes up later than this was kept from running (a stopped process, a busy host).
@@ -49,14 +49,14 @@ const OVERSLEPT: Duration = Duration::from_millis(50);
 /// How long an epoch or a pause that woke up late still takes in what has arrived meanwhile.
 const GRACE: Duration = Duration::from_millis(20);
 /// How long the client may take to accept a request. After that, the request counts as not sent.
-const SEND_MAX: Duration = Duration::from_millis(500);
+const SEND_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long to stay with a server in lame duck mode: the alert about it is first sent over the connection to
 /// it. Such a server lets its clients stay for 10 s, and closes their connections during the 2 minutes after
 /// that (nats-server `server/const.go`).
 const LAME_DUCK_STAY: Duration = Duration::from_secs(1);
 /// How long the next epoch waits for the connection to another server.
-const MOVE_MAX: Duration = Duration::from_secs(1);
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why [`Collector::idle_until`] returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,9 +89,9 @@ pub struct Collector<P = NatsTransport> {
     options: CollectorOptions,
     permissions: Permissions,
     buffer: MessageBuffer,
-    news: VecDeque<LinkEvent>,
-    /// How many connection events were dropped because `news` was full.
-    news_dropped: u64,
+    connection_events: VecDeque<LinkEvent>,
+    /// How many connection events were dropped because `connection_events` was full.
+    connection_events_dropped: u64,
     /// How many requests the client did not accept.
     unsent: u64,
     capture: Capture,
@@ -103,7 +103,7 @@ pub struct Collector<P = NatsTransport> {
     /// When to leave the connected server.
     leave_at: Option<Stamp>,
     /// Set after leaving a server: until when to wait for the connection to another one.
-    moving_until: Option<Stamp>,
+    failover_deadline: Option<Stamp>,
 }
 
 impl Collector<NatsTransport> {
@@ -142,41 +142,41 @@ impl<P: Transport> Collector<P> {
             options,
             permissions: Permissions::default(),
             buffer: MessageBuffer::default(),
-            news: VecDeque::new(),
-            news_dropped: 0,
+            connection_events: VecDeque::new(),
+            connection_events_dropped: 0,
             unsent: 0,
             capture: Capture::default(),
             last_replies: if options.again { LastReplies::new() } else { LastReplies::default() },
             urgent: false,
             leave_at: None,
-            moving_until: None,
+            failover_deadline: None,
         }
     }
 
     /// Runs one epoch. Dropping the future loses only what this epoch has heard.
     pub async fn epoch(&mut self, mut plan: Plan) -> EpochData {
-        self.moved().await;
+        self.wait_for_failover().await;
         // Take in earlier messages first, so that their timestamps are before the opening.
         self.drain();
         self.urgent = false;
         let now = self.clock.now();
-        plan.ask_statsz &= self.permissions.may(Permission::PingStatsz, now);
-        let may_ask = self.transport.connected() && self.may_see(now).await;
+        plan.ask_statsz &= self.permissions.may_use(Permission::PingStatsz, now);
+        let may_request = self.transport.connected() && self.prepare_permissions(now).await;
         let number = plan.number;
         let (learning, filters) = (plan.learning, plan.statsz_requests());
         self.capture = Capture::of(self.transport.server_name());
         let (generation, opened) = (self.transport.generation(), self.clock.now());
         let last_replies = std::mem::take(&mut self.last_replies);
-        let mut open = Open { number, generation, epoch: Epoch::open_after(plan, opened, last_replies) };
+        let mut open = OpenEpoch { number, generation, epoch: Epoch::open_after(plan, opened, last_replies) };
         open.epoch.receive(opened, EpochInput::ConnectedTo(&self.capture.connected_to));
-        self.tell_backlog(&mut open);
-        if may_ask {
-            self.ask(number, learning, filters).await;
+        self.deliver_backlog(&mut open);
+        if may_request {
+            self.send_requests(number, learning, filters).await;
         } else {
             let why = if self.transport.connected() { EpochInput::Denied } else { EpochInput::Disconnected };
             open.epoch.receive(self.clock.now(), why);
         }
-        self.hear_out(open).await
+        self.receive_until_ended(open).await
     }
 
     /// Listens until `at`, until the connection is back, or until something makes the next epoch urgent.
@@ -203,7 +203,7 @@ impl<P: Transport> Collector<P> {
                 continue;
             };
             let connected = matches!(incoming, Incoming::Link(LinkEvent::Connected));
-            self.keep(incoming);
+            self.handle_while_idle(incoming);
             if connected {
                 return WakeReason::Connected;
             }
@@ -222,7 +222,7 @@ impl<P: Transport> Collector<P> {
         let at = self.clock.instant(at);
         while !self.transport.connected() {
             let Ok(incoming) = timeout_at(at, self.transport.next()).await else { return false };
-            self.keep(incoming);
+            self.handle_while_idle(incoming);
         }
         true
     }
@@ -233,17 +233,17 @@ impl<P: Transport> Collector<P> {
         if !self.leave_at.is_some_and(|leave| now.has_reached(leave)) {
             return;
         }
-        let left = timeout(SEND_MAX, self.transport.leave()).await.unwrap_or(false);
+        let left = timeout(SEND_TIMEOUT, self.transport.leave()).await.unwrap_or(false);
         self.leave_at = None;
-        self.moving_until = left.then(|| self.clock.now().plus(MOVE_MAX));
+        self.failover_deadline = left.then(|| self.clock.now().plus(FAILOVER_TIMEOUT));
     }
 
     /// Waits for the connection to another server, if one was just left.
-    async fn moved(&mut self) {
-        while let Some(until) = self.moving_until {
+    async fn wait_for_failover(&mut self) {
+        while let Some(until) = self.failover_deadline {
             match timeout_at(self.clock.instant(until), self.transport.next()).await {
-                Ok(incoming) => self.keep(incoming),
-                Err(_) => self.moving_until = None,
+                Ok(incoming) => self.handle_while_idle(incoming),
+                Err(_) => self.failover_deadline = None,
             }
         }
     }
@@ -251,12 +251,12 @@ impl<P: Transport> Collector<P> {
     /// Takes the connection events that the collector does not handle itself, and every loss and return of
     /// the connection.
     pub fn take_news(&mut self) -> VecDeque<LinkEvent> {
-        std::mem::take(&mut self.news)
+        std::mem::take(&mut self.connection_events)
     }
 
     /// Returns what was lost since the start between this process and the servers.
     pub fn lost(&self) -> [(LossKind, u64); 2] {
-        let events = self.news_dropped.saturating_add(self.transport.dropped());
+        let events = self.connection_events_dropped.saturating_add(self.transport.dropped());
         [(LossKind::Questions, self.unsent), (LossKind::ConnectionEvents, events)]
     }
 
@@ -277,19 +277,19 @@ impl<P: Transport> Collector<P> {
 
     /// Returns what kept this epoch from seeing anything, if something did.
     pub fn trouble(&self, gathered: &EpochData) -> Option<Trouble> {
-        let refused = |permission| self.permissions.is_refused(permission);
-        Trouble::of(gathered, refused(Permission::Jsz), refused(Permission::Inbox))
+        let denied = |permission| self.permissions.is_denied(permission);
+        Trouble::of(gathered, denied(Permission::Jsz), denied(Permission::Inbox))
     }
 
     /// Takes in what has already arrived. Call this after waiting for something else.
     pub fn drain(&mut self) {
         for _ in 0..crate::observe::epoch::REPLIES_MAX {
             let Some(incoming) = self.transport.ready() else { return };
-            self.keep(incoming);
+            self.handle_while_idle(incoming);
         }
     }
 
-    fn keep(&mut self, incoming: Incoming) {
+    fn handle_while_idle(&mut self, incoming: Incoming) {
         let now = self.clock.now();
         match incoming {
             Incoming::Reply(message) => self.buffer.reply(now, &message),
@@ -305,20 +305,22 @@ impl<P: Transport> Collector<P> {
                 if event == LinkEvent::SlowConsumer {
                     self.buffer.lost();
                 }
-                self.note(event, now);
+                self.handle_connection_event(event, now);
             }
         }
     }
 
     /// Whether it makes sense to send requests. Permissions that were refused a while ago are tried again.
-    async fn may_see(&mut self, now: Stamp) -> bool {
-        if !self.permissions.may(Permission::Jsz, now) || !self.permissions.may(Permission::Inbox, now) {
+    async fn prepare_permissions(&mut self, now: Stamp) -> bool {
+        if !self.permissions.may_use(Permission::Jsz, now)
+            || !self.permissions.may_use(Permission::Inbox, now)
+        {
             return false;
         }
         self.permissions.try_again(Permission::Jsz);
         for (permission, subscription) in SUBSCRIPTIONS {
             // The server did not keep the refused subscription, so it needs a new one.
-            if self.permissions.is_refused(permission) && self.permissions.may(permission, now) {
+            if self.permissions.is_denied(permission) && self.permissions.may_use(permission, now) {
                 self.permissions.try_again(permission);
                 self.transport.listen(subscription).await;
             }
@@ -326,14 +328,14 @@ impl<P: Transport> Collector<P> {
         true
     }
 
-    async fn ask(&mut self, number: u64, learning: bool, filters: Vec<String>) {
+    async fn send_requests(&mut self, number: u64, learning: bool, filters: Vec<String>) {
         let now = self.clock.now();
-        let asking = async {
+        let requesting = async {
             let inbox = self.transport.inbox().to_owned();
             let statsz = || InboxToken::Statsz(number).subject(&inbox);
             let mut sent = self.transport.ask(PING_JSZ, "", InboxToken::Jsz(number).subject(&inbox)).await;
             let server = if learning { self.transport.server_id() } else { String::new() };
-            if !server.is_empty() && self.permissions.may(Permission::OwnStatsz, now) {
+            if !server.is_empty() && self.permissions.may_use(Permission::OwnStatsz, now) {
                 sent &= self.transport.ask(&format!("$SYS.REQ.SERVER.{server}.STATSZ"), "", statsz()).await;
             }
             for filter in filters {
@@ -341,13 +343,13 @@ impl<P: Transport> Collector<P> {
             }
             sent
         };
-        if !timeout(SEND_MAX, asking).await.unwrap_or(false) {
+        if !timeout(SEND_TIMEOUT, requesting).await.unwrap_or(false) {
             self.unsent += 1;
         }
     }
 
     /// Takes in messages until the epoch has ended.
-    async fn hear_out(&mut self, mut open: Open) -> EpochData {
+    async fn receive_until_ended(&mut self, mut open: OpenEpoch) -> EpochData {
         let ended = loop {
             let now = self.clock.now();
             if let Some(ended) = open.epoch.ended(now) {
@@ -356,7 +358,7 @@ impl<P: Transport> Collector<P> {
             let wake = self.clock.instant(open.epoch.wake_at());
             match timeout_at(wake, self.transport.next()).await {
                 Ok(incoming) => self.receive_batch(&mut open, incoming),
-                Err(_) => self.last_chance(&mut open, wake).await,
+                Err(_) => self.drain_at_deadline(&mut open, wake).await,
             }
         };
         let (gathered, last_replies) = open.epoch.close_with_replies(self.clock.now(), ended);
@@ -365,7 +367,7 @@ impl<P: Transport> Collector<P> {
     }
 
     /// Takes in a batch of messages. All of them have already arrived, so the clock is read only once.
-    fn receive_batch(&mut self, open: &mut Open, first: Incoming) {
+    fn receive_batch(&mut self, open: &mut OpenEpoch, first: Incoming) {
         let now = self.clock.now();
         self.receive(open, now, first);
         for _ in 1..BATCH {
@@ -376,7 +378,7 @@ impl<P: Transport> Collector<P> {
 
     /// Takes in what has arrived before the epoch runs out of time: perhaps this process was slow, not the
     /// servers.
-    async fn last_chance(&mut self, open: &mut Open, wake: tokio::time::Instant) {
+    async fn drain_at_deadline(&mut self, open: &mut OpenEpoch, wake: tokio::time::Instant) {
         tokio::task::yield_now().await;
         let overslept = self.clock.instant(self.clock.now()).duration_since(wake) > OVERSLEPT;
         if overslept {
@@ -393,9 +395,9 @@ impl<P: Transport> Collector<P> {
         }
     }
 
-    fn receive(&mut self, open: &mut Open, now: Stamp, incoming: Incoming) {
+    fn receive(&mut self, open: &mut OpenEpoch, now: Stamp, incoming: Incoming) {
         match incoming {
-            Incoming::Reply(message) => self.hear_reply(open, now, &message),
+            Incoming::Reply(message) => self.receive_reply(open, now, &message),
             Incoming::ServerEvent(message) | Incoming::Elected(message) => {
                 self.urgent = true;
                 let (subject, payload) = (message.subject.as_str(), &message.payload[..]);
@@ -405,7 +407,7 @@ impl<P: Transport> Collector<P> {
                 open.epoch.receive(now, EpochInput::Event { at: now, subject, payload });
             }
             Incoming::Link(event) => {
-                let heard = match &event {
+                let input = match &event {
                     // This may be about a loss before this epoch, and the connection is back.
                     LinkEvent::Disconnected
                         if self.transport.connected() && self.transport.generation() == open.generation =>
@@ -420,19 +422,19 @@ impl<P: Transport> Collector<P> {
                     | LinkEvent::LameDuck
                     | LinkEvent::Error(_) => None,
                 };
-                self.note(event, now);
-                let denied = self.permissions.is_refused(Permission::Jsz)
-                    || self.permissions.is_refused(Permission::Inbox);
-                if let Some(heard) = heard.or_else(|| denied.then_some(EpochInput::Denied)) {
-                    open.epoch.receive(now, heard);
+                self.handle_connection_event(event, now);
+                let denied = self.permissions.is_denied(Permission::Jsz)
+                    || self.permissions.is_denied(Permission::Inbox);
+                if let Some(input) = input.or_else(|| denied.then_some(EpochInput::Denied)) {
+                    open.epoch.receive(now, input);
                 }
             }
         }
     }
 
-    fn hear_reply(&mut self, open: &mut Open, now: Stamp, message: &Message) {
+    fn receive_reply(&mut self, open: &mut OpenEpoch, now: Stamp, message: &Message) {
         let payload = &message.payload[..];
-        let heard = match (reply::token(&message.subject, self.transport.inbox()), message.status) {
+        let input = match (reply::token(&message.subject, self.transport.inbox()), message.status) {
             (Some(InboxToken::Jsz(epoch)), Some(StatusCode::NO_RESPONDERS)) => {
                 EpochInput::NoResponders { epoch }
             }
@@ -451,12 +453,12 @@ impl<P: Transport> Collector<P> {
                 EpochInput::Statsz { epoch, payload }
             }
         };
-        open.epoch.receive(now, heard);
+        open.epoch.receive(now, input);
     }
 
-    fn tell_backlog(&mut self, open: &mut Open) {
+    fn deliver_backlog(&mut self, open: &mut OpenEpoch) {
         let (now, raw, wanted) = (self.clock.now(), &mut self.capture, self.options.raw);
-        self.buffer.tell(&mut open.epoch, now, self.transport.inbox(), |at, subject, payload| {
+        self.buffer.deliver_to(&mut open.epoch, now, self.transport.inbox(), |at, subject, payload| {
             if wanted {
                 raw.event(at, subject, payload);
             }
@@ -464,15 +466,15 @@ impl<P: Transport> Collector<P> {
     }
 
     /// Handles a connection event. Keeps it for [`Self::take_news`] if others may need it.
-    fn note(&mut self, event: LinkEvent, now: Stamp) {
+    fn handle_connection_event(&mut self, event: LinkEvent, now: Stamp) {
         match &event {
             LinkEvent::Connected => {
                 self.permissions.reset();
-                (self.leave_at, self.moving_until) = (None, None);
+                (self.leave_at, self.failover_deadline) = (None, None);
             }
             LinkEvent::PermissionDenied { operation, subject } => {
                 if let Some(permission) = Permission::of(*operation, subject, self.transport.inbox()) {
-                    return self.permissions.refuse(permission, subject, now);
+                    return self.permissions.record_denial(permission, subject, now);
                 }
             }
             LinkEvent::Disconnected | LinkEvent::Closed => {}
@@ -482,17 +484,17 @@ impl<P: Transport> Collector<P> {
             }
             LinkEvent::SlowConsumer | LinkEvent::AuthorizationViolation | LinkEvent::Error(_) => return,
         }
-        if self.news.len() < NEWS_MAX {
-            self.news.push_back(event);
+        if self.connection_events.len() < CONNECTION_EVENTS_MAX {
+            self.connection_events.push_back(event);
         } else {
-            self.news_dropped += 1;
+            self.connection_events_dropped += 1;
         }
     }
 }
 
 /// An open epoch.
 #[derive(Debug)]
-struct Open {
+struct OpenEpoch {
     number: u64,
     /// The connection on which it was opened.
     generation: u64,

@@ -12,6 +12,7 @@ use tokio::sync::{OnceCell, mpsc};
 use tokio::time::{sleep, timeout};
 
 mod account;
+mod credential_source;
 mod diagnose;
 mod dial;
 mod discovery;
@@ -20,7 +21,6 @@ mod failover_handle;
 mod first_server;
 mod greeting;
 mod inbox;
-mod login_source;
 mod lookup;
 mod port;
 mod rejection;
@@ -35,12 +35,12 @@ use crate::base::rejection::{Attempt, Rejection};
 use crate::observe::epoch::REPLIES_MAX;
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::nats::config::ConnectConfig;
+use credential_source::CredentialSource;
+pub(crate) use credential_source::jwt_expiry;
+pub use credential_source::jwt_user;
 use dial::Dialer;
 use event::{ConnectionMonitor, ConnectionState};
 pub(crate) use failover_handle::FailoverHandle;
-use login_source::LoginSource;
-pub(crate) use login_source::jwt_expiry;
-pub use login_source::jwt_user;
 use lookup::{LOOKUP_MAX, look_up};
 use servers::DisconnectReason;
 use servers_file::ServersFile;
@@ -49,7 +49,7 @@ pub(crate) use tls::{authorities, public_authorities};
 /// How long a server may take to answer. One that accepts a connection and is silent for longer is frozen or
 /// far away, and the next one is tried. Other NATS clients wait as long (nats.go, `DefaultTimeout`). If every
 /// server needs longer, later attempts wait longer, up to the configured timeout.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How many messages may wait in one subscription: the replies to both requests of a full epoch. So the
 /// client drops nothing that an epoch could still take in.
@@ -89,15 +89,15 @@ pub struct Link {
 
 impl Link {
     /// Records that a request was sent. If the connection is lost long after that and nothing was
-    /// [received](Self::heard) in between, the server counts as frozen or cut off, and is tried again after
+    /// [received](Self::record_received) in between, the server counts as frozen or cut off, and is tried again after
     /// all others.
-    pub(crate) fn asked(&self) {
-        self.state.asked();
+    pub(crate) fn record_request(&self) {
+        self.state.record_request();
     }
 
     /// Records that something was received.
-    pub(crate) fn heard(&self) {
-        self.state.heard();
+    pub(crate) fn record_received(&self) {
+        self.state.record_received();
     }
 
     /// Returns how many connection events were dropped because nobody had read them for long.
@@ -129,8 +129,8 @@ impl Link {
     }
 
     /// Makes the link outlive its server for good: it learns of servers that join, and leaves lame ducks.
-    pub(crate) fn tend(&self) {
-        self.spawn(|failover_handle| async move { failover_handle.tend().await });
+    pub(crate) fn start_maintenance(&self) {
+        self.spawn(|failover_handle| async move { failover_handle.maintain().await });
         self.spawn(|failover_handle| async move { failover_handle.resolve_names().await });
         self.spawn(|failover_handle| async move { failover_handle.track_rejection().await });
     }
@@ -145,7 +145,7 @@ pub(crate) async fn connect_subscriber(
 ) -> Result<Link, Failure> {
     let link = connect_reporting(&config.watching_every(SUBSCRIBER_INTERVAL), retry, on_failure).await?;
     if retry == Retry::Once {
-        link.tend();
+        link.start_maintenance();
     }
     let subject = format!("{prefix}.heartbeat");
     link.spawn(|failover_handle| async move { failover_handle.follow_heartbeats(subject).await });
@@ -170,14 +170,14 @@ pub(crate) async fn connect_reporting(
     let prefix = config.role.prefix();
     let mut dialer = Dialer::new(config).await.map_err(word)?;
     if retry == Retry::Forever {
-        dialer.remember(ServersFile::open(config, &dialer.login_source).await);
+        dialer.remember(ServersFile::open(config, &dialer.credential_source).await);
     }
     let mut logged: Option<FailureKind> = None;
     for attempt in 2.. {
         let failure = match round_with_inbox(&dialer, connect_timeout(config, retry, attempt)).await {
-            Ok((link, passed_over)) => {
-                let server = address_of(&link.client);
-                match passed_over {
+            Ok((link, earlier_failure)) => {
+                let server = server_label(&link.client);
+                match earlier_failure {
                     _ if logged.is_some() => tracing::warn!(server, "{prefix}connected"),
                     Some(failure) => {
                         let reason = word(failure).to_string();
@@ -186,7 +186,7 @@ pub(crate) async fn connect_reporting(
                     None => {}
                 }
                 if retry == Retry::Forever {
-                    link.tend();
+                    link.start_maintenance();
                     link.spawn(|failover_handle| async move { failover_handle.warn_of_no_failover().await });
                     link.spawn(|failover_handle| async move { failover_handle.forget_retired().await });
                 }
@@ -214,10 +214,10 @@ pub(crate) async fn connect_reporting(
 ///
 /// The wait grows to one second only, because the server that is most often lost is the local one, during a
 /// restart. A server that refuses the login logs each refusal, so it is asked less often.
-pub(crate) fn pause(attempt: usize, refused: bool) -> Duration {
+pub(crate) fn pause(attempt: usize, rejected: bool) -> Duration {
     let Some(step) = attempt.checked_sub(2) else { return Duration::ZERO };
     let doublings = u32::try_from(step).unwrap_or(u32::MAX).min(10);
-    let longest = if refused { Duration::from_secs(5) } else { Duration::from_secs(1) };
+    let longest = if rejected { Duration::from_secs(5) } else { Duration::from_secs(1) };
     (Duration::from_millis(50) * 2_u32.pow(doublings)).min(longest)
 }
 
@@ -245,7 +245,7 @@ fn connect_timeout(config: &ConnectConfig, retry: Retry, attempt: usize) -> Conn
         }
         Retry::Forever => {
             let doublings = u32::try_from(attempt.saturating_sub(2)).unwrap_or(u32::MAX).min(10);
-            ConnectTimeout::in_turn((ANSWER_MAX * 2_u32.pow(doublings)).min(config.timeout))
+            ConnectTimeout::in_turn((RESPONSE_TIMEOUT * 2_u32.pow(doublings)).min(config.timeout))
         }
     }
 }
@@ -256,16 +256,18 @@ async fn round_with_inbox(
     dialer: &Dialer,
     connect_timeout: ConnectTimeout,
 ) -> Result<(Link, Option<Failure>), Failure> {
-    let (mut link, passed_over) = round(dialer, connect_timeout).await?;
-    let Some(found) = dialer.config.inbox_to_find() else { return Ok((link, passed_over)) };
-    let Some(needs_shipped) = inbox::needs_shipped(&mut link).await else { return Ok((link, passed_over)) };
+    let (mut link, earlier_failure) = round(dialer, connect_timeout).await?;
+    let Some(found) = dialer.config.inbox_to_find() else { return Ok((link, earlier_failure)) };
+    let Some(needs_shipped) = inbox::needs_shipped(&mut link).await else {
+        return Ok((link, earlier_failure));
+    };
     found.set(needs_shipped).ok();
     if needs_shipped {
         tracing::debug!(inbox = dialer.config.inbox(), "no permission for the default inbox; reconnecting");
         let dialer = dialer.preferring(link.failover_handle().address());
         link = round(&dialer, connect_timeout).await?.0;
     }
-    Ok((link, passed_over))
+    Ok((link, earlier_failure))
 }
 
 /// Tries every server once. Returns the link, and why the servers before it failed.
@@ -274,38 +276,43 @@ async fn round(dialer: &Dialer, connect_timeout: ConnectTimeout) -> Result<(Link
     let ConnectConfig { servers, preferred, .. } = &*dialer.config;
     let others = servers.iter().filter(|server| Some(*server) != preferred.as_ref());
     let configured: Vec<ServerAddr> = preferred.iter().chain(others).cloned().collect();
-    let log_in = |server| log_in_at_any_address(dialer, server, connect_timeout);
-    let admitted =
-        first_to_admit(&configured, dialer.remembered(), connect_timeout.head_start, log_in, &mut failures);
+    let authenticate = |server| authenticate_at_any_address(dialer, server, connect_timeout);
+    let admitted = first_to_connect(
+        &configured,
+        dialer.remembered(),
+        connect_timeout.head_start,
+        authenticate,
+        &mut failures,
+    );
     let Some(link) = admitted.await else {
         let attempt = |(server, failure): &(ServerAddr, Failure)| match failure.rejection {
             Some(_) => Attempt::Rejected,
             None => Attempt::Failed { is_expected: configured.contains(server) },
         };
         let rejection = Rejection::of(&failures.iter().map(attempt).collect::<Vec<_>>());
-        return Err(diagnose::most_telling(failures).with_rejection(rejection));
+        return Err(diagnose::combine_failures(failures).with_rejection(rejection));
     };
     // A client that has lost the server again takes no commands.
     let advertised = link.client.server_info().connect_urls;
-    timeout(ANSWER_MAX, link.failover_handle().learn(&advertised)).await.ok();
-    Ok((link, (!failures.is_empty()).then(|| diagnose::most_telling(failures))))
+    timeout(RESPONSE_TIMEOUT, link.failover_handle().learn(&advertised)).await.ok();
+    Ok((link, (!failures.is_empty()).then(|| diagnose::combine_failures(failures))))
 }
 
 /// Tries some servers in their order, and then others side by side, of which many may be gone. A slow server keeps
 /// its whole time while later ones are tried.
-async fn first_to_admit<F: Future<Output = Result<Link, Failure>>>(
+async fn first_to_connect<F: Future<Output = Result<Link, Failure>>>(
     in_order: &[ServerAddr],
-    side_by_side: &[ServerAddr],
+    in_parallel: &[ServerAddr],
     head_start: Duration,
-    log_in: impl Fn(ServerAddr) -> F,
+    authenticate: impl Fn(ServerAddr) -> F,
     failures: &mut Vec<(ServerAddr, Failure)>,
 ) -> Option<Link> {
-    let all: Vec<&ServerAddr> = in_order.iter().chain(side_by_side).collect();
+    let all: Vec<&ServerAddr> = in_order.iter().chain(in_parallel).collect();
     let (mut attempts, mut unanswered, mut next) = (FuturesUnordered::new(), BTreeSet::new(), 0);
     let mut is_next_due = true;
     loop {
         if let Some(&server) = all.get(next).filter(|_| is_next_due) {
-            let attempt = log_in(server.clone());
+            let attempt = authenticate(server.clone());
             attempts.push(async move { (next, attempt.await) });
             unanswered.insert(next);
             next += 1;
@@ -326,7 +333,8 @@ async fn first_to_admit<F: Future<Output = Result<Link, Failure>>>(
             Ok(link) => {
                 let overtaken = unanswered.range(..place.min(in_order.len()));
                 failures.extend(
-                    overtaken.map(|place| (all[*place].clone(), diagnose::too_late(all[*place], head_start))),
+                    overtaken
+                        .map(|place| (all[*place].clone(), diagnose::timed_out(all[*place], head_start))),
                 );
                 return Some(link);
             }
@@ -339,44 +347,44 @@ async fn first_to_admit<F: Future<Output = Result<Link, Failure>>>(
 ///
 /// The name comes first, because a proxy may need it in the handshake of TLS. But the client gives each address of a
 /// name the whole time in turn, and does not tell which one it is waiting for.
-async fn log_in_at_any_address(
+async fn authenticate_at_any_address(
     dialer: &Dialer,
     server: ServerAddr,
     connect_timeout: ConnectTimeout,
 ) -> Result<Link, Failure> {
     // An advertised name may lead to another system by now, so its addresses must not skip the check of the greeting.
     if !dialer.config.servers.contains(&server) {
-        return log_in(dialer, &server, connect_timeout).await;
+        return authenticate(dialer, &server, connect_timeout).await;
     }
     let by_address = async {
         let addresses = dialer.resolved.resolve(&server).await;
         let head_start = connect_timeout.head_start.checked_div(u32::try_from(addresses.len()).ok()?)?;
         sleep(head_start).await;
-        let log_in_at = |address: ServerAddr| async move {
+        let authenticate_at = |address: ServerAddr| async move {
             let connect_timeout = ConnectTimeout { head_start, ..connect_timeout };
-            log_in(&dialer.preferring(Some(address.clone())), &address, connect_timeout).await
+            authenticate(&dialer.preferring(Some(address.clone())), &address, connect_timeout).await
         };
-        first_to_admit(&[], &addresses, head_start, log_in_at, &mut Vec::new()).await
+        first_to_connect(&[], &addresses, head_start, authenticate_at, &mut Vec::new()).await
     };
     tokio::select! {
-        outcome = log_in(dialer, &server, connect_timeout) => outcome,
+        outcome = authenticate(dialer, &server, connect_timeout) => outcome,
         Some(link) = by_address => Ok(link),
     }
 }
 
 /// Tries one server with the login and, if that is refused, with the other readings of the settings.
-async fn log_in(
+async fn authenticate(
     dialer: &Dialer,
     server: &ServerAddr,
     connect_timeout: ConnectTimeout,
 ) -> Result<Link, Failure> {
-    let refusal = match attempt(dialer, server, connect_timeout).await {
+    let auth_failure = match attempt(dialer, server, connect_timeout).await {
         Err(failure) if failure.kind() == FailureKind::Credentials => failure,
         outcome => return outcome,
     };
-    for other in &dialer.config.other_logins {
+    for other in &dialer.config.alternative_auth {
         let mut dialer = dialer.clone();
-        dialer.login_source = LoginSource { auth: other.auth.clone(), token: other.token.clone() };
+        dialer.credential_source = CredentialSource { auth: other.auth.clone(), token: other.token.clone() };
         if let Ok(link) = attempt(&dialer, server, connect_timeout).await {
             tracing::warn!(
                 hint = other.hint,
@@ -387,7 +395,7 @@ async fn log_in(
             return Ok(link);
         }
     }
-    Err(dialer.login_source.explain(refusal).await)
+    Err(dialer.credential_source.explain(auth_failure).await)
 }
 
 /// Tries one server, at each of its addresses.
@@ -406,7 +414,7 @@ async fn attempt(
     }
     let (sender, events) = mpsc::channel(EVENT_CAPACITY);
     // A search for a better server waits for all its probes, also for that of a frozen server.
-    let probing = dialer.within(connect_timeout.head_start.max(ANSWER_MAX).min(limit));
+    let probing = dialer.within(connect_timeout.head_start.max(RESPONSE_TIMEOUT).min(limit));
     // A preferred address is trusted only for this attempt, because another system may get it later.
     let monitor = ConnectionMonitor::new(sender.clone(), probing.preferring(None));
     // The client looks the host up by itself, without a time limit, and then limits the time for each address
@@ -415,7 +423,7 @@ async fn attempt(
     let addresses = || looked_up.get_or_init(|| look_up(server));
     let giving_up = async {
         match addresses().await {
-            Ok(addresses) => give_up(server, addresses, limit).await,
+            Ok(addresses) => wait_for_failure(server, addresses, limit).await,
             Err(error) => diagnose::unknown_host(server, error),
         }
     };
@@ -435,13 +443,13 @@ async fn attempt(
     }
     Err(match addresses().await {
         Ok(addresses) if addresses.len() < 2 => failure,
-        Ok(addresses) => refused_at_one(&dialer, server, addresses).await.unwrap_or(failure),
+        Ok(addresses) => rejection_at_any_address(&dialer, server, addresses).await.unwrap_or(failure),
         Err(error) => diagnose::unknown_host(server, error),
     })
 }
 
 /// Returns when it is of no use to wait for the client any longer, and why.
-async fn give_up(server: &ServerAddr, addresses: &[SocketAddr], limit: Duration) -> Failure {
+async fn wait_for_failure(server: &ServerAddr, addresses: &[SocketAddr], limit: Duration) -> Failure {
     let speaks_http = async {
         match addresses.first().filter(|_| !server.is_websocket()) {
             Some(address) => port::speaks_http(*address, limit / 2).await,
@@ -451,13 +459,17 @@ async fn give_up(server: &ServerAddr, addresses: &[SocketAddr], limit: Duration)
     let count = u32::try_from(addresses.len()).unwrap_or(u32::MAX);
     match timeout(limit.saturating_mul(count).saturating_add(LOOKUP_MAX), speaks_http).await {
         Ok(()) => diagnose::http_port(server),
-        Err(_) => diagnose::too_late(server, limit),
+        Err(_) => diagnose::timed_out(server, limit),
     }
 }
 
 /// Returns the refusal if one of several addresses refuses the login. The client reports only the error of
 /// the last address, and a refusal matters more than an address where nothing listens.
-async fn refused_at_one(dialer: &Dialer, server: &ServerAddr, addresses: &[SocketAddr]) -> Option<Failure> {
+async fn rejection_at_any_address(
+    dialer: &Dialer,
+    server: &ServerAddr,
+    addresses: &[SocketAddr],
+) -> Option<Failure> {
     let count = u32::try_from(addresses.len()).unwrap_or(u32::MAX).max(1);
     // This only improves the message, so all addresses share the time of one.
     let (config, each) = (&*dialer.config, dialer.limit / count);
@@ -494,7 +506,7 @@ fn options(dialer: &Dialer, monitor: &ConnectionMonitor) -> ConnectOptions {
 }
 
 /// Returns the name of the connected server for messages, or its id if it has no name.
-fn address_of(client: &Client) -> String {
+fn server_label(client: &Client) -> String {
     let info = client.server_info();
     if info.server_name.is_empty() { info.server_id } else { info.server_name }
 }
@@ -505,7 +517,7 @@ mod tests {
     use crate::shell::nats::config::{ConnectFlags, Env};
 
     #[test]
-    fn a_watcher_waits_longer_for_servers_from_try_to_try_and_a_command_gives_each_the_whole_timeout() {
+    fn connect_timeout_per_retry_mode() {
         let flags = |servers: &str| ConnectFlags { server: Some(servers.into()), ..ConnectFlags::default() };
         let config = |servers| ConnectConfig::resolve(&flags(servers), &Env::default());
         let config = config("a,b").expect("a configuration");
@@ -516,9 +528,9 @@ mod tests {
     }
 
     #[test]
-    fn the_pause_grows_to_a_second_and_for_refused_logins_to_five() {
+    fn reconnect_backoff_is_capped() {
         let millis =
-            |refused| [0, 1, 2, 3, 4, 6, 7, 9, 1000].map(|attempt| pause(attempt, refused).as_millis());
+            |rejected| [0, 1, 2, 3, 4, 6, 7, 9, 1000].map(|attempt| pause(attempt, rejected).as_millis());
         assert_eq!(millis(false), [0, 0, 50, 100, 200, 800, 1000, 1000, 1000]);
         assert_eq!(millis(true), [0, 0, 50, 100, 200, 800, 1600, 5000, 5000]);
     }

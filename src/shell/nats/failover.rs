@@ -50,15 +50,15 @@ impl GroupReachability {
         let own = epoch.replies.iter().find(|reply| Some(reply.server.peer) == epoch.connected_to)?;
         let (size, domain) = (usize::try_from(own.jetstream.meta()?.size).ok()?, &own.server.domain);
         let neighbours = epoch.replies.iter().filter(|reply| reply.server.domain == *domain);
-        let members = neighbours.filter_map(|reply| reply.jetstream.meta());
+        let peers = neighbours.filter_map(|reply| reply.jetstream.meta());
         let is_hidden = |row: &Row| {
             row.last_contact().is_some_and(|age| age < IN_CONTACT)
                 && !epoch.heard(&ServerKey { domain: domain.clone(), peer: row.peer })
         };
-        Some(match members.clone().count() {
+        Some(match peers.clone().count() {
             count if count >= size => Self::All,
             count if count * 2 <= size => Self::Minority,
-            _ if members.flat_map(|meta| &meta.rows).any(is_hidden) => Self::LessThanTheLeader,
+            _ if peers.flat_map(|meta| &meta.rows).any(is_hidden) => Self::LessThanTheLeader,
             _ => Self::Majority,
         })
     }
@@ -136,37 +136,37 @@ impl Failover {
         self.due = Some((now.plus(backoff), (backoff * 2).min(BACKOFF_MAX)));
         let (failover_handle, here) = (self.failover_handle.clone(), self.failover_handle.clone());
         self.search.spawn(async move {
-            failover_handle.move_if(move |there| hears_more(there, here.clone())).await
+            failover_handle.fail_over_if(move |there| reaches_more(there, here.clone())).await
         });
     }
 }
 
-async fn hears_more(there: Client, here: FailoverHandle) -> bool {
-    ask_both(&there, &here).await.is_some_and(|(there, here)| there.len() > here.len().max(1))
+async fn reaches_more(there: Client, here: FailoverHandle) -> bool {
+    poll_both(&there, &here).await.is_some_and(|(there, here)| there.len() > here.len().max(1))
 }
 
 /// Takes a watcher back to its own server whenever as many servers answer there. Never returns.
 ///
 /// Some server must answer through both, because another system may have taken over the address of a retired server.
-pub(crate) async fn return_home(failover_handle: FailoverHandle) {
+pub(crate) async fn fail_back(failover_handle: FailoverHandle) {
     let here = &failover_handle;
-    let hears_as_much = |there: Client| async move {
-        let Some((there, here)) = ask_both(&there, here).await else { return false };
+    let reaches_as_many = |there: Client| async move {
+        let Some((there, here)) = poll_both(&there, here).await else { return false };
         there.len() >= here.len().max(2) && there.iter().any(|id| here.contains(id))
     };
-    failover_handle.return_home(hears_as_much).await;
+    failover_handle.fail_back(reaches_as_many).await;
 }
 
 /// Returns the IDs of the servers that answer there and here; `None` if a request fails.
 ///
 /// Asks through both at once, so that a server that has just returned counts for both.
-async fn ask_both(there: &Client, here: &FailoverHandle) -> Option<(Vec<String>, Vec<String>)> {
-    let (there, here) = tokio::join!(answering_ids(there), answering_ids(&here.client));
+async fn poll_both(there: &Client, here: &FailoverHandle) -> Option<(Vec<String>, Vec<String>)> {
+    let (there, here) = tokio::join!(responding_ids(there), responding_ids(&here.client));
     there.zip(here)
 }
 
 /// Returns the server id in each reply. It is empty if the reply cannot be read.
-async fn answering_ids(client: &Client) -> Option<Vec<String>> {
+async fn responding_ids(client: &Client) -> Option<Vec<String>> {
     #[derive(Default, Deserialize)]
     struct Reply {
         server: Sender,

@@ -21,7 +21,7 @@ use crate::pipeline::FollowUp;
 use crate::shell::clock::Clock;
 
 /// How long to wait for the replies to a question.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The most replies to one question.
 const REPLIES_MAX: usize = 256;
 /// The largest reply, in bytes. A real one has about 1 kB, and 100 bytes per peer.
@@ -29,19 +29,19 @@ const REPLY_BYTES_MAX: usize = 64 << 10;
 
 /// The replies to one question.
 #[derive(Debug, Default)]
-struct Answers {
+struct RawReplies {
     replies: Vec<Vec<u8>>,
     too_large: u64,
 }
 
 /// Takes the replies to follow-up questions. They are written with the next epoch.
 #[derive(Debug)]
-pub(crate) struct AnswerLog {
+pub(crate) struct ReplyLog {
     pub(crate) answers: mpsc::Sender<Vec<(Stamp, String, Vec<u8>)>>,
     pub(crate) clock: Clock,
 }
 
-impl AnswerLog {
+impl ReplyLog {
     /// Records the replies to one follow-up, each under the subject of its question.
     fn record(&self, replies: Vec<(String, Vec<u8>)>) {
         let now = self.clock.now();
@@ -61,10 +61,10 @@ pub struct FollowUpTask {
     follow_up: Option<FollowUp>,
     replies: Replies,
     /// One task per question. Dropping this ends them.
-    asking: JoinSet<(Question, Answers)>,
+    requesting: JoinSet<(Question, RawReplies)>,
     /// The replies as they came, each under the subject of its question.
     raw: Vec<(String, Vec<u8>)>,
-    log: Option<AnswerLog>,
+    log: Option<ReplyLog>,
 }
 
 impl FollowUpTask {
@@ -75,7 +75,7 @@ impl FollowUpTask {
             link: None,
             follow_up: None,
             replies: Replies::default(),
-            asking: JoinSet::new(),
+            requesting: JoinSet::new(),
             raw: Vec::new(),
             log: None,
         }
@@ -88,7 +88,7 @@ impl FollowUpTask {
     }
 
     /// Also gives all replies to a recording.
-    pub(crate) fn recorded_in(self, log: Option<AnswerLog>) -> Self {
+    pub(crate) fn recorded_in(self, log: Option<ReplyLog>) -> Self {
         Self { log, ..self }
     }
 
@@ -99,14 +99,14 @@ impl FollowUpTask {
 
     /// Sends the questions of a follow-up, without waiting. Cancels the previous one if it is still open.
     pub fn ask(&mut self, follow_up: FollowUp) {
-        self.asking = JoinSet::new();
+        self.requesting = JoinSet::new();
         self.replies = Replies::default();
         self.raw.clear();
         for question in &follow_up.questions {
             let (client, question, answering) = (self.client.clone(), question.clone(), follow_up.answering);
             let link = self.link.clone();
-            self.asking.spawn(async move {
-                let replies = put(&client, link.as_ref(), &question, answering).await;
+            self.requesting.spawn(async move {
+                let replies = collect_replies(&client, link.as_ref(), &question, answering).await;
                 (question, replies)
             });
         }
@@ -116,15 +116,16 @@ impl FollowUpTask {
     /// Returns the replies to the current follow-up, once all questions are answered or have timed out. Waits
     /// forever if there is none. Dropping the future loses nothing.
     pub async fn answered(&mut self) -> (FollowUp, Replies) {
-        while let Some(done) = self.asking.join_next().await {
-            let Ok((question, heard)) = done else { continue };
-            tracing::debug!(?question, replies = heard.replies.len(), "asked");
-            self.replies.rejected += heard.too_large;
-            for payload in &heard.replies {
+        while let Some(done) = self.requesting.join_next().await {
+            let Ok((question, collected)) = done else { continue };
+            tracing::debug!(?question, replies = collected.replies.len(), "asked");
+            self.replies.rejected += collected.too_large;
+            for payload in &collected.replies {
                 self.replies.receive(&question, payload);
             }
             // A replay has to know when a question was given up, too.
-            let replies = if heard.replies.is_empty() { vec![b"null".to_vec()] } else { heard.replies };
+            let replies =
+                if collected.replies.is_empty() { vec![b"null".to_vec()] } else { collected.replies };
             self.raw.extend(replies.into_iter().map(|reply| (question.subject(), reply)));
         }
         let raw = std::mem::take(&mut self.raw);
@@ -138,45 +139,45 @@ impl FollowUpTask {
     }
 }
 
-async fn put(
+async fn collect_replies(
     client: &Client,
     link: Option<&FailoverHandle>,
     question: &Question,
     answering: usize,
-) -> Answers {
+) -> RawReplies {
     let wanted = match question {
         Question::Health(_) => 1,
         Question::Raft => answering.clamp(1, REPLIES_MAX),
     };
-    let mut heard = Answers::default();
-    let asking = async {
-        exchange(client, question, question.payload(), wanted, &mut heard).await;
-        if let Some(payload) = heard.replies.first().and_then(|reply| question.second_payload(reply)) {
-            heard.replies.clear();
-            exchange(client, question, payload, wanted, &mut heard).await;
-        } else if let (Some(link), Question::Health(_), []) = (link, question, &heard.replies[..]) {
-            ask_directly(link, &mut heard).await;
+    let mut collected = RawReplies::default();
+    let requesting = async {
+        exchange(client, question, question.payload(), wanted, &mut collected).await;
+        if let Some(payload) = collected.replies.first().and_then(|reply| question.second_payload(reply)) {
+            collected.replies.clear();
+            exchange(client, question, payload, wanted, &mut collected).await;
+        } else if let (Some(link), Question::Health(_), []) = (link, question, &collected.replies[..]) {
+            request_directly(link, &mut collected).await;
         }
     };
-    let asking = async {
+    let requesting = async {
         tokio::select! {
             biased;
-            () = refusal(link, question.subject()) => {}
-            () = asking => {}
+            () = denial(link, question.subject()) => {}
+            () = requesting => {}
         }
     };
     // Replies that arrived in time count, even if others are missing.
-    if timeout(ANSWER_MAX, asking).await.is_err() {
-        tracing::debug!(?question, replies = heard.replies.len(), "some servers did not respond in time");
+    if timeout(RESPONSE_TIMEOUT, requesting).await.is_err() {
+        tracing::debug!(?question, replies = collected.replies.len(), "some servers did not respond in time");
     }
-    heard
+    collected
 }
 
 /// Returns when the server refuses a request on this subject, which would otherwise end by its timeout.
-async fn refusal(link: Option<&FailoverHandle>, subject: String) {
-    if let Some(mut refusals) = link.map(FailoverHandle::refusals) {
-        while let Ok(refused) = refusals.recv().await {
-            if refused == subject {
+async fn denial(link: Option<&FailoverHandle>, subject: String) {
+    if let Some(mut denials) = link.map(FailoverHandle::denials) {
+        while let Ok(denied) = denials.recv().await {
+            if denied == subject {
                 return;
             }
         }
@@ -185,22 +186,22 @@ async fn refusal(link: Option<&FailoverHandle>, subject: String) {
 }
 
 /// Asks the server at each other known address about itself. Its name and its run are in the reply.
-async fn ask_directly(link: &FailoverHandle, heard: &mut Answers) {
+async fn request_directly(link: &FailoverHandle, collected: &mut RawReplies) {
     let (sender, mut received) = mpsc::channel(REPLIES_MAX);
     let visiting = link.visit_others(move |there| {
         let sender = sender.clone();
         async move {
             let question = Question::Health(Name::new(&there.server_info().server_id));
-            let mut heard = Answers::default();
-            exchange(&there, &question, question.payload(), 1, &mut heard).await;
-            sender.try_send(heard).ok();
+            let mut collected = RawReplies::default();
+            exchange(&there, &question, question.payload(), 1, &mut collected).await;
+            sender.try_send(collected).ok();
         }
     });
     // An address at which nothing answers must not cost the replies from the others.
     let collecting = async {
-        while let Some(Answers { replies, too_large }) = received.recv().await {
-            heard.replies.extend(replies);
-            heard.too_large += too_large;
+        while let Some(RawReplies { replies, too_large }) = received.recv().await {
+            collected.replies.extend(replies);
+            collected.too_large += too_large;
         }
     };
     tokio::join!(visiting, collecting);
@@ -211,7 +212,7 @@ async fn exchange(
     question: &Question,
     payload: &'static str,
     wanted: usize,
-    heard: &mut Answers,
+    collected: &mut RawReplies,
 ) {
     let replies = match OpenRequest::new(question.subject(), payload).send(client).await {
         Ok(replies) => replies,
@@ -220,9 +221,9 @@ async fn exchange(
     let mut replies = replies.take(wanted);
     while let Some(message) = replies.next().await {
         if message.payload.len() <= REPLY_BYTES_MAX {
-            heard.replies.push(message.payload.to_vec());
+            collected.replies.push(message.payload.to_vec());
         } else {
-            heard.too_large += 1;
+            collected.too_large += 1;
         }
     }
 }

@@ -14,22 +14,22 @@ use super::connect::FailoverHandle;
 use super::request::{OpenRequest, reply_from, run_blocking};
 use crate::base::name::{Name, bytes, is_subject};
 use crate::decide::diagnosis::Question;
-use crate::decide::impact::{HealthAnswer, HealthAnswers, HealthRound};
+use crate::decide::impact::{HealthResponse, HealthResponses, HealthRound};
 use crate::observe::asset_snapshot::{
     ApiReply, AssetSnapshot, Gateways, HealthCheck, HealthPlan, ListDetail, TargetServer,
 };
 use crate::shell::clock::Clock;
 
 /// How many servers are asked at once. Their replies together must stay below `max_pending`.
-const AT_ONCE: usize = 16;
+const CONCURRENCY: usize = 16;
 /// How many requests a server gets at once. An epoch's `JSZ` waits behind them.
-const REQUESTS_AT_ONCE: usize = 8;
+const REQUESTS_PER_SERVER: usize = 8;
 /// A complaint that may pass by itself must be repeated after this time.
 const REPEAT_AFTER: Duration = Duration::from_secs(1);
 
 /// Which complaints of a server count.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Complaints {
+pub(crate) enum HealthErrors {
     All,
     /// Those that do not pass within a second.
     Lasting,
@@ -52,7 +52,7 @@ impl<'a> Requester<'a> {
         self.has_timed_out.load(Ordering::Relaxed)
     }
 
-    async fn in_time<T>(&self, reply: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+    async fn with_timeout<T>(&self, reply: impl Future<Output = Result<T, String>>) -> Result<T, String> {
         timeout(self.limit, reply).await.unwrap_or_else(|_| {
             self.has_timed_out.store(true, Ordering::Relaxed);
             Err(format!("no reply within {}", humantime::format_duration(self.limit)))
@@ -65,9 +65,9 @@ pub(crate) async fn add_to(
     requester: &Requester<'_>,
     snapshot: &mut AssetSnapshot,
     targets: &[TargetServer],
-    complaints: Complaints,
+    counted_errors: HealthErrors,
 ) {
-    let checks = of_each(targets, |target| check(requester, target, snapshot, complaints)).await;
+    let checks = of_each(targets, |target| check(requester, target, snapshot, counted_errors)).await;
     for (target, check) in targets.iter().zip(checks) {
         snapshot.faults.add_check(target.peer, check);
     }
@@ -80,10 +80,10 @@ pub(super) async fn round(
     round: &HealthRound,
     clock: Clock,
     limit: Duration,
-) -> HealthAnswers {
-    let link = observing.beside("inventory").await.map_err(|failure| failure.to_string())?;
-    let answers = list_and_check(&link.failover_handle(), &round.targets, clock, limit).await;
-    Ok(round.targets.iter().map(|target| target.run.clone()).zip(answers).collect())
+) -> HealthResponses {
+    let link = observing.open_sibling("inventory").await.map_err(|failure| failure.to_string())?;
+    let responses = list_and_check(&link.failover_handle(), &round.targets, clock, limit).await;
+    Ok(round.targets.iter().map(|target| target.run.clone()).zip(responses).collect())
 }
 
 /// Lists the streams of these servers and asks about their health. The dearer list of consumers is taken only with a
@@ -93,9 +93,9 @@ pub(crate) async fn list_and_check(
     targets: &[TargetServer],
     clock: Clock,
     limit: Duration,
-) -> Vec<HealthAnswer> {
+) -> Vec<HealthResponse> {
     let requester = &Requester::new(link, limit);
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for group in targets.chunk_by(|one, next| one.group == next.group) {
         let mut first = check_group(requester, group, ListDetail::Streams, clock).await;
         if need_consumers(group, &mut first) {
@@ -107,14 +107,14 @@ pub(crate) async fn list_and_check(
                 }
             }
         }
-        answers.extend(first);
+        responses.extend(first);
     }
-    answers
+    responses
 }
 
-fn need_consumers(group: &[TargetServer], answers: &mut [HealthAnswer]) -> bool {
+fn need_consumers(group: &[TargetServer], responses: &mut [HealthResponse]) -> bool {
     let checks =
-        group.iter().zip(answers).filter_map(|(target, it)| Some((target.peer, it.check.as_mut().ok()?)));
+        group.iter().zip(responses).filter_map(|(target, it)| Some((target.peer, it.check.as_mut().ok()?)));
     HealthCheck::need_consumers(checks)
 }
 
@@ -123,7 +123,7 @@ async fn check_group(
     group: &[TargetServer],
     detail: ListDetail,
     clock: Clock,
-) -> Vec<HealthAnswer> {
+) -> Vec<HealthResponse> {
     let (mut snapshot, mut failures) = (AssetSnapshot::new(clock.now()), Vec::new());
     for (target, list) in group.iter().zip(of_each(group, |target| list(requester, target, detail)).await) {
         failures.push(list.as_ref().and_then(|list| list.as_ref().err().cloned()));
@@ -137,23 +137,23 @@ async fn check_group(
     let snapshot = &snapshot;
     let checks = of_each(group, |target| async move {
         let began = clock.now();
-        (check(requester, target, snapshot, Complaints::Lasting).await, clock.now().since(began))
+        (check(requester, target, snapshot, HealthErrors::Lasting).await, clock.now().since(began))
     });
     // Without its list, some of a server's accounts may not have been asked about.
-    let answer = |((check, took), failure): ((Result<_, _>, _), Option<String>)| HealthAnswer {
+    let response = |((check, took), failure): ((Result<_, _>, _), Option<String>)| HealthResponse {
         check: check.and_then(|check| failure.map_or(Ok(check), Err)),
         took,
     };
-    checks.await.into_iter().zip(failures).map(answer).collect()
+    checks.await.into_iter().zip(failures).map(response).collect()
 }
 
 /// Asks all these servers, and returns the results in the same order.
 async fn of_each<'a, F: Future>(
     targets: &'a [TargetServer],
-    ask: impl FnMut(&'a TargetServer) -> F,
+    send_request: impl FnMut(&'a TargetServer) -> F,
 ) -> Vec<F::Output> {
-    let asked: Vec<F> = targets.iter().map(ask).collect();
-    stream::iter(asked).buffered(AT_ONCE).collect().await
+    let requests: Vec<F> = targets.iter().map(send_request).collect();
+    stream::iter(requests).buffered(CONCURRENCY).collect().await
 }
 
 /// Returns `None` if the server has no streams, or is not asked for its health anyway.
@@ -163,37 +163,37 @@ async fn list<D: DeserializeOwned + Send + 'static>(
     detail: ListDetail,
 ) -> Option<Result<ApiReply<D>, String>> {
     target.health_method().ok().filter(|_| target.totals != Some((0, 0)))?;
-    let asking = async {
-        fits_the_way(requester, target).await?;
-        ask_api(requester, PING_JSZ, target.list_request(detail), &target.run).await
+    let requesting = async {
+        check_reply_fits(requester, target).await?;
+        request_api(requester, PING_JSZ, target.list_request(detail), &target.run).await
     };
-    Some(asking.await)
+    Some(requesting.await)
 }
 
 async fn check(
     requester: &Requester<'_>,
     target: &TargetServer,
     snapshot: &AssetSnapshot,
-    complaints: Complaints,
+    counted_errors: HealthErrors,
 ) -> Result<HealthCheck, String> {
     let plan = HealthPlan::new(target, snapshot)?;
-    let first = carry_out(requester, target, &plan).await?;
-    if complaints == Complaints::All || !first.needs_repeating() {
+    let first = execute(requester, target, &plan).await?;
+    if counted_errors == HealthErrors::All || !first.needs_repeating() {
         return Ok(first);
     }
     sleep(REPEAT_AFTER).await;
-    Ok(match carry_out(requester, target, &plan).await {
+    Ok(match execute(requester, target, &plan).await {
         Ok(second) => second.confirmed_by(&first),
         Err(_) => first,
     })
 }
 
-async fn carry_out(
+async fn execute(
     requester: &Requester<'_>,
     target: &TargetServer,
     plan: &HealthPlan,
 ) -> Result<HealthCheck, String> {
-    fits_the_way(requester, target).await?;
+    check_reply_fits(requester, target).await?;
     let mut check = healthz(requester, target, HealthPlan::META_REQUEST.to_owned()).await?;
     if check.meta_write_error.is_some() {
         return Ok(check);
@@ -201,11 +201,13 @@ async fn carry_out(
     let subject = Question::Raft.subject();
     let payloads: Vec<String> =
         plan.raftz_accounts().into_iter().map(|it| target.voters_request(it)).collect();
-    let raftz = stream::iter(payloads).map(|payload| ask_api(requester, &subject, payload, &target.run));
-    let with_a_reason = plan.read_raftz(raftz.buffered(REQUESTS_AT_ONCE).try_collect().await?, &mut check)?;
+    let raftz = stream::iter(payloads).map(|payload| request_api(requester, &subject, payload, &target.run));
+    let with_a_reason =
+        plan.read_raftz(raftz.buffered(REQUESTS_PER_SERVER).try_collect().await?, &mut check)?;
     let payloads = plan.account_requests().into_iter().chain(with_a_reason);
-    let mut parts =
-        stream::iter(payloads).map(|payload| healthz(requester, target, payload)).buffered(REQUESTS_AT_ONCE);
+    let mut parts = stream::iter(payloads)
+        .map(|payload| healthz(requester, target, payload))
+        .buffered(REQUESTS_PER_SERVER);
     while let Some(part) = parts.try_next().await? {
         check.merge(part);
     }
@@ -222,20 +224,22 @@ async fn healthz(
         return Err("its server ID is not valid in a subject".to_owned());
     }
     let decode = move |json: &mut dyn Read| HealthCheck::read(json, &run).map(Some);
-    requester.in_time(ask(requester.link, &subject, "$SYS.REQ.SERVER.*.HEALTHZ", payload, decode)).await
+    requester
+        .with_timeout(send_request(requester.link, &subject, "$SYS.REQ.SERVER.*.HEALTHZ", payload, decode))
+        .await
 }
 
 /// A reply names every replica at worst, and a server closes a leaf link over which a message above its
 /// `max_payload` arrives.
-async fn fits_the_way(requester: &Requester<'_>, target: &TargetServer) -> Result<(), String> {
+async fn check_reply_fits(requester: &Requester<'_>, target: &TargetServer) -> Result<(), String> {
     let own = requester.link.client.server_info();
-    let is_near = own.server_id == target.run.as_str()
+    let is_same_cluster = own.server_id == target.run.as_str()
         || own.cluster.as_deref().is_some_and(|cluster| Name::new(cluster) == target.cluster);
-    if is_near || !target.may_exceed(own.max_payload) {
+    if is_same_cluster || !target.may_exceed(own.max_payload) {
         return Ok(());
     }
     let subject = format!("$SYS.REQ.SERVER.{}.STATSZ", own.server_id);
-    match ask_api::<Gateways>(requester, &subject, "{}".to_owned(), &Name::new(&own.server_id)).await {
+    match request_api::<Gateways>(requester, &subject, "{}".to_owned(), &Name::new(&own.server_id)).await {
         Ok(reply) if reply.has_gateway_to(&target.cluster) => Ok(()),
         Ok(_) | Err(_) => Err(format!(
             "a reply above max_payload ({}) would close a leaf node connection",
@@ -245,31 +249,33 @@ async fn fits_the_way(requester: &Requester<'_>, target: &TargetServer) -> Resul
 }
 
 /// Returns the reply of the server with this id. Others of the same name may answer, too.
-async fn ask_api<D: DeserializeOwned + Send + 'static>(
+async fn request_api<D: DeserializeOwned + Send + 'static>(
     requester: &Requester<'_>,
     subject: &str,
     payload: String,
     run: &Name,
 ) -> Result<ApiReply<D>, String> {
-    requester.in_time(ask(requester.link, subject, subject, payload, reply_from(run.clone()))).await
+    requester
+        .with_timeout(send_request(requester.link, subject, subject, payload, reply_from(run.clone())))
+        .await
 }
 
 /// Returns the first reply that `decode` takes. `permission` is what a refusal names.
-async fn ask<T: Send + 'static>(
+async fn send_request<T: Send + 'static>(
     link: &FailoverHandle,
     subject: &str,
     permission: &str,
     payload: String,
     decode: impl Fn(&mut dyn Read) -> Result<Option<T>, String> + Clone + Send + 'static,
 ) -> Result<T, String> {
-    let mut refusals = link.refusals();
+    let mut denials = link.denials();
     let mut reply =
         std::pin::pin!(OpenRequest::new(subject, payload).compressed().first_reply(&link.client, decode));
     loop {
         tokio::select! {
             biased;
             reply = &mut reply => return reply,
-            Ok(refused) = refusals.recv() => if refused == subject {
+            Ok(denied) = denials.recv() => if denied == subject {
                 return Err(format!("no permission for {permission}"));
             },
         }

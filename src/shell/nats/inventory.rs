@@ -11,10 +11,10 @@ use tokio::time::{sleep, sleep_until};
 use super::asset_snapshot;
 use super::config::ConnectConfig;
 use super::connect::{FailoverHandle, Link, Retry, connect};
-use super::health::{self, Complaints, Requester};
+use super::health::{self, HealthErrors, Requester};
 use super::request::run_blocking;
 use crate::decide::alert::AlertTable;
-use crate::decide::impact::{self, AssetReports, HealthAnswers, HealthRound};
+use crate::decide::impact::{self, AssetReports, HealthResponses, HealthRound};
 use crate::observe::asset_snapshot::{AssetSnapshot, ListDetail};
 use crate::observe::inventory::{
     ConsumersAhead, Inventories, Inventory, InventoryRefresh, RefreshResult, is_too_large,
@@ -33,19 +33,19 @@ struct InventoryRefresher {
     config: ConnectConfig,
     clock: Clock,
     /// The observing connection of a watcher.
-    beside: Option<FailoverHandle>,
+    observing: Option<FailoverHandle>,
     link: Option<Link>,
 }
 
 impl InventoryRefresher {
     fn of_command(config: &ConnectConfig) -> Self {
-        Self { config: config.clone(), clock: Clock::new(), beside: None, link: None }
+        Self { config: config.clone(), clock: Clock::new(), observing: None, link: None }
     }
 
     async fn link(&mut self) -> Result<&mut Link, String> {
-        let link = match (self.link.take(), &self.beside) {
+        let link = match (self.link.take(), &self.observing) {
             (Some(link), _) => Ok(link),
-            (None, Some(failover_handle)) => failover_handle.beside("inventory").await,
+            (None, Some(failover_handle)) => failover_handle.open_sibling("inventory").await,
             (None, None) => connect(&self.config, Retry::Once).await,
         };
         Ok(self.link.insert(link.map_err(|failure| failure.to_string())?))
@@ -57,7 +57,7 @@ impl InventoryRefresher {
             return begun;
         }
         match self.link().await {
-            Ok(link) => asset_snapshot::take(link, begun, &refresh.targets, detail, reply_timeout).await,
+            Ok(link) => asset_snapshot::collect(link, begun, &refresh.targets, detail, reply_timeout).await,
             Err(why) => AssetSnapshot { failures: vec![why], ..begun },
         }
     }
@@ -68,7 +68,12 @@ impl InventoryRefresher {
         let (doubts, vanished, mut snapshot, refresh) = run_blocking(move || {
             refresh.targets.retain(|target| snapshot.servers.contains_key(&target.peer));
             let ahead = ConsumersAhead::are_suspected(&snapshot).then_some(ListDetail::Streams);
-            (replication::doubts(&snapshot).max(ahead), refresh.vanished(&snapshot), snapshot, refresh)
+            (
+                replication::recheck_detail(&snapshot).max(ahead),
+                refresh.vanished(&snapshot),
+                snapshot,
+                refresh,
+            )
         })
         .await;
         let again = self.clock.instant(self.clock.now().plus(refresh.allowance()));
@@ -76,8 +81,13 @@ impl InventoryRefresher {
             && let Ok(link) = self.link().await
         {
             let (handle, targets) = (link.failover_handle(), &refresh.targets);
-            health::add_to(&Requester::new(&handle, reply_timeout), &mut snapshot, targets, Complaints::All)
-                .await;
+            health::add_to(
+                &Requester::new(&handle, reply_timeout),
+                &mut snapshot,
+                targets,
+                HealthErrors::All,
+            )
+            .await;
             asset_snapshot::count_voters(link, &mut snapshot, &refresh.targets, reply_timeout).await;
             asset_snapshot::explain(link, &mut snapshot, vanished, reply_timeout).await;
         }
@@ -101,11 +111,11 @@ pub(crate) async fn current_reports(
     alerts: &AlertTable,
 ) -> AssetReports {
     let Step { view, findings, .. } = step;
-    impact::reports(&take(config, prefix, view).await, view, findings, alerts, true)
+    impact::reports(&collect(config, prefix, view).await, view, findings, alerts, true)
 }
 
 /// Returns the inventories for one look at a system.
-pub(crate) async fn take(config: &ConnectConfig, prefix: &str, view: &ClusterView) -> Inventories {
+pub(crate) async fn collect(config: &ConnectConfig, prefix: &str, view: &ClusterView) -> Inventories {
     let (mut refresher, mut inventories) = (InventoryRefresher::of_command(config), Inventories::new());
     if is_too_large(view) {
         return inventories;
@@ -128,13 +138,13 @@ pub(crate) async fn take(config: &ConnectConfig, prefix: &str, view: &ClusterVie
 pub(crate) async fn confirm(config: &ConnectConfig, groups: &[&GroupView], inventories: &mut Inventories) {
     let mut refresher = InventoryRefresher::of_command(config);
     for pause in CONFIRM_AFTER {
-        let mut doubtful = groups.to_vec();
-        doubtful.retain(|group| inventories.get(&group.key).is_some_and(Inventory::needs_confirming));
-        if doubtful.is_empty() {
+        let mut unconfirmed = groups.to_vec();
+        unconfirmed.retain(|group| inventories.get(&group.key).is_some_and(Inventory::needs_confirming));
+        if unconfirmed.is_empty() {
             return;
         }
         sleep(pause).await;
-        for group in doubtful {
+        for group in unconfirmed {
             let mut refreshed =
                 refresher.refresh(InventoryRefresh::new(group, inventories.get(&group.key))).await;
             if refreshed.failures.is_empty() {
@@ -150,7 +160,7 @@ pub(crate) struct InventoryTasks {
     orders: mpsc::Sender<InventoryRefresh>,
     results: mpsc::Receiver<RefreshResult>,
     health_rounds: mpsc::Sender<HealthRound>,
-    health_answers: mpsc::Receiver<HealthAnswers>,
+    health_responses: mpsc::Receiver<HealthResponses>,
     current: watch::Sender<Inventories>,
     _tasks: JoinSet<()>,
 }
@@ -166,10 +176,10 @@ impl InventoryTasks {
         let (done, results) = mpsc::channel(1);
         let (current, known) = watch::channel(Inventories::new());
         let (health_rounds, mut rounds) = mpsc::channel(1);
-        let (checked, health_answers) = mpsc::channel(1);
+        let (checked, health_responses) = mpsc::channel(1);
         let (client, failover_handle, limit) = (observing.client.clone(), observing.clone(), config.timeout);
         let mut refresher =
-            InventoryRefresher { config: config.clone(), clock, beside: Some(observing), link: None };
+            InventoryRefresher { config: config.clone(), clock, observing: Some(observing), link: None };
         let mut tasks = JoinSet::new();
         tasks.spawn(exchange::serve(client, prefix.to_owned(), known));
         tasks.spawn(async move {
@@ -185,7 +195,7 @@ impl InventoryTasks {
                 checked.send(health::round(&failover_handle, &round, clock, limit).await).await.ok();
             }
         });
-        Self { orders, results, health_rounds, health_answers, current, _tasks: tasks }
+        Self { orders, results, health_rounds, health_responses, current, _tasks: tasks }
     }
 
     /// Offers these inventories to commands.
@@ -207,7 +217,7 @@ impl InventoryTasks {
     pub(crate) async fn next(&mut self) -> Option<Input> {
         tokio::select! {
             refreshed = self.results.recv() => refreshed.map(Input::AssetsRefreshed),
-            answers = self.health_answers.recv() => answers.map(Input::HealthChecked),
+            responses = self.health_responses.recv() => responses.map(Input::HealthChecked),
         }
     }
 }

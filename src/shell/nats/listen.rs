@@ -8,7 +8,7 @@ use async_nats::{Message, Subscriber};
 use futures_util::StreamExt;
 use tokio::time::{Instant, sleep_until};
 
-use super::ask_watcher::{NoAnswer, ask};
+use super::ask_watcher::{NoResponse, query_watcher};
 use super::service::history::request;
 use crate::base::name::printable;
 use crate::base::stamp::Stamp;
@@ -122,9 +122,9 @@ pub async fn listen(
     prefix: &str,
     options: ListenOptions,
     shutdown: impl Future<Output = ()>,
-    tell: &mut dyn FnMut(ListenEvent<'_>),
+    emit: &mut dyn FnMut(ListenEvent<'_>),
 ) -> Result<ListenEnd, Failure> {
-    listen_with_details(config, prefix, options, shutdown, &mut |reported, _| tell(reported)).await
+    listen_with_details(config, prefix, options, shutdown, &mut |reported, _| emit(reported)).await
 }
 
 /// Does the same as [`listen`], and reports each heartbeat together with the details of its list.
@@ -147,8 +147,8 @@ pub(crate) async fn listen_with_details(
         options,
         started: clock.now(),
         incidents: Incidents::default(),
-        deaf: false,
-        came: 0,
+        heartbeats_denied: false,
+        alerts_reported: 0,
         reported_first: false,
     };
     let none = ListDetails::default();
@@ -156,32 +156,32 @@ pub(crate) async fn listen_with_details(
     let over = options.within.map(|within| clock.instant(clock.now().plus(within)));
     while !listener.is_enough() {
         let quiet_at = listener.quiet_at().map(|at| clock.instant(at));
-        let tell = &mut |reported: ListenEvent<'_>| report(reported, &none);
+        let emit = &mut |reported: ListenEvent<'_>| report(reported, &none);
         tokio::select! {
             biased;
             () = &mut shutdown => return Ok(ListenEnd::Stopped),
-            Some(event) = events.recv() => refused(&event, &alerts_on, &heartbeats_on, &mut listener.deaf)?,
-            Some(message) = alerts.next() => listener.alert(&message, clock.now(), tell),
+            Some(event) = events.recv() => handle_denied_subscription(&event, &alerts_on, &heartbeats_on, &mut listener.heartbeats_denied)?,
+            Some(message) = alerts.next() => listener.alert(&message, clock.now(), emit),
             Some(message) = heartbeats.next() => {
                 let now = clock.now();
                 let reported = heartbeat(&message);
                 if let ListenEvent::Heartbeat(heartbeat) = &reported {
-                    let missed = listener.heartbeat(heartbeat, now, tell);
+                    let missed = listener.heartbeat(heartbeat, now, emit);
                     let records = if missed.is_empty() { Vec::new() } else { fetch(&mut history, prefix).await };
                     for incident in &missed {
                         let (at, subject) = (&*heartbeat.timestamp, &*message.subject);
-                        if !listener.fetched(incident, &records, prefix, now, tell) {
-                            tell(ListenEvent::Missed { at, subject, incident });
+                        if !listener.report_from_history(incident, &records, prefix, now, emit) {
+                            emit(ListenEvent::Missed { at, subject, incident });
                         }
                     }
                 }
                 report(reported, &ListDetails::of_payload(&message.payload));
             }
-            () = overdue(over) => {
-                let enough = options.count.is_none() && listener.came > 0;
+            () = wait_until(over) => {
+                let enough = options.count.is_none() && listener.alerts_reported > 0;
                 return Ok(if enough { ListenEnd::Counted } else { ListenEnd::TimedOut });
             }
-            () = overdue(quiet_at) => listener.quiet(clock.now(), tell),
+            () = wait_until(quiet_at) => listener.quiet(clock.now(), emit),
         }
     }
     Ok(ListenEnd::Counted)
@@ -192,8 +192,8 @@ pub(crate) async fn listen_with_details(
 async fn fetch(link: &mut Option<FailoverHandle>, prefix: &str) -> Vec<IncidentRecord> {
     let Some(failover_handle) = link else { return Vec::new() };
     let (subject, body) = request(prefix, &HistoryQuery { since: Some("1h".to_owned()), events: true });
-    let reply = ask::<HistoryReply>(failover_handle, subject, body).await;
-    if matches!(reply, Err(NoAnswer::NoPermission)) {
+    let reply = query_watcher::<HistoryReply>(failover_handle, subject, body).await;
+    if matches!(reply, Err(NoResponse::NoPermission)) {
         let hint = format!("allow this user to publish to {prefix}.alerts, and subscribe to its inbox");
         tracing::warn!(hint, "cannot query the watchers, so missed alerts will have no summary");
         *link = None;
@@ -207,45 +207,45 @@ struct Listener {
     started: Stamp,
     incidents: Incidents,
     /// Whether the server refuses heartbeats, which was logged. Until one arrives, none is missing.
-    deaf: bool,
+    heartbeats_denied: bool,
     /// How many alerts were reported.
-    came: u64,
+    alerts_reported: u64,
     reported_first: bool,
 }
 
 impl Listener {
     fn is_enough(&self) -> bool {
-        self.options.count.is_some_and(|count| self.came >= count)
+        self.options.count.is_some_and(|count| self.alerts_reported >= count)
     }
 
     fn is_wanted(&self, state: State) -> bool {
         self.options.state.is_none_or(|wanted| wanted == state)
     }
 
-    fn alert(&mut self, message: &Message, now: Stamp, tell: &mut dyn FnMut(ListenEvent<'_>)) {
+    fn alert(&mut self, message: &Message, now: Stamp, emit: &mut dyn FnMut(ListenEvent<'_>)) {
         let reported = alert(message);
         if let ListenEvent::Alert { event, subject, .. } = &reported {
             match self.incidents.event(event, now.since(self.started)) {
-                Novelty::News { .. } if self.is_wanted(event.state) => self.came += 1,
+                Novelty::News { .. } if self.is_wanted(event.state) => self.alerts_reported += 1,
                 Novelty::News { .. } | Novelty::Duplicate => return,
                 Novelty::Invalid => {
                     let detail = format!("{} is not a valid seq", event.seq);
-                    return tell(ListenEvent::Unreadable { subject, detail });
+                    return emit(ListenEvent::Unreadable { subject, detail });
                 }
             }
         }
-        tell(reported);
+        emit(reported);
     }
 
     /// Returns when to report missing heartbeats, unless one is received before.
     fn quiet_at(&self) -> Option<Stamp> {
-        let at = self.incidents.quiet_at().filter(|_| !self.deaf)?;
+        let at = self.incidents.quiet_at().filter(|_| !self.heartbeats_denied)?;
         Some(self.started.plus(at))
     }
 
-    fn quiet(&mut self, now: Stamp, tell: &mut dyn FnMut(ListenEvent<'_>)) {
+    fn quiet(&mut self, now: Stamp, emit: &mut dyn FnMut(ListenEvent<'_>)) {
         for Quiet { system, since, duration } in self.incidents.quiet(now.since(self.started)) {
-            tell(ListenEvent::Quiet { system, since: since.map(|since| self.started.plus(since)), duration });
+            emit(ListenEvent::Quiet { system, since: since.map(|since| self.started.plus(since)), duration });
         }
     }
 
@@ -254,27 +254,27 @@ impl Listener {
         &mut self,
         heartbeat: &Heartbeat,
         now: Stamp,
-        tell: &mut dyn FnMut(ListenEvent<'_>),
+        emit: &mut dyn FnMut(ListenEvent<'_>),
     ) -> Vec<ActiveIncident> {
-        self.deaf = false;
+        self.heartbeats_denied = false;
         if !std::mem::replace(&mut self.reported_first, true) {
-            tell(ListenEvent::First(heartbeat));
+            emit(ListenEvent::First(heartbeat));
         }
         let learned = self.incidents.heartbeat(heartbeat, now.since(self.started));
         if learned.back {
             let (system, formerly) = (heartbeat.system.as_deref(), learned.formerly.as_deref());
-            tell(ListenEvent::BackAgain { system, formerly });
+            emit(ListenEvent::BackAgain { system, formerly });
         }
         if learned.too_many {
-            tell(ListenEvent::TooManySystems);
+            emit(ListenEvent::TooManySystems);
         }
         if let Some(other_sender) = &learned.other_sender {
-            tell(ListenEvent::OtherSender(other_sender));
+            emit(ListenEvent::OtherSender(other_sender));
         }
         let mut wanted = Vec::new();
         for Missed { incident, .. } in learned.missed {
             if self.is_wanted(incident.state) && !self.is_enough() {
-                self.came += 1;
+                self.alerts_reported += 1;
                 wanted.push(incident);
             }
         }
@@ -282,13 +282,13 @@ impl Listener {
     }
 
     /// Reports the event that a missed incident stands for. Returns false if the records lack it.
-    fn fetched(
+    fn report_from_history(
         &mut self,
         incident: &ActiveIncident,
         records: &[IncidentRecord],
         prefix: &str,
         now: Stamp,
-        tell: &mut dyn FnMut(ListenEvent<'_>),
+        emit: &mut dyn FnMut(ListenEvent<'_>),
     ) -> bool {
         let record = records.iter().find(|record| record.incident == incident.incident);
         let Some((_, raw)) = record.and_then(|record| record.events.last_key_value()) else { return false };
@@ -297,7 +297,7 @@ impl Listener {
         let Some(event) = read::<AlertEvent>(raw).ok().filter(|event| is_it(event)) else { return false };
         // If it is published again, it is a duplicate.
         self.incidents.event(&event, now.since(self.started));
-        tell(ListenEvent::Alert { subject: &event.subject(prefix, &incident.name), event, raw });
+        emit(ListenEvent::Alert { subject: &event.subject(prefix, &incident.name), event, raw });
         true
     }
 }
@@ -316,7 +316,7 @@ pub(in crate::shell) async fn subscribe(
 }
 
 /// Waits until `at`; forever if that is `None`.
-pub(in crate::shell) async fn overdue(at: Option<Instant>) {
+pub(in crate::shell) async fn wait_until(at: Option<Instant>) {
     match at {
         Some(at) => sleep_until(at).await,
         None => std::future::pending().await,
@@ -325,11 +325,11 @@ pub(in crate::shell) async fn overdue(at: Option<Instant>) {
 
 /// Handles a refused subscription. Without alerts there is nothing to do, so that is an error; heartbeats are
 /// optional.
-pub(in crate::shell) fn refused(
+pub(in crate::shell) fn handle_denied_subscription(
     event: &LinkEvent,
     alerts: &str,
     heartbeats: &str,
-    deaf: &mut bool,
+    heartbeats_denied: &mut bool,
 ) -> Result<(), Failure> {
     let LinkEvent::PermissionDenied { operation: Operation::Subscribe, subject } = event else {
         return Ok(());
@@ -342,7 +342,7 @@ pub(in crate::shell) fn refused(
             hint,
         ));
     }
-    if subject == heartbeats && !std::mem::replace(deaf, true) {
+    if subject == heartbeats && !std::mem::replace(heartbeats_denied, true) {
         tracing::warn!(
             subject,
             hint,

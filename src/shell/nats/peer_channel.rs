@@ -31,29 +31,29 @@ pub(crate) use roster::Roster;
 const WAITING_MAX: usize = 1_024;
 /// The part of [`WAITING_MAX`] that is reserved for our own messages, which come back to us. The lease
 /// depends on them, even if someone floods the subject.
-const OWN_ROOM: usize = 64;
+const RESERVED_FOR_OWN: usize = 64;
 /// How many messages are passed on at once.
 const BATCH: usize = 64;
 /// The largest message, in bytes. A longer one is not from a watcher.
 const BYTES_MAX: usize = 1 << 20;
 /// How many heartbeats and messages of other versions may wait.
-const NEWS_MAX: usize = 64;
+const WAKES_MAX: usize = 64;
 /// How long a part of a state may take to come back. Receivers do not wait longer for the next part.
-const RETURNS_WITHIN: Duration = Duration::from_secs(10);
+const ECHO_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many batches may wait to be sent.
 const BATCHES_MAX: usize = 4;
 
 /// The channel to the other watchers. Dropping it ends its tasks.
 #[derive(Debug)]
 pub struct PeerChannel {
-    heard: mpsc::Receiver<PeerMessage>,
-    news: mpsc::Receiver<Wake>,
-    tell_news: mpsc::Sender<Wake>,
+    received: mpsc::Receiver<PeerMessage>,
+    wakes: mpsc::Receiver<Wake>,
+    wake_sender: mpsc::Sender<Wake>,
     subscribes_to_all: watch::Sender<bool>,
     latest: watch::Sender<Option<PeerMessage>>,
     batches: mpsc::Sender<Vec<PeerMessage>>,
     sent: mpsc::Receiver<bool>,
-    refused: Arc<AtomicU64>,
+    dropped: Arc<AtomicU64>,
     heartbeats: String,
     pub(crate) roster: Roster,
     tasks: JoinSet<()>,
@@ -67,43 +67,43 @@ impl PeerChannel {
             all: format!("{prefix}.watcher.all"),
             own: format!("{prefix}.watcher.{}", subject_token(instance)),
         };
-        let (tell, heard) = mpsc::channel(WAITING_MAX);
-        let (tell_news, news) = mpsc::channel(NEWS_MAX);
+        let (incoming, received) = mpsc::channel(WAITING_MAX);
+        let (wake_sender, wakes) = mpsc::channel(WAKES_MAX);
         let (subscribes_to_all, wanted) = watch::channel(false);
         let (latest, latest_message) = watch::channel(None);
         let (batches, ordered) = mpsc::channel(BATCHES_MAX);
         let (report, sent) = mpsc::channel(BATCHES_MAX);
-        let (returned, returns) = watch::channel(0);
-        let refused = Arc::new(AtomicU64::new(0));
+        let (echoed, echoes) = watch::channel(0);
+        let dropped = Arc::new(AtomicU64::new(0));
         let roster = Roster::new(client.clone(), clock, prefix);
         let peer_receiver = PeerReceiver {
             roster: roster.clone(),
             client: client.clone(),
             subjects: subjects.clone(),
             instance: instance.to_owned(),
-            tell,
-            news: tell_news.clone(),
-            returned,
-            refused: refused.clone(),
+            incoming,
+            wakes: wake_sender.clone(),
+            echoed,
+            dropped: dropped.clone(),
         };
-        let sender = PeerSender { client, clock, subjects, returns, roster: roster.clone() };
+        let sender = PeerSender { client, clock, subjects, echoes, roster: roster.clone() };
         let mut tasks = JoinSet::new();
         // Our first message must come back to us, so the server must know of the subscription before it is
         // sent.
         let subscribed = peer_receiver.subscribe(false).await;
         tasks.spawn(peer_receiver.receive(subscribed, wanted));
-        tasks.spawn(sender.clone().say(latest_message));
-        tasks.spawn(sender.tell(ordered, report));
+        tasks.spawn(sender.clone().send_latest(latest_message));
+        tasks.spawn(sender.send_batches(ordered, report));
         let heartbeats = format!("{prefix}.heartbeat");
         Self {
-            heard,
-            news,
-            tell_news,
+            received,
+            wakes,
+            wake_sender,
             subscribes_to_all,
             latest,
             batches,
             sent,
-            refused,
+            dropped,
             heartbeats,
             roster,
             tasks,
@@ -112,14 +112,14 @@ impl PeerChannel {
 
     /// Starts to receive heartbeats on this connection.
     pub fn receive_heartbeats(&mut self, client: Client) {
-        let (subject, news) = (self.heartbeats.clone(), self.tell_news.clone());
+        let (subject, wakes) = (self.heartbeats.clone(), self.wake_sender.clone());
         self.tasks.spawn(async move {
             match client.subscribe(subject).await {
                 Ok(mut heartbeats) => {
                     while let Some(message) = heartbeats.next().await {
                         if let Some(instance) = instance_of(&message) {
                             // A single heartbeat does not matter.
-                            news.try_send(Wake::Heartbeat(instance)).ok();
+                            wakes.try_send(Wake::Heartbeat(instance)).ok();
                         }
                     }
                 }
@@ -135,8 +135,8 @@ impl PeerChannel {
         tokio::select! {
             biased;
             Some(sent) = self.sent.recv() => Wake::SentToPeers(sent),
-            Some(news) = self.news.recv() => news,
-            1.. = self.heard.recv_many(&mut messages, BATCH) => Wake::Peers(messages),
+            Some(wakes) = self.wakes.recv() => wakes,
+            1.. = self.received.recv_many(&mut messages, BATCH) => Wake::Peers(messages),
             // Nothing can be received and nothing was sent, so this waits forever.
             else => std::future::pending().await,
         }
@@ -144,7 +144,7 @@ impl PeerChannel {
 
     /// Returns how many messages on the subjects of the watchers could not be parsed or had no room.
     pub fn refused(&self) -> u64 {
-        self.refused.load(Ordering::Relaxed)
+        self.dropped.load(Ordering::Relaxed)
     }
 
     /// Sets whether to hear the subjects of all watchers, or only the common one and our own.
@@ -214,11 +214,11 @@ struct PeerReceiver {
     client: Client,
     subjects: Subjects,
     instance: String,
-    tell: mpsc::Sender<PeerMessage>,
-    news: mpsc::Sender<Wake>,
+    incoming: mpsc::Sender<PeerMessage>,
+    wakes: mpsc::Sender<Wake>,
     /// When the part of a state was sent that came back to us last.
-    returned: watch::Sender<i64>,
-    refused: Arc<AtomicU64>,
+    echoed: watch::Sender<i64>,
+    dropped: Arc<AtomicU64>,
 }
 
 impl PeerReceiver {
@@ -239,7 +239,7 @@ impl PeerReceiver {
     ) {
         let mut subscriptions = subscriptions;
         loop {
-            let heard = match &mut subscriptions {
+            let received = match &mut subscriptions {
                 Ok(subscriptions) => tokio::select! {
                     biased;
                     changed = wanted.changed() => match changed {
@@ -256,8 +256,8 @@ impl PeerReceiver {
                     return;
                 }
             };
-            match heard {
-                Some(message) => self.take(&message),
+            match received {
+                Some(message) => self.handle_message(&message),
                 // Subscribe again before the old subscription ends. Some messages may then arrive twice,
                 // which does no harm.
                 None => {
@@ -268,35 +268,35 @@ impl PeerReceiver {
         }
     }
 
-    fn take(&self, message: &Message) {
+    fn handle_message(&self, message: &Message) {
         // A command asks for the inventory, or reports on the gate.
         if message.subject.contains(".watcher.inventory") {
             return;
         }
-        if self.roster.take_request(message) {
+        if self.roster.queue_status_request(message) {
             return;
         }
         let payload = &message.payload;
         let read = (payload.len() <= BYTES_MAX).then(|| serde_json::from_slice::<PeerMessage>(payload).ok());
-        let taken = match read.flatten() {
+        let accepted = match read.flatten() {
             Some(message) => {
-                self.roster.hear(&message, payload);
+                self.roster.record_sender(&message, payload);
                 let is_own = message.instance == self.instance;
                 if is_own && message.chunk.is_some() {
-                    self.returned.send_replace(message.sent_ns);
+                    self.echoed.send_replace(message.sent_ns);
                 }
-                let has_room = self.tell.capacity() > OWN_ROOM || is_own;
-                has_room && self.tell.try_send(message).is_ok()
+                let has_room = self.incoming.capacity() > RESERVED_FOR_OWN || is_own;
+                has_room && self.incoming.try_send(message).is_ok()
             }
             None => {
                 if let Some(name) = other_version(payload) {
-                    self.news.try_send(Wake::OtherVersion(name)).ok();
+                    self.wakes.try_send(Wake::OtherVersion(name)).ok();
                 }
                 false
             }
         };
-        if !taken {
-            self.refused.fetch_add(1, Ordering::Relaxed);
+        if !accepted {
+            self.dropped.fetch_add(1, Ordering::Relaxed);
         }
     }
 }
@@ -322,11 +322,11 @@ struct PeerSender {
     clock: Clock,
     subjects: Subjects,
     /// When the part of a state was sent that came back to us last.
-    returns: watch::Receiver<i64>,
+    echoes: watch::Receiver<i64>,
 }
 
 impl PeerSender {
-    async fn say(self, mut latest: watch::Receiver<Option<PeerMessage>>) {
+    async fn send_latest(self, mut latest: watch::Receiver<Option<PeerMessage>>) {
         while latest.changed().await.is_ok() {
             let message = latest.borrow_and_update().clone();
             if let Some(message) = message {
@@ -335,12 +335,16 @@ impl PeerSender {
         }
     }
 
-    async fn tell(mut self, mut batches: mpsc::Receiver<Vec<PeerMessage>>, report: mpsc::Sender<bool>) {
+    async fn send_batches(
+        mut self,
+        mut batches: mpsc::Receiver<Vec<PeerMessage>>,
+        report: mpsc::Sender<bool>,
+    ) {
         while let Some(messages) = batches.recv().await {
             let last = messages.len().saturating_sub(1);
             let mut sent = true;
             for (index, message) in messages.into_iter().enumerate() {
-                sent = self.tell_one(message, index == last).await;
+                sent = self.send_batch_message(message, index == last).await;
                 if !sent {
                     break;
                 }
@@ -356,15 +360,15 @@ impl PeerSender {
 
     /// Sends one message of a batch. Each but the last one must have come back before the next one is sent.
     /// Otherwise, on a slow line, alerts and the messages that keep the lease would wait behind a whole state.
-    async fn tell_one(&mut self, message: PeerMessage, is_last: bool) -> bool {
+    async fn send_batch_message(&mut self, message: PeerMessage, is_last: bool) -> bool {
         let Some(sent_ns) = self.send(message).await else { return false };
         // This ends when the message is out or the connection is replaced. Sending another one before that
         // would only make the queue longer.
         if self.client.flush().await.is_err() {
             return false;
         }
-        let returned = self.returns.wait_for(|returned| *returned == sent_ns);
-        is_last || matches!(timeout(RETURNS_WITHIN, returned).await, Ok(Ok(_)))
+        let echoed = self.echoes.wait_for(|echoed| *echoed == sent_ns);
+        is_last || matches!(timeout(ECHO_TIMEOUT, echoed).await, Ok(Ok(_)))
     }
 
     /// Sends a message. Returns its time if the client accepted it. Without a connection nothing is sent,
@@ -379,7 +383,10 @@ impl PeerSender {
         };
         message.sent_ns = self.clock.now().steady_ns();
         message.server = bounded_server_name(self.client.server_info().server_name);
-        match serde_json::to_vec(&Extended { base: &message, extra_fields: self.roster.greeting(&message) }) {
+        match serde_json::to_vec(&Extended {
+            base: &message,
+            extra_fields: self.roster.extra_fields(&message),
+        }) {
             Ok(bytes) => {
                 let sent = self.client.publish(subject.clone(), bytes.into()).await;
                 sent.is_ok().then_some(message.sent_ns)
@@ -414,7 +421,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_part_of_a_state_waits_until_the_one_before_it_has_come_back() {
+    async fn state_chunk_waits_for_echo_of_previous() {
         let (client, mut server) = fake_server::connect().await;
         let mut peers = PeerChannel::start(client, Clock::new(), "p", "me").await;
         assert!(peers.tell((0..3).map(part).collect()));
@@ -433,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn long_server_names() {
+    fn long_server_names_are_shortened() {
         for name in ["nats-0.nats.prod.svc.cluster.local".to_owned(), "x".repeat(NAME_MAX)] {
             assert_eq!(bounded_server_name(name.clone()), name);
         }
@@ -447,7 +454,7 @@ mod tests {
     const OLD: &str = include_str!("../../../tests/data/peers/0.1.0.ndjson");
 
     #[test]
-    fn messages_of_watchers_of_0_1_0_are_known_for_what_they_are_and_none_is_taken_for_one_of_ours() {
+    fn detects_messages_of_version_0_1_0() {
         let named: Vec<Option<String>> = OLD.lines().map(|line| other_version(line.as_bytes())).collect();
         assert!(named.len() >= 4);
         for (line, name) in OLD.lines().zip(named) {
@@ -457,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_message_of_any_watcher_is_none_of_another_version() {
+    fn malformed_message_is_not_version_mismatch() {
         let ours = format!(r#"{{"v":{MESSAGE_VERSION},"instance":"a","name":"a"}}"#);
         for text in ["", "no JSON", "{}", r#"{"v":1}"#, r#"{"v":"1","instance":"a","name":"a"}"#, &ours] {
             assert_eq!(other_version(text.as_bytes()), None, "{text}");

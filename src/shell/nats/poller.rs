@@ -14,10 +14,10 @@ use crate::base::stamp::Stamp;
 use crate::observe::epoch::{EpochData, Plan};
 use crate::shell::clock::Clock;
 use crate::shell::failure::Failure;
-use crate::tools::doctor::judge::FIRST_SYSTEM_LOGIN;
+use crate::tools::doctor::judge::FIRST_SYSTEM_USER_HINT;
 
 /// How often [`Poller::next_at_best_server`] moves. Routes that come and go must not keep it busy.
-const MOVES_MAX: usize = 3;
+const FAILOVERS_MAX: usize = 3;
 
 /// The result of one epoch.
 pub(crate) struct PollResult {
@@ -34,7 +34,7 @@ pub(crate) struct Poller<P = NatsTransport> {
     /// `None` on a transport that has no other server.
     failover: Option<Failover>,
     /// Whether the last epoch that saw anything gave a reason to move.
-    is_moving: bool,
+    is_failing_over: bool,
     /// Whether the first server asked for a login.
     auth_required: bool,
     config: ConnectConfig,
@@ -66,7 +66,7 @@ impl<P: Transport> Poller<P> {
         Self {
             collector,
             failover: None,
-            is_moving: false,
+            is_failing_over: false,
             auth_required: true,
             config: config.clone(),
             clock,
@@ -90,7 +90,7 @@ impl<P: Transport> Poller<P> {
         if let Some(failover) = &mut self.failover {
             failover.epoch_ended(&gathered);
             if trouble.is_none() {
-                self.is_moving = failover.is_wanted();
+                self.is_failing_over = failover.is_wanted();
             }
         }
         PollResult { gathered, trouble }
@@ -102,7 +102,7 @@ impl<P: Transport> Poller<P> {
         &mut self,
         plan: impl Fn(u64, Stamp, Duration) -> Plan,
     ) -> PollResult {
-        for _ in 0..MOVES_MAX {
+        for _ in 0..FAILOVERS_MAX {
             let (result, generation) = (self.next(&plan).await, self.collector.generation());
             let Some(failover) = &mut self.failover else { return result };
             if !failover.search_now(self.clock.now()).await {
@@ -123,16 +123,16 @@ impl<P: Transport> Poller<P> {
     }
 
     /// If this epoch fell into a move to another server, waits for that one. Returns whether it is connected.
-    pub(crate) async fn has_moved(&mut self, result: &PollResult) -> bool {
+    pub(crate) async fn wait_for_failover(&mut self, result: &PollResult) -> bool {
         result.trouble == Some(Trouble::Disconnected)
-            && self.is_moving
+            && self.is_failing_over
             && self.collector.reconnected(result.gathered.closed.plus(self.config.timeout)).await
     }
 
     pub(crate) fn failure(&self, trouble: Trouble) -> Failure {
         let failure = trouble.failure(self.config.inbox());
         if trouble == Trouble::NotSystemAccount && !self.auth_required {
-            return Failure::new(failure.kind(), failure.to_string(), FIRST_SYSTEM_LOGIN);
+            return Failure::new(failure.kind(), failure.to_string(), FIRST_SYSTEM_USER_HINT);
         }
         failure
     }

@@ -31,14 +31,14 @@ use crate::shell::nats::connect::{LinkEvent, Operation};
 pub use crate::watcher::daemon::Mode;
 use crate::watcher::daemon::{AlertLink, DeliveryReport, LossKind, Order, Published, Stored};
 pub use alert_connection::AlertConnection;
-use barrier::{Barrier, RefusalMeaning};
+use barrier::{Barrier, DenialMeaning};
 pub(in crate::shell) use message::header_map;
 use message::{PublishResult, publish};
 
 /// How many orders may wait. Heartbeats beyond this are dropped; other orders are limited by their sender.
 const ORDERS_MAX: usize = 2_048;
 /// How long it may take to pass messages to the connection.
-const HANDING_MAX: Duration = Duration::from_secs(1);
+const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often the state of the connection is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -86,9 +86,9 @@ impl Publisher {
             barrier: Barrier::default(),
             storing: JoinSet::new(),
             known: AlertLink::default(),
-            heard_of: 0,
-            stood: 0,
-            said_deaf: false,
+            announced_generation: 0,
+            checked_generation: 0,
+            has_logged_inbox_denial: false,
             heartbeat: None,
             lost: lost.clone(),
         };
@@ -158,10 +158,10 @@ struct PublishTask {
     known: AlertLink,
     /// The generation of the separate connection for which `Connected` was heard. Events before that may
     /// still be about an earlier connection.
-    heard_of: u64,
+    announced_generation: u64,
     /// The generation at the last check.
-    stood: u64,
-    said_deaf: bool,
+    checked_generation: u64,
+    has_logged_inbox_denial: bool,
     /// The heartbeat that waits for a connection, and when it was ordered.
     heartbeat: Option<(Box<Heartbeat>, ListDetails, Stamp)>,
     lost: Arc<LossCounts>,
@@ -169,15 +169,15 @@ struct PublishTask {
 
 impl PublishTask {
     async fn run(mut self, mut orders: mpsc::Receiver<(Order, ListDetails)>) {
-        let mut looks = interval(POLL_INTERVAL);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = interval(POLL_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            self.report_link().await;
+            self.report_connection().await;
             self.send_waiting_heartbeat().await;
             tokio::select! {
                 // If a refusal and a reply arrive together, the refusal was sent first.
                 biased;
-                news = self.connection.news() => self.heed(&news).await,
+                news = self.connection.news() => self.handle_connection_event(&news).await,
                 Some(Ok((place, generation, outcome))) = self.storing.join_next() => {
                     self.report(DeliveryReport::Stored { place, generation, outcome }).await;
                 }
@@ -186,10 +186,10 @@ impl PublishTask {
                     self.report(DeliveryReport::Confirmed { generation, passed }).await;
                 }
                 order = orders.recv() => match order {
-                    Some((order, details)) => self.carry_out(order, &details).await,
+                    Some((order, details)) => self.execute(order, &details).await,
                     None => return,
                 },
-                _ = looks.tick() => self.check_link().await,
+                _ = ticks.tick() => self.check_connection().await,
             }
         }
     }
@@ -201,11 +201,11 @@ impl PublishTask {
 
     /// Checks the connection. The client may drop its `Connected` event in a flood of others, so a connection
     /// that has not changed since the last check counts as connected, too.
-    async fn check_link(&mut self) {
+    async fn check_connection(&mut self) {
         let generation = self.connection.generation();
-        let stands = std::mem::replace(&mut self.stood, generation) == generation;
-        if stands && !self.connection.is_shared() && self.heard_of != generation {
-            self.heed(&LinkEvent::Connected).await;
+        let is_unchanged = std::mem::replace(&mut self.checked_generation, generation) == generation;
+        if is_unchanged && !self.connection.is_shared() && self.announced_generation != generation {
+            self.handle_connection_event(&LinkEvent::Connected).await;
         }
         self.lost.connection_events.store(self.connection.dropped(), Ordering::Relaxed);
         if let Some(client) = self.connection.lend() {
@@ -213,13 +213,13 @@ impl PublishTask {
         }
     }
 
-    async fn report_link(&mut self) {
+    async fn report_connection(&mut self) {
         let client = self.connection.client();
         let generation = self.connection.generation();
-        let heard = self.connection.is_shared() || self.heard_of == generation;
+        let is_announced = self.connection.is_shared() || self.announced_generation == generation;
         let max_payload =
             client.as_ref().map_or(self.known.max_payload, |client| client.server_info().max_payload);
-        let link = AlertLink { generation, up: client.is_some() && heard, max_payload };
+        let link = AlertLink { generation, up: client.is_some() && is_announced, max_payload };
         if link != self.known {
             self.known = link;
             self.report(DeliveryReport::Link(link)).await;
@@ -227,36 +227,36 @@ impl PublishTask {
     }
 
     /// Handles an event of the separate alert connection.
-    async fn heed(&mut self, news: &LinkEvent) {
-        match news {
+    async fn handle_connection_event(&mut self, event: &LinkEvent) {
+        match event {
             LinkEvent::Connected => {
-                self.heard_of = self.connection.generation();
+                self.announced_generation = self.connection.generation();
                 self.storing = JoinSet::new();
-                self.barrier.take_down();
+                self.barrier.cancel();
             }
             LinkEvent::PermissionDenied { operation: Operation::Publish, subject } => {
                 let generation = self.connection.generation();
-                match self.barrier.take_refusal(subject) {
-                    RefusalMeaning::Passed => {
+                match self.barrier.handle_denial(subject) {
+                    DenialMeaning::Passed => {
                         self.report(DeliveryReport::Confirmed { generation, passed: true }).await
                     }
-                    RefusalMeaning::Asked { news } => {
-                        if news {
-                            tell_unconfirmed();
+                    DenialMeaning::Inconclusive { is_first } => {
+                        if is_first {
+                            log_barrier_denied();
                         }
                         self.report(DeliveryReport::Confirmed { generation, passed: false }).await;
                     }
-                    RefusalMeaning::Other => {
+                    DenialMeaning::Other => {
                         if subject.starts_with(&format!("{}.alert.", self.prefix)) {
-                            self.barrier.take_down();
+                            self.barrier.cancel();
                         }
                         self.report(DeliveryReport::Refused { subject: subject.clone() }).await;
                     }
                 }
             }
             LinkEvent::PermissionDenied { operation: Operation::Subscribe, subject } => {
-                self.deaf(subject);
-                self.reports.send(PublisherReport::News(news.clone())).await.ok();
+                self.log_inbox_denial(subject);
+                self.reports.send(PublisherReport::News(event.clone())).await.ok();
             }
             LinkEvent::Disconnected
             | LinkEvent::SlowConsumer
@@ -267,7 +267,7 @@ impl PublishTask {
         }
     }
 
-    async fn carry_out(&mut self, order: Order, details: &ListDetails) {
+    async fn execute(&mut self, order: Order, details: &ListDetails) {
         match order {
             Order::Publish { batch, generation, confirm } => self.publish(batch, generation, confirm).await,
             Order::Confirm { generation } => self.confirm(generation).await,
@@ -287,22 +287,22 @@ impl PublishTask {
 
     async fn publish(&mut self, batch: Vec<Dispatched>, generation: u64, confirm: bool) {
         let mut published = Published { generation, ..Published::default() };
-        let deadline = self.clock.instant(self.clock.now()) + HANDING_MAX;
+        let deadline = self.clock.instant(self.clock.now()) + SEND_TIMEOUT;
         let mut client = self.client_of(generation);
         for Dispatched { place, outgoing } in batch {
-            let Some(taking) = &client else {
+            let Some(current) = &client else {
                 published.not_accepted.push(place);
                 continue;
             };
             let span = span_of(&outgoing);
-            match timeout_at(deadline, publish(taking, &outgoing)).instrument(span.clone()).await {
+            match timeout_at(deadline, publish(current, &outgoing)).instrument(span.clone()).await {
                 Ok(PublishResult::Done) => {
                     tracing::trace!(parent: &span, "handed to the client");
                     published.accepted.push((place, self.clock.now()));
-                    publish_critical(taking, &outgoing).instrument(span).await;
+                    publish_critical(current, &outgoing).instrument(span).await;
                     // On a slow line, the next event waits here and not ahead of the messages that keep the
                     // lease. The connection may be replaced in the meantime.
-                    let is_out = matches!(timeout_at(deadline, taking.flush()).await, Ok(Ok(())));
+                    let is_out = matches!(timeout_at(deadline, current.flush()).await, Ok(Ok(())));
                     client = self.client_of(generation).filter(|_| is_out);
                 }
                 Ok(PublishResult::Never(why)) => published.impossible.push((place, why)),
@@ -323,7 +323,7 @@ impl PublishTask {
 
     async fn confirm(&mut self, generation: u64) {
         match self.client_of(generation) {
-            Some(client) => self.barrier.put(client, generation),
+            Some(client) => self.barrier.send(client, generation),
             None => self.report(DeliveryReport::Confirmed { generation, passed: false }).await,
         }
     }
@@ -352,7 +352,7 @@ impl PublishTask {
     async fn send_waiting_heartbeat(&mut self) {
         let Some((heartbeat, details, ordered)) = self.heartbeat.take() else { return };
         match self.connection.client() {
-            _ if self.clock.now().since(ordered) > HANDING_MAX => self.lose_heartbeat("not connected"),
+            _ if self.clock.now().since(ordered) > SEND_TIMEOUT => self.lose_heartbeat("not connected"),
             Some(client) => self.send_heartbeat(&client, &heartbeat, &details).await,
             None => self.heartbeat = Some((heartbeat, details, ordered)),
         }
@@ -368,7 +368,7 @@ impl PublishTask {
             ("Metawatch-Summary", printable(&heartbeat.summary).as_ref()),
         ]);
         let subject = format!("{}.heartbeat", self.prefix);
-        match timeout(HANDING_MAX, client.publish_with_headers(subject, headers, payload.into())).await {
+        match timeout(SEND_TIMEOUT, client.publish_with_headers(subject, headers, payload.into())).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => self.lose_heartbeat(&error.to_string()),
             Err(_) => self.lose_heartbeat("timed out"),
@@ -381,11 +381,11 @@ impl PublishTask {
     }
 
     /// Logs once that the server refuses the subscription to replies.
-    fn deaf(&mut self, subject: &str) {
+    fn log_inbox_denial(&mut self, subject: &str) {
         let Some(inbox) = self.connection.inbox_prefix().filter(|inbox| subject.starts_with(inbox)) else {
             return;
         };
-        if !std::mem::replace(&mut self.said_deaf, true) {
+        if !std::mem::replace(&mut self.has_logged_inbox_denial, true) {
             let hint =
                 format!("add \"{inbox}.>\" to the user's subscribe permissions, or set --alert-inbox-prefix");
             tracing::error!(subject, hint, "cannot confirm that alerts arrive, so they are sent repeatedly");
@@ -397,7 +397,7 @@ impl PublishTask {
 /// event on the same connection each time the event is published, so its outcome is not tracked separately.
 async fn publish_critical(client: &Client, outgoing: &Outgoing) {
     let Some(copy) = outgoing.critical_copy() else { return };
-    match timeout(HANDING_MAX, publish(client, &copy)).await {
+    match timeout(SEND_TIMEOUT, publish(client, &copy)).await {
         Ok(PublishResult::Done) => {}
         Ok(PublishResult::NotNow) | Err(_) => {
             tracing::debug!(subject = copy.subject, "cannot publish the copy of a critical alert")
@@ -418,7 +418,7 @@ fn span_of(outgoing: &Outgoing) -> Span {
     tracing::debug_span!("publish", event = outgoing.event.id, subject = outgoing.subject)
 }
 
-fn tell_unconfirmed() {
+fn log_barrier_denied() {
     let hint = format!("add \"{}\" to the user's publish permissions", barrier::SUBJECT);
     tracing::warn!(hint, "alerts are being delivered, but the server logs a permissions violation each time");
 }

@@ -7,7 +7,7 @@
 
 pub(in crate::shell) mod history;
 mod micro;
-mod question;
+mod query;
 mod rounds;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,7 +39,7 @@ use crate::publish::event::{Extended, LIST_MAX, Monitor};
 use crate::shell::clock::Clock;
 use crate::shell::nats::connect::{LinkEvent, Operation};
 use micro::{Endpoint, MicroService, PendingRequest, QUEUE, Response, ServiceError, Verb};
-use question::ServiceQuestion;
+use query::AssetQuery;
 use rounds::RequestQueue;
 pub(crate) use rounds::Rounds;
 
@@ -47,7 +47,7 @@ pub(crate) use rounds::Rounds;
 /// later.
 const WAITING_MAX: usize = 64;
 /// How many replies may wait for the connection: one for everything that waited, and as many refusals.
-const ANSWERS_MAX: usize = 8 * WAITING_MAX;
+const RESPONSES_MAX: usize = 8 * WAITING_MAX;
 /// The largest body of a request, in bytes.
 const BODY_MAX: usize = 1_024;
 /// The most alerts in one reply; further ones are only counted.
@@ -78,7 +78,7 @@ impl EndpointKind {
     }
 
     /// Returns what to do if its answer is too large.
-    fn smaller(self) -> &'static str {
+    fn too_large_hint(self) -> &'static str {
         match self {
             Self::View => "run `metawatch view --format json`",
             Self::Check => "run `metawatch check --format json`",
@@ -92,7 +92,7 @@ impl EndpointKind {
     }
 }
 
-const TOPICS: [(&str, EndpointKind); 6] = [
+const ENDPOINTS: [(&str, EndpointKind); 6] = [
     ("view", EndpointKind::View),
     ("alerts", EndpointKind::Alerts),
     ("check", EndpointKind::Check),
@@ -109,13 +109,13 @@ pub struct Request {
     pending: PendingRequest,
     /// The largest reply, in bytes.
     limit: usize,
-    answers: mpsc::Sender<Response>,
-    refused: Arc<RefusalCounts>,
+    responses: mpsc::Sender<Response>,
+    error_counts: Arc<ErrorCounts>,
 }
 
 /// How many requests got an error or no reply.
 #[derive(Debug, Default)]
-struct RefusalCounts {
+struct ErrorCounts {
     /// There were too many, or the answer could not be made or sent.
     failed: AtomicU64,
     /// They were mistyped, or asked for something that does not exist. The watcher has lost nothing by them.
@@ -148,20 +148,20 @@ pub struct Service(JoinHandle<()>);
 /// The waiting requests of all connections.
 #[derive(Debug)]
 pub struct Requests {
-    ask: mpsc::Sender<Request>,
-    asked: mpsc::Receiver<Request>,
+    request_sender: mpsc::Sender<Request>,
+    incoming: mpsc::Receiver<Request>,
     /// Requests that wait for the end of an epoch.
     waiting: Vec<Request>,
     /// The replies since the last epoch. Everyone gets the same reply, so each is in memory only once.
-    answered: BTreeMap<EndpointKind, Result<Bytes, ServiceError>>,
-    refused: Arc<RefusalCounts>,
+    cached_responses: BTreeMap<EndpointKind, Result<Bytes, ServiceError>>,
+    error_counts: Arc<ErrorCounts>,
     clock: Clock,
     /// Whether this watcher stands by, so that there will be no epoch.
     stands_by: bool,
     /// The connections for which it was logged that the service is not fully offered.
     denied: BTreeSet<&'static str>,
     /// A second on the steady clock, and how often the history was told in it.
-    histories: (i64, u32),
+    history_rate: (i64, u32),
     /// Where requests for the impact and for stops go. Without it they are not offered.
     rounds: Option<RequestQueue>,
 }
@@ -169,17 +169,17 @@ pub struct Requests {
 impl Requests {
     /// Creates an empty queue.
     pub fn new(clock: Clock) -> Self {
-        let (ask, asked) = mpsc::channel(WAITING_MAX);
+        let (request_sender, incoming) = mpsc::channel(WAITING_MAX);
         Self {
-            ask,
-            asked,
+            request_sender,
+            incoming,
             waiting: Vec::new(),
-            answered: BTreeMap::new(),
-            refused: Arc::default(),
+            cached_responses: BTreeMap::new(),
+            error_counts: Arc::default(),
             clock,
             stands_by: false,
             denied: BTreeSet::new(),
-            histories: (0, 0),
+            history_rate: (0, 0),
             rounds: None,
         }
     }
@@ -191,8 +191,8 @@ impl Requests {
 
     /// Returns the next request.
     pub async fn next(&mut self) -> Request {
-        match self.asked.recv().await {
-            Some(asked) => asked,
+        match self.incoming.recv().await {
+            Some(incoming) => incoming,
             // `self` holds a sender, so the channel is never closed.
             None => std::future::pending().await,
         }
@@ -203,45 +203,45 @@ impl Requests {
     /// limited.
     pub(crate) fn receive(
         &mut self,
-        asked: Request,
+        incoming: Request,
         last: Option<&EpochResult>,
         epochs: u64,
         alerts: &AlertTable,
     ) -> bool {
-        let answer = match (asked.kind, last) {
+        let response = match (incoming.kind, last) {
             _ if self.stands_by => service_error(503, STANDS_BY),
             (kind @ (EndpointKind::View | EndpointKind::Alerts), Some(last)) => {
-                self.answer(kind, last, epochs, alerts)
+                self.response(kind, last, epochs, alerts)
             }
             _ if self.waiting.len() < WAITING_MAX => {
-                self.waiting.push(asked);
+                self.waiting.push(incoming);
                 return true;
             }
             _ => service_error(429, BUSY),
         };
-        asked.respond(answer);
+        incoming.respond(response);
         false
     }
 
     /// Answers the requests that waited for this epoch. Returns true if some need another one: a verdict must not
     /// rest on replies from before its request.
     pub(crate) fn answer_waiting(&mut self, result: &EpochResult, epochs: u64, alerts: &AlertTable) -> bool {
-        self.answered.clear();
-        for asked in std::mem::take(&mut self.waiting) {
-            if asked.kind == EndpointKind::Check
-                && !result.step.view.epoch.opened.has_reached(asked.pending.came)
+        self.cached_responses.clear();
+        for incoming in std::mem::take(&mut self.waiting) {
+            if incoming.kind == EndpointKind::Check
+                && !result.step.view.epoch.opened.has_reached(incoming.pending.received_at)
             {
-                self.waiting.push(asked);
+                self.waiting.push(incoming);
             } else {
-                let answer = self.answer(asked.kind, result, epochs, alerts);
-                asked.respond(answer);
+                let response = self.response(incoming.kind, result, epochs, alerts);
+                incoming.respond(response);
             }
         }
         !self.waiting.is_empty()
     }
 
     /// Returns the answer from the result of this epoch.
-    fn answer(
+    fn response(
         &mut self,
         kind: EndpointKind,
         result: &EpochResult,
@@ -249,23 +249,23 @@ impl Requests {
         alerts: &AlertTable,
     ) -> Result<Bytes, ServiceError> {
         let assets = || AssetOverview::of(result);
-        let written = || match kind {
+        let to_json = || match kind {
             EndpointKind::View => {
                 let assessment = Assessment::new(result, alerts);
                 let base = table::document(&assessment, table::problems(&assessment), Shown::All);
-                written(&Extended { base, extra_fields: assets() })
+                to_json(&Extended { base, extra_fields: assets() })
             }
-            EndpointKind::Alerts => written(&overview(result, alerts)),
+            EndpointKind::Alerts => to_json(&overview(result, alerts)),
             EndpointKind::Check => {
                 let assets = &assets();
-                let check = &CheckReport::whole(&Assessment::new(result, alerts).with_assets(assets), epochs);
-                written(&Report { check, assets })
+                let check = &CheckReport::full(&Assessment::new(result, alerts).with_assets(assets), epochs);
+                to_json(&Report { check, assets })
             }
             EndpointKind::History | EndpointKind::Impact | EndpointKind::OkToStop => {
                 service_error(501, "this watcher does not support this request")
             }
         };
-        self.answered.entry(kind).or_insert_with(written).clone()
+        self.cached_responses.entry(kind).or_insert_with(to_json).clone()
     }
 
     /// Sets whether this watcher stands by while others collect epochs. If it does, requests that wait for an
@@ -273,7 +273,7 @@ impl Requests {
     pub fn stand_by(&mut self, stands_by: bool) {
         self.stands_by = stands_by;
         if stands_by {
-            self.waiting.drain(..).for_each(|asked| asked.respond(service_error(503, STANDS_BY)));
+            self.waiting.drain(..).for_each(|incoming| incoming.respond(service_error(503, STANDS_BY)));
         }
     }
 
@@ -282,7 +282,7 @@ impl Requests {
     pub fn receive_link_news(&mut self, news: &LinkEvent, connection: &'static str, prefix: &str) {
         let LinkEvent::PermissionDenied { operation: Operation::Subscribe, subject } = news else { return };
         let own = subject.strip_prefix(prefix).and_then(|rest| rest.strip_prefix('.'));
-        let is_basic = TOPICS.iter().any(|(name, kind)| own == Some(name) && kind.is_basic());
+        let is_basic = ENDPOINTS.iter().any(|(name, kind)| own == Some(name) && kind.is_basic());
         let ours = subject.starts_with("$SRV.") || is_basic;
         if ours && self.denied.insert(connection) {
             let hint = format!(
@@ -304,21 +304,24 @@ impl Requests {
 
     /// Returns how many requests this watcher could not answer.
     pub(crate) fn failed(&self) -> u64 {
-        self.refused.failed.load(Ordering::Relaxed)
+        self.error_counts.failed.load(Ordering::Relaxed)
     }
 
     /// Returns how many requests were wrong themselves.
     pub(crate) fn malformed(&self) -> u64 {
-        self.refused.malformed.load(Ordering::Relaxed)
+        self.error_counts.malformed.load(Ordering::Relaxed)
     }
 
     /// Offers the service on this connection, in a task of its own: a connection that is stuck delays nothing
     /// else.
     pub fn serve(&self, client: Client, settings: &Settings) -> Service {
         let Settings { monitor, prefix, .. } = settings;
-        let policy =
-            ReplyPolicy { client: client.clone(), own: format!("{prefix}."), refused: self.refused.clone() };
-        let (answers, outgoing) = mpsc::channel(ANSWERS_MAX);
+        let policy = ReplyPolicy {
+            client: client.clone(),
+            own: format!("{prefix}."),
+            error_counts: self.error_counts.clone(),
+        };
+        let (responses, outgoing) = mpsc::channel(RESPONSES_MAX);
         // This task ends by itself, after the last reply.
         tokio::spawn(micro::deliver(policy.clone(), self.clock, outgoing));
         let task_of = |(name, kind)| EndpointTask {
@@ -326,14 +329,14 @@ impl Requests {
             endpoint: Arc::new(Endpoint::new(name, prefix)),
             policy: policy.clone(),
             clock: self.clock,
-            ask: self.ask.clone(),
+            request_sender: self.request_sender.clone(),
             rounds: self.rounds.clone(),
-            answers: answers.clone(),
+            responses: responses.clone(),
         };
         let is_offered = |(_, kind): &(_, EndpointKind)| {
             self.rounds.is_some() || !matches!(kind, EndpointKind::Impact | EndpointKind::OkToStop)
         };
-        let tasks: Vec<EndpointTask> = TOPICS.into_iter().filter(is_offered).map(task_of).collect();
+        let tasks: Vec<EndpointTask> = ENDPOINTS.into_iter().filter(is_offered).map(task_of).collect();
         // The last token of an inbox is unique.
         let inbox = client.new_inbox();
         let id = inbox.rsplit('.').next().unwrap_or(&inbox).to_owned();
@@ -363,8 +366,8 @@ async fn offer(
     }
     for verb in Verb::ALL {
         for subject in verb.subjects(&micro.id) {
-            let asked = client.subscribe(subject).await?;
-            tasks.spawn(micro.clone().tell(verb, asked, policy.clone()));
+            let incoming = client.subscribe(subject).await?;
+            tasks.spawn(micro.clone().serve(verb, incoming, policy.clone()));
         }
     }
     while tasks.join_next().await.is_some() {}
@@ -383,33 +386,33 @@ struct ReplyPolicy {
     client: Client,
     /// The prefix of metawatch's own subjects.
     own: String,
-    refused: Arc<RefusalCounts>,
+    error_counts: Arc<ErrorCounts>,
 }
 
 impl ReplyPolicy {
     /// Returns where the reply to `message` goes. If the message wants no reply, or wants it on a forbidden
     /// subject, returns `None` and counts the request as refused.
     fn reply_of(&self, message: &Message) -> Option<Subject> {
-        let reply = message.reply.clone().filter(|reply| may_answer(reply, &self.own));
+        let reply = message.reply.clone().filter(|reply| is_allowed_reply_subject(reply, &self.own));
         if reply.is_none() {
-            self.refused.malformed.fetch_add(1, Ordering::Relaxed);
+            self.error_counts.malformed.fetch_add(1, Ordering::Relaxed);
         }
         reply
     }
 
-    fn count_refused(&self) {
-        self.refused.failed.fetch_add(1, Ordering::Relaxed);
+    fn count_failed(&self) {
+        self.error_counts.failed.fetch_add(1, Ordering::Relaxed);
     }
 }
 
 /// Whether a reply may go there: never to the servers, to JetStream, to other services or to our own
 /// subjects.
-pub(super) fn may_answer(reply: &str, own: &str) -> bool {
+pub(super) fn is_allowed_reply_subject(reply: &str, own: &str) -> bool {
     !reply.starts_with('$') && !reply.starts_with(own)
 }
 
 /// Whether a request may have this body. It is ignored: some clients send `{}` where others send nothing.
-fn may_carry(body: &[u8]) -> bool {
+fn is_valid_body(body: &[u8]) -> bool {
     let is_object = || serde_json::from_slice::<BTreeMap<String, IgnoredAny>>(body).is_ok();
     body.len() <= BODY_MAX && (body.trim_ascii().is_empty() || is_object())
 }
@@ -420,9 +423,9 @@ struct EndpointTask {
     endpoint: Arc<Endpoint>,
     policy: ReplyPolicy,
     clock: Clock,
-    ask: mpsc::Sender<Request>,
+    request_sender: mpsc::Sender<Request>,
     rounds: Option<RequestQueue>,
-    answers: mpsc::Sender<Response>,
+    responses: mpsc::Sender<Response>,
 }
 
 const STANDS_BY: &str = "this watcher is a standby; try again";
@@ -434,27 +437,27 @@ impl EndpointTask {
             let Some(reply) = self.policy.reply_of(&message) else { continue };
             let span =
                 tracing::debug_span!("request", subject = self.endpoint.subject, reply = reply.as_str());
-            let (endpoint, came) = (self.endpoint.clone(), self.clock.now());
-            let asked = Request {
+            let (endpoint, received_at) = (self.endpoint.clone(), self.clock.now());
+            let incoming = Request {
                 kind: self.kind,
                 body: message.payload.slice(..message.payload.len().min(BODY_MAX)),
-                pending: PendingRequest { reply, endpoint, came, span },
+                pending: PendingRequest { reply, endpoint, received_at, span },
                 limit: self.policy.client.server_info().max_payload,
-                answers: self.answers.clone(),
-                refused: self.policy.refused.clone(),
+                responses: self.responses.clone(),
+                error_counts: self.policy.error_counts.clone(),
             };
             match (self.kind, &self.rounds) {
                 (EndpointKind::Impact, Some(rounds)) => {
-                    rounds.push(ServiceQuestion::impact(&message.payload), asked)
+                    rounds.push(AssetQuery::impact(&message.payload), incoming)
                 }
                 (EndpointKind::OkToStop, Some(rounds)) => {
-                    rounds.push(ServiceQuestion::ok_to_stop(&message.payload), asked)
+                    rounds.push(AssetQuery::ok_to_stop(&message.payload), incoming)
                 }
-                _ if !may_carry(&message.payload) => {
-                    asked.respond(service_error(400, "a request must be empty or a small JSON object"));
+                _ if !is_valid_body(&message.payload) => {
+                    incoming.respond(service_error(400, "a request must be empty or a small JSON object"));
                 }
                 _ => {
-                    if let Err(error) = self.ask.try_send(asked) {
+                    if let Err(error) = self.request_sender.try_send(incoming) {
                         error.into_inner().respond(service_error(429, BUSY));
                     }
                 }
@@ -464,26 +467,26 @@ impl EndpointTask {
 }
 
 impl Request {
-    fn respond(self, answer: Result<Bytes, ServiceError>) {
-        let answer = answer.and_then(|body| match body.len() {
+    fn respond(self, response: Result<Bytes, ServiceError>) {
+        let response = response.and_then(|body| match body.len() {
             size if size > self.limit => {
-                let (limit, smaller) = (self.limit, self.kind.smaller());
+                let (limit, too_large_hint) = (self.limit, self.kind.too_large_hint());
                 service_error(
                     507,
-                    &format!("the response is {size} bytes, but max_payload is {limit}; {smaller}"),
+                    &format!("the response is {size} bytes, but max_payload is {limit}; {too_large_hint}"),
                 )
             }
             _ => Ok(body),
         });
         let span = self.pending.span.clone();
         let _request = span.enter();
-        let mut counter = answer.as_ref().err().map(|error| match error.code {
-            400 | 403 | 404 => &self.refused.malformed,
-            _ => &self.refused.failed,
+        let mut counter = response.as_ref().err().map(|error| match error.code {
+            400 | 403 | 404 => &self.error_counts.malformed,
+            _ => &self.error_counts.failed,
         });
-        if self.answers.try_send((self.pending, answer)).is_err() {
+        if self.responses.try_send((self.pending, response)).is_err() {
             tracing::debug!("the connection is not accepting responses");
-            counter = Some(&self.refused.failed);
+            counter = Some(&self.error_counts.failed);
         }
         if let Some(counter) = counter {
             counter.fetch_add(1, Ordering::Relaxed);
@@ -495,8 +498,8 @@ fn service_error(code: u16, why: &str) -> Result<Bytes, ServiceError> {
     Err(ServiceError { code, why: why.to_owned() })
 }
 
-fn written(answer: &impl Serialize) -> Result<Bytes, ServiceError> {
-    serde_json::to_vec(answer)
+fn to_json(response: &impl Serialize) -> Result<Bytes, ServiceError> {
+    serde_json::to_vec(response)
         .map(Bytes::from)
         .map_err(|error| ServiceError { code: 500, why: error.to_string() })
 }

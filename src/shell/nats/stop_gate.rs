@@ -10,14 +10,14 @@ use tokio::time::{sleep, sleep_until, timeout, timeout_at};
 
 use crate::base::name::Name;
 use crate::decide::stop_gate::{
-    APART, EvidenceCollector, GateDecision, GateEvidence, GateRequest, Polls, Safety, StopRequest,
-    WatcherAnswer,
+    EvidenceCollector, GateDecision, GateEvidence, GateRequest, Polls, SNAPSHOT_INTERVAL, Safety,
+    StopRequest, WatcherResponse,
 };
 use crate::observe::asset_snapshot::{AssetSnapshot, TargetServer};
 use crate::observe::wire::decode_jsz;
 use crate::shell::clock::Clock;
 use crate::shell::failure::{Failure, FailureKind};
-use crate::shell::nats::ask_watcher::{NoAnswer, watcher_report};
+use crate::shell::nats::ask_watcher::{NoResponse, watcher_report};
 use crate::shell::nats::collect::{CollectorOptions, PING_JSZ, PING_STATSZ};
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::{FailoverHandle, Link, Retry, connect};
@@ -31,12 +31,12 @@ const PAUSE: Duration = Duration::from_millis(500);
 const WATCHER_TRIES: usize = 3;
 /// How long a poll through one server waits for the others, and how long all such polls may take with their
 /// connections. With TLS, an advertised address takes seven round trips before its poll.
-const POLL_THROUGH: Duration = Duration::from_millis(1_500);
-const POLLS_THROUGH: Duration = Duration::from_secs(4);
+const POLL_THROUGH_TIMEOUT: Duration = Duration::from_millis(1_500);
+const ALL_POLLS_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Asks until the stop is safe or `wait` is over, and at least once. `progress` gets each decision that is not
 /// the last. The critical alerts of a watcher under `prefix` count.
-pub(crate) async fn ask(
+pub(crate) async fn evaluate(
     config: &ConnectConfig,
     stop: &StopRequest,
     prefix: &str,
@@ -51,7 +51,9 @@ pub(crate) async fn ask(
         match &last {
             Ok(decision) if decision.safety() == Safety::Safe => break,
             Ok(decision) => progress(decision),
-            Err(failure) if may_pass(failure) => progress(&GateDecision::cannot_tell(failure.to_string())),
+            Err(failure) if is_transient(failure) => {
+                progress(&GateDecision::cannot_tell(failure.to_string()))
+            }
             Err(_) => break,
         }
         let next = async {
@@ -65,12 +67,12 @@ pub(crate) async fn ask(
 }
 
 /// Whether a server that restarts can be the reason.
-fn may_pass(failure: &Failure) -> bool {
+fn is_transient(failure: &Failure) -> bool {
     matches!(failure.kind(), FailureKind::Unreachable | FailureKind::Disconnected | FailureKind::NoReply)
 }
 
 /// Asks the servers once, for all of these stops. `watcher` returns the critical alerts of the one that asks.
-pub(crate) async fn gather<W: Future<Output = WatcherAnswer>>(
+pub(crate) async fn gather<W: Future<Output = WatcherResponse>>(
     config: &ConnectConfig,
     clock: Clock,
     stops: Vec<StopRequest>,
@@ -87,7 +89,7 @@ struct GateRunner {
 
 impl GateRunner {
     fn new(config: &ConnectConfig, clock: Clock) -> Self {
-        Self { config: config.watching_every(APART), clock, connection: None }
+        Self { config: config.watching_every(SNAPSHOT_INTERVAL), clock, connection: None }
     }
 
     async fn connection(&mut self) -> Result<&mut (FailoverHandle, Poller), Failure> {
@@ -126,10 +128,10 @@ impl GateRunner {
         if stop.any {
             gate_reports::send(&self.failover_handle().await?.client, prefix, &evidence.reports(stop)).await;
         }
-        Ok(evidence.decision(stop).answered_at(clock.now()))
+        Ok(evidence.decision(stop).decided_at(clock.now()))
     }
 
-    async fn gather<W: Future<Output = WatcherAnswer>>(
+    async fn gather<W: Future<Output = WatcherResponse>>(
         &mut self,
         stops: Vec<StopRequest>,
         watcher: impl Fn(FailoverHandle) -> W,
@@ -149,7 +151,7 @@ impl GateRunner {
                 GateRequest::Lists(snapshot, targets, detail) => {
                     let empty = std::mem::replace(snapshot, AssetSnapshot::new(clock.now()));
                     let link = self.lists(&mut link).await?;
-                    *snapshot = asset_snapshot::take(link, empty, targets, detail, reply_timeout).await;
+                    *snapshot = asset_snapshot::collect(link, empty, targets, detail, reply_timeout).await;
                 }
                 GateRequest::Voters(snapshot, targets) => {
                     let link = self.lists(&mut link).await?;
@@ -181,9 +183,9 @@ impl GateRunner {
                 }
                 GateRequest::PollThroughEach(routes, runs) => {
                     let sent = clock.now();
-                    for (through, answering) in poll_through_each(&self.failover_handle().await?, runs).await
+                    for (through, responding) in poll_through_each(&self.failover_handle().await?, runs).await
                     {
-                        routes.add_poll(through, answering, sent);
+                        routes.add_poll(through, responding, sent);
                     }
                 }
             }
@@ -217,7 +219,7 @@ async fn check_health(
     reply_timeout: Duration,
 ) {
     let requester = health::Requester::new(link, reply_timeout);
-    health::add_to(&requester, snapshot, targets, health::Complaints::Lasting).await;
+    health::add_to(&requester, snapshot, targets, health::HealthErrors::Lasting).await;
     if requester.has_timed_out() {
         let limit = humantime::format_duration(reply_timeout);
         snapshot
@@ -226,18 +228,18 @@ async fn check_health(
     }
 }
 
-async fn ask_watcher(link: FailoverHandle, prefix: &str, clock: Clock) -> WatcherAnswer {
+async fn ask_watcher(link: FailoverHandle, prefix: &str, clock: Clock) -> WatcherResponse {
     let subject = || format!("{prefix}.alerts");
     for _ in 0..WATCHER_TRIES {
         let asked = clock.now();
         match watcher_report(&link, prefix).await {
-            Ok(report) => return WatcherAnswer::Heard { report, asked },
-            Err(NoAnswer::NoWatcher) => return WatcherAnswer::Absent(subject()),
-            Err(NoAnswer::NoPermission) => return WatcherAnswer::Forbidden(subject()),
-            Err(NoAnswer::TimedOut) => {}
+            Ok(report) => return WatcherResponse::Received { report, asked },
+            Err(NoResponse::NoWatcher) => return WatcherResponse::Absent(subject()),
+            Err(NoResponse::NoPermission) => return WatcherResponse::Forbidden(subject()),
+            Err(NoResponse::TimedOut) => {}
         }
     }
-    WatcherAnswer::Silent
+    WatcherResponse::Silent
 }
 
 /// Polls through each of these runs that a known address leads to. Returns each with the runs that have answered.
@@ -249,30 +251,30 @@ async fn poll_through_each(link: &FailoverHandle, runs: BTreeSet<Name>) -> Vec<(
         async move {
             let through = Name::new(&client.server_info().server_id);
             if runs.contains(&through) {
-                let answering = answering(&client, &runs).await;
-                polls.lock().map(|mut polls| polls.push((through, answering))).ok();
+                let responding = responding(&client, &runs).await;
+                polls.lock().map(|mut polls| polls.push((through, responding))).ok();
             }
         }
     };
     let all = async { tokio::join!(poll(link.client.clone()), link.visit_others(poll.clone())) };
-    timeout(POLLS_THROUGH, all).await.ok();
+    timeout(ALL_POLLS_TIMEOUT, all).await.ok();
     results.lock().map(|mut polls| std::mem::take(&mut *polls)).unwrap_or_default()
 }
 
-async fn answering(client: &Client, runs: &BTreeSet<Name>) -> BTreeSet<Name> {
-    let mut answering = BTreeSet::new();
-    let asking = async {
+async fn responding(client: &Client, runs: &BTreeSet<Name>) -> BTreeSet<Name> {
+    let mut responding = BTreeSet::new();
+    let requesting = async {
         // The same form as the inbox of an epoch, which permissions allow.
         let inbox = Some(format!("{}.detour.0", client.new_inbox()));
         let mut replies = request::OpenRequest { inbox, ..request::OpenRequest::new(PING_JSZ, "") }
             .send(client)
             .await
             .ok()?;
-        while !runs.is_subset(&answering) {
-            answering.extend(decode_jsz(&replies.next().await?.payload).map(|reply| reply.server.id));
+        while !runs.is_subset(&responding) {
+            responding.extend(decode_jsz(&replies.next().await?.payload).map(|reply| reply.server.id));
         }
         Some(())
     };
-    timeout(POLL_THROUGH, asking).await.ok();
-    answering
+    timeout(POLL_THROUGH_TIMEOUT, requesting).await.ok();
+    responding
 }

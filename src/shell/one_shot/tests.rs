@@ -14,7 +14,7 @@ struct Outcome {
 
 async fn check(set_up: impl FnOnce(&Fake)) -> Outcome {
     let (fake, port) = fake();
-    fake.answers("$SYS.REQ.SERVER.NOWN.STATSZ", vec![(1, statsz("s1"))]);
+    fake.responses("$SYS.REQ.SERVER.NOWN.STATSZ", vec![(1, statsz("s1"))]);
     set_up(&fake);
     let clock = Clock::for_tests();
     let collector = Collector::on(port, clock, CollectorOptions::default()).await;
@@ -28,7 +28,7 @@ async fn check(set_up: impl FnOnce(&Fake)) -> Outcome {
     let how = ObserveUntil::UntilSettled { progress: &mut progress };
     let mut observer = OneShotObserver { clock, ..OneShotObserver::new(&config, settings, how, None) };
     let done = observer.settle(&mut Poller::on(collector, &config, clock), |_, _| false).await;
-    let observation = observer.end(Some(done)).map(FullObservation::into_observation);
+    let observation = observer.finish(Some(done)).map(FullObservation::into_observation);
     Outcome { observation, reported, took: clock.now().since(Stamp::new(0, 0)) }
 }
 
@@ -44,11 +44,11 @@ fn millis(outcome: &Outcome) -> u128 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn health_takes_one_epoch_and_one_for_the_routes() {
+async fn healthy_cluster_needs_two_polls() {
     let outcome = check(|fake| {
-        fake.answers(PING_STATSZ, ["s1", "s2", "s3"].map(|name| (1, statsz(name))).into());
+        fake.responses(PING_STATSZ, ["s1", "s2", "s3"].map(|name| (1, statsz(name))).into());
         let reply = |name| jsz(name, Some("s1"), &[]);
-        fake.answers(PING_JSZ, vec![(1, reply("s1")), (2, reply("s2")), (3, reply("s3"))]);
+        fake.responses(PING_JSZ, vec![(1, reply("s1")), (2, reply("s2")), (3, reply("s3"))]);
     })
     .await;
     assert!(verdicts(&outcome).iter().all(|verdict| *verdict == Verdict::Clear), "{:?}", verdicts(&outcome));
@@ -58,10 +58,10 @@ async fn health_takes_one_epoch_and_one_for_the_routes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reported_fault_is_final() {
+async fn offline_flag_needs_no_confirmation() {
     let outcome = check(|fake| {
         let reply = |name| jsz(name, Some("s1"), &["s3"]);
-        fake.answers(PING_JSZ, vec![(1, reply("s1")), (2, reply("s2"))]);
+        fake.responses(PING_JSZ, vec![(1, reply("s1")), (2, reply("s2"))]);
     })
     .await;
     assert!(verdicts(&outcome).contains(&Verdict::Fault));
@@ -70,10 +70,10 @@ async fn a_reported_fault_is_final() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_peer_is_looked_at_long_enough_to_be_suspected() {
+async fn polls_until_silent_peer_is_suspected() {
     let outcome = check(|fake| {
         let reply = |name| jsz(name, Some("s1"), &[]);
-        fake.answers(PING_JSZ, vec![(1, reply("s1")), (2, reply("s2"))]);
+        fake.responses(PING_JSZ, vec![(1, reply("s1")), (2, reply("s2"))]);
     })
     .await;
     assert!(verdicts(&outcome).contains(&Verdict::Suspect), "{:?}", verdicts(&outcome));
@@ -82,10 +82,10 @@ async fn a_silent_peer_is_looked_at_long_enough_to_be_suspected() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_group_without_a_leader_is_given_the_time_of_an_election() {
+async fn leaderless_group_waits_for_election() {
     let outcome = check(|fake| {
         let reply = |name| jsz(name, None, &[]);
-        fake.answers(PING_JSZ, vec![(1, reply("s1")), (2, reply("s2")), (3, reply("s3"))]);
+        fake.responses(PING_JSZ, vec![(1, reply("s1")), (2, reply("s2")), (3, reply("s3"))]);
     })
     .await;
     assert!(verdicts(&outcome).contains(&Verdict::Fault), "no leader for so long: {:?}", verdicts(&outcome));
@@ -94,7 +94,7 @@ async fn a_group_without_a_leader_is_given_the_time_of_an_election() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_reply_is_a_failure_of_access() {
+async fn no_reply_fails_with_inbox_hint() {
     let outcome = check(|_| {}).await;
     let failure = outcome.observation.expect_err("a failure");
     // The connected server answered `STATSZ`, but nothing answered the `JSZ` request.
@@ -107,11 +107,11 @@ async fn no_reply_is_a_failure_of_access() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_connection_lost_later_leaves_what_was_seen() {
+async fn disconnect_keeps_earlier_result() {
     let (sender, receiver) = tokio::sync::oneshot::channel();
     let outcome = check(|fake| {
         let reply = |name| jsz(name, Some("s1"), &[]);
-        fake.answers(PING_JSZ, vec![(1, reply("s1")), (2, reply("s2"))]);
+        fake.responses(PING_JSZ, vec![(1, reply("s1")), (2, reply("s2"))]);
         let fake = fake.clone();
         tokio::spawn(async move {
             tokio::time::sleep(Duration::from_millis(5_400)).await;
@@ -125,12 +125,12 @@ async fn a_connection_lost_later_leaves_what_was_seen() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_connection_lost_before_anything_was_seen_is_waited_for_within_the_timeout() {
+async fn early_disconnect_waits_for_reconnect() {
     let reply = |name| jsz(name, Some("s1"), &[]);
     for (returns_after, seen) in [(2_000, true), (60_000, false)] {
         let outcome = check(|fake| {
             fake.shared.lock().unwrap().disconnected = true;
-            fake.answers(PING_JSZ, vec![(1, reply("s1")), (2, reply("s2")), (3, reply("s3"))]);
+            fake.responses(PING_JSZ, vec![(1, reply("s1")), (2, reply("s2")), (3, reply("s3"))]);
             let fake = fake.clone();
             tokio::spawn(async move {
                 tokio::time::sleep(Duration::from_millis(returns_after)).await;

@@ -67,16 +67,16 @@ impl Out {
     /// Writes `text`, which contains its own line ends.
     pub fn write(&mut self, text: &str) -> Result<(), Failure> {
         let written = self.stdout.write_all(text.as_bytes());
-        self.judge(written)
+        self.check_write(written)
     }
 
     /// Flushes the buffer.
     pub fn flush(&mut self) -> Result<(), Failure> {
         let flushed = self.stdout.flush();
-        self.judge(flushed)
+        self.check_write(flushed)
     }
 
-    fn judge(&mut self, result: io::Result<()>) -> Result<(), Failure> {
+    fn check_write(&mut self, result: io::Result<()>) -> Result<(), Failure> {
         match result {
             Ok(()) => Ok(()),
             Err(_) if self.closed => Ok(()),
@@ -103,8 +103,8 @@ fn terminal_columns() -> usize {
 fn reader_is_gone() -> bool {
     use rustix::event::{PollFd, PollFlags, Timespec, poll};
     let stdout = io::stdout();
-    let mut asked = [PollFd::new(&stdout, PollFlags::empty())];
-    poll(&mut asked, Some(&Timespec::default())).is_ok() && asked[0].revents().contains(PollFlags::ERR)
+    let mut fds = [PollFd::new(&stdout, PollFlags::empty())];
+    poll(&mut fds, Some(&Timespec::default())).is_ok() && fds[0].revents().contains(PollFlags::ERR)
 }
 
 #[cfg(not(unix))]
@@ -124,16 +124,16 @@ fn colored(when: ColorWhen, terminal: bool, env: &Env) -> bool {
 }
 
 /// Writes one line to stderr. If even that fails, nothing can be done.
-fn tell(line: &str) {
+fn write_stderr(line: &str) {
     drop(writeln!(io::stderr().lock(), "{line}"));
 }
 
 /// Writes a printable message to stderr. It is wrapped only in a terminal, so that logs stay searchable.
-fn tell_labelled(label: &str, message: &str) {
+fn write_labelled(label: &str, message: &str) {
     if io::stderr().is_terminal() {
-        tell(&wrap_labelled(label, message, terminal_columns()));
+        write_stderr(&wrap_labelled(label, message, terminal_columns()));
     } else {
-        tell(&format!("{label}{message}"));
+        write_stderr(&format!("{label}{message}"));
     }
 }
 
@@ -171,13 +171,13 @@ pub fn failed(failure: &Failure) {
     if is_json() && tracing::enabled!(tracing::Level::ERROR) {
         return tracing::error!(hint = failure.hint(), "{failure}");
     }
-    tell_labelled("error: ", &safe_lines(&failure.to_string()));
+    write_labelled("error: ", &safe_lines(&failure.to_string()));
     hint(failure);
 }
 
 /// Reports only the hint, for a failure that was already reported.
 pub fn hint(failure: &Failure) {
-    tell_labelled("hint: ", &safe_lines(failure.hint()));
+    write_labelled("hint: ", &safe_lines(failure.hint()));
 }
 
 /// Reports a problem that does not end the command.
@@ -185,7 +185,7 @@ pub fn warn(message: &str) {
     if is_json() {
         return tracing::warn!("{message}");
     }
-    tell_labelled("warning: ", &printable(message));
+    write_labelled("warning: ", &printable(message));
 }
 
 /// Reports what was done.
@@ -193,7 +193,7 @@ pub fn note(message: &str) {
     if is_json() {
         return tracing::info!("{message}");
     }
-    tell_labelled("", &printable(message));
+    write_labelled("", &printable(message));
 }
 
 /// Makes control characters visible, except line ends.
@@ -210,7 +210,7 @@ pub fn refused(error: &clap::Error, env: &Env) {
     }
     let color = colored(ColorWhen::Auto, io::stderr().is_terminal(), env);
     let text = if color { error.render().ansi().to_string() } else { error.render().to_string() };
-    tell_labelled("", text.replace("For more information, try ", "hint: try ").trim_end());
+    write_labelled("", text.replace("For more information, try ", "hint: try ").trim_end());
 }
 
 /// Sends the log to stderr, filtered by the flags and `METAWATCH_LOG`.
@@ -246,16 +246,16 @@ pub fn trace(output: &OutputFlags, env: &Env) {
 }
 
 /// Whether something is drawn on the terminal. Log lines in between would spoil it.
-static HELD_BACK: AtomicBool = AtomicBool::new(false);
+static LOG_SUPPRESSED: AtomicBool = AtomicBool::new(false);
 
 /// Sets whether something is drawn on the terminal. If so, the log is written only if stderr is not a
 /// terminal.
 pub fn hold_back(hold: bool) {
-    HELD_BACK.store(hold, Ordering::Relaxed);
+    LOG_SUPPRESSED.store(hold, Ordering::Relaxed);
 }
 
 fn log_writer() -> Box<dyn Write> {
-    if HELD_BACK.load(Ordering::Relaxed) && io::stderr().is_terminal() {
+    if LOG_SUPPRESSED.load(Ordering::Relaxed) && io::stderr().is_terminal() {
         Box::new(io::sink())
     } else {
         Box::new(io::stderr())
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_stay_whole() {
+    fn commands_are_not_wrapped() {
         let hint = "first run `nsc edit user --expiry`, and then this:\n  nsc generate creds";
         for columns in 0..80 {
             let text = wrap_labelled("hint: ", hint, columns);

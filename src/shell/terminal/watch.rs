@@ -86,17 +86,17 @@ impl Observer {
     ) -> Result<(Self, Seen), Failure> {
         let clock = Clock::new();
         let mut config = config.watching_every(settings.rules.interval);
-        let link = connect(&config, Retry::Once).await?;
-        link.tend();
+        let connection = connect(&config, Retry::Once).await?;
+        connection.start_maintenance();
         let watcher;
         (config.is_admin, watcher) = tokio::join!(
-            is_admin(&link.client),
-            WatcherAlerts::start(link.failover_handle(), settings.prefix.clone(), clock.now())
+            is_admin(&connection.client),
+            WatcherAlerts::start(connection.failover_handle(), settings.prefix.clone(), clock.now())
         );
         let options = CollectorOptions { events: true, ..CollectorOptions::default() };
-        let follow_ups = FollowUpTask::on(link.failover_handle());
-        let rejection = link.failover_handle().rejection();
-        let poller = Poller::new(link, &config, clock, options).await;
+        let follow_ups = FollowUpTask::on(connection.failover_handle());
+        let rejection = connection.failover_handle().rejection();
+        let poller = Poller::new(connection, &config, clock, options).await;
         let mut observer = Self {
             follow_ups,
             poller,
@@ -134,7 +134,7 @@ impl Observer {
     }
 
     async fn epoch(&mut self) -> (EpochResult, Option<Failure>) {
-        self.watcher.tell(&mut self.pipeline, self.clock.now());
+        self.watcher.update_pipeline(&mut self.pipeline, self.clock.now());
         let PollResult { gathered, trouble } =
             self.poller.next(|number, now, timeout| self.pipeline.plan(number, now, timeout)).await;
         self.config.preferred = self.poller.address();
@@ -144,7 +144,7 @@ impl Observer {
             let text = "no watcher responded in time, so open alerts may be missing";
             result.remark(RemarkKind::Note, text.to_owned());
         }
-        self.watcher.ask_if_due(gathered.closed);
+        self.watcher.request_if_due(gathered.closed);
         self.totals.take(&result.step.view.epoch);
         for outgoing in &result.step.events {
             self.recent.take(&outgoing.event);
@@ -183,10 +183,10 @@ impl Observer {
     }
 
     /// Observes until nobody receives the results any more.
-    async fn look_on(mut self, results: watch::Sender<Seen>) {
+    async fn run(mut self, results: watch::Sender<Seen>) {
         let mut due = self.clock.now();
         while !results.is_closed() {
-            if self.rest(due, &results).await {
+            if self.wait_until(due, &results).await {
                 break;
             }
             let opened = self.clock.now();
@@ -195,7 +195,7 @@ impl Observer {
             // If a known group is missing now, the status shows that nobody answers for it.
             self.chosen.learn(step).ok();
             if self.follow_ups.is_free()
-                && let Some(follow_up) = self.pipeline.next_questions(step)
+                && let Some(follow_up) = self.pipeline.next_requests(step)
             {
                 self.follow_ups.ask(follow_up);
             }
@@ -203,21 +203,21 @@ impl Observer {
             results.send_replace(self.seen(&result, trouble.as_ref()));
             due = opened.plus(step.next_in);
             // The answers of the servers to further questions are in the next status.
-            self.rest_with_answers(step, opened, &mut due, &results).await;
+            self.wait_handling_replies(step, opened, &mut due, &results).await;
         }
         drop(timeout(CLOSE_MAX, self.poller.collector.close()).await);
     }
 
     /// Waits until `due`, also after an urgent event: a flood of them must not become a flood of requests.
     /// Returns true if nobody receives the results any more.
-    async fn rest(&mut self, due: Stamp, results: &watch::Sender<Seen>) -> bool {
+    async fn wait_until(&mut self, due: Stamp, results: &watch::Sender<Seen>) -> bool {
         tokio::select! {
             () = results.closed() => true,
             _ = self.poller.collector.listen_until(due) => false,
         }
     }
 
-    async fn rest_with_answers(
+    async fn wait_handling_replies(
         &mut self,
         step: &Step,
         opened: Stamp,
@@ -255,7 +255,7 @@ pub async fn on_terminal(
     let mut viewer = Viewer::new(only_problems);
     viewer.take(Arc::clone(&first.status));
     let (results, mut seen) = watch::channel(first);
-    let looking = tokio::spawn(observer.look_on(results));
+    let task = tokio::spawn(observer.run(results));
     let mut terminal = Terminal::enter(style)?;
     let mut ticks = interval(TICK);
     loop {
@@ -286,7 +286,7 @@ pub async fn on_terminal(
     terminal.leave().await;
     drop(seen);
     // The task notices by itself that nobody receives its results any more.
-    if timeout(CLOSE_MAX, looking).await.is_err() {
+    if timeout(CLOSE_MAX, task).await.is_err() {
         tracing::debug!("the connection could not be closed in time");
     }
     Ok(())
@@ -300,12 +300,12 @@ pub type Tell<'a> = dyn FnMut(&SystemStatus, Option<Line>) -> Result<bool, Failu
 pub async fn in_lines(
     (observer, first): (Observer, Seen),
     stopped: impl Future<Output = ()>,
-    tell: &mut Tell<'_>,
+    emit: &mut Tell<'_>,
 ) -> Result<(), Failure> {
     tokio::pin!(stopped);
     let mut printed = None;
     let (results, mut seen) = watch::channel(first);
-    let looking = tokio::spawn(observer.look_on(results));
+    let task = tokio::spawn(observer.run(results));
     loop {
         let Seen { status, trouble } = seen.borrow_and_update().clone();
         let state = (status.status, status.summary.clone());
@@ -313,8 +313,8 @@ pub async fn in_lines(
         if let Some(trouble) = &trouble {
             line.push(None, &format!("; {trouble}"));
         }
-        let news = printed.as_ref() != Some(&state);
-        if !tell(&status, news.then_some(line))? {
+        let has_changed = printed.as_ref() != Some(&state);
+        if !emit(&status, has_changed.then_some(line))? {
             break;
         }
         printed = Some(state);
@@ -324,7 +324,7 @@ pub async fn in_lines(
         }
     }
     drop(seen);
-    if timeout(CLOSE_MAX, looking).await.is_err() {
+    if timeout(CLOSE_MAX, task).await.is_err() {
         tracing::debug!("the connection could not be closed in time");
     }
     Ok(())

@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn jwt_expiry_is_a_warning_in_the_last_week() {
+    fn warns_within_week_of_jwt_expiry() {
         let now = Stamp::new(0, 1_000_000_000);
         for (expiry, outcome, text) in [
             (JwtExpiry::Never, Outcome::Ok, "does not expire"),

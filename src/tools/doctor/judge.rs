@@ -40,14 +40,14 @@ pub struct AccountFacts<'a> {
 }
 
 /// What to do about a login outside the system account. A new server has that account, but no user in it.
-pub(crate) const SYSTEM_LOGIN: &str = "connect as a user of the system account, which is set by \
+pub(crate) const SYSTEM_USER_HINT: &str = "connect as a user of the system account, which is set by \
     system_account in the server's configuration ($SYS by default). To add a user, follow \
     \"Permissions\" in the manual, because a wrong edit can disable the server's authentication, or lock your \
     clients out";
 
 /// The same for a server that asks for no login. Only such a server gets a line to paste: beside a login in the
 /// server's flags, that line admits everybody after a reload (measured, 2.10 and 2.15).
-pub(crate) const FIRST_SYSTEM_LOGIN: &str = "connect as a user of the system account. If you have just \
+pub(crate) const FIRST_SYSTEM_USER_HINT: &str = "connect as a user of the system account. If you have just \
     added one, look in the server's log for a failed reload. This server does not require authentication. \
     If its only flag is -c, and it has no accounts, authorization, mqtt or websocket block, add this line to \
     its configuration: accounts { $SYS { users: [ { user: metawatch, password: \"change-me\" } ] } }. \
@@ -56,16 +56,15 @@ pub(crate) const FIRST_SYSTEM_LOGIN: &str = "connect as a user of the system acc
 
 /// Reports whether this is the system account.
 pub fn account(facts: &AccountFacts<'_>) -> Item {
-    let named = |else_words: &str| {
-        facts.name.map_or_else(|| else_words.to_owned(), |name| printable(name).into_owned())
-    };
+    let named =
+        |fallback: &str| facts.name.map_or_else(|| fallback.to_owned(), |name| printable(name).into_owned());
     match facts {
         AccountFacts { nobody_answers: true, .. } => {
             let text = format!(
                 "{} is not the system account (no responders for $SYS requests)",
                 named("this account")
             );
-            Item::new("account", Outcome::Failed, text).next(SYSTEM_LOGIN)
+            Item::new("account", Outcome::Failed, text).next(SYSTEM_USER_HINT)
         }
         AccountFacts { heard: 0, .. } => Item::new(
             "account",
@@ -126,7 +125,7 @@ pub fn versions(servers: &[ServerView]) -> Option<Item> {
     let description = match by_version.iter().next() {
         None => return None,
         Some((version, names)) if by_version.len() == 1 => {
-            format!("{version} on {}", servers_in_words(names.len()))
+            format!("{version} on {}", server_count_text(names.len()))
         }
         Some(_) => {
             let each = by_version
@@ -163,7 +162,7 @@ pub(crate) fn deadlock(servers: &[ServerView]) -> Option<Item> {
     (!names.is_empty()).then(|| Item::new("versions", Outcome::Note, text).next(next))
 }
 
-fn servers_in_words(count: usize) -> String {
+fn server_count_text(count: usize) -> String {
     if count == 1 { "1 server".to_owned() } else { format!("{count} servers") }
 }
 
@@ -173,7 +172,7 @@ pub fn groups(step: &Step) -> Vec<Item> {
     if groups.is_empty() {
         let text = format!(
             "no meta group: {} responded, but without clustered JetStream",
-            servers_in_words(step.view.servers.len())
+            server_count_text(step.view.servers.len())
         );
         return vec![Item::new("group", Outcome::Failed, text).next(
             "check that this is the right system. Do not enable clustering on a single \
@@ -195,11 +194,11 @@ pub fn groups(step: &Step) -> Vec<Item> {
 fn group(group: &GroupView, step: &Step) -> Item {
     let impact = check::impact(group, &step.findings);
     let online = event::peers_online(group, impact);
-    let well = check::of_group(&step.findings, &group.key).iter().all(|finding| finding.verdict.is_well());
+    let healthy = check::of_group(&step.findings, &group.key).iter().all(|finding| finding.verdict.is_well());
     match &group.authority {
         Some(leader) => {
             let text = format!("{}, leader {}: {online}", group.key, printable(leader.name.as_str()));
-            if well {
+            if healthy {
                 Item::new("group", Outcome::Ok, text)
             } else {
                 Item::new("group", Outcome::Note, text).next("run metawatch check to see what is wrong")
@@ -260,7 +259,7 @@ pub fn clocks(readings: &[ClockReading]) -> Option<Item> {
     let distance = off(&worst);
     if distance <= CLOCK_MAX {
         let text =
-            format!("within {} s of this host on {}", CLOCK_MAX.as_secs(), servers_in_words(readings.len()));
+            format!("within {} s of this host on {}", CLOCK_MAX.as_secs(), server_count_text(readings.len()));
         return Some(Item::new("clocks", Outcome::Ok, text));
     }
     let wrong = readings.iter().filter(|reading| off(reading) > CLOCK_MAX).count();
@@ -273,7 +272,7 @@ pub fn clocks(readings: &[ClockReading]) -> Option<Item> {
     let whose = if wrong > 1 && wrong == readings.len() {
         "check the clock of this host, because it differs from every server".to_owned()
     } else {
-        format!("synchronize the clocks ({wrong} of {} differ)", servers_in_words(readings.len()))
+        format!("synchronize the clocks ({wrong} of {} differ)", server_count_text(readings.len()))
     };
     Some(Item::new("clocks", Outcome::Warning, text).next(whose))
 }
@@ -364,15 +363,15 @@ pub fn arrival(reach: &Reach, prefix: &str, account: Option<&str>) -> Item {
 }
 
 /// Reports which stream stores alerts, from the answer of JetStream to the request for its name.
-pub fn stream(answer: Option<&[u8]>, refused: bool, reach: &Reach, grant: Grant, prefix: &str) -> Item {
+pub fn stream(response: Option<&[u8]>, denied: bool, reach: &Reach, grant: Grant, prefix: &str) -> Item {
     #[derive(Deserialize)]
     struct Names {
         #[serde(default)]
         streams: Option<Vec<String>>,
-        error: Option<Refusal>,
+        error: Option<ApiError>,
     }
     #[derive(Deserialize)]
-    struct Refusal {
+    struct ApiError {
         #[serde(default)]
         description: String,
     }
@@ -386,7 +385,7 @@ pub fn stream(answer: Option<&[u8]>, refused: bool, reach: &Reach, grant: Grant,
         "nats stream add --config FILE, as a user who may create streams in this account. To get FILE, run metawatch example \
          stream-history.json{subjects}"
     );
-    let names = answer.and_then(|answer| serde_json::from_slice::<Names>(answer).ok());
+    let names = response.and_then(|response| serde_json::from_slice::<Names>(response).ok());
     let item = |outcome, text: String| Item::new("stream", outcome, text);
     match names {
         Some(Names { error: Some(error), .. }) => {
@@ -410,7 +409,7 @@ pub fn stream(answer: Option<&[u8]>, refused: bool, reach: &Reach, grant: Grant,
             "nobody receives alerts, so no stream stores them and they stay queued".to_owned(),
         )
         .next(add),
-        None if refused => item(
+        None if denied => item(
             Outcome::Note,
             "this user has no permission to check whether a stream stores alerts".to_owned(),
         )

@@ -30,12 +30,13 @@ fn of_layout<'a>(group: &Name, size: u64, clusters: impl Iterator<Item = &'a Nam
         let text = format!("its {size} peers tolerate no more failures than {} would", size - 1);
         notes.push(note(text).next(format!("with {} peers it would tolerate one more", size + 1)));
     }
-    let mut members = BTreeMap::<&Name, u64>::new();
+    let mut peer_counts = BTreeMap::<&Name, u64>::new();
     for cluster in clusters.filter(|cluster| !cluster.is_empty()) {
-        *members.entry(cluster).or_default() += 1;
+        *peer_counts.entry(cluster).or_default() += 1;
     }
-    if members.len() > 1 && size > 2 {
-        for (cluster, count) in members.iter().filter(|(_, count)| size.saturating_sub(**count) < quorum) {
+    if peer_counts.len() > 1 && size > 2 {
+        for (cluster, count) in peer_counts.iter().filter(|(_, count)| size.saturating_sub(**count) < quorum)
+        {
             let text = format!(
                 "cluster {cluster} has {count} of its {size} peers, so losing it would take down the \
                  JetStream API in the other clusters, too"
@@ -53,16 +54,16 @@ mod tests {
     use super::*;
 
     /// Each letter is a member, and names its cluster. That of `?` is not known.
-    fn notes_on(members: &str) -> Vec<String> {
+    fn notes_on(peers: &str) -> Vec<String> {
         let clusters: Vec<Name> =
-            members.chars().map(|one| Name::new(String::from(one).trim_matches('?'))).collect();
-        let notes = of_layout(&Name::new("default"), members.len() as u64, clusters.iter());
+            peers.chars().map(|one| Name::new(String::from(one).trim_matches('?'))).collect();
+        let notes = of_layout(&Name::new("default"), peers.len() as u64, clusters.iter());
         assert!(notes.iter().all(|note| note.outcome == Outcome::Note && note.next.is_some()));
         notes.into_iter().map(|note| note.text).collect()
     }
 
     #[test]
-    fn a_layout_that_wastes_its_margin_gets_a_note_and_a_sound_one_gets_none() {
+    fn notes_even_sizes_and_unbalanced_clusters() {
         let cases: [(&str, &[&str]); 11] = [
             ("aaa", &[]),
             ("aa?", &[]),
@@ -76,10 +77,10 @@ mod tests {
             ("abbbc", &["cluster b has 3 of its 5"]),
             ("aaabbb", &["than 5", "cluster a has 3 of its 6", "cluster b has 3 of its 6"]),
         ];
-        for (members, expected) in cases {
-            let notes = notes_on(members);
-            let fit = notes.iter().zip(expected).all(|(note, words)| note.contains(words));
-            assert!(fit && notes.len() == expected.len(), "{members}: {notes:?}");
+        for (peers, expected) in cases {
+            let notes = notes_on(peers);
+            let fit = notes.iter().zip(expected).all(|(note, text)| note.contains(text));
+            assert!(fit && notes.len() == expected.len(), "{peers}: {notes:?}");
         }
     }
 }

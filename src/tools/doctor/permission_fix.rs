@@ -36,7 +36,7 @@ pub(crate) struct PermissionFix<'a> {
     pub(crate) connection: Connection,
     pub(crate) needed: &'a [Right],
     /// The operations of which the server refused at least one.
-    pub(crate) refused: BTreeSet<Operation>,
+    pub(crate) denied_operations: BTreeSet<Operation>,
     /// What the server reported about the user, if it could be asked.
     pub(crate) info: Option<&'a UserInfo>,
 }
@@ -66,7 +66,7 @@ impl PermissionFix<'_> {
                  because a new allow list denies everything else. Use the new credentials file afterwards."
             }
         };
-        let words = format!("Permissions for {whose}. {step}{}", self.denials());
+        let instructions = format!("Permissions for {whose}. {step}{}", self.denials());
         let change = match users {
             Users::Configured => self.block(),
             Users::Jwt(user) => {
@@ -76,7 +76,7 @@ impl PermissionFix<'_> {
                 )
             }
         };
-        format!("\n{}\n\n{change}", wrapped(&words, 80).join("\n"))
+        format!("\n{}\n\n{change}", wrapped(&instructions, 80).join("\n"))
     }
 
     /// Returns the allow list after the change; an empty one if the user needs none.
@@ -85,10 +85,10 @@ impl PermissionFix<'_> {
             Some(info) if !info.allowed(operation).is_empty() => {
                 info.allowed(operation).iter().cloned().collect()
             }
-            None if self.refused.contains(&operation) => self.probably_used(operation),
+            None if self.denied_operations.contains(&operation) => self.probably_used(operation),
             Some(_) | None => return BTreeSet::new(),
         };
-        let grants = self.needed.iter().map(|right| &right.grant);
+        let grants = self.needed.iter().map(|permission| &permission.grant);
         list.extend(grants.filter(|grant| grant.operation == operation).map(|grant| grant.subject.clone()));
         list.extend((operation == Operation::Publish).then(|| USER_INFO.to_owned()));
         list
@@ -96,7 +96,7 @@ impl PermissionFix<'_> {
 
     /// Returns what other watchers, `forward` and `history` may be using with the same login.
     fn probably_used(&self, operation: Operation) -> BTreeSet<String> {
-        let mut subjects = self.needed.iter().map(|right| right.grant.subject.as_str());
+        let mut subjects = self.needed.iter().map(|permission| permission.grant.subject.as_str());
         let prefix = subjects.find_map(|subject| subject.strip_suffix(".watcher.*"));
         match operation {
             Operation::Publish => prefix.map(|prefix| format!("{prefix}.>")).into_iter().collect(),
@@ -114,9 +114,9 @@ impl PermissionFix<'_> {
     /// Names the deny entries that stand in the way. Dropping one may allow far more than a watcher needs, so
     /// that is left to the operator.
     fn denials(&self) -> String {
-        let entries = self.needed.iter().flat_map(|right| {
-            let denied = self.denied(right.grant.operation).iter();
-            denied.filter(|entry| covers(entry, &right.tried)).map(|entry| quoted(entry))
+        let entries = self.needed.iter().flat_map(|permission| {
+            let denied = self.denied(permission.grant.operation).iter();
+            denied.filter(|entry| covers(entry, &permission.tried)).map(|entry| quoted(entry))
         });
         let entries = Vec::from_iter(entries.collect::<BTreeSet<_>>());
         if entries.is_empty() {

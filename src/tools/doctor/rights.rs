@@ -139,18 +139,23 @@ pub fn of_watching(inbox_prefix: &str, prefix: &str, server_id: &str) -> Vec<Rig
     .collect()
 }
 
-/// Returns the permissions for publishing over this connection. `asks`: the watcher requests a confirmation
+/// Returns the permissions for publishing over this connection. `confirms_delivery`: the watcher requests a confirmation
 /// that alerts have arrived, as it does in core mode on a separate connection.
-pub fn of_alerts(connection: Connection, inbox_prefix: &str, prefix: &str, asks: bool) -> Vec<Right> {
+pub fn of_alerts(
+    connection: Connection,
+    inbox_prefix: &str,
+    prefix: &str,
+    confirms_delivery: bool,
+) -> Vec<Right> {
     let own = connection == Connection::Alerts;
-    let right = |importance, trial, subject: String, tried: String, without| {
+    let permission = |importance, trial, subject: String, tried: String, without| {
         Right::new(connection, importance, trial, subject, tried, without)
     };
     let heartbeat = format!("{prefix}.heartbeat");
-    let mut rights = Vec::new();
+    let mut permissions = Vec::new();
     if own {
         let (granted, tried) = (format!("{inbox_prefix}.>"), format!("{inbox_prefix}.doctor"));
-        rights.push(right(
+        permissions.push(permission(
             Importance::Vital,
             Trial::Subscribe,
             granted,
@@ -159,33 +164,33 @@ pub fn of_alerts(connection: Connection, inbox_prefix: &str, prefix: &str, asks:
         ));
     }
     let alert = sample_alert(prefix);
-    rights.push(right(
+    permissions.push(permission(
         Importance::Vital,
         Trial::Undelivered,
         format!("{prefix}.alert.>"),
         alert,
         "no alert is published",
     ));
-    rights.push(right(
+    permissions.push(permission(
         Importance::Useful,
         Trial::Undelivered,
         format!("{prefix}.critical.>"),
         format!("{prefix}.critical.META_001.default.doctor.firing"),
         "subscribers that want only critical alerts receive nothing",
     ));
-    rights.push(right(
+    permissions.push(permission(
         Importance::Vital,
         Trial::Undelivered,
         heartbeat.clone(),
         heartbeat.clone(),
         "subscribers assume that the watcher has stopped",
     ));
-    if own && asks {
+    if own && confirms_delivery {
         let (subject, tried) = (USER_INFO.to_owned(), USER_INFO.to_owned());
         let without = "the server logs a permissions violation with each alert";
-        rights.push(right(Importance::Useful, Trial::Request, subject, tried, without));
+        permissions.push(permission(Importance::Useful, Trial::Request, subject, tried, without));
     }
-    rights.push(right(
+    permissions.push(permission(
         Importance::Useful,
         Trial::Subscribe,
         heartbeat.clone(),
@@ -202,7 +207,7 @@ pub fn of_alerts(connection: Connection, inbox_prefix: &str, prefix: &str, asks:
         format!("{prefix}.ok-to-stop"),
     ] {
         let tried = subject.clone();
-        rights.push(right(
+        permissions.push(permission(
             Importance::Optional,
             Trial::Subscribe,
             subject,
@@ -210,7 +215,7 @@ pub fn of_alerts(connection: Connection, inbox_prefix: &str, prefix: &str, asks:
             "watchers cannot respond to requests on this subject",
         ));
     }
-    rights
+    permissions
 }
 
 /// Reports if this user may not reply to requests. No subject that could be tested covers that permission.

@@ -24,10 +24,10 @@ fn server(name: &str, cluster: &str, version: &str) -> ServerView {
 }
 
 #[test]
-fn an_account_is_judged_by_who_answers_there() {
+fn detects_system_account_from_responses() {
     let facts =
         |name, heard, nobody_answers, imported| AccountFacts { name, heard, nobody_answers, imported };
-    for (facts, outcome, words) in [
+    for (facts, outcome, expected_text) in [
         (facts(Some("SYS"), 3, false, false), Outcome::Ok, "SYS, the system account"),
         (facts(None, 3, false, false), Outcome::Ok, "the system account"),
         (facts(Some("APP"), 0, true, false), Outcome::Failed, "APP is not the system account"),
@@ -36,13 +36,13 @@ fn an_account_is_judged_by_who_answers_there() {
     ] {
         let item = judge::account(&facts);
         assert_eq!(item.outcome, outcome, "{facts:?}");
-        assert!(item.text.starts_with(words), "{item:?}");
+        assert!(item.text.starts_with(expected_text), "{item:?}");
         assert_eq!(item.next.is_some(), !outcome.is_well(), "{item:?}");
     }
 }
 
 #[test]
-fn a_leaf_node_that_answers_alone_is_told_from_one_that_is_linked() {
+fn detects_isolated_leaf_node() {
     let leaf = server("leaf1", "leaf1", "2.15.1");
     let outcome = |servers: &[ServerView]| judge::leaf("Nleaf1", servers).map(|item| item.outcome);
     assert_eq!(outcome(std::slice::from_ref(&leaf)), Some(Outcome::Failed));
@@ -53,12 +53,12 @@ fn a_leaf_node_that_answers_alone_is_told_from_one_that_is_linked() {
 }
 
 #[test]
-fn versions_are_told_with_who_runs_them() {
+fn reports_mixed_and_untested_versions() {
     let item = |versions: &[(&str, &str)]| {
         let servers: Vec<_> = versions.iter().map(|(name, version)| server(name, "c1", version)).collect();
         judge::versions(&servers).expect("an item")
     };
-    for (versions, outcome, words) in [
+    for (versions, outcome, expected_text) in [
         (&[("s1", "2.15.1"), ("s2", "2.15.1")][..], Outcome::Ok, "2.15.1 on 2 servers"),
         (&[("s1", "2.15.1"), ("s2", "2.12.8")], Outcome::Warning, "mixed: 2.12.8 on s2; 2.15.1 on s1"),
         (&[("s1", "2.9.25")], Outcome::Warning, "2.9.25 on 1 server: older"),
@@ -68,7 +68,7 @@ fn versions_are_told_with_who_runs_them() {
     ] {
         let item = item(versions);
         assert_eq!(item.outcome, outcome, "{item:?}");
-        assert!(item.text.starts_with(words), "{item:?}");
+        assert!(item.text.starts_with(expected_text), "{item:?}");
     }
     assert_eq!(judge::versions(&[]), None);
     for (version, expected) in
@@ -79,7 +79,7 @@ fn versions_are_told_with_who_runs_them() {
 }
 
 #[test]
-fn a_clock_is_wrong_only_beyond_the_time_that_the_answer_took() {
+fn clock_skew_allows_for_round_trip() {
     const SECOND: i64 = 1_000_000_000;
     let reading = |server: &str, reported: i64| ClockReading {
         server: server.into(),
@@ -95,7 +95,7 @@ fn a_clock_is_wrong_only_beyond_the_time_that_the_answer_took() {
             .collect();
         judge::clocks(&readings).expect("an item")
     };
-    for (reported, outcome, words) in [
+    for (reported, outcome, expected_text) in [
         (&[10, 15, 12][..], Outcome::Ok, "within 1 s of this host on 3 servers"),
         (&[9, 16, 12], Outcome::Ok, "within 1 s of this host on 3 servers"),
         (&[12, 75, 12], Outcome::Warning, "s2 is 60 s ahead of this host"),
@@ -103,7 +103,7 @@ fn a_clock_is_wrong_only_beyond_the_time_that_the_answer_took() {
     ] {
         let item = item(reported);
         assert_eq!(item.outcome, outcome, "{item:?}");
-        assert!(item.text.starts_with(words), "{item:?}");
+        assert!(item.text.starts_with(expected_text), "{item:?}");
     }
     let ours = item(&[75, 75, 75]).next.expect("something to do");
     assert!(ours.contains("the clock of this host"), "{ours}");
@@ -114,11 +114,11 @@ fn a_clock_is_wrong_only_beyond_the_time_that_the_answer_took() {
 }
 
 #[test]
-fn a_right_that_is_missing_is_told_with_what_to_add_and_counts_by_what_depends_on_it() {
+fn missing_permission_severity_and_fix() {
     let rights = rights::of_watching("_METAWATCH", "metawatch", "NABC");
     let of = |subject: &str| {
-        let right = rights.iter().find(|right| right.grant.subject == subject);
-        right.unwrap_or_else(|| panic!("{subject}"))
+        let permission = rights.iter().find(|permission| permission.grant.subject == subject);
+        permission.unwrap_or_else(|| panic!("{subject}"))
     };
     for (subject, tried, outcome) in [
         ("_METAWATCH.>", Tried::Refused, Outcome::Failed),
@@ -130,21 +130,23 @@ fn a_right_that_is_missing_is_told_with_what_to_add_and_counts_by_what_depends_o
         ("$SYS.REQ.SERVER.PING.RAFTZ", Tried::NobodyThere, Outcome::Note),
         ("metawatch.watcher.*", Tried::NotTried("no way"), Outcome::Unknown),
     ] {
-        let right = of(subject);
-        let item = right.judge(&tried);
+        let permission = of(subject);
+        let item = permission.judge(&tried);
         assert_eq!(item.outcome, outcome, "{item:?}");
-        assert_eq!(item.add.as_ref(), (tried == Tried::Refused).then_some(&right.grant), "{item:?}");
+        assert_eq!(item.add.as_ref(), (tried == Tried::Refused).then_some(&permission.grant), "{item:?}");
         assert!(item.text.contains(subject), "{item:?}");
     }
     assert_eq!(of("$SYS.REQ.SERVER.*.STATSZ").tried, "$SYS.REQ.SERVER.NABC.STATSZ");
     // A separate connection needs an inbox, and in core mode requests a confirmation of what has arrived.
-    let count = |connection, asks| rights::of_alerts(connection, "_INBOX", "metawatch", asks).len();
+    let count = |connection, confirms_delivery| {
+        rights::of_alerts(connection, "_INBOX", "metawatch", confirms_delivery).len()
+    };
     assert_eq!(count(Connection::Watching, true), 11);
     assert_eq!((count(Connection::Alerts, true), count(Connection::Alerts, false)), (13, 12));
 }
 
 #[test]
-fn a_user_who_may_not_reply_is_told_so() {
+fn notes_missing_allow_responses() {
     let item = |permissions: &str| {
         let text = format!(r#"{{"server":{{"id":"N1"}},"data":{{"permissions":{permissions}}}}}"#);
         rights::replies(&UserInfo::decode(text.as_bytes(), "N1").expect("an answer"))
@@ -157,7 +159,7 @@ fn a_user_who_may_not_reply_is_told_so() {
 }
 
 #[test]
-fn whom_an_alert_reaches_is_read_from_what_servers_report() {
+fn subscribers_read_from_message_trace() {
     let report = br#"{"server":{"name":"x"},"events":[
         {"type":"in","kind":0,"name":"admin","acc":"SYS","subj":"a"},
         {"type":"se","acc":"APP","to":"a"},
@@ -177,14 +179,14 @@ fn whom_an_alert_reaches_is_read_from_what_servers_report() {
 }
 
 #[test]
-fn a_stream_is_known_by_its_name_or_by_nobody_taking_alerts() {
+fn checks_which_stream_stores_alerts() {
     let grant =
         || Grant { connection: Connection::Alerts, operation: Operation::Publish, subject: "x".into() };
-    let item = |answer: Option<&str>, refused, reach: &Reach| {
-        judge::stream(answer.map(str::as_bytes), refused, reach, grant(), "ops")
+    let item = |response: Option<&str>, denied, reach: &Reach| {
+        judge::stream(response.map(str::as_bytes), denied, reach, grant(), "ops")
     };
     let somebody = Reach::Somebody(BTreeSet::new());
-    for (answer, refused, reach, outcome) in [
+    for (response, denied, reach, outcome) in [
         (Some(r#"{"total":1,"streams":["METAWATCH"]}"#), false, &somebody, Outcome::Ok),
         (Some(r#"{"streams":["A","B"]}"#), false, &somebody, Outcome::Warning),
         (Some(r#"{"total":0,"streams":null}"#), false, &somebody, Outcome::Failed),
@@ -193,7 +195,7 @@ fn a_stream_is_known_by_its_name_or_by_nobody_taking_alerts() {
         (None, true, &Reach::Nobody, Outcome::Failed),
         (None, false, &somebody, Outcome::Failed),
     ] {
-        let item = item(answer, refused, reach);
+        let item = item(response, denied, reach);
         assert_eq!(item.outcome, outcome, "{item:?}");
         assert_eq!(item.add.is_some(), outcome == Outcome::Note, "{item:?}");
         let adds_a_stream = |next: &str| next.starts_with("nats stream add");
@@ -202,7 +204,7 @@ fn a_stream_is_known_by_its_name_or_by_nobody_taking_alerts() {
 }
 
 #[test]
-fn other_watchers_are_counted_and_those_that_do_not_fit_are_named() {
+fn reports_watcher_count_and_problems() {
     let beat = |instance: &str, version: &str, watchers: u64| {
         serde_json::json!({"v": 1, "timestamp": "t", "status": "ok", "summary": "", "epoch": {"id": "a-1", "ended": "quiet",
             "expected": 3, "heard": 3, "missing": [], "elapsed_ms": 1}, "groups": [], "incidents": 0, "active": [],
@@ -215,14 +217,14 @@ fn other_watchers_are_counted_and_those_that_do_not_fit_are_named() {
             "role": role, "sees_servers": true, "term": 1})
         .to_string()
     };
-    let judge = |beats: &[String], messages: &[String], hears| {
+    let judge = |beats: &[String], messages: &[String], can_subscribe| {
         let mut watchers = Watchers::default();
         beats.iter().for_each(|beat| watchers.heartbeat(beat.as_bytes()));
         messages.iter().for_each(|message| watchers.message(message.as_bytes()));
-        watchers.judge(hears, "0.1.0")
+        watchers.judge(can_subscribe, "0.1.0")
     };
     let v = crate::watcher::election::MESSAGE_VERSION;
-    for (item, outcome, words) in [
+    for (item, outcome, expected_text) in [
         (judge(&[], &[], true), Outcome::Note, "no running watcher found"),
         (judge(&[], &[], false), Outcome::Unknown, "this user cannot receive messages from watchers"),
         (judge(&[beat("a", "0.1.0", 1)], &[], true), Outcome::Ok, "1 running (a), version 0.1.0"),
@@ -261,16 +263,16 @@ fn other_watchers_are_counted_and_those_that_do_not_fit_are_named() {
         (judge(&["nonsense".into()], &["nonsense".into()], true), Outcome::Note, "no running watcher found"),
     ] {
         assert_eq!(item.outcome, outcome, "{item:?}");
-        assert!(item.text.starts_with(words), "{item:?}");
+        assert!(item.text.starts_with(expected_text), "{item:?}");
     }
 }
 
 #[test]
-fn an_item_stands_in_80_columns_with_the_permission_as_it_is_written() {
+fn permission_items_fit_80_columns() {
     for connection in [Connection::Watching, Connection::Alerts] {
         let mut all = rights::of_watching("_METAWATCH", "metawatch", "NABC");
         all.extend(rights::of_alerts(connection, "_METAWATCH", "metawatch", true));
-        for item in all.iter().map(|right| right.judge(&Tried::Refused)) {
+        for item in all.iter().map(|permission| permission.judge(&Tried::Refused)) {
             let text = lines(&item, Style::new(false));
             assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
         }
@@ -302,7 +304,7 @@ fn names_shortened_only_in_long_items() {
 }
 
 #[test]
-fn the_last_lines_say_what_is_established_and_what_cannot_be_seen() {
+fn summary_lists_result_and_caveats() {
     let (in_order, untested) =
         ("the configuration is valid", "alert delivery was not tested: add --test-alert");
     let unseen = "doctor cannot see your receivers: check that the test alert arrived";
@@ -327,7 +329,7 @@ fn the_last_lines_say_what_is_established_and_what_cannot_be_seen() {
 }
 
 #[test]
-fn all_permissions_are_told_as_they_are_pasted() {
+fn permissions_as_config_and_nsc_commands() {
     let rights = rights::of_alerts(Connection::Alerts, "_METAWATCH", "metawatch", true);
     let block = permissions(Connection::Alerts, &rights, &Users::Configured);
     assert!(

@@ -10,18 +10,18 @@ use crate::base::name::ShortNames;
 use crate::present::report::style::{Style, Tone, width, wrapped};
 
 /// The widths of the columns: the outcome, the topic, and the text.
-const OUTCOME: usize = 9;
-const TOPIC: usize = 12;
-const WORDS: usize = 80 - OUTCOME - TOPIC;
+const OUTCOME_WIDTH: usize = 9;
+const TOPIC_WIDTH: usize = 12;
+const TEXT_WIDTH: usize = 80 - OUTCOME_WIDTH - TOPIC_WIDTH;
 
 /// Returns the lines of one item.
 pub fn lines(item: &Item, style: Style) -> String {
     let outcome = style.paint(tone(item.outcome), item.outcome.as_str());
-    let pad = " ".repeat(OUTCOME - item.outcome.as_str().len());
+    let pad = " ".repeat(OUTCOME_WIDTH - item.outcome.as_str().len());
     // JSON keeps the released word.
     let topic = if item.topic == "right" { "permission" } else { item.topic };
     let mut text = format!("{outcome}{pad}{}", block(topic, &item.text));
-    let indent = " ".repeat(OUTCOME);
+    let indent = " ".repeat(OUTCOME_WIDTH);
     if let Some(Grant { operation, subject, .. }) = &item.add {
         let addition = format!("{subject:?} to {}", operation.as_str());
         text.push_str(&format!("{indent}{}", block("add", &addition)));
@@ -34,7 +34,7 @@ pub fn lines(item: &Item, style: Style) -> String {
 
 /// Shortens the peer names in an item that does not fit on one line.
 pub(crate) fn with_short_names(item: Item, names: &ShortNames) -> Item {
-    if width(&item.text) <= WORDS { item } else { Item { text: names.apply(&item.text), ..item } }
+    if width(&item.text) <= TEXT_WIDTH { item } else { Item { text: names.apply(&item.text), ..item } }
 }
 
 /// Returns what follows the last item.
@@ -61,15 +61,19 @@ pub(crate) fn granted(report: &DoctorReport, style: Style) -> String {
 
 /// Returns all permissions that a watcher needs, for a user of whose present ones nothing is known.
 pub fn permissions(connection: Connection, rights: &[Right], users: &Users) -> String {
-    let refused = BTreeSet::from([Operation::Publish, Operation::Subscribe]);
-    PermissionFix { connection, needed: rights, refused, info: None }.text(users)
+    let denied_operations = BTreeSet::from([Operation::Publish, Operation::Subscribe]);
+    PermissionFix { connection, needed: rights, denied_operations, info: None }.text(users)
 }
 
 /// Formats a word and a text, whose further lines are aligned below its first one.
-fn block(word: &str, text: &str) -> String {
+fn block(label: &str, text: &str) -> String {
     let mut block = String::new();
-    for (number, line) in wrapped(text, WORDS).iter().enumerate() {
-        let before = if number == 0 { format!("{word:TOPIC$}") } else { " ".repeat(OUTCOME + TOPIC) };
+    for (number, line) in wrapped(text, TEXT_WIDTH).iter().enumerate() {
+        let before = if number == 0 {
+            format!("{label:TOPIC_WIDTH$}")
+        } else {
+            " ".repeat(OUTCOME_WIDTH + TOPIC_WIDTH)
+        };
         block.push_str(&format!("{before}{line}\n"));
     }
     block

@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_subject_of_a_configuration_covers_what_a_server_would_let_through() {
+    fn wildcard_subject_matching() {
         for (pattern, subject, expected) in [
             ("metawatch.>", "metawatch.alert.a.b", true),
             ("metawatch.>", "metawatch", false),
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_user_may_is_read_from_the_answer_and_nothing_else_is() {
+    fn decodes_allow_and_deny_lists() {
         let info = |permissions: &str| {
             let text = format!(
                 r#"{{"server":{{"name":"s1","id":"N1"}},"data":{{"user":"u","account":"A1","account_name":"APP"{permissions}}}}}"#

@@ -10,7 +10,7 @@ use crate::publish::event::Heartbeat;
 use crate::watcher::election::{MESSAGE_VERSION, PeerMessage, Role};
 
 /// The largest number of watchers that are tracked. Further ones appear only in the count of the heartbeats.
-const HEARD_MAX: usize = 64;
+const WATCHERS_MAX: usize = 64;
 /// The largest message that is read, in bytes. Watchers send no larger ones.
 const BYTES_MAX: usize = 1 << 20;
 
@@ -18,13 +18,13 @@ const BYTES_MAX: usize = 1 << 20;
 #[derive(Clone, Debug, Default)]
 pub struct Watchers {
     /// Their names and roles, by instance.
-    speaking: BTreeMap<String, (String, Role)>,
+    roles: BTreeMap<String, (String, Role)>,
     /// What keeps a watcher from doing its work, by instance, with its name.
-    troubled: BTreeMap<String, (String, WatcherProblem)>,
+    problems: BTreeMap<String, (String, WatcherProblem)>,
     /// The names of watchers whose messages have another version.
-    foreign: BTreeSet<String>,
+    incompatible: BTreeSet<String>,
     /// The senders of heartbeats, by instance: name, version of metawatch, and how many watchers they count.
-    beating: BTreeMap<String, (String, String, u64)>,
+    heartbeat_senders: BTreeMap<String, (String, String, u64)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,9 +51,9 @@ impl Watchers {
         match serde_json::from_slice::<PeerMessage>(payload) {
             Ok(message) if message.v == MESSAGE_VERSION => {
                 if message.leaving {
-                    self.speaking.remove(&message.instance);
-                    self.troubled.remove(&message.instance);
-                } else if self.speaking.len() < HEARD_MAX {
+                    self.roles.remove(&message.instance);
+                    self.problems.remove(&message.instance);
+                } else if self.roles.len() < WATCHERS_MAX {
                     // Sidecars share a name, and differ in their server.
                     let PeerMessage { name, server, .. } = &message;
                     let name = if server.is_empty() { name.clone() } else { format!("{name} on {server}") };
@@ -61,53 +61,53 @@ impl Watchers {
                     if !message.sees_servers && message.role != Role::Joining {
                         let trouble =
                             if message.unfit { WatcherProblem::Unfit } else { WatcherProblem::Blind };
-                        self.troubled.insert(message.instance.clone(), (name.clone(), trouble));
+                        self.problems.insert(message.instance.clone(), (name.clone(), trouble));
                     }
-                    self.speaking.insert(message.instance, (name, message.role));
+                    self.roles.insert(message.instance, (name, message.role));
                 }
             }
             Ok(_) | Err(_) => {
                 let header = serde_json::from_slice::<MessageHeader>(payload).ok();
-                let foreign =
-                    header.filter(|header| header.v != MESSAGE_VERSION && self.foreign.len() < HEARD_MAX);
-                self.foreign.extend(foreign.map(|header| header.name));
+                let incompatible = header
+                    .filter(|header| header.v != MESSAGE_VERSION && self.incompatible.len() < WATCHERS_MAX);
+                self.incompatible.extend(incompatible.map(|header| header.name));
             }
         }
     }
 
     /// Handles a heartbeat.
     pub fn heartbeat(&mut self, payload: &[u8]) {
-        if payload.len() > BYTES_MAX || self.beating.len() >= HEARD_MAX {
+        if payload.len() > BYTES_MAX || self.heartbeat_senders.len() >= WATCHERS_MAX {
             return;
         }
         if let Ok(Heartbeat { monitor, watchers, epoch, .. }) = serde_json::from_slice::<Heartbeat>(payload) {
             if epoch.heard == 0 {
                 // Only its messages to other watchers name its server, and they may have come first.
-                let name = self.speaking.get(&monitor.instance).map_or(&monitor.name, |(name, _)| name);
-                self.troubled.insert(monitor.instance.clone(), (name.clone(), WatcherProblem::Blind));
+                let name = self.roles.get(&monitor.instance).map_or(&monitor.name, |(name, _)| name);
+                self.problems.insert(monitor.instance.clone(), (name.clone(), WatcherProblem::Blind));
             }
-            self.beating.insert(monitor.instance, (monitor.name, monitor.version, watchers));
+            self.heartbeat_senders.insert(monitor.instance, (monitor.name, monitor.version, watchers));
         }
     }
 
     /// Whether there is no need to wait longer: a heartbeat and a message of an active watcher have arrived.
     pub fn tell_enough(&self) -> bool {
-        !self.beating.is_empty() && !self.active().is_empty()
+        !self.heartbeat_senders.is_empty() && !self.active().is_empty()
     }
 
     /// Returns the names of the active watchers.
     fn active(&self) -> Vec<&str> {
-        let speaking = self.speaking.values().filter(|(_, role)| *role == Role::Active);
-        speaking.map(|(name, _)| name.as_str()).collect()
+        let roles = self.roles.values().filter(|(_, role)| *role == Role::Active);
+        roles.map(|(name, _)| name.as_str()).collect()
     }
 
     /// Reports the watchers that run but cannot do their work.
     fn trouble(&self) -> Option<Item> {
-        let report = |wanted, outcome, words: &str, next: &str| {
-            let troubled = self.troubled.values().filter(|(_, trouble)| *trouble == wanted);
-            let names: Vec<_> = troubled.map(|(name, _)| printable(name).into_owned()).collect();
+        let report = |wanted, outcome, text: &str, next: &str| {
+            let problems = self.problems.values().filter(|(_, trouble)| *trouble == wanted);
+            let names: Vec<_> = problems.map(|(name, _)| printable(name).into_owned()).collect();
             (!names.is_empty())
-                .then(|| Item::new("watchers", outcome, format!("{}: {words}", join_some(names))).next(next))
+                .then(|| Item::new("watchers", outcome, format!("{}: {text}", join_some(names))).next(next))
         };
         let blind = "not monitoring, because no server is responding to it or its alert connection is down";
         let next = "check its log. Usually --inbox-prefix is missing, or its user lacks a permission";
@@ -116,26 +116,29 @@ impl Watchers {
             .or_else(|| report(WatcherProblem::Unfit, Outcome::Warning, unfit, "check its log"))
     }
 
-    /// Reports what is known about them. `hears`: this user can receive messages of watchers at all.
-    pub fn judge(&self, hears: bool, own_version: &str) -> Item {
+    /// Reports what is known about them. `can_subscribe`: this user can receive messages of watchers at all.
+    pub fn judge(&self, can_subscribe: bool, own_version: &str) -> Item {
         if let Some(trouble) = self.trouble() {
             return trouble;
         }
         let item = |outcome, text: String| Item::new("watchers", outcome, text);
-        let reported = self.beating.values().map(|(_, _, watchers)| *watchers).max().unwrap_or(0);
-        let heard = self.speaking.len().max(self.beating.len()) as u64;
-        let (active, count) = (self.active(), reported.max(heard));
+        let reported = self.heartbeat_senders.values().map(|(_, _, watchers)| *watchers).max().unwrap_or(0);
+        let observed = self.roles.len().max(self.heartbeat_senders.len()) as u64;
+        let (active, count) = (self.active(), reported.max(observed));
         let others: BTreeSet<&str> = self
-            .beating
+            .heartbeat_senders
             .values()
             .map(|(_, version, _)| version.as_str())
             .filter(|own| *own != own_version)
             .collect();
         let names = |names: Vec<&str>| join_some(names.into_iter().map(|name| printable(name).into_owned()));
-        if !self.foreign.is_empty() {
-            let foreign = names(self.foreign.iter().map(String::as_str).collect());
-            return item(Outcome::Warning, format!("{foreign}: version is not compatible with this one"))
-                .next("upgrade all watchers of the system together. Until then, alerts are duplicated");
+        if !self.incompatible.is_empty() {
+            let incompatible = names(self.incompatible.iter().map(String::as_str).collect());
+            return item(
+                Outcome::Warning,
+                format!("{incompatible}: version is not compatible with this one"),
+            )
+            .next("upgrade all watchers of the system together. Until then, alerts are duplicated");
         }
         if active.len() > 1 {
             let text = format!("{} are active at the same time and cannot reach each other", names(active));
@@ -151,7 +154,10 @@ impl Watchers {
             .next("upgrade all watchers of the system together");
         }
         match (
-            active.first().copied().or_else(|| self.beating.values().next().map(|(name, ..)| name.as_str())),
+            active
+                .first()
+                .copied()
+                .or_else(|| self.heartbeat_senders.values().next().map(|(name, ..)| name.as_str())),
             count,
         ) {
             (Some(name), 1) => {
@@ -161,7 +167,7 @@ impl Watchers {
                 let text = format!("{count} running, {} is active, version {own_version}", printable(name));
                 item(Outcome::Ok, text)
             }
-            (None, 0) if hears => item(Outcome::Note, "no running watcher found".to_owned()),
+            (None, 0) if can_subscribe => item(Outcome::Note, "no running watcher found".to_owned()),
             (None, 0) => item(Outcome::Unknown, "this user cannot receive messages from watchers".to_owned()),
             (None, count) => item(Outcome::Note, format!("{count} found, none is active yet")),
         }

@@ -14,7 +14,7 @@ use serde::Serialize;
 use super::AlertmanagerAlert;
 use super::delivery_log::Delivered;
 use super::identity::AlertIdentity;
-use super::notice::Annotations;
+use super::notification::Annotations;
 use super::systems::Systems;
 use super::systems::evidence::AlertSubject;
 use crate::base::stamp::Stamp;
@@ -22,14 +22,14 @@ use crate::base::stamp::Stamp;
 /// How often an open warning is posted.
 pub const AGAIN: Duration = Duration::from_secs(60);
 /// How often a critical alert is posted. An Alertmanager that has restarted knows no alerts until then.
-const PAGE_AGAIN: Duration = Duration::from_secs(10);
+const CRITICAL_RESEND_INTERVAL: Duration = Duration::from_secs(10);
 /// How far ahead the end of an open alert is: as long as an Alertmanager itself waits (`resolve_timeout`).
 pub const AHEAD: Duration = Duration::from_secs(300);
 /// How long an end is repeated, because an Alertmanager that has just started may have missed it. Each repetition
 /// keeps its group alive there, which delays the next page in that group.
 pub const ENDS_TOLD: Duration = Duration::from_secs(60);
 /// When an end is first repeated. An Alertmanager ignores one that lies ahead of its own clock.
-const END_AGAIN: Duration = Duration::from_secs(1);
+const RESOLUTION_RESEND_MIN: Duration = Duration::from_secs(1);
 /// How far an end is dated back until an answer has shown the Alertmanager's clock, in nanoseconds. If that clock is
 /// behind ours, it would take the end for an alert that still fires, and page.
 const UNKNOWN_SKEW_NS: i64 = 10_000_000_000;
@@ -51,17 +51,17 @@ struct Alert<'a> {
 #[derive(Clone, Debug, Default)]
 pub(super) struct PostedStates {
     /// By labels: the accepted state of an alert, and when it was last posted.
-    taken: BTreeMap<AlertIdentity, (u64, Stamp)>,
+    accepted: BTreeMap<AlertIdentity, (u64, Stamp)>,
     /// The alerts in the current post.
-    on_the_way: Vec<(AlertIdentity, u64)>,
+    in_flight: Vec<(AlertIdentity, u64)>,
     /// What to log if the current post is accepted.
     to_log: BTreeMap<AlertIdentity, Delivered>,
     /// For each alert whose delivery was logged, whether the last line was about its resolution.
     logged_as_resolved: BTreeMap<AlertIdentity, bool>,
     /// The alerts of a refused post. One of them may have caused the refusal, so they are posted one by one.
-    alone: BTreeSet<AlertIdentity>,
+    posted_singly: BTreeSet<AlertIdentity>,
     /// The alerts whose own refusal was logged.
-    logged: BTreeSet<AlertIdentity>,
+    logged_rejections: BTreeSet<AlertIdentity>,
     /// Since when each undelivered critical alert has been due. If it resolves meanwhile, the wait goes on until the
     /// resolution is accepted.
     critical_since: BTreeMap<AlertIdentity, Stamp>,
@@ -70,7 +70,7 @@ pub(super) struct PostedStates {
     /// How far its clock is ahead of ours, at least; `None` before its first answer.
     skew_ns: Option<i64>,
     /// When the last heartbeat arrived in time.
-    pub(super) heard_at: Option<Stamp>,
+    pub(super) last_heartbeat_at: Option<Stamp>,
 }
 
 impl PostedStates {
@@ -80,7 +80,7 @@ impl PostedStates {
             && skew_ns > 0
             && Duration::from_nanos(skew_ns.unsigned_abs()) > AGAIN
         {
-            self.taken.clear();
+            self.accepted.clear();
         }
     }
 
@@ -95,37 +95,39 @@ impl PostedStates {
         if waits_for_evidence(alert, systems, now) {
             return None;
         }
-        let is_repeated_end = alert.ended.is_some_and(|ended| self.has_taken_end(alert, ended));
-        let is_confirmed = |at: &Stamp| self.heard_at.is_some_and(|heard| heard.has_reached(*at));
-        self.planned_at(alert, now).filter(|at| !is_repeated_end || is_confirmed(at))
+        let is_repeated_resolution =
+            alert.resolved_at.is_some_and(|resolved_at| self.has_accepted_resolution(alert, resolved_at));
+        let is_confirmed =
+            |at: &Stamp| self.last_heartbeat_at.is_some_and(|received| received.has_reached(*at));
+        self.planned_at(alert, now).filter(|at| !is_repeated_resolution || is_confirmed(at))
     }
 
-    fn has_taken_end(&self, alert: &AlertmanagerAlert, ended: Stamp) -> bool {
-        self.taken
+    fn has_accepted_resolution(&self, alert: &AlertmanagerAlert, resolved_at: Stamp) -> bool {
+        self.accepted
             .get(&alert.identity)
-            .is_some_and(|(state, at)| *state == alert.state && at.has_reached(ended))
+            .is_some_and(|(state, at)| *state == alert.state && at.has_reached(resolved_at))
     }
 
     /// When to post an alert next; `None` for never.
     fn planned_at(&self, alert: &AlertmanagerAlert, now: Stamp) -> Option<Stamp> {
-        let Some((state, at)) = self.taken.get(&alert.identity).filter(|(state, _)| *state == alert.state)
+        let Some((state, at)) = self.accepted.get(&alert.identity).filter(|(state, _)| *state == alert.state)
         else {
-            return alert.held_until.filter(|_| alert.ended.is_none()).or(Some(now));
+            return alert.held_until.filter(|_| alert.resolved_at.is_none()).or(Some(now));
         };
         debug_assert_eq!(*state, alert.state);
-        let Some(ended) = alert.ended else {
-            let again = at.plus(if alert.identity.is_critical() { PAGE_AGAIN } else { AGAIN });
+        let Some(resolved_at) = alert.resolved_at else {
+            let again = at.plus(if alert.identity.is_critical() { CRITICAL_RESEND_INTERVAL } else { AGAIN });
             return Some(again).max(alert.paused_until);
         };
-        let told = at.since(ended);
-        if told < ENDS_TOLD && !alert.is_foreign {
+        let since_resolution = at.since(resolved_at);
+        if since_resolution < ENDS_TOLD && !alert.is_foreign {
             // The Alertmanager's group must be gone when the flap window ends, because a later alert has no `flaps`
             // label to give it a new one.
-            let again = at.plus(told.max(END_AGAIN));
-            return Some(again.clamp(ended, ended.plus(ENDS_TOLD)));
+            let again = at.plus(since_resolution.max(RESOLUTION_RESEND_MIN));
+            return Some(again.clamp(resolved_at, resolved_at.plus(ENDS_TOLD)));
         }
         // Both the alert and its resolution were rejected. Only another attempt can show that this was repaired.
-        self.critical_since.contains_key(&alert.identity).then(|| at.plus(PAGE_AGAIN))
+        self.critical_since.contains_key(&alert.identity).then(|| at.plus(CRITICAL_RESEND_INTERVAL))
     }
 
     /// Starts the wait of each critical alert that has become due, even if nothing can be posted now.
@@ -135,7 +137,9 @@ impl PostedStates {
         systems: &Systems,
         now: Stamp,
     ) {
-        for alert in alerts.values().filter(|alert| alert.ended.is_none() && alert.identity.is_critical()) {
+        for alert in
+            alerts.values().filter(|alert| alert.resolved_at.is_none() && alert.identity.is_critical())
+        {
             if !self.critical_since.contains_key(&alert.identity) && self.is_due(alert, systems, now) {
                 self.critical_since.insert(alert.identity.clone(), now);
             }
@@ -162,10 +166,10 @@ impl PostedStates {
         now: Stamp,
     ) -> Option<String> {
         let due = || alerts.values().filter(|alert| self.is_due(alert, systems, now));
-        let together = due().filter(|alert| !self.alone.contains(&alert.identity));
+        let together = due().filter(|alert| !self.posted_singly.contains(&alert.identity));
         let mut posted: Vec<&AlertmanagerAlert> = together.collect();
         posted.sort_by_key(|alert| {
-            Reverse((alert.ended.is_none() && alert.identity.is_critical(), alert.identity.urgency()))
+            Reverse((alert.resolved_at.is_none() && alert.identity.is_critical(), alert.identity.urgency()))
         });
         posted.truncate(POST_MAX);
         if posted.is_empty() {
@@ -174,7 +178,7 @@ impl PostedStates {
         if posted.is_empty() {
             return None;
         }
-        self.on_the_way = posted.iter().map(|alert| (alert.identity.clone(), alert.state)).collect();
+        self.in_flight = posted.iter().map(|alert| (alert.identity.clone(), alert.state)).collect();
         self.to_log = posted
             .iter()
             .filter_map(|alert| Some((alert.identity.clone(), self.delivered(alert)?)))
@@ -183,11 +187,13 @@ impl PostedStates {
         let skew_ns = self.skew_ns.unwrap_or(0);
         let shifted = |by_ns: i64| Stamp::at_wall(now.wall_ns().saturating_add(by_ns), now);
         let (earlier, later) = (shifted(skew_ns.min(0)), shifted(skew_ns.max(0)));
-        let is_first = self.skew_ns.is_none() && self.taken.is_empty();
+        let is_first = self.skew_ns.is_none() && self.accepted.is_empty();
         let past = if is_first { shifted(-UNKNOWN_SKEW_NS) } else { earlier };
         let alert = |alert: &&'_ AlertmanagerAlert| {
-            let end = match alert.ended {
-                Some(ended) if now.has_reached(ended) => min_by_key(ended, past, |at| at.wall_ns()),
+            let end = match alert.resolved_at {
+                Some(resolved_at) if now.has_reached(resolved_at) => {
+                    min_by_key(resolved_at, past, |at| at.wall_ns())
+                }
                 Some(_) | None => later.plus(AHEAD),
             };
             // An Alertmanager refuses an alert that starts after its end, which can happen if clocks differ.
@@ -208,7 +214,7 @@ impl PostedStates {
 
     /// Returns what to log once this state of an alert is accepted, if anything.
     fn delivered(&self, alert: &AlertmanagerAlert) -> Option<Delivered> {
-        let is_resolution = alert.ended.is_some();
+        let is_resolution = alert.resolved_at.is_some();
         let is_repetition = self.logged_as_resolved.get(&alert.identity) == Some(&is_resolution);
         if is_repetition || alert.is_foreign || !alert.identity.is_page() {
             return None;
@@ -228,14 +234,14 @@ impl PostedStates {
     }
 
     /// Records whether the current post was accepted.
-    pub(super) fn done(&mut self, taken: bool, now: Stamp) {
-        self.is_failing = !taken;
-        for (identity, state) in std::mem::take(&mut self.on_the_way) {
-            if taken {
+    pub(super) fn record_outcome(&mut self, accepted: bool, now: Stamp) {
+        self.is_failing = !accepted;
+        for (identity, state) in std::mem::take(&mut self.in_flight) {
+            if accepted {
                 self.critical_since.remove(&identity);
-                self.alone.remove(&identity);
-                self.logged.remove(&identity);
-                self.taken.insert(identity, (state, now));
+                self.posted_singly.remove(&identity);
+                self.logged_rejections.remove(&identity);
+                self.accepted.insert(identity, (state, now));
             }
         }
     }
@@ -243,17 +249,17 @@ impl PostedStates {
     /// Records that the current post was refused. If it had several alerts, each is posted alone from now on,
     /// so that an unreadable one does not affect the others. Returns an alert that was refused alone, the
     /// first time.
-    pub(super) fn refused(&mut self, now: Stamp) -> Option<AlertIdentity> {
+    pub(super) fn record_rejection(&mut self, now: Stamp) -> Option<AlertIdentity> {
         self.is_failing = true;
-        let mut on_the_way = std::mem::take(&mut self.on_the_way);
-        if on_the_way.len() > 1 {
-            self.alone.extend(on_the_way.into_iter().map(|(identity, _)| identity));
+        let mut in_flight = std::mem::take(&mut self.in_flight);
+        if in_flight.len() > 1 {
+            self.posted_singly.extend(in_flight.into_iter().map(|(identity, _)| identity));
             return None;
         }
-        let (identity, state) = on_the_way.pop()?;
-        self.alone.insert(identity.clone());
-        self.taken.insert(identity.clone(), (state, now));
-        self.logged.insert(identity.clone()).then_some(identity)
+        let (identity, state) = in_flight.pop()?;
+        self.posted_singly.insert(identity.clone());
+        self.accepted.insert(identity.clone(), (state, now));
+        self.logged_rejections.insert(identity.clone()).then_some(identity)
     }
 
     /// When the next alert is due.
@@ -267,29 +273,29 @@ impl PostedStates {
     }
 
     /// Whether the current state of an alert was accepted.
-    pub(super) fn has_taken(&self, alert: &AlertmanagerAlert) -> bool {
-        self.taken.get(&alert.identity).is_some_and(|(state, _)| *state == alert.state)
+    pub(super) fn has_accepted(&self, alert: &AlertmanagerAlert) -> bool {
+        self.accepted.get(&alert.identity).is_some_and(|(state, _)| *state == alert.state)
             && !self.critical_since.contains_key(&alert.identity)
     }
 
     /// Whether this alert needs no further post.
-    pub(super) fn has_done_with(&self, alert: &AlertmanagerAlert, now: Stamp) -> bool {
+    pub(super) fn is_finished_with(&self, alert: &AlertmanagerAlert, now: Stamp) -> bool {
         self.planned_at(alert, now).is_none()
     }
 
     pub(super) fn forget(&mut self, identity: &AlertIdentity) {
-        self.on_the_way.retain(|(on_the_way, _)| on_the_way != identity);
-        self.taken.remove(identity);
+        self.in_flight.retain(|(in_flight, _)| in_flight != identity);
+        self.accepted.remove(identity);
         self.to_log.remove(identity);
         self.logged_as_resolved.remove(identity);
-        self.alone.remove(identity);
-        self.logged.remove(identity);
+        self.posted_singly.remove(identity);
+        self.logged_rejections.remove(identity);
         self.critical_since.remove(identity);
     }
 }
 
 /// Whether an alert has resolved, but the heartbeats do not yet confirm that its page may be closed.
 fn waits_for_evidence(alert: &AlertmanagerAlert, systems: &Systems, now: Stamp) -> bool {
-    let ends_page = alert.ended.is_some() && alert.identity.is_page();
-    ends_page && !systems.allows_end(&AlertSubject::of(&alert.identity), now)
+    let resolves_page = alert.resolved_at.is_some() && alert.identity.is_page();
+    resolves_page && !systems.allows_resolution(&AlertSubject::of(&alert.identity), now)
 }

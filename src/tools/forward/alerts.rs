@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::identity::AlertIdentity;
-use super::notice::{Annotations, Notice, moment};
+use super::notification::{Annotations, Notification, parse_time_or_now};
 use super::receiver::{Receiver, ReceiverBacklog};
 use super::{ALERTS_MAX, AlertmanagerAlert, Forward, OpenIncident};
 use crate::base::stamp::Stamp;
@@ -11,9 +11,9 @@ use crate::watcher::daemon::Line;
 
 impl Forward {
     /// Returns the identity of a notice, with the names that must stay as they were when its incident began.
-    pub(super) fn identity_for(&self, notice: &Notice) -> AlertIdentity {
-        let mut identity = notice.identity.clone();
-        let Some(known) = self.open_incidents.get(&notice.incident) else { return identity };
+    pub(super) fn identity_for(&self, notification: &Notification) -> AlertIdentity {
+        let mut identity = notification.identity.clone();
+        let Some(known) = self.open_incidents.get(&notification.incident) else { return identity };
         // The name of a peer may become known only later, and a system may get another id. With another
         // name, an Alertmanager would see another alert. A page that only now begins is another one anyway.
         let begins_page = !known.is_page() && identity.is_page();
@@ -32,13 +32,13 @@ impl Forward {
     }
 
     /// Adds an alert, or updates it.
-    pub(super) fn upsert_alert(&mut self, notice: Notice, now: Stamp) -> Vec<Line> {
-        let identity = notice.identity;
-        if self.open_incidents.get(&notice.incident).is_some_and(|known| known.identity != identity) {
-            self.leave(&notice.incident, now);
+    pub(super) fn upsert_alert(&mut self, notification: Notification, now: Stamp) -> Vec<Line> {
+        let identity = notification.identity;
+        if self.open_incidents.get(&notification.incident).is_some_and(|known| known.identity != identity) {
+            self.remove_incident(&notification.incident, now);
         }
-        let crowded =
-            self.open_incidents.len() >= ALERTS_MAX && !self.open_incidents.contains_key(&notice.incident);
+        let crowded = self.open_incidents.len() >= ALERTS_MAX
+            && !self.open_incidents.contains_key(&notification.incident);
         let mut lines = Vec::new();
         if crowded && !self.logged_full {
             let text = format!(
@@ -47,7 +47,7 @@ impl Forward {
             lines.push(Line::warn(text).hint("use --prefix to listen to fewer systems"));
         }
         self.logged_full = crowded || (self.logged_full && self.open_incidents.len() >= ALERTS_MAX);
-        if crowded && !self.displace(&identity, now) {
+        if crowded && !self.evict_less_urgent(&identity, now) {
             return lines;
         }
         if self.alerts.len() >= ALERTS_MAX && !self.alerts.contains_key(&identity) {
@@ -56,94 +56,97 @@ impl Forward {
         self.revision += 1;
         self.changes += 1;
         // An Alertmanager counts its `group_wait` from this time, so a fault that returns needs a new one.
-        let since = self.incidents.reopened_at(&notice.incident).map_or(notice.since, |at| moment(at, now));
+        let since = self
+            .incidents
+            .reopened_at(&notification.incident)
+            .map_or(notification.since, |at| parse_time_or_now(at, now));
         let alert = self.alerts.entry(identity.clone()).or_insert_with(|| AlertmanagerAlert {
             identity: identity.clone(),
             annotations: Annotations::new(),
             since,
             state: self.changes,
-            ended: None,
+            resolved_at: None,
             incidents: BTreeSet::new(),
             is_foreign: false,
             held_until: None,
             paused_until: None,
         });
         (alert.is_foreign, alert.held_until, alert.paused_until) = (false, None, None);
-        if alert.ended.take().is_some() {
+        if alert.resolved_at.take().is_some() {
             alert.since = since;
             alert.state = self.changes;
         }
-        if alert.annotations != notice.annotations {
-            alert.annotations = notice.annotations;
+        if alert.annotations != notification.annotations {
+            alert.annotations = notification.annotations;
             alert.state = self.changes;
         }
-        alert.incidents.insert(notice.incident.clone());
-        let page_body = identity.is_page().then_some(notice.body);
-        let open = OpenIncident { page_body, ..OpenIncident::new(identity, notice.system, now) };
+        alert.incidents.insert(notification.incident.clone());
+        let page_body = identity.is_page().then_some(notification.body);
+        let open = OpenIncident { page_body, ..OpenIncident::new(identity, notification.system, now) };
         // PagerDuty does not get every update, so an update must not put off the next repetition.
-        let posted_at = self.open_incidents.get(&notice.incident).map_or(now, |known| known.posted_at);
-        self.open_incidents.insert(notice.incident, OpenIncident { posted_at, ..open });
+        let posted_at = self.open_incidents.get(&notification.incident).map_or(now, |known| known.posted_at);
+        self.open_incidents.insert(notification.incident, OpenIncident { posted_at, ..open });
         lines
     }
 
     /// Posts the end of an alert that another forwarder may have opened, unless we have it open.
-    pub(super) fn end_foreign_alert(&mut self, end: Notice, now: Stamp) {
+    pub(super) fn resolve_foreign_alert(&mut self, resolution: Notification, now: Stamp) {
         self.changes += 1;
         let is_full = self.alerts.len() >= ALERTS_MAX;
-        match self.alerts.get_mut(&end.identity) {
-            Some(alert) if alert.ended.is_some() => alert.state = self.changes,
+        match self.alerts.get_mut(&resolution.identity) {
+            Some(alert) if alert.resolved_at.is_some() => alert.state = self.changes,
             None if !is_full => {
                 let alert = AlertmanagerAlert {
-                    identity: end.identity.clone(),
-                    annotations: end.annotations,
-                    since: end.since,
+                    identity: resolution.identity.clone(),
+                    annotations: resolution.annotations,
+                    since: resolution.since,
                     state: self.changes,
-                    ended: Some(now),
+                    resolved_at: Some(now),
                     incidents: BTreeSet::new(),
                     is_foreign: true,
                     held_until: None,
                     paused_until: None,
                 };
-                self.alerts.insert(end.identity, alert);
+                self.alerts.insert(resolution.identity, alert);
             }
             Some(_) | None => {}
         }
     }
 
     /// Gives up an incident that is less urgent than one with these labels. Returns whether there was one.
-    fn displace(&mut self, identity: &AlertIdentity, now: Stamp) -> bool {
+    fn evict_less_urgent(&mut self, identity: &AlertIdentity, now: Stamp) -> bool {
         let least =
             self.open_incidents.iter().min_by_key(|(_, open_incident)| open_incident.identity.urgency());
         let least = least.filter(|(_, open_incident)| open_incident.identity.urgency() < identity.urgency());
         let Some(incident) = least.map(|(incident, _)| incident.clone()) else { return false };
-        self.leave(&incident, now);
+        self.remove_incident(&incident, now);
         true
     }
 
     /// Removes an incident from its alert, because it is over or has other labels now.
-    pub(super) fn leave(&mut self, incident: &str, now: Stamp) {
+    pub(super) fn remove_incident(&mut self, incident: &str, now: Stamp) {
         let Some(open_incident) = self.open_incidents.remove(incident) else { return };
         self.revision += 1;
         let Some(alert) = self.alerts.get_mut(&open_incident.identity) else { return };
         alert.incidents.remove(incident);
-        if alert.incidents.is_empty() && alert.ended.is_none() {
+        if alert.incidents.is_empty() && alert.resolved_at.is_none() {
             self.changes += 1;
-            (alert.ended, alert.state) = (Some(now), self.changes);
+            (alert.resolved_at, alert.state) = (Some(now), self.changes);
         }
     }
 
     /// Forgets alerts whose end every Alertmanager has received for long enough.
-    pub(super) fn forget(&mut self, now: Stamp) {
+    pub(super) fn forget_resolved_alerts(&mut self, now: Stamp) {
         let Self { alerts, receivers, .. } = &*self;
         let is_done_everywhere = |receivers: &[Receiver], alert: &AlertmanagerAlert| {
             receivers.iter().all(|receiver| match &receiver.backlog {
-                ReceiverBacklog::States(posted) => posted.has_done_with(alert, now),
+                ReceiverBacklog::States(posted) => posted.is_finished_with(alert, now),
                 ReceiverBacklog::Events(_) => true,
             })
         };
         let over: Vec<AlertIdentity> = alerts
             .values()
-            .filter(|alert| alert.ended.is_some() && is_done_everywhere(receivers, alert))
+            .filter(|alert| alert.resolved_at.is_some() && is_done_everywhere(receivers, alert))
             .map(|alert| alert.identity.clone())
             .collect();
         over.iter().for_each(|identity| self.remove(identity));
@@ -151,17 +154,17 @@ impl Forward {
 
     /// Forgets the ends that every Alertmanager has accepted. While the network may be cut, a forwarder on the other
     /// side may have opened the same alert again, and our old end would close it.
-    pub(super) fn stop_repeating_ends(&mut self) {
-        let ended = self.alerts.values().filter(|alert| self.is_accepted_end(alert));
-        let ended: Vec<AlertIdentity> = ended.map(|alert| alert.identity.clone()).collect();
-        ended.iter().for_each(|identity| self.remove(identity));
+    pub(super) fn stop_repeating_resolutions(&mut self) {
+        let resolved = self.alerts.values().filter(|alert| self.is_resolution_accepted(alert));
+        let resolved: Vec<AlertIdentity> = resolved.map(|alert| alert.identity.clone()).collect();
+        resolved.iter().for_each(|identity| self.remove(identity));
     }
 
     /// Whether an alert has ended, and every Alertmanager has accepted that.
-    pub(super) fn is_accepted_end(&self, alert: &AlertmanagerAlert) -> bool {
-        alert.ended.is_some()
+    pub(super) fn is_resolution_accepted(&self, alert: &AlertmanagerAlert) -> bool {
+        alert.resolved_at.is_some()
             && self.receivers.iter().all(|receiver| match &receiver.backlog {
-                ReceiverBacklog::States(posted) => posted.has_taken(alert),
+                ReceiverBacklog::States(posted) => posted.has_accepted(alert),
                 ReceiverBacklog::Events(_) => true,
             })
     }
@@ -169,9 +172,10 @@ impl Forward {
     /// Forgets the least urgent alert that has ended. An Alertmanager that has not received its end, and may
     /// be gone for good, ends it by itself.
     fn make_room(&mut self) {
-        let ended = self.alerts.values().filter_map(|alert| Some((alert.ended?, &alert.identity)));
-        let first = ended
-            .min_by_key(|(ended, identity)| (identity.urgency(), ended.steady_ns()))
+        let resolved_at =
+            self.alerts.values().filter_map(|alert| Some((alert.resolved_at?, &alert.identity)));
+        let first = resolved_at
+            .min_by_key(|(resolved_at, identity)| (identity.urgency(), resolved_at.steady_ns()))
             .map(|(_, identity)| identity.clone());
         if let Some(identity) = first {
             self.remove(&identity);

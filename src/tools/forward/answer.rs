@@ -10,7 +10,7 @@ pub(super) const RETRY_MAX: Duration = Duration::from_secs(4);
 /// ... and the longest one that a receiver can ask for.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// How long a refused warning waits. A receiver is unlikely to accept it soon.
-const PARKED: Duration = Duration::from_secs(300);
+const REJECTED_WARNING_RETRY: Duration = Duration::from_secs(300);
 
 /// The result of a post.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,5 +101,5 @@ pub fn pause(failures: u32, meaning: Meaning) -> Duration {
 
 /// Returns how long a refused warning waits.
 pub fn parked() -> Duration {
-    PARKED
+    REJECTED_WARNING_RETRY
 }

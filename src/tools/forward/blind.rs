@@ -13,7 +13,7 @@ use crate::publish::event::heartbeat::BLIND_MAX;
 impl Forward {
     /// Handles a heartbeat if its watcher is blind, and returns whether it is. If servers answer, and their system
     /// never had a meta group, there is nothing to see.
-    pub(super) fn take_if_blind(
+    pub(super) fn handle_if_blind(
         &mut self,
         heartbeat: &Heartbeat,
         rejection: Option<Rejection>,
@@ -23,8 +23,8 @@ impl Forward {
             return false;
         }
         let (cause, mut unseen) =
-            (SilenceCause::of_blind(heartbeat, rejection), self.systems_behind(heartbeat));
-        if unseen.is_empty() && (cause != SilenceCause::NoMembers || !heartbeat.groups.is_empty()) {
+            (SilenceCause::of_blind(heartbeat, rejection), self.systems_watched_by(heartbeat));
+        if unseen.is_empty() && (cause != SilenceCause::NoPeers || !heartbeat.groups.is_empty()) {
             self.learn_name(heartbeat);
             unseen.push(heartbeat.system.clone());
         }
@@ -43,14 +43,14 @@ impl Forward {
                 blindness.cause = cause;
                 self.incidents.blind_heartbeat(id, interval, now.since(self.started));
             }
-            system.evidence.get_or_insert_default().outdate();
+            system.evidence.get_or_insert_default().invalidate();
         }
         !unseen.is_empty()
     }
 
     /// Returns the systems that have had a meta group, and that the watcher of a heartbeat should see. A watcher
     /// without its state knows no id until it has seen the servers, so it may belong to any of them.
-    fn systems_behind(&self, heartbeat: &Heartbeat) -> Vec<SystemId> {
+    fn systems_watched_by(&self, heartbeat: &Heartbeat) -> Vec<SystemId> {
         let is_new = !self.incidents.follows(&heartbeat.system);
         let is_other_id = |id: &SystemId| {
             let may_be_same = heartbeat.system.is_none()

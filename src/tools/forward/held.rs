@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::Forward;
 use super::identity::AlertIdentity;
-use super::notice::Notice;
+use super::notification::Notification;
 use super::receiver::ReceiverBacklog;
 use super::webhook::{LANE_MAX, LANES_MAX};
 use crate::base::stamp::Stamp;
@@ -31,15 +31,15 @@ pub(super) enum Arrival {
 
 /// The notices of one incident, each with the state before it.
 #[derive(Clone, Debug)]
-pub(super) struct HeldNotices {
+pub(super) struct HeldNotifications {
     until: Stamp,
-    notices: Vec<(Notice, Option<State>)>,
+    notifications: Vec<(Notification, Option<State>)>,
 }
 
-impl HeldNotices {
+impl HeldNotifications {
     /// Whether it is only what heartbeats said of this event.
-    fn stands_in_for(&self, event: &Notice) -> bool {
-        let [(only, _)] = &self.notices[..] else { return false };
+    fn is_placeholder_for(&self, event: &Notification) -> bool {
+        let [(only, _)] = &self.notifications[..] else { return false };
         only.id == event.id || only.id.starts_with(&format!("{}.", event.id))
     }
 }
@@ -48,41 +48,46 @@ impl Forward {
     /// Reports a notice about an incident, or holds it back.
     pub(super) fn hold_if_late(
         &mut self,
-        mut notice: Notice,
+        mut notification: Notification,
         before: Option<State>,
         arrival: Arrival,
         now: Stamp,
     ) -> Vec<Line> {
-        let (incident, is_end) = (notice.incident.clone(), notice.state == State::Resolved);
-        notice.is_belated = arrival == Arrival::AlreadyOver;
-        notice.has_gap = arrival == Arrival::AfterGap || notice.is_belated;
+        let (incident, is_resolution) =
+            (notification.incident.clone(), notification.state == State::Resolved);
+        notification.is_already_over = arrival == Arrival::AlreadyOver;
+        notification.has_gap = arrival == Arrival::AfterGap || notification.is_already_over;
         let uptime = now.since(self.started);
         // Heartbeats can overtake an event that waits for its replication.
         if arrival == Arrival::InTime
-            && self.held.get(&incident).is_some_and(|held| held.stands_in_for(&notice))
+            && self.held.get(&incident).is_some_and(|held| held.is_placeholder_for(&notification))
         {
             self.held.remove(&incident);
         }
         let may_be_outdated = match arrival {
             Arrival::InTime => false,
             // Heartbeats contradict an end, so a true page may have been closed.
-            Arrival::AfterGap if before == Some(State::Resolved) && notice.has_own_key => false,
+            Arrival::AfterGap if before == Some(State::Resolved) && notification.has_own_key => false,
             Arrival::Late | Arrival::AlreadyOver => true,
             // The events of a young incident are missed while we move to another server. Any other incident has begun
             // behind a cut, or before our start. If our host was down, its return may be about to end it.
-            Arrival::AfterGap => now.since(notice.since) > LATE_WAIT.min(uptime),
+            Arrival::AfterGap => now.since(notification.since) > LATE_WAIT.min(uptime),
         };
         // Another forwarder may have ended a page that our state file has as open.
-        let has_paged = self.is_page(&incident) && uptime >= LATE_WAIT && !notice.is_belated;
-        let begins = may_be_outdated && !is_end && !has_paged && self.held.len() < LANES_MAX;
+        let has_paged = self.is_page(&incident) && uptime >= LATE_WAIT && !notification.is_already_over;
+        let begins = may_be_outdated && !is_resolution && !has_paged && self.held.len() < LANES_MAX;
         if !begins && !self.held.contains_key(&incident) {
-            return self.defer_end(notice, before, now);
+            return self.defer_resolution(notification, before, now);
         }
         self.revision += 1;
-        let empty = HeldNotices { until: now.plus(LATE_WAIT), notices: Vec::new() };
+        let empty = HeldNotifications { until: now.plus(LATE_WAIT), notifications: Vec::new() };
         let held = self.held.entry(incident.clone()).or_insert(empty);
-        held.notices.push((notice, before));
-        if is_end || held.notices.len() >= LANE_MAX { self.release(&incident, now) } else { Vec::new() }
+        held.notifications.push((notification, before));
+        if is_resolution || held.notifications.len() >= LANE_MAX {
+            self.release(&incident, now)
+        } else {
+            Vec::new()
+        }
     }
 
     /// Reports the held notices whose wait is over.
@@ -93,7 +98,10 @@ impl Forward {
     }
 
     pub(super) fn held_identities(&self) -> impl Iterator<Item = &AlertIdentity> {
-        self.held.values().flat_map(|held| &held.notices).map(|(notice, _)| &notice.identity)
+        self.held
+            .values()
+            .flat_map(|held| &held.notifications)
+            .map(|(notification, _)| &notification.identity)
     }
 
     /// When the next wait is over.
@@ -102,15 +110,17 @@ impl Forward {
     }
 
     fn release(&mut self, incident: &str, now: Stamp) -> Vec<Line> {
-        let mut notices = self.held.remove(incident).map(|held| held.notices).unwrap_or_default();
-        let Some((last, before)) = notices.pop() else { return Vec::new() };
+        let mut notifications = self.held.remove(incident).map(|held| held.notifications).unwrap_or_default();
+        let Some((last, before)) = notifications.pop() else { return Vec::new() };
         // The page may be open from before our start, and a watcher with an outdated state file may use the id of an
         // earlier end again. A beginning that is already over is not recorded, so `accepted` cannot notice that.
         let may_be_used = now.since(self.started) <= 2 * LATE_WAIT
-            && notices.iter().any(|(held, _)| held.has_gap && !held.is_belated && held.writer != last.writer);
+            && notifications
+                .iter()
+                .any(|(held, _)| held.has_gap && !held.is_already_over && held.writer != last.writer);
         let needs_own_key = may_be_used && last.state == State::Resolved && !last.has_own_key;
-        let last = if needs_own_key { last.revised(now) } else { last };
-        self.defer_end_after(notices, last, before, now)
+        let last = if needs_own_key { last.with_unique_id(now) } else { last };
+        self.defer_resolution_after(notifications, last, before, now)
     }
 
     /// Lets the pages of a state file wait like other late news. Call this after [`Self::restore`].
@@ -119,7 +129,7 @@ impl Forward {
         self.alerts.values_mut().for_each(|alert| alert.held_until = Some(until));
         for receiver in &mut self.receivers {
             if let ReceiverBacklog::Events(queue) = &mut receiver.backlog {
-                queue.park_pages(until);
+                queue.delay_pages(until);
             }
         }
     }

@@ -44,7 +44,7 @@ impl AlertCheck {
     }
 
     /// Whether its page stands for faults that have no page of their own yet.
-    pub(super) fn stands_for_others(&self) -> bool {
+    pub(super) fn covers_other_faults(&self) -> bool {
         match self {
             Self::LostQuorum | Self::MissingHeartbeats => true,
             Self::Other(_) => false,

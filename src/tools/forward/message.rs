@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::base::name::{printable, shortened};
 use crate::base::rejection::Rejection;
 use crate::decide::advice::Advice;
-use crate::decide::asset_words::assets_in_words;
+use crate::decide::asset_text::describe_asset_counts;
 use crate::decide::check::attribution::Attribution;
 use crate::decide::impact::AssetImpact;
 use crate::publish::event::explain_command;
@@ -91,10 +91,10 @@ impl Message {
         let status = if state == "firing" { severity.clone() } else { state.clone() };
         // Watchers up to 0.2.0 send a long summary and no description.
         let whole = sentence(event["summary"].as_str().unwrap_or_default());
-        let summary = if is_over { over_in_words(&whole) } else { clipped(&whole, HEADLINE_MAX) };
+        let summary = if is_over { already_over_summary(&whole) } else { clipped(&whole, HEADLINE_MAX) };
         let headline = format!("{}: {summary}", status.to_uppercase());
-        let is_cut = headline.chars().count() > HEADLINE_MAX;
-        let description = event["description"].as_str().map(sentence).or(is_cut.then_some(whole));
+        let is_truncated = headline.chars().count() > HEADLINE_MAX;
+        let description = event["description"].as_str().map(sentence).or(is_truncated.then_some(whole));
         // Watchers of 0.4.0 send no `impact` beside `local_impact`.
         let is_local = !event["local_impact"].is_null();
         let [down, degraded] = affected(&event, is_local).map(|assets| sentence(&assets));
@@ -125,7 +125,7 @@ impl Message {
             ),
             description: description.unwrap_or_default(),
             explain: String::new(),
-            advice: advice.iter().map(|advice| sentence(&advised(advice))).collect(),
+            advice: advice.iter().map(|advice| sentence(&advice_text(advice))).collect(),
             headline: clipped(&headline, HEADLINE_MAX),
             details: Vec::new(),
             state,
@@ -233,7 +233,7 @@ impl Message {
     }
 }
 
-pub(super) fn over_in_words(summary: &str) -> String {
+pub(super) fn already_over_summary(summary: &str) -> String {
     clipped(&format!("already over: {summary}"), HEADLINE_MAX)
 }
 
@@ -242,7 +242,7 @@ fn labelled(texts: &[(&str, &String)]) -> Vec<String> {
     texts.iter().filter(|(_, text)| !text.is_empty()).map(|(label, text)| format!("{label}{text}")).collect()
 }
 
-pub(super) fn advised(advice: &Advice) -> String {
+pub(super) fn advice_text(advice: &Advice) -> String {
     let action = printable(&advice.action);
     advice
         .command
@@ -266,7 +266,7 @@ fn affected(event: &Value, is_local: bool) -> [String; 2] {
         (streams.no_margin, consumers.no_margin, degraded),
     ];
     kinds.map(|(streams, consumers, named)| {
-        let Some(counts) = assets_in_words(streams, consumers) else { return String::new() };
+        let Some(counts) = describe_asset_counts(streams, consumers) else { return String::new() };
         let names: Vec<String> = named.iter().map(ToString::to_string).collect();
         let more = if streams.saturating_add(consumers) > names.len() as u64 { ", …" } else { "" };
         let names = if names.is_empty() { String::new() } else { format!(" ({}{more})", names.join(", ")) };

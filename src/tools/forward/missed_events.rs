@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::held::{Arrival, LATE_WAIT};
 use super::identity::AlertIdentity;
-use super::message::over_in_words;
-use super::notice::Notice;
+use super::message::already_over_summary;
+use super::notification::Notification;
 use super::{ALERTS_MAX, Forward};
 use crate::base::stamp::{Stamp, parse_wall_ns};
 use crate::decide::alert::State;
@@ -16,38 +16,38 @@ use crate::publish::history::{EVENTS_KEPT_FOR, HistoryQuery, HistoryReply, Incid
 use crate::watcher::daemon::Line;
 
 /// How often to ask without any sign of a gap: a whole incident can fall between two heartbeats that arrive.
-const ASK_EVERY: Duration = Duration::from_secs(60);
+const QUERY_INTERVAL: Duration = Duration::from_secs(60);
 /// When to ask again if no reply has come.
-const ASK_AGAIN: Duration = Duration::from_secs(5);
+const QUERY_RETRY: Duration = Duration::from_secs(5);
 /// How far the history, or the clock, of one watcher may be behind that of another.
 const OVERLAP: Duration = Duration::from_secs(60);
 /// How long an incident that is over when we learn of it fires at an Alertmanager, which tells nobody of an
 /// alert that arrives ended. Its default `group_wait` is 30 s.
-const BELATED_FOR: Duration = Duration::from_secs(60);
+const BRIEF_WARNING_DURATION: Duration = Duration::from_secs(60);
 
 /// When to ask the watchers for their history.
 #[derive(Clone, Debug, Default)]
 pub(super) struct HistoryCursor {
     /// The gaps that the last heartbeat with any showed.
     gaps: BTreeSet<(String, u64)>,
-    ask_at: Option<Stamp>,
+    next_query_at: Option<Stamp>,
 }
 
 impl Forward {
     /// Whether to ask the watchers now. Call this before [`Self::heartbeat`].
     pub(crate) fn is_behind(&mut self, heartbeat: &Heartbeat, now: Stamp) -> bool {
         let gaps = self.incidents.gaps(heartbeat);
-        let is_news = !gaps.is_subset(&self.history_cursor.gaps);
-        if is_news {
+        let has_new_gaps = !gaps.is_subset(&self.history_cursor.gaps);
+        if has_new_gaps {
             self.history_cursor.gaps = gaps;
         }
         let is_back = self.systems.is_silent(&heartbeat.system) && !heartbeat.is_blind();
-        is_news || is_back || self.history_cursor.ask_at.is_none_or(|at| now.has_reached(at))
+        has_new_gaps || is_back || self.history_cursor.next_query_at.is_none_or(|at| now.has_reached(at))
     }
 
     /// Returns what to ask the watchers, and counts it as asked.
     pub(crate) fn query(&mut self, now: Stamp) -> HistoryQuery {
-        self.history_cursor.ask_at = Some(now.plus(ASK_AGAIN));
+        self.history_cursor.next_query_at = Some(now.plus(QUERY_RETRY));
         let since = self.systems.iter().filter_map(|(_, system)| system.history_known_until).min();
         HistoryQuery { since: since.map(|wall_ns| Stamp::at_wall(wall_ns, now).to_string()), events: true }
     }
@@ -55,41 +55,41 @@ impl Forward {
     /// Handles the reply. Incidents that ended before the first reply of their system are not reported.
     pub(crate) fn catch_up(&mut self, reply: &HistoryReply, now: Stamp) -> Vec<Line> {
         self.incidents.announced_interval = Duration::from_millis(reply.interval_ms.unwrap_or(0));
-        let (Some(_), Some(told_ns)) = (&reply.system, parse_wall_ns(&reply.timestamp)) else {
+        let (Some(_), Some(reply_ns)) = (&reply.system, parse_wall_ns(&reply.timestamp)) else {
             return Vec::new();
         };
-        self.history_cursor.ask_at = Some(now.plus(ASK_EVERY));
-        let (known, told) =
-            (self.systems.entry(&reply.system).history_known_until, Stamp::at_wall(told_ns, now));
+        self.history_cursor.next_query_at = Some(now.plus(QUERY_INTERVAL));
+        let (known, replied_at) =
+            (self.systems.entry(&reply.system).history_known_until, Stamp::at_wall(reply_ns, now));
         self.revision += u64::from(known.is_none());
-        let since = known.unwrap_or(told_ns).min(told_ns);
+        let since = known.unwrap_or(reply_ns).min(reply_ns);
         for (_, system) in self.systems.iter_mut() {
-            system.history_known_until.take_if(|until| *until <= ago_ns(EVENTS_KEPT_FOR, told));
+            system.history_known_until.take_if(|until| *until <= ago_ns(EVENTS_KEPT_FOR, replied_at));
         }
-        self.systems.entry(&reply.system).history_known_until = Some(since.max(ago_ns(OVERLAP, told)));
+        self.systems.entry(&reply.system).history_known_until = Some(since.max(ago_ns(OVERLAP, replied_at)));
         let mut lines = Vec::new();
         for record in reply.incidents.iter().filter(|record| !record.end_unknown) {
             if record.lasted_until(since) || self.open_incidents.contains_key(&record.incident) {
                 lines.extend(self.replay(record, now));
             } else if known.is_none() {
-                self.note_earlier_page(record, now);
+                self.record_earlier_page(record, now);
             }
         }
-        lines.extend(self.release_ends(None, now));
+        lines.extend(self.send_due_resolutions(None, now));
         lines
     }
 
     /// A page that ended before our first start may be open through a forwarder whose state is lost.
-    fn note_earlier_page(&mut self, record: &IncidentRecord, now: Stamp) {
+    fn record_earlier_page(&mut self, record: &IncidentRecord, now: Stamp) {
         let Some(raw) = record.events.values().next_back() else { return };
         let event = serde_json::from_str::<AlertEvent>(raw.get()).ok();
-        let end =
+        let resolution =
             event.filter(|event| event.state == State::Resolved && event.severity == Severity::Critical);
-        if let Some(end) = end {
-            let mut end = Notice::of_event(&end, raw.get(), now);
+        if let Some(resolution) = resolution {
+            let mut resolution = Notification::of_event(&resolution, raw.get(), now);
             // What was part of a lost quorum may have paged by itself since, if the watchers have lost that.
-            end.identity.quorum_incident = None;
-            self.systems.entry(&end.system).orphans.note_end(end);
+            resolution.identity.quorum_incident = None;
+            self.systems.entry(&resolution.system).orphans.record_resolution(resolution);
         }
     }
 
@@ -99,9 +99,10 @@ impl Forward {
             let event = serde_json::from_str::<AlertEvent>(raw.get()).ok();
             let Some(event) = event.filter(|event| !self.incidents.is_past(event)) else { continue };
             // The history can have an event before it is published. Only heartbeats show whether it is that new.
-            let is_new = self.systems.get(&event.system).is_some_and(|system| system.last_beat_ms.is_some())
-                && now.since(self.started) > LATE_WAIT
-                && self.arrival_of(&event, now) == Arrival::InTime;
+            let is_new =
+                self.systems.get(&event.system).is_some_and(|system| system.last_heartbeat_ms.is_some())
+                    && now.since(self.started) > LATE_WAIT
+                    && self.arrival_of(&event, now) == Arrival::InTime;
             let arrival = match (record.is_open(), is_new) {
                 (true, true) => Arrival::InTime,
                 (true, false) => Arrival::AfterGap,
@@ -118,21 +119,21 @@ impl Forward {
     }
 
     /// Lets an alert that has ended unseen fire for a while, as a warning, so that it wakes nobody.
-    pub(super) fn tell_belatedly(&mut self, identity: &AlertIdentity, now: Stamp) {
-        let Some(mut alert) = self.alerts.get(identity).filter(|it| it.ended.is_some()).cloned() else {
+    pub(super) fn fire_as_brief_warning(&mut self, identity: &AlertIdentity, now: Stamp) {
+        let Some(mut alert) = self.alerts.get(identity).filter(|it| it.resolved_at.is_some()).cloned() else {
             return;
         };
         alert.identity.severity = Severity::Warning;
         let is_full = self.alerts.len() > ALERTS_MAX;
-        if is_full || self.alerts.get(&alert.identity).is_some_and(|other| other.ended.is_none()) {
+        if is_full || self.alerts.get(&alert.identity).is_some_and(|other| other.resolved_at.is_none()) {
             return;
         }
         // The advice is outdated.
         alert.annotations.remove("description");
         let summary = alert.annotations.entry("summary".into()).or_default();
-        *summary = over_in_words(summary);
+        *summary = already_over_summary(summary);
         self.changes += 1;
-        (alert.state, alert.ended) = (self.changes, Some(now.plus(BELATED_FOR)));
+        (alert.state, alert.resolved_at) = (self.changes, Some(now.plus(BRIEF_WARNING_DURATION)));
         self.alerts.insert(alert.identity.clone(), alert);
     }
 }

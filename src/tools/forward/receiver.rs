@@ -8,7 +8,7 @@ use super::alertmanager::PostedStates;
 use super::answer::{Answer, Meaning};
 use super::identity::AlertIdentity;
 use super::systems::Systems;
-use super::webhook::{Delivery, RefusalEffect, WebhookQueue};
+use super::webhook::{Delivery, RejectionOutcome, WebhookQueue};
 use super::{AlertmanagerAlert, ReceiverKind, chat};
 use crate::base::name::printable;
 use crate::base::stamp::Stamp;
@@ -57,11 +57,11 @@ pub(super) struct Receiver {
     /// Empty for an Alertmanager, whose backlog knows that.
     pub(super) accepted: AcceptedPosts,
     pub(super) backlog: ReceiverBacklog,
-    pub(super) on_the_way: bool,
+    pub(super) in_flight: bool,
     pub(super) failures: u32,
-    pub(super) again_at: Option<Stamp>,
+    pub(super) retry_at: Option<Stamp>,
     /// The last reason for a failure that was logged.
-    pub(super) logged: Option<String>,
+    pub(super) logged_failure: Option<String>,
     /// How many dropped events were logged.
     pub(super) logged_dropped: u64,
 }
@@ -79,10 +79,10 @@ impl Receiver {
             only_critical: false,
             is_already_over: false,
             accepted: AcceptedPosts::default(),
-            on_the_way: false,
+            in_flight: false,
             failures: 0,
-            again_at: None,
-            logged: None,
+            retry_at: None,
+            logged_failure: None,
             logged_dropped: 0,
         }
     }
@@ -110,7 +110,7 @@ impl Receiver {
         if let ReceiverBacklog::States(posted) = &mut self.backlog {
             posted.start_waits(alerts, systems, now);
         }
-        if self.on_the_way || self.again_at.is_some_and(|until| !now.has_reached(until)) {
+        if self.in_flight || self.retry_at.is_some_and(|until| !now.has_reached(until)) {
             return None;
         }
         let post = match &mut self.backlog {
@@ -130,16 +130,16 @@ impl Receiver {
                 let post = next.map(|delivery| (Some(delivery.id), delivery.body));
                 // A chat shows the end like any other. Nothing there closes.
                 self.is_already_over = queue.is_over()
-                    || (self.audience == ReceiverAudience::Program && queue.has_begun_again());
+                    || (self.audience == ReceiverAudience::Program && queue.has_fired_again());
                 post
             }
         };
-        self.on_the_way = post.is_some();
+        self.in_flight = post.is_some();
         post
     }
 
     /// Handles the answer to the current post.
-    pub(super) fn handle_answer(&mut self, answer: &Answer, now: Stamp) -> Vec<Line> {
+    pub(super) fn handle_response(&mut self, answer: &Answer, now: Stamp) -> Vec<Line> {
         let meaning = answer.meaning();
         let mut delivered = None;
         let is_repeated = |delivery: &Delivery| {
@@ -157,24 +157,28 @@ impl Receiver {
         let mut lines = Vec::new();
         match (&mut self.backlog, meaning) {
             (ReceiverBacklog::States(posted), Meaning::Taken) => {
-                posted.done(true, now);
+                posted.record_outcome(true, now);
                 lines.extend(posted.take_delivered().iter().map(|post| post.log_line(&self.name)));
             }
             (ReceiverBacklog::States(posted), Meaning::Later(_) | Meaning::Misdirected) => {
-                posted.done(false, now)
+                posted.record_outcome(false, now)
             }
-            (ReceiverBacklog::Events(queue), Meaning::Taken) => queue.taken(is_repeated, now),
-            (ReceiverBacklog::Events(queue), Meaning::Later(_) | Meaning::Misdirected) => queue.not_taken(),
+            (ReceiverBacklog::Events(queue), Meaning::Taken) => queue.record_accepted(is_repeated, now),
+            (ReceiverBacklog::Events(queue), Meaning::Later(_) | Meaning::Misdirected) => {
+                queue.record_failure()
+            }
             (ReceiverBacklog::States(posted), Meaning::Refused) => {
-                lines.extend(posted.refused(now).map(|identity| self.refused_alert(&identity, answer)));
+                lines.extend(
+                    posted.record_rejection(now).map(|identity| self.rejected_alert_line(&identity, answer)),
+                );
             }
             (ReceiverBacklog::Events(queue), Meaning::Refused) => {
-                let refusal = queue.refused(now);
-                lines.extend(refusal.and_then(|refusal| self.refused_event(&refusal, answer)));
+                let rejection = queue.record_rejection(now);
+                lines.extend(rejection.and_then(|rejection| self.rejected_event_line(&rejection, answer)));
             }
         }
         lines.extend(delivered.map(|post| post.log_line(&self.name)));
-        (self.failures, self.again_at) = match meaning {
+        (self.failures, self.retry_at) = match meaning {
             Meaning::Taken | Meaning::Refused => (0, None),
             Meaning::Later(_) | Meaning::Misdirected => {
                 let failures = self.failures.saturating_add(1);
@@ -185,7 +189,7 @@ impl Receiver {
         lines
     }
 
-    fn refused_alert(&self, identity: &AlertIdentity, answer: &Answer) -> Line {
+    fn rejected_alert_line(&self, identity: &AlertIdentity, answer: &Answer) -> Line {
         let [check, peer] = [identity.check.code(), identity.peer.as_deref()].map(Option::unwrap_or_default);
         let about = format!("{check} {peer}");
         let (why, hint) = answer.in_words();
@@ -194,8 +198,8 @@ impl Receiver {
     }
 
     /// Logs a refused event once when it is first refused, and once when a newer one replaces it.
-    fn refused_event(&self, refusal: &RefusalEffect, answer: &Answer) -> Option<Line> {
-        let RefusalEffect { id, again, replaced } = refusal;
+    fn rejected_event_line(&self, rejection: &RejectionOutcome, answer: &Answer) -> Option<Line> {
+        let RejectionOutcome { id, again, replaced } = rejection;
         let (why, hint) = answer.in_words();
         let (name, id) = (&self.name, printable(id));
         let text = match (again, replaced) {
@@ -218,16 +222,16 @@ impl Receiver {
         match meaning {
             Meaning::Refused => {}
             Meaning::Taken => {
-                if self.logged.take().is_some() {
+                if self.logged_failure.take().is_some() {
                     lines.push(Line::warn(format!("{name} is accepting alerts again")));
                 }
             }
             Meaning::Later(_) | Meaning::Misdirected => {
                 let (why, hint) = answer.in_words();
-                if self.logged.as_deref() != Some(why.as_str()) {
+                if self.logged_failure.as_deref() != Some(why.as_str()) {
                     let text = format!("{name} is not accepting alerts, so they are queued: {why}");
                     lines.push(Line::error(text).hint(hint));
-                    self.logged = Some(why);
+                    self.logged_failure = Some(why);
                 }
             }
         }

@@ -2,9 +2,9 @@
 //!
 //! Events normally leave no difference. One remains if an event was missed or dropped, or if a receiver is new.
 
-use super::notice::{Notice, lost_quorum};
+use super::notification::{Notification, lost_quorum};
 use super::receiver::ReceiverBacklog;
-use super::{Forward, TRIGGER_AGAIN};
+use super::{Forward, RETRIGGER_INTERVAL};
 use crate::base::code;
 use crate::base::stamp::Stamp;
 use crate::decide::alert::State;
@@ -21,31 +21,35 @@ impl Forward {
     ) -> Vec<Line> {
         for receiver in &mut self.receivers {
             if let ReceiverBacklog::States(posted) = &mut receiver.backlog {
-                posted.heard_at = Some(now);
+                posted.last_heartbeat_at = Some(now);
             }
         }
         let mut lines = Vec::new();
         for listed in &heartbeat.active {
-            let notice = || Notice::of_incident(listed, heartbeat, details, now);
-            if self.was_given_up(listed) {
-                lines.extend(self.upsert_alert(notice(), now));
+            let notification = || Notification::of_incident(listed, heartbeat, details, now);
+            if self.has_expired(listed) {
+                lines.extend(self.upsert_alert(notification(), now));
             }
             if self.has_outlasted_quorum(listed, lost_quorum(listed, heartbeat, details).is_some()) {
                 // A webhook may know the id of this seq from the post that was part of the lost quorum.
-                lines.extend(self.defer_end(notice().revised(now), Some(State::Firing), now));
+                lines.extend(self.defer_resolution(
+                    notification().with_unique_id(now),
+                    Some(State::Firing),
+                    now,
+                ));
             }
-            if self.is_page(&listed.incident) && !self.ending.contains_key(&listed.incident) {
-                self.post_missing_page(&notice(), heartbeat.shows_quorum_of(&listed.group), now);
+            if self.is_page(&listed.incident) && !self.deferred_resolutions.contains_key(&listed.incident) {
+                self.post_missing_page(&notification(), heartbeat.shows_quorum_of(&listed.group), now);
             }
         }
-        lines.extend(self.release_ends(Some(heartbeat), now));
-        self.post_missing_ends(heartbeat, now);
-        self.end_orphans(heartbeat, now);
+        lines.extend(self.send_due_resolutions(Some(heartbeat), now));
+        self.post_missing_resolutions(heartbeat, now);
+        self.resolve_orphans(heartbeat, now);
         lines
     }
 
     /// Whether an open alert was ended while nobody was watching.
-    fn was_given_up(&self, listed: &ActiveIncident) -> bool {
+    fn has_expired(&self, listed: &ActiveIncident) -> bool {
         let id = &listed.incident;
         let is_known = self.open_incidents.contains_key(id) || self.held.contains_key(id);
         let is_unwanted = self.rules.only_firing && listed.state == State::Suspected;
@@ -61,24 +65,24 @@ impl Forward {
     }
 
     /// Posts an open page to the receivers that lack it. PagerDuty may lack a page although it has accepted it.
-    fn post_missing_page(&mut self, page: &Notice, has_quorum: bool, now: Stamp) {
+    fn post_missing_page(&mut self, page: &Notification, has_quorum: bool, now: Stamp) {
         let Some(open) = self.open_incidents.get_mut(&page.incident) else { return };
-        let page = Notice { identity: open.identity.clone(), ..page.clone() };
+        let page = Notification { identity: open.identity.clone(), ..page.clone() };
         // A host that is cut off keeps the alert of a server that may be back, and must not open its page again.
         // A lost quorum and a lost site are exempt, because their group never shows a quorum while they last.
         let is_group_outage = matches!(open.identity.check.code(), Some(code::META_006 | code::META_101));
-        if (has_quorum || is_group_outage) && now.since(open.posted_at) >= TRIGGER_AGAIN {
+        if (has_quorum || is_group_outage) && now.since(open.posted_at) >= RETRIGGER_INTERVAL {
             open.posted_at = now;
             let body = open.page_body.clone().unwrap_or_else(|| page.body.clone());
-            self.enqueue_at_pagers(&Notice { body, ..page.clone() }, now);
+            self.enqueue_at_pagers(&Notification { body, ..page.clone() }, now);
         }
-        for receiver in self.receivers.iter_mut().filter(|receiver| receiver.lacks(&page)) {
+        for receiver in self.receivers.iter_mut().filter(|receiver| receiver.is_missing(&page)) {
             receiver.enqueue(&page, now);
             self.revision += 1;
         }
     }
 
-    fn post_missing_ends(&mut self, heartbeat: &Heartbeat, now: Stamp) {
+    fn post_missing_resolutions(&mut self, heartbeat: &Heartbeat, now: Stamp) {
         for number in 0..self.receivers.len() {
             let wants_only_pages = self.receivers[number].wants_only_pages();
             for incident in self.receivers[number].open_incidents() {
@@ -86,11 +90,13 @@ impl Forward {
                 // An alert whose end was missed can have returned as a warning.
                 let is_no_page =
                     wants_only_pages && heartbeat.is_calm_in(&known.group) && !self.is_page(&incident);
-                let is_waiting = self.ending.contains_key(&incident) || self.held.contains_key(&incident);
+                let is_waiting =
+                    self.deferred_resolutions.contains_key(&incident) || self.held.contains_key(&incident);
                 if (known.state == State::Resolved || is_no_page) && !is_waiting {
                     let ended = ActiveIncident { state: State::Resolved, ..known.clone() };
-                    let end = Notice::of_incident(&ended, heartbeat, &ListDetails::default(), now);
-                    self.receivers[number].enqueue(&end.revised(now), now);
+                    let resolution =
+                        Notification::of_incident(&ended, heartbeat, &ListDetails::default(), now);
+                    self.receivers[number].enqueue(&resolution.with_unique_id(now), now);
                     self.revision += 1;
                 }
             }

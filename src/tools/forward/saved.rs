@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::accepted::AcceptedPosts;
 use super::identity::AlertIdentity;
-use super::notice::Annotations;
+use super::notification::Annotations;
 use super::receiver::{ReceiverAudience, ReceiverBacklog};
 use super::systems::Silence;
 use super::systems::evidence::LastHeartbeat;
@@ -74,9 +74,9 @@ struct SavedAlertmanagerAlert {
 
 impl SavedForward {
     /// Whether it has had heartbeats of this system; `None` if it has had none of any.
-    pub(crate) fn has_heard(&self, system: &str) -> Option<bool> {
-        let heard = self.expected.iter().map(|(id, _)| id).chain(self.quiet.iter().map(|(id, _)| id));
-        heard.flatten().map(|id| id == system).max()
+    pub(crate) fn knows_system(&self, system: &str) -> Option<bool> {
+        let known = self.expected.iter().map(|(id, _)| id).chain(self.quiet.iter().map(|(id, _)| id));
+        known.flatten().map(|id| id == system).max()
     }
 
     /// Returns the lists of receivers that may have saved this. A file that lists only its webhooks may have
@@ -93,7 +93,7 @@ impl SavedForward {
 
 impl Forward {
     /// Tells a receiver from others of the same name. Call this before [`Self::restore`].
-    pub(crate) fn identify(&mut self, receiver: usize, fingerprint: &str) {
+    pub(crate) fn set_fingerprint(&mut self, receiver: usize, fingerprint: &str) {
         if let Some(receiver) = self.receivers.get_mut(receiver) {
             fingerprint.clone_into(&mut receiver.fingerprint);
         }
@@ -107,21 +107,24 @@ impl Forward {
             released.release_overdue(until);
             return released.save();
         }
-        if let Some((incident, deferred)) = self.ending.first_key_value() {
+        if let Some((incident, deferred)) = self.deferred_resolutions.first_key_value() {
             let mut released = self.clone();
-            released.release_end(incident, Stamp::at_wall(deferred.end.written_ns, self.started));
+            released.send_deferred_resolution(
+                incident,
+                Stamp::at_wall(deferred.resolution.written_ns, self.started),
+            );
             return released.save();
         }
         let system = |incident: &String| {
             self.open_incidents.get(incident).and_then(|open_incident| open_incident.system.clone())
         };
         // By the time of a restart, another forwarder may have opened an alert again, and our old end would close it.
-        let alerts = self.alerts.values().filter(|alert| !self.is_accepted_end(alert)).map(|alert| {
+        let alerts = self.alerts.values().filter(|alert| !self.is_resolution_accepted(alert)).map(|alert| {
             SavedAlertmanagerAlert {
                 identity: alert.identity.clone(),
                 annotations: alert.annotations.clone(),
                 since_ns: alert.since.wall_ns(),
-                ended_ns: alert.ended.map(Stamp::wall_ns),
+                ended_ns: alert.resolved_at.map(Stamp::wall_ns),
                 incidents: alert
                     .incidents
                     .iter()
@@ -148,7 +151,7 @@ impl Forward {
             shown: BTreeSet::new(),
             only_critical: None,
             expected: self.incidents.expected(),
-            last_beats: self.systems.list(|it| it.last_beat_ms),
+            last_beats: self.systems.list(|it| it.last_heartbeat_ms),
             names: self.systems.list(|it| it.name.clone()),
             quiet: self.systems.list(|it| Some(it.silence?.since.wall_ns())),
         }
@@ -169,7 +172,7 @@ impl Forward {
                 annotations: alert.annotations,
                 since: Stamp::at_wall(alert.since_ns, now),
                 state: self.changes,
-                ended: alert.ended_ns.map(|wall_ns| Stamp::at_wall(wall_ns, now)),
+                resolved_at: alert.ended_ns.map(|wall_ns| Stamp::at_wall(wall_ns, now)),
                 incidents: alert.incidents.into_iter().map(|(incident, _)| incident).collect(),
                 is_foreign: false,
                 held_until: None,
@@ -182,8 +185,8 @@ impl Forward {
         }
         for open in self.open_incidents.values().filter(|open| !open.identity.is_quiet()) {
             let system = self.systems.entry(&open.system);
-            system.is_unheard = system.silence.is_none();
-            system.orphans.may_have_been_cut |= open.identity.is_critical();
+            system.is_unmonitored = system.silence.is_none();
+            system.orphans.possible_partition |= open.identity.is_critical();
         }
         for (id, until) in saved.known_until {
             self.systems.entry(&Some(id)).history_known_until = Some(until);
@@ -192,24 +195,25 @@ impl Forward {
             Some(accepted) => self.restore_accepted(accepted, &saved.waiting, &saved.fingerprints),
             None => self.migrate_accepted(&saved.paged, &saved.shown, saved.only_critical.as_ref()),
         }
-        for (id, last_beat_ms) in saved.last_beats {
+        for (id, last_heartbeat_ms) in saved.last_beats {
             let system = self.systems.entry(&id);
             // The ends of its pages wait for its next heartbeat.
-            (system.last_beat_ms, system.evidence) = (Some(last_beat_ms), Some(LastHeartbeat::default()));
+            (system.last_heartbeat_ms, system.evidence) =
+                (Some(last_heartbeat_ms), Some(LastHeartbeat::default()));
         }
         for (id, name) in saved.names {
             self.systems.entry(&id).name = Some(name);
         }
         // Without a list of systems, the open alerts tell at least some.
-        let unheard = self.systems.iter().filter(|(id, system)| id.is_some() && system.is_unheard);
-        let alerted = unheard.map(|(id, _)| (id.clone(), SavedSystem::default())).collect();
+        let unmonitored = self.systems.iter().filter(|(id, system)| id.is_some() && system.is_unmonitored);
+        let alerted = unmonitored.map(|(id, _)| (id.clone(), SavedSystem::default())).collect();
         let expected = if saved.expected.is_empty() { alerted } else { saved.expected };
         for (id, system) in expected {
             self.incidents.expect(id, system);
         }
         // The pages of an expected system stay open until one about its missing heartbeats takes their place.
         for (id, system) in self.systems.iter_mut() {
-            system.is_unheard &= !self.incidents.follows(id);
+            system.is_unmonitored &= !self.incidents.follows(id);
         }
         self.restore_waiting(saved.waiting, &saved.fingerprints, now)
     }
@@ -262,22 +266,26 @@ impl Forward {
         }
         by_name.retain(|name, queues| {
             let free = (0..self.receivers.len()).filter(|number| !by_receiver.contains_key(number));
-            let heirs: Vec<usize> = free.filter(|number| self.receivers[*number].name == *name).collect();
+            let successors: Vec<usize> =
+                free.filter(|number| self.receivers[*number].name == *name).collect();
             // If their number has changed, the order does not tell whose queue is whose.
-            let shares =
-                if heirs.len() == queues.len() { queues.clone() } else { vec![union(queues); heirs.len()] };
-            by_receiver.extend(heirs.iter().copied().zip(shares));
-            heirs.is_empty()
+            let shares = if successors.len() == queues.len() {
+                queues.clone()
+            } else {
+                vec![union(queues); successors.len()]
+            };
+            by_receiver.extend(successors.iter().copied().zip(shares));
+            successors.is_empty()
         });
-        let mut taken_up = 0;
+        let mut restored = 0;
         for (number, events) in by_receiver {
             let ReceiverBacklog::Events(queue) = &mut self.receivers[number].backlog else { continue };
-            taken_up += events.len();
+            restored += events.len();
             events.into_iter().for_each(|event| queue.push(event, now));
         }
         let mut lines = Vec::new();
-        if taken_up > 0 {
-            let text = format!("sending {taken_up} events from before the restart");
+        if restored > 0 {
+            let text = format!("sending {restored} events from before the restart");
             lines.push(Line::info(text));
         }
         for (name, left) in by_name {
@@ -293,9 +301,9 @@ impl Forward {
 
 /// Returns, for each incident, its events in the queue that is furthest behind.
 fn union(queues: &[Vec<Delivery>]) -> Vec<Delivery> {
-    let mut lanes: Vec<&[Delivery]> =
+    let mut by_incident: Vec<&[Delivery]> =
         queues.iter().flat_map(|queue| queue.chunk_by(|one, next| one.lane == next.lane)).collect();
-    lanes.sort_by_key(|events| events.len());
-    let longest: BTreeMap<_, _> = lanes.into_iter().map(|events| (&events[0].lane, events)).collect();
+    by_incident.sort_by_key(|events| events.len());
+    let longest: BTreeMap<_, _> = by_incident.into_iter().map(|events| (&events[0].lane, events)).collect();
     longest.into_values().flatten().cloned().collect()
 }

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use super::held::LATE_WAIT;
-use super::notice::{self, HeartbeatGap, Notice};
-use super::silence_cause::{LinkState, SilenceCause};
+use super::notification::{self, HeartbeatGap, Notification};
+use super::silence_cause::{ConnectionStatus, SilenceCause};
 use super::systems::{Blindness, Silence, SystemState};
-use super::{Forward, TRIGGER_AGAIN};
+use super::{Forward, RETRIGGER_INTERVAL};
 use crate::base::name::printable;
 use crate::base::rejection::Rejection;
 use crate::base::stamp::{Stamp, parse_wall_ns};
@@ -21,15 +21,20 @@ const REWORD_AFTER: Duration = Duration::from_secs(5);
 
 impl Forward {
     /// Records the state of the connection on which alerts and heartbeats arrive.
-    pub(crate) fn set_link(&mut self, link: LinkState, now: Stamp) {
-        if std::mem::replace(&mut self.link, link) != link {
-            self.link_changed_at = now;
+    pub(crate) fn set_connection_status(&mut self, connection: ConnectionStatus, now: Stamp) {
+        if std::mem::replace(&mut self.connection, connection) != connection {
+            self.connection_changed_at = now;
         }
         self.allow_for_takeover();
     }
 
     /// Records that the system of a heartbeat is watched.
-    pub(super) fn hear_system(&mut self, heartbeat: &Heartbeat, learned: &Learned, now: Stamp) -> Vec<Line> {
+    pub(super) fn record_system_watched(
+        &mut self,
+        heartbeat: &Heartbeat,
+        learned: &Learned,
+        now: Stamp,
+    ) -> Vec<Line> {
         self.watchers = heartbeat.watchers;
         self.allow_for_takeover();
         self.learn_name(heartbeat);
@@ -46,17 +51,17 @@ impl Forward {
         for system in back {
             if self.systems.get_mut(&system).and_then(|it| it.silence.take()).is_some() {
                 lines.push(Line::warn("heartbeats have resumed"));
-                let notice = Notice::of_return(self.heartbeat_gap(system, now), now);
-                lines.extend(self.defer_end(notice, Some(State::Firing), now));
+                let notification = Notification::of_heartbeats_resumed(self.heartbeat_gap(system, now), now);
+                lines.extend(self.defer_resolution(notification, Some(State::Firing), now));
             }
         }
         let system = self.systems.entry(&heartbeat.system);
-        (system.is_unheard, system.blindness) = (false, None);
-        if system.last_beat_ms.is_none() {
-            system.first_heard_at = Some(now);
+        (system.is_unmonitored, system.blindness) = (false, None);
+        if system.last_heartbeat_ms.is_none() {
+            system.first_heartbeat_at = Some(now);
         }
         let sent_ns = parse_wall_ns(&heartbeat.timestamp).unwrap_or(now.wall_ns());
-        system.last_beat_ms = Some(sent_ns / 1_000_000);
+        system.last_heartbeat_ms = Some(sent_ns / 1_000_000);
         lines.extend(self.forget_systems(&heartbeat.system, now));
         if learned.too_many {
             let text = "too many systems publish on these subjects, so some are ignored".to_owned();
@@ -73,7 +78,7 @@ impl Forward {
         let is_first = name.is_none() && !heartbeat.groups.is_empty();
         // A group of which nobody answers names no cluster.
         if is_first || heartbeat.groups.iter().any(|group| !group.clusters.is_empty()) {
-            *name = Some(notice::system_name(heartbeat));
+            *name = Some(notification::system_name(heartbeat));
         }
     }
 
@@ -84,7 +89,7 @@ impl Forward {
             after_ms: self
                 .systems
                 .get(&system)
-                .and_then(|it| it.last_beat_ms)
+                .and_then(|it| it.last_heartbeat_ms)
                 .unwrap_or(now.wall_ns() / 1_000_000),
             system,
         }
@@ -100,7 +105,7 @@ impl Forward {
     /// lost quorum says more, and would be a further one. Beyond three watchers, only a reserve may be left.
     fn allow_for_takeover(&mut self) {
         self.incidents.extra_wait = Duration::from_secs(match self.watchers {
-            _ if self.link != LinkState::Up => 0,
+            _ if self.connection != ConnectionStatus::Up => 0,
             0 | 1 => 0,
             2 | 3 => 5,
             4.. => 10,
@@ -111,9 +116,9 @@ impl Forward {
     fn silence_cause(&self, blindness: Option<Blindness>, now: Stamp) -> (SilenceCause, Stamp) {
         // A watcher that can't connect soon steps down, so its last heartbeat remains the best explanation.
         let holds = |it: &Blindness| it.cause.rejection().is_some() || !now.has_reached(it.until);
-        match blindness.filter(|it| self.link == LinkState::Up && holds(it)) {
-            Some(blindness) => (blindness.cause, blindness.since.max(self.link_changed_at)),
-            None => (SilenceCause::NoHeartbeats(self.link), self.link_changed_at),
+        match blindness.filter(|it| self.connection == ConnectionStatus::Up && holds(it)) {
+            Some(blindness) => (blindness.cause, blindness.since.max(self.connection_changed_at)),
+            None => (SilenceCause::NoHeartbeats(self.connection), self.connection_changed_at),
         }
     }
 
@@ -124,16 +129,16 @@ impl Forward {
     }
 
     /// When the open page of a system is next passed on.
-    pub(super) fn restate_at(&self, system: &SystemState, now: Stamp) -> Option<Stamp> {
-        let again = system.silence?.posted_at.plus(TRIGGER_AGAIN);
+    pub(super) fn resend_at(&self, system: &SystemState, now: Stamp) -> Option<Stamp> {
+        let again = system.silence?.posted_at.plus(RETRIGGER_INTERVAL);
         self.reword_at(system, now).into_iter().chain([again]).min_by_key(|at| at.steady_ns())
     }
 
     /// Tells all receivers if the cause of an open page has changed, and triggers it at PagerDuty once a minute.
-    fn restate_silences(&mut self, now: Stamp) -> Vec<Line> {
+    fn resend_quiet_alerts(&mut self, now: Stamp) -> Vec<Line> {
         let is_due = |at: Option<Stamp>| at.is_some_and(|at| now.has_reached(at));
         let due = self.systems.list(|system| {
-            let silence = system.silence.filter(|_| is_due(self.restate_at(system, now)))?;
+            let silence = system.silence.filter(|_| is_due(self.resend_at(system, now)))?;
             Some((
                 silence,
                 is_due(self.reword_at(system, now)).then(|| self.silence_cause(system.blindness, now).0),
@@ -143,23 +148,24 @@ impl Forward {
         for (id, (silence, new_cause)) in due {
             let cause = new_cause.unwrap_or(silence.cause);
             self.systems.entry(&id).silence = Some(Silence { cause, posted_at: now, ..silence });
-            let notice = Notice::of_quiet(self.heartbeat_gap(id, now), cause, &self.host, silence.since, now)
-                .revised(now);
+            let notification =
+                Notification::of_quiet(self.heartbeat_gap(id, now), cause, &self.host, silence.since, now)
+                    .with_unique_id(now);
             if new_cause.is_some() {
-                lines.extend(self.defer_end(notice, Some(State::Firing), now));
+                lines.extend(self.defer_resolution(notification, Some(State::Firing), now));
             } else {
-                self.enqueue_at_pagers(&notice, now);
+                self.enqueue_at_pagers(&notification, now);
             }
         }
         lines
     }
 
-    pub(super) fn miss_heartbeats(&mut self, now: Stamp) -> Vec<Line> {
-        let mut lines = self.restate_silences(now);
+    pub(super) fn report_missing_heartbeats(&mut self, now: Stamp) -> Vec<Line> {
+        let mut lines = self.resend_quiet_alerts(now);
         if !self.quiet_at().is_some_and(|at| now.has_reached(at)) {
             return lines;
         }
-        self.stop_repeating_ends();
+        self.stop_repeating_resolutions();
         for Quiet { system, since, .. } in self.incidents.quiet(now.since(self.started)) {
             // This was reported before a restart, and no heartbeat has been received since.
             if since.is_none() && self.systems.silences().any(|silence| silence.is_restored) {
@@ -167,7 +173,7 @@ impl Forward {
             }
             let last = since.map_or(self.started, |since| self.started.plus(since));
             let (cause, _) = self.silence_cause(self.systems.get(&system).and_then(|it| it.blindness), now);
-            lines.push(if cause == SilenceCause::NoHeartbeats(LinkState::Up) {
+            lines.push(if cause == SilenceCause::NoHeartbeats(ConnectionStatus::Up) {
                 let text = crate::present::report::lines::quiet(
                     system.as_deref(),
                     since.map(|_| last),
@@ -184,8 +190,8 @@ impl Forward {
             });
             self.systems.entry(&system).silence =
                 Some(Silence { since: last, is_restored: false, cause, posted_at: now });
-            lines.extend(self.defer_end(
-                Notice::of_quiet(self.heartbeat_gap(system, now), cause, &self.host, last, now),
+            lines.extend(self.defer_resolution(
+                Notification::of_quiet(self.heartbeat_gap(system, now), cause, &self.host, last, now),
                 None,
                 now,
             ));

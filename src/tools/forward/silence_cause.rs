@@ -9,13 +9,13 @@ const HOST_MAX: usize = 32;
 
 /// The state of the connection to NATS.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum LinkState {
+pub(crate) enum ConnectionStatus {
     #[default]
     Up,
     /// It was lost, and no server answers.
     Lost,
     /// There was none yet, and no server has rejected the credentials.
-    NotAdmitted,
+    NeverConnected,
     /// Servers answer, but reject the credentials.
     Rejected(Rejection),
 }
@@ -23,15 +23,15 @@ pub(crate) enum LinkState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SilenceCause {
     /// No heartbeats arrive, while our own connection is in this state.
-    NoHeartbeats(LinkState),
+    NoHeartbeats(ConnectionStatus),
     /// The watcher's login may not ask the servers.
     WatcherDenied,
     /// The servers reject the credentials with which the watcher polls them.
     WatcherRejected(Rejection),
     /// No server answers the watcher.
-    NoAnswers,
+    NoResponses,
     /// Servers answer the watcher, but none as a member of a meta group.
-    NoMembers,
+    NoPeers,
 }
 
 impl SilenceCause {
@@ -41,20 +41,22 @@ impl SilenceCause {
         }
         match (heartbeat.epoch.ended.as_str(), heartbeat.epoch.heard) {
             ("denied" | "no_responders", _) => Self::WatcherDenied,
-            (_, 0) => Self::NoAnswers,
-            (_, 1..) => Self::NoMembers,
+            (_, 0) => Self::NoResponses,
+            (_, 1..) => Self::NoPeers,
         }
     }
 
     pub(super) fn rejection(self) -> Option<Rejection> {
         match self {
-            Self::NoHeartbeats(LinkState::Rejected(rejection)) | Self::WatcherRejected(rejection) => {
+            Self::NoHeartbeats(ConnectionStatus::Rejected(rejection)) | Self::WatcherRejected(rejection) => {
                 Some(rejection)
             }
-            Self::NoHeartbeats(LinkState::Up | LinkState::Lost | LinkState::NotAdmitted)
+            Self::NoHeartbeats(
+                ConnectionStatus::Up | ConnectionStatus::Lost | ConnectionStatus::NeverConnected,
+            )
             | Self::WatcherDenied
-            | Self::NoAnswers
-            | Self::NoMembers => None,
+            | Self::NoResponses
+            | Self::NoPeers => None,
         }
     }
 
@@ -70,22 +72,22 @@ impl SilenceCause {
             Rejection::BySome => rejection.headline(client),
         };
         match self {
-            Self::NoHeartbeats(LinkState::Up) => {
+            Self::NoHeartbeats(ConnectionStatus::Up) => {
                 "monitoring is down. No heartbeats from any watcher".to_owned()
             }
-            Self::NoHeartbeats(LinkState::Lost) => {
+            Self::NoHeartbeats(ConnectionStatus::Lost) => {
                 format!("{forwarder} cannot reach any NATS server. All may be down")
             }
-            Self::NoHeartbeats(LinkState::NotAdmitted) => {
+            Self::NoHeartbeats(ConnectionStatus::NeverConnected) => {
                 format!("{forwarder} cannot connect to any NATS server. All may be down")
             }
-            Self::NoHeartbeats(LinkState::Rejected(rejection)) => rejected(rejection, &forwarder),
+            Self::NoHeartbeats(ConnectionStatus::Rejected(rejection)) => rejected(rejection, &forwarder),
             Self::WatcherRejected(rejection) => rejected(rejection, "the watcher"),
             Self::WatcherDenied => {
                 "monitoring is down. The watcher has no permission to query the servers".to_owned()
             }
-            Self::NoAnswers => "no server is responding to the watcher".to_owned(),
-            Self::NoMembers => {
+            Self::NoResponses => "no server is responding to the watcher".to_owned(),
+            Self::NoPeers => {
                 "the watcher sees no meta group. JetStream is disabled, or its servers are not responding"
                     .to_owned()
             }

@@ -5,8 +5,8 @@ pub(super) mod evidence;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::ALERTS_MAX;
-use super::notice::Notice;
-use super::silence_cause::{LinkState, SilenceCause};
+use super::notification::Notification;
+use super::silence_cause::{ConnectionStatus, SilenceCause};
 use crate::base::stamp::Stamp;
 use evidence::LastHeartbeat;
 
@@ -18,16 +18,16 @@ pub(super) struct SystemState {
     /// What people call the system; `None` until a heartbeat has shown a meta group.
     pub(super) name: Option<String>,
     /// The time in its last heartbeat, in milliseconds since 1970. All forwarders name a silence by it.
-    pub(super) last_beat_ms: Option<i64>,
+    pub(super) last_heartbeat_ms: Option<i64>,
     /// `None` if no heartbeat is awaited. Nothing speaks against the end of a page then.
     pub(super) evidence: Option<LastHeartbeat>,
     /// Set while the page about its missing heartbeats is open.
     pub(super) silence: Option<Silence>,
     pub(super) blindness: Option<Blindness>,
     /// When its first heartbeat arrived; `None` if that was before our restart.
-    pub(super) first_heard_at: Option<Stamp>,
+    pub(super) first_heartbeat_at: Option<Stamp>,
     /// Whether it has open alerts from before our restart, but no heartbeat of it is expected or has come.
-    pub(super) is_unheard: bool,
+    pub(super) is_unmonitored: bool,
     /// Incidents that ended before this time need no report. It is in nanoseconds since 1970, by the watchers' clock.
     pub(super) history_known_until: Option<i64>,
     pub(super) orphans: Orphans,
@@ -54,7 +54,12 @@ pub(super) struct Silence {
 
 impl Silence {
     pub(super) fn restored(since: Stamp, now: Stamp) -> Self {
-        Self { since, is_restored: true, cause: SilenceCause::NoHeartbeats(LinkState::Up), posted_at: now }
+        Self {
+            since,
+            is_restored: true,
+            cause: SilenceCause::NoHeartbeats(ConnectionStatus::Up),
+            posted_at: now,
+        }
     }
 }
 
@@ -74,11 +79,11 @@ pub(super) struct Orphans {
     /// Whether the system has had an outage since our start.
     pub(super) had_outage: bool,
     /// Whether its last outage was more than the plain crash or stop of a server.
-    pub(super) may_have_been_cut: bool,
+    pub(super) possible_partition: bool,
     /// The groups whose ends were posted after their last outage.
     pub(super) swept: BTreeSet<String>,
     /// The ends that another forwarder may have missed.
-    pub(super) ends: Vec<Notice>,
+    pub(super) resolutions: Vec<Notification>,
 }
 
 /// The systems, by their ids.
@@ -99,7 +104,7 @@ impl Systems {
         if self.0.len() >= ALERTS_MAX && !self.0.contains_key(id) {
             let least = self
                 .iter()
-                .min_by_key(|(_, it)| (it.evidence.is_some(), it.silence.is_some(), it.last_beat_ms));
+                .min_by_key(|(_, it)| (it.evidence.is_some(), it.silence.is_some(), it.last_heartbeat_ms));
             if let Some(least) = least.map(|(id, _)| id.clone()) {
                 self.0.remove(&least);
             }
@@ -128,7 +133,7 @@ impl Systems {
         self.get(id).is_some_and(|system| system.silence.is_some())
     }
 
-    pub(super) fn has_unheard(&self) -> bool {
-        self.0.values().any(|system| system.is_unheard)
+    pub(super) fn has_unmonitored(&self) -> bool {
+        self.0.values().any(|system| system.is_unmonitored)
     }
 }

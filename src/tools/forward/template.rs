@@ -5,7 +5,7 @@ use serde::de::IgnoredAny;
 use serde_json::json;
 
 use super::message::Message;
-use super::notice::{HeartbeatGap, Notice};
+use super::notification::{HeartbeatGap, Notification};
 use crate::base::code;
 use crate::base::name::printable;
 use crate::base::stamp::Stamp;
@@ -34,7 +34,7 @@ impl BodyTemplate {
             environment.set_auto_escape_callback(|_| AutoEscape::Json);
             environment.set_formatter(write_inside_string);
         }
-        environment.add_template_owned(NAME, source).map_err(|error| in_words(&error))?;
+        environment.add_template_owned(NAME, source).map_err(|error| describe_error(&error))?;
         let mut template = Self { environment, is_json };
         template.check_names()?;
         let mut is_empty = true;
@@ -52,7 +52,7 @@ impl BodyTemplate {
 
     /// Finds misspelled variables, which conditions and some filters would take for empty ones.
     fn check_names(&self) -> Result<(), String> {
-        let template = self.environment.get_template(NAME).map_err(|error| in_words(&error))?;
+        let template = self.environment.get_template(NAME).map_err(|error| describe_error(&error))?;
         let fields = json!(Message::of("{}"));
         let is_assigned = |name: &str| template.source().contains(&format!("set {name}"));
         let is_global = |name: &str| self.environment.globals().any(|(global, _)| global == name);
@@ -67,14 +67,14 @@ impl BodyTemplate {
 
     /// Returns the body; `None` if the template writes nothing for this message.
     pub(crate) fn render(&self, message: &Message) -> Result<Option<String>, String> {
-        let template = self.environment.get_template(NAME).map_err(|error| in_words(&error))?;
+        let template = self.environment.get_template(NAME).map_err(|error| describe_error(&error))?;
         let mut buffer = vec![0; BYTES_MAX];
         let mut room = buffer.as_mut_slice();
         let written = template.render_captured_to(message, &mut room).map(drop);
         if room.is_empty() {
             return Err(format!("it renders more than {BYTES_MAX} bytes"));
         }
-        written.map_err(|error| in_words(&error))?;
+        written.map_err(|error| describe_error(&error))?;
         let length = BYTES_MAX - room.len();
         let body = String::from_utf8_lossy(&buffer[..length]);
         if body.trim().is_empty() {
@@ -100,7 +100,7 @@ fn write_inside_string(out: &mut Output<'_>, _: &State<'_, '_>, value: &Value) -
     Ok(out.write_str(&quoted[1..quoted.len() - 1])?)
 }
 
-fn in_words(error: &Error) -> String {
+fn describe_error(error: &Error) -> String {
     let detail = error.detail().map(|detail| format!(": {}", printable(detail))).unwrap_or_default();
     format!("line {}: {}{detail}", error.line().unwrap_or(1), error.kind())
 }
@@ -108,9 +108,9 @@ fn in_words(error: &Error) -> String {
 /// Returns documents with each status, and with names that need escaping.
 fn samples() -> [(&'static str, String); 6] {
     let now = Stamp::new(0, 0);
-    let quiet = Notice::of_quiet(
+    let quiet = Notification::of_quiet(
         HeartbeatGap { system: None, name: String::new(), after_ms: 0 },
-        super::silence_cause::SilenceCause::NoHeartbeats(super::LinkState::Up),
+        super::silence_cause::SilenceCause::NoHeartbeats(super::ConnectionStatus::Up),
         "",
         now,
         now,
@@ -138,7 +138,7 @@ fn samples() -> [(&'static str, String); 6] {
         ("a suspected alert", event("suspected", "warning")),
         ("a resolved alert", event("resolved", "critical")),
         ("missing heartbeats", quiet.body.to_string()),
-        ("a test", Notice::of_test(now).body.to_string()),
+        ("a test", Notification::of_test(now).body.to_string()),
     ]
 }
 
@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_stay_text_however_they_are_written() {
+    fn values_are_json_escaped() {
         let message = Message::of(r#"{"summary":"a\",\"b\\"}"#);
         for source in [
             r#"["{{ summary }}"]"#,
@@ -164,8 +164,8 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_template_is_refused_with_the_place() {
-        for (source, words) in [
+    fn invalid_template_reports_error_location() {
+        for (source, expected) in [
             ("[\n{% if %}]", "line 2: syntax error"),
             ("[\n\n\"{{ sumary }}\"]", "line 3: undefined value"),
             ("[\n{{ sumary | tojson }}]", "line 2: undefined value"),
@@ -177,7 +177,7 @@ mod tests {
             ("{% for a in range(999) %}{% for b in range(999) %}{% endfor %}{% endfor %}", "fuel"),
         ] {
             let why = BodyTemplate::new(source, true).expect_err(source);
-            assert!(why.contains(words), "{source}: {why}");
+            assert!(why.contains(expected), "{source}: {why}");
         }
     }
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::answer::{RETRY_MAX, parked};
-use super::notice::with_own_id;
+use super::notification::unique_id_and_body;
 use super::pacing::{Pacer, Priority};
 use super::systems::Systems;
 use super::systems::evidence::AlertSubject;
@@ -26,7 +26,7 @@ pub const LANES_MAX: usize = 1_000;
 /// ... and of bytes in the queue.
 pub const BYTES_MAX: usize = 16 << 20;
 /// When to retry a refused event if a newer one is waiting behind it.
-const AGAIN: Duration = Duration::from_secs(1);
+const SUPERSEDED_RETRY: Duration = Duration::from_secs(1);
 
 /// An event to deliver.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,14 +74,14 @@ impl Delivery {
 }
 
 #[derive(Clone, Debug, Default)]
-struct Lane {
+struct IncidentQueue {
     waiting: VecDeque<Delivery>,
     /// Its position among the lanes: the number of its first event.
     order: u64,
     /// How often the receiver has refused its first event.
-    refused: u32,
+    rejections: u32,
     /// When to retry that event, or to post one from the state file.
-    parked_until: Option<Stamp>,
+    delayed_until: Option<Stamp>,
     /// Whether that event was replaced while it was being sent, and so is not tried again.
     is_replaced: bool,
     /// Since when a critical alert has been waiting. If a newer event replaces it, the wait goes on until the
@@ -89,13 +89,13 @@ struct Lane {
     critical_since: Option<Stamp>,
 }
 
-impl Lane {
+impl IncidentQueue {
     fn priority(&self) -> Priority {
         self.waiting.back().map(|last| last.priority).unwrap_or_default()
     }
 
     fn ready_at(&self, pacer: Pacer, now: Stamp) -> Stamp {
-        pacer.ready_at(self.priority(), now).max(self.parked_until.unwrap_or(now))
+        pacer.ready_at(self.priority(), now).max(self.delayed_until.unwrap_or(now))
     }
 
     /// Orders the lanes. Paced events take turns, so that the repetitions of many pages hold up no end for ever.
@@ -128,30 +128,30 @@ impl Lane {
     /// The events before such an end wait with it, because they are over.
     fn waits_for_evidence(&self, systems: &Systems, now: Stamp) -> bool {
         let subject = self.waiting.back().and_then(|last| last.ends_page_about.as_ref());
-        subject.is_some_and(|subject| !systems.allows_end(subject, now))
+        subject.is_some_and(|subject| !systems.allows_resolution(subject, now))
     }
 }
 
 /// The events that wait for one webhook.
 #[derive(Clone, Debug, Default)]
 pub(super) struct WebhookQueue {
-    lanes: BTreeMap<String, Lane>,
+    queues: BTreeMap<String, IncidentQueue>,
     /// The lane whose first event is being sent.
-    on_the_way: Option<String>,
+    in_flight: Option<String>,
     number: u64,
     pacer: Pacer,
     bytes: usize,
     /// Whether the last post was not accepted.
     is_failing: bool,
     /// How many events were replaced by a newer one of their incident.
-    pub(super) overtaken: u64,
+    pub(super) superseded: u64,
     /// How many events were dropped because there were too many incidents.
     pub(super) dropped: u64,
 }
 
 /// The consequence of a refusal.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct RefusalEffect {
+pub(super) struct RejectionOutcome {
     /// The id of the refused event.
     pub(super) id: String,
     /// Whether it was refused before.
@@ -165,21 +165,21 @@ impl WebhookQueue {
         self.number += 1;
         self.bytes += delivery.body.len();
         let name = delivery.lane.clone();
-        let lane = self.lanes.entry(name.clone()).or_default();
-        if lane.waiting.is_empty() {
-            lane.order = self.number;
+        let queue = self.queues.entry(name.clone()).or_default();
+        if queue.waiting.is_empty() {
+            queue.order = self.number;
         }
         if delivery.is_critical_alert() {
-            lane.critical_since.get_or_insert(now);
+            queue.critical_since.get_or_insert(now);
         }
-        lane.waiting.push_back(delivery);
-        if lane.parked_until.is_some() {
-            lane.parked_until = Some(now);
+        queue.waiting.push_back(delivery);
+        if queue.delayed_until.is_some() {
+            queue.delayed_until = Some(now);
         }
-        if lane.waiting.len() > LANE_MAX {
-            self.overtake(&name);
+        if queue.waiting.len() > LANE_MAX {
+            self.drop_outdated(&name);
         }
-        if self.lanes.len() > LANES_MAX {
+        if self.queues.len() > LANES_MAX {
             self.make_room();
         }
         while self.bytes > BYTES_MAX && self.shrink() {}
@@ -187,111 +187,114 @@ impl WebhookQueue {
 
     /// Adds an event in place of those of its incident that are not being sent.
     pub(super) fn replace(&mut self, delivery: Delivery, now: Stamp) {
-        let sent = usize::from(self.is_on_the_way(&delivery.lane));
-        if let Some(lane) = self.lanes.get_mut(&delivery.lane) {
+        let sent = usize::from(self.is_in_flight(&delivery.lane));
+        if let Some(lane) = self.queues.get_mut(&delivery.lane) {
             self.bytes -= lane.waiting.drain(sent..).map(|delivery| delivery.body.len()).sum::<usize>();
-            (lane.refused, lane.is_replaced) = (0, sent > 0);
+            (lane.rejections, lane.is_replaced) = (0, sent > 0);
         }
         self.push(delivery, now);
     }
 
     /// Returns the newest waiting event of an incident.
     pub(super) fn last(&self, lane: &str) -> Option<&Delivery> {
-        self.lanes.get(lane)?.waiting.back()
+        self.queues.get(lane)?.waiting.back()
     }
 
-    fn is_on_the_way(&self, lane: &str) -> bool {
-        self.on_the_way.as_deref() == Some(lane)
+    fn is_in_flight(&self, lane: &str) -> bool {
+        self.in_flight.as_deref() == Some(lane)
     }
 
     /// Returns the places of the events that a lane can do without: all but the newest one, the newest page,
     /// and one that is being sent.
     fn outdated(&self, name: &str) -> Vec<usize> {
-        let Some(Lane { waiting, .. }) = self.lanes.get(name) else { return Vec::new() };
+        let Some(IncidentQueue { waiting, .. }) = self.queues.get(name) else { return Vec::new() };
         let page = waiting.iter().rposition(Delivery::is_critical_alert);
-        let older = usize::from(self.is_on_the_way(name))..waiting.len().saturating_sub(1);
+        let older = usize::from(self.is_in_flight(name))..waiting.len().saturating_sub(1);
         older.filter(|place| Some(*place) != page).collect()
     }
 
     /// Removes the outdated events of a lane. Returns whether there were any.
-    fn overtake(&mut self, name: &str) -> bool {
+    fn drop_outdated(&mut self, name: &str) -> bool {
         let outdated = self.outdated(name);
-        let Some(lane) = self.lanes.get_mut(name) else { return false };
-        let removed = outdated.iter().rev().filter_map(|place| lane.waiting.remove(*place));
+        let Some(queue) = self.queues.get_mut(name) else { return false };
+        let removed = outdated.iter().rev().filter_map(|place| queue.waiting.remove(*place));
         self.bytes -= removed.map(|delivery| delivery.body.len()).sum::<usize>();
         if outdated.contains(&0) {
-            (lane.refused, lane.parked_until) = (0, None);
+            (queue.rejections, queue.delayed_until) = (0, None);
         }
-        self.overtaken += outdated.len() as u64;
+        self.superseded += outdated.len() as u64;
         !outdated.is_empty()
     }
 
     /// Frees memory. Outdated events are removed before any incident.
     fn shrink(&mut self) -> bool {
-        let most = self.lanes.keys().max_by_key(|name| self.outdated(name).len()).cloned();
-        most.is_some_and(|most| self.overtake(&most)) || self.make_room()
+        let most = self.queues.keys().max_by_key(|name| self.outdated(name).len()).cloned();
+        most.is_some_and(|most| self.drop_outdated(&most)) || self.make_room()
     }
 
     /// Removes the least severe lane that is not being sent: ended incidents first, then the oldest. Returns
     /// whether there was one.
     fn make_room(&mut self) -> bool {
-        let is_open = |lane: &Lane| lane.waiting.back().is_none_or(|last| !last.is_end);
-        let rank = |lane: &Lane| (lane.is_critical(), is_open(lane), lane.order);
-        let others = self.lanes.iter().filter(|(name, _)| !self.is_on_the_way(name));
-        let least = others.min_by_key(|(_, lane)| rank(lane)).map(|(name, _)| name.clone());
-        let Some(lane) = least.and_then(|name| self.lanes.remove(&name)) else { return false };
-        self.bytes -= lane.waiting.iter().map(|delivery| delivery.body.len()).sum::<usize>();
-        self.dropped += lane.waiting.len() as u64;
+        let is_open = |queue: &IncidentQueue| queue.waiting.back().is_none_or(|last| !last.is_end);
+        let rank = |queue: &IncidentQueue| (queue.is_critical(), is_open(queue), queue.order);
+        let others = self.queues.iter().filter(|(name, _)| !self.is_in_flight(name));
+        let least = others.min_by_key(|(_, queue)| rank(queue)).map(|(name, _)| name.clone());
+        let Some(queue) = least.and_then(|name| self.queues.remove(&name)) else { return false };
+        self.bytes -= queue.waiting.iter().map(|delivery| delivery.body.len()).sum::<usize>();
+        self.dropped += queue.waiting.len() as u64;
         true
     }
 
     /// Returns the next event of the most severe lane that has waited longest, and counts it as being sent.
     pub(super) fn next(&mut self, systems: &Systems, now: Stamp) -> Option<Delivery> {
-        let ready = |lane: &&Lane| now.has_reached(lane.ready_at(self.pacer, now));
-        let lanes =
-            self.lanes.iter().filter(|(_, lane)| ready(lane) && !lane.waits_for_evidence(systems, now));
-        let (name, lane) = lanes.min_by_key(|(_, lane)| lane.rank())?;
-        let delivery = lane.waiting.front()?.clone();
-        self.on_the_way = Some(name.clone());
+        let ready = |queue: &&IncidentQueue| now.has_reached(queue.ready_at(self.pacer, now));
+        let queues =
+            self.queues.iter().filter(|(_, queue)| ready(queue) && !queue.waits_for_evidence(systems, now));
+        let (name, queue) = queues.min_by_key(|(_, queue)| queue.rank())?;
+        let delivery = queue.waiting.front()?.clone();
+        self.in_flight = Some(name.clone());
         Some(delivery)
     }
 
     /// Whether the current event is followed by its end.
     pub(super) fn is_over(&self) -> bool {
-        let lane = self.on_the_way.as_ref().and_then(|name| self.lanes.get(name));
-        lane.and_then(|lane| lane.waiting.iter().position(|delivery| delivery.is_end))
+        let queue = self.in_flight.as_ref().and_then(|name| self.queues.get(name));
+        queue
+            .and_then(|queue| queue.waiting.iter().position(|delivery| delivery.is_end))
             .is_some_and(|end| end > 0)
     }
 
     /// Whether the current event is an end, and a page of its incident waits behind it.
-    pub(super) fn has_begun_again(&self) -> bool {
-        let lane = self.on_the_way.as_ref().and_then(|name| self.lanes.get(name));
-        lane.is_some_and(|lane| lane.leaves_a_page_open() && lane.waiting.front().is_some_and(|it| it.is_end))
+    pub(super) fn has_fired_again(&self) -> bool {
+        let queue = self.in_flight.as_ref().and_then(|name| self.queues.get(name));
+        queue.is_some_and(|queue| {
+            queue.leaves_a_page_open() && queue.waiting.front().is_some_and(|it| it.is_end)
+        })
     }
 
     /// Records that the current event was accepted. If `is_repeated` says so, it is posted again with an id of its own.
-    pub(super) fn taken(&mut self, is_repeated: impl FnOnce(&Delivery) -> bool, now: Stamp) {
-        let Some(name) = self.on_the_way.take() else { return };
+    pub(super) fn record_accepted(&mut self, is_repeated: impl FnOnce(&Delivery) -> bool, now: Stamp) {
+        let Some(name) = self.in_flight.take() else { return };
         self.pacer.record(now);
         self.is_failing = false;
-        if let Some(lane) = self.lanes.get_mut(&name) {
-            lane.update_wait_after_delivery(now);
+        if let Some(queue) = self.queues.get_mut(&name) {
+            queue.update_wait_after_delivery(now);
         }
-        let first = self.lanes.get_mut(&name).and_then(|lane| lane.waiting.front_mut());
+        let first = self.queues.get_mut(&name).and_then(|queue| queue.waiting.front_mut());
         let Some(first) = first.filter(|first| is_repeated(first)) else { return drop(self.pop(&name)) };
         self.bytes -= first.body.len();
-        (first.id, first.body) = with_own_id(&first.id, &first.body, now);
+        (first.id, first.body) = unique_id_and_body(&first.id, &first.body, now);
         first.has_own_key = true;
         self.bytes += first.body.len();
     }
 
     /// Removes the current event without posting it.
     pub(super) fn skip(&mut self, now: Stamp) {
-        let Some(name) = self.on_the_way.take() else { return };
-        if let Some(lane) = self.lanes.get_mut(&name)
-            && lane.waiting.front().is_some_and(Delivery::is_critical_alert)
+        let Some(name) = self.in_flight.take() else { return };
+        if let Some(queue) = self.queues.get_mut(&name)
+            && queue.waiting.front().is_some_and(Delivery::is_critical_alert)
         {
-            lane.update_wait_after_delivery(now);
+            queue.update_wait_after_delivery(now);
         }
         self.pop(&name);
     }
@@ -299,88 +302,88 @@ impl WebhookQueue {
     /// Removes the first event of a lane.
     fn pop(&mut self, name: &str) -> Option<Delivery> {
         self.number += 1;
-        let lane = self.lanes.get_mut(name)?;
-        let first = lane.waiting.pop_front();
+        let queue = self.queues.get_mut(name)?;
+        let first = queue.waiting.pop_front();
         self.bytes -= first.as_ref().map_or(0, |delivery| delivery.body.len());
-        (lane.refused, lane.parked_until, lane.is_replaced) = (0, None, false);
+        (queue.rejections, queue.delayed_until, queue.is_replaced) = (0, None, false);
         // All other lanes come first now.
-        lane.order = self.number;
-        if lane.waiting.is_empty() {
-            self.lanes.remove(name);
+        queue.order = self.number;
+        if queue.waiting.is_empty() {
+            self.queues.remove(name);
         }
         first
     }
 
     /// Records that the current event was not accepted. It is tried again together with the receiver.
-    pub(super) fn not_taken(&mut self) {
-        let Some(name) = self.on_the_way.take() else { return };
+    pub(super) fn record_failure(&mut self) {
+        let Some(name) = self.in_flight.take() else { return };
         self.is_failing = true;
-        if self.lanes.get(&name).is_some_and(|lane| lane.is_replaced) {
+        if self.queues.get(&name).is_some_and(|queue| queue.is_replaced) {
             self.pop(&name);
         }
     }
 
     /// Records that the current event was refused. Its lane waits, and the others continue.
-    pub(super) fn refused(&mut self, now: Stamp) -> Option<RefusalEffect> {
-        let name = self.on_the_way.take()?;
+    pub(super) fn record_rejection(&mut self, now: Stamp) -> Option<RejectionOutcome> {
+        let name = self.in_flight.take()?;
         self.is_failing = true;
-        let lane = self.lanes.get_mut(&name)?;
-        lane.refused = lane.refused.saturating_add(1);
-        let (again, newer) = (lane.refused > 1, lane.waiting.len() > 1);
-        let id = lane.waiting.front()?.id.clone();
-        let replaced = lane.is_replaced || (again && newer);
+        let queue = self.queues.get_mut(&name)?;
+        queue.rejections = queue.rejections.saturating_add(1);
+        let (again, newer) = (queue.rejections > 1, queue.waiting.len() > 1);
+        let id = queue.waiting.front()?.id.clone();
+        let replaced = queue.is_replaced || (again && newer);
         if replaced {
             self.pop(&name);
-            self.overtaken += 1;
+            self.superseded += 1;
         } else {
-            let longest = if lane.is_critical() { RETRY_MAX } else { parked() };
-            lane.parked_until = Some(now.plus(if newer { AGAIN } else { longest }));
+            let longest = if queue.is_critical() { RETRY_MAX } else { parked() };
+            queue.delayed_until = Some(now.plus(if newer { SUPERSEDED_RETRY } else { longest }));
         }
-        Some(RefusalEffect { id, again, replaced })
+        Some(RejectionOutcome { id, again, replaced })
     }
 
     /// When the next event is due.
     pub(super) fn next_at(&self, systems: &Systems, now: Stamp) -> Option<Stamp> {
-        let lanes = || self.lanes.values().filter(|lane| !lane.waits_for_evidence(systems, now));
+        let queues = || self.queues.values().filter(|queue| !queue.waits_for_evidence(systems, now));
         // Usually some lane is free, so there is no need to search all of them for the earliest time.
-        if lanes().any(|lane| now.has_reached(lane.ready_at(self.pacer, now))) {
+        if queues().any(|queue| now.has_reached(queue.ready_at(self.pacer, now))) {
             return Some(now);
         }
-        lanes().map(|lane| lane.ready_at(self.pacer, now)).min_by_key(|at| at.steady_ns())
+        queues().map(|queue| queue.ready_at(self.pacer, now)).min_by_key(|at| at.steady_ns())
     }
 
     /// Since when the oldest undelivered critical alert has been waiting. While the receiver works, what we hold back
     /// ourselves does not count: an incident whose resolution waits for evidence, or a paced update.
     pub(super) fn critical_waiting_since(&self, systems: &Systems, now: Stamp) -> Option<Stamp> {
-        let is_held_back = |lane: &Lane| {
-            lane.waits_for_evidence(systems, now)
-                || (lane.priority() != Priority::Immediate && lane.refused == 0)
+        let is_held_back = |queue: &IncidentQueue| {
+            queue.waits_for_evidence(systems, now)
+                || (queue.priority() != Priority::Immediate && queue.rejections == 0)
         };
-        let lanes = self.lanes.values().filter(|lane| self.is_failing || !is_held_back(lane));
-        lanes.filter_map(|lane| lane.critical_since).min_by_key(|at| at.steady_ns())
+        let queues = self.queues.values().filter(|queue| self.is_failing || !is_held_back(queue));
+        queues.filter_map(|queue| queue.critical_since).min_by_key(|at| at.steady_ns())
     }
 
     /// Lets the events that would open a page wait, unless a newer one of their incident comes.
-    pub(super) fn park_pages(&mut self, until: Stamp) {
-        for lane in self.lanes.values_mut().filter(|lane| lane.leaves_a_page_open()) {
-            lane.parked_until = Some(until);
+    pub(super) fn delay_pages(&mut self, until: Stamp) {
+        for queue in self.queues.values_mut().filter(|queue| queue.leaves_a_page_open()) {
+            queue.delayed_until = Some(until);
         }
     }
 
     /// Whether nothing waits that is worth delaying a shutdown for.
     pub(super) fn is_idle(&self) -> bool {
-        self.lanes.values().all(|lane| lane.priority() == Priority::Precaution)
+        self.queues.values().all(|queue| queue.priority() == Priority::Precaution)
     }
 
     /// Returns how many events wait.
     pub(super) fn len(&self) -> usize {
-        self.lanes.values().map(|lane| lane.waiting.len()).sum()
+        self.queues.values().map(|queue| queue.waiting.len()).sum()
     }
 
     /// Returns all waiting events, in the order of the lanes.
     pub(super) fn saved(&self) -> Vec<Delivery> {
-        let mut lanes: Vec<&Lane> = self.lanes.values().collect();
-        lanes.sort_by_key(|lane| lane.order);
-        lanes.into_iter().flat_map(|lane| &lane.waiting).cloned().collect()
+        let mut queues: Vec<&IncidentQueue> = self.queues.values().collect();
+        queues.sort_by_key(|queue| queue.order);
+        queues.into_iter().flat_map(|queue| &queue.waiting).cloned().collect()
     }
 }

@@ -100,8 +100,8 @@ impl<'a> Iterator for Items<'a> {
 }
 
 impl<'a> Items<'a> {
-    /// Returns the next object. Unless the text `is_whole`, it stops before one that goes on beyond the text.
-    pub(crate) fn next_value(&mut self, is_whole: bool) -> Option<JsonObject<'a>> {
+    /// Returns the next object. Unless the text `is_complete`, it stops before one that goes on beyond the text.
+    pub(crate) fn next_value(&mut self, is_complete: bool) -> Option<JsonObject<'a>> {
         loop {
             let rest = self.text[self.at..].trim_ascii_start();
             self.move_to(self.text.len() - rest.len());
@@ -112,8 +112,8 @@ impl<'a> Items<'a> {
                 continue;
             }
             let is_log = is_log(rest);
-            let value = match words_before_value(rest, is_log) {
-                Some(words) => self.value_after(words, is_whole)?,
+            let value = match prefix_len(rest, is_log) {
+                Some(skipped) => self.value_after(skipped, is_complete)?,
                 None => {
                     self.skip_line();
                     if is_log {
@@ -142,8 +142,8 @@ impl<'a> Items<'a> {
         &self.text[start..end]
     }
 
-    fn value_after(&mut self, words: usize, is_whole: bool) -> Option<Result<&'a RawValue, String>> {
-        let (line, start) = (self.line, self.at + words);
+    fn value_after(&mut self, skipped: usize, is_complete: bool) -> Option<Result<&'a RawValue, String>> {
+        let (line, start) = (self.line, self.at + skipped);
         if line >= self.broken_until {
             self.retries = 0;
         }
@@ -156,14 +156,14 @@ impl<'a> Items<'a> {
                 self.move_to(if is_confined { end } else { start + values.byte_offset() });
                 return Some(Ok(value));
             }
-            Err(error) if error.is_eof() && !is_whole && !is_confined => return None,
+            Err(error) if error.is_eof() && !is_complete && !is_confined => return None,
             Err(error) => error,
         };
         self.broken_until = self.broken_until.max((line + error.line() as u64).saturating_sub(1));
         self.retries = self.retries.saturating_add(1);
         let is_utf8 = std::str::from_utf8(self.skip_line()).is_ok();
         Some(Err(if is_utf8 {
-            explained(&error, line)
+            describe_error(&error, line)
         } else {
             "invalid UTF-8 (save the file as UTF-8)".to_owned()
         }))
@@ -179,17 +179,17 @@ fn is_log(text: &[u8]) -> bool {
 /// Returns how many bytes precede the value on the first line; `None` if there is no value. What follows a
 /// quotation mark or a bracket is part of a value whose beginning is missing. A log also has requests, but
 /// only a reply begins with its server.
-fn words_before_value(text: &[u8], is_log: bool) -> Option<usize> {
+fn prefix_len(text: &[u8], is_log: bool) -> Option<usize> {
     if text.first() == Some(&b'{') {
         return Some(0);
     }
-    let words = text.iter().position(|byte| matches!(byte, b'{' | b'}' | b'"' | b'\n'))?;
+    let skipped = text.iter().position(|byte| matches!(byte, b'{' | b'}' | b'"' | b'\n'))?;
     let beginning: &[u8] = if is_log { b"{\"server\":" } else { b"{\"" };
-    text[words..].starts_with(beginning).then_some(words)
+    text[skipped..].starts_with(beginning).then_some(skipped)
 }
 
 /// Describes an error in a value that starts on this line: `serde_json` counts the lines of the value.
-fn explained(error: &serde_json::Error, line: u64) -> String {
+fn describe_error(error: &serde_json::Error, line: u64) -> String {
     let text = error.to_string();
     let place = format!(" at line {} column {}", error.line(), error.column());
     match text.strip_suffix(&place).map(parser_error) {
@@ -213,12 +213,12 @@ pub(crate) fn item_of(value: &RawValue, line: u64) -> Result<Item<'_>, InvalidIt
     match kind {
         Kind { replies: Some(_), answers, .. } => {
             let mut epoch: Box<RecordedEpoch<'_>> = serde_json::from_str(value.get())
-                .map_err(|error| InvalidItem::Other(explained(&error, line)))?;
+                .map_err(|error| InvalidItem::Other(describe_error(&error, line)))?;
             epoch.check().map_err(InvalidItem::Other)?;
             // Damaged answers cost only a diagnosis.
             let answers: Vec<RecordedEvent<'_>> =
                 answers.and_then(|list| bounded(list).ok()).unwrap_or_default();
-            epoch.events.extend(answers.into_iter().filter(RecordedEvent::is_answer));
+            epoch.events.extend(answers.into_iter().filter(RecordedEvent::is_follow_up_reply));
             Ok(Item::Epoch(epoch))
         }
         Kind { statsz: Some(_), server: Some(_), .. } => Ok(Item::Statsz(value)),

@@ -15,7 +15,7 @@ use crate::pipeline::{EpochResult, FollowUp, Pipeline, Settings, Step};
 use crate::publish::event::Outgoing;
 
 /// How many unreadable lines are reported per reason. Further ones are only counted.
-const BAD_LINES_TOLD: u32 = 5;
+const REPORTED_PER_REASON: u32 = 5;
 /// The largest number of different reasons.
 const REASONS_MAX: usize = 8;
 /// How many epochs are used to determine the time between two of them.
@@ -25,7 +25,7 @@ const REQUESTS_APART_NS: u64 = 500_000_000;
 /// How long the servers had to answer. This only matters for which servers count as missing.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// A recorder that asked the same questions has recorded their outcome after this time.
-const ANSWERED_WITHIN: Duration = Duration::from_secs(3);
+const FOLLOW_UP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Reports unreadable lines without flooding the output.
 #[derive(Debug, Default)]
@@ -46,7 +46,7 @@ impl BadLines {
             return;
         }
         let times = self.reasons.entry(reason).or_default();
-        if *times < BAD_LINES_TOLD {
+        if *times < REPORTED_PER_REASON {
             *times += 1;
             self.reported += 1;
             complain(message);
@@ -233,7 +233,7 @@ impl Player {
 
     /// Does the same as [`Self::play`], and returns the whole result.
     pub(crate) fn run_epoch(&mut self, epoch: &RecordedEpoch<'_>) -> EpochResult {
-        let diagnosed = self.answer(epoch).unwrap_or_default();
+        let diagnosed = self.play_follow_up_replies(epoch).unwrap_or_default();
         self.epochs += 1;
         // A recording can hold several runs, and captures have no numbers. So each epoch gets its own number.
         let number = epoch.epoch.max(self.next_number);
@@ -243,32 +243,32 @@ impl Player {
         let plan = |opened| pipeline.plan(number, opened, TIMEOUT);
         let gathered = epoch.play(&mut self.clock, Stamp::new(fallback, fallback), plan);
         let mut result = self.pipeline.run_epoch(&gathered);
-        self.ask(&result.step);
+        self.track_follow_up(&result.step);
         result.step.events.splice(..0, diagnosed);
         result
     }
 
     /// Keeps one follow-up open at a time, as a watcher does.
-    fn ask(&mut self, step: &Step) {
+    fn track_follow_up(&mut self, step: &Step) {
         let now = step.view.epoch.closed;
         let open =
-            self.pending_follow_ups.take().filter(|pending| now.since(pending.since) < ANSWERED_WITHIN);
+            self.pending_follow_ups.take().filter(|pending| now.since(pending.since) < FOLLOW_UP_TIMEOUT);
         let open = open.map(|pending| (pending.follow_up, pending.since));
         let open = open.or_else(|| Some((self.pipeline.follow_ups(step)?, now)));
         self.pending_follow_ups =
             open.map(|(follow_up, since)| PendingFollowUps { follow_up, since, last: step.clone() });
     }
 
-    fn answer(&mut self, epoch: &RecordedEpoch<'_>) -> Option<Vec<Outgoing>> {
-        let first = epoch.events.iter().find(|event| event.is_answer())?;
+    fn play_follow_up_replies(&mut self, epoch: &RecordedEpoch<'_>) -> Option<Vec<Outgoing>> {
+        let first = epoch.events.iter().find(|event| event.is_follow_up_reply())?;
         let (mut replies, mut questions) = (Replies::default(), BTreeSet::new());
-        for answer in &epoch.events {
-            let Some(question) = Question::of_subject(&answer.subject) else { continue };
-            replies.receive(&question, answer.payload.get().as_bytes());
+        for reply in &epoch.events {
+            let Some(question) = Question::of_subject(&reply.subject) else { continue };
+            replies.receive(&question, reply.payload.get().as_bytes());
             questions.insert(question);
         }
         // The watcher has also asked about the servers' health, at times of its own.
-        self.pipeline.take_meta_health(&replies);
+        self.pipeline.record_meta_health(&replies);
         let PendingFollowUps { follow_up, last, .. } = self
             .pending_follow_ups
             .take_if(|pending| !pending.follow_up.questions.is_disjoint(&questions))?;
@@ -278,7 +278,7 @@ impl Player {
             &follow_up,
             &replies,
             &last,
-            closed.plus(at.since(closed).min(ANSWERED_WITHIN)),
+            closed.plus(at.since(closed).min(FOLLOW_UP_TIMEOUT)),
         ))
     }
 }
@@ -312,7 +312,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_each_kind_of_bad_line_a_few_are_told_and_all_are_counted() {
+    fn bad_line_reports_capped_per_reason() {
         let (mut lines, mut reported) = (BadLines::default(), Vec::new());
         for number in 0..50 {
             lines.tell(&format!("r, line {number}: no JSON"), &mut |text| reported.push(text.to_owned()));
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn replies_without_an_epoch_form_one_for_each_request() {
+    fn bare_replies_grouped_by_request() {
         // The first reply is there twice. The second request has one answer, and `b` answers the third first.
         let sent = [("a", 0), ("a", 0), ("b", 0), ("a", 5), ("b", 10), ("a", 10)];
         let text = sent.map(|(name, second)| {
@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn the_time_between_epochs_is_the_median_and_no_less_than_a_second() {
+    fn interval_is_median_with_1s_minimum() {
         let seconds = |times: &[i64]| {
             let opened: Vec<i64> = times.iter().map(|time| time * 1_000_000_000).collect();
             median_spacing(&opened).map(|spacing| spacing.as_secs())

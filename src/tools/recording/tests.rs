@@ -12,14 +12,14 @@ fn read(text: &[u8]) -> Vec<String> {
 }
 
 #[test]
-fn values_are_told_apart_and_bad_lines_are_named() {
+fn classifies_values_and_reports_bad_lines() {
     let text = b"{\"replies\":[]}\n\n{\"server\":{}}{\"server\":{},\"statsz\":{}}\nnonsense {\n[1]\n{\"a\":1}\n{\"v\":1,\"replies\":[{\"server\":1}]}";
     let expected = ["epoch of 0", "jsz", "statsz", "bad line 4", "bad line 5", "bad line 6", "epoch of 1"];
     assert_eq!(read(text), expected);
 }
 
 #[test]
-fn lists_and_logs_are_read_and_a_value_without_its_beginning_is_not() {
+fn reads_json_arrays_and_cli_logs() {
     let text = br#"[{"replies":[]},
 {"server":{}}, {"server":{},"statsz":{}}]
 15:04:05 Sending request on "$SYS.REQ.SERVER.PING.JSZ"
@@ -35,7 +35,7 @@ nats-1  | {"server":{}}
 }
 
 #[test]
-fn what_is_wrong_is_told_with_its_place_in_the_file() {
+fn parse_errors_include_position() {
     for (text, wanted) in [
         (&b"\n{\n\"replies\": 7\n}"[..], "line 2: invalid type: integer `7`, expected a sequence, in line 3"),
         (b"{\"replies\"", "line 1: EOF while parsing an object"),
@@ -53,7 +53,7 @@ fn what_is_wrong_is_told_with_its_place_in_the_file() {
 }
 
 #[test]
-fn the_clock_of_a_recording_never_goes_backwards() {
+fn clock_stays_monotonic_after_jump() {
     let mut clock = RecordingClock::default();
     let start = Stamp::new(0, 0);
     let second = Duration::from_secs(1);
@@ -66,7 +66,7 @@ fn the_clock_of_a_recording_never_goes_backwards() {
 }
 
 #[test]
-fn numbers_that_no_recorder_writes_are_bad_lines() {
+fn rejects_out_of_range_fields() {
     for (field, value) in [
         ("elapsed_ms", "18446744073709551615"),
         ("elapsed_ms", "-1"),
@@ -86,7 +86,7 @@ fn numbers_that_no_recorder_writes_are_bad_lines() {
 
 proptest::proptest! {
     #[test]
-    fn whatever_is_recorded_the_clock_goes_on(opened: [i64; 8], elapsed: [u64; 8]) {
+    fn clock_is_monotonic_for_any_input(opened: [i64; 8], elapsed: [u64; 8]) {
         let mut clock = RecordingClock::default();
         let mut before: Option<Stamp> = None;
         for (wall, millis) in opened.into_iter().zip(elapsed) {

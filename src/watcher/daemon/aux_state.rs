@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
-use super::{AuxState, Daemon, GOODBYE_MAX, Line, Output, Phase};
+use super::{AuxState, Daemon, Line, Output, Phase, SHUTDOWN_MAX};
 use crate::base::name::parser_error;
 use crate::base::stamp::Stamp;
 use crate::watcher::election::AUX_STATE_BYTES_MAX;
@@ -32,7 +32,8 @@ pub(super) struct Write {
 impl Write {
     /// A shutdown ends the backoff, for one last attempt.
     fn may_start(self, phase: Phase, now: Stamp) -> bool {
-        let precedes_shutdown = |at| matches!(phase, Phase::Leaving(until) if until.since(at) > GOODBYE_MAX);
+        let precedes_shutdown =
+            |at| matches!(phase, Phase::ShuttingDown(until) if until.since(at) > SHUTDOWN_MAX);
         !self.is_running && self.failed.is_none_or(|at| now.since(at) >= BACKOFF || precedes_shutdown(at))
     }
 }

@@ -24,7 +24,7 @@ use crate::watcher::election::{
 /// After this many epochs in a row without any reply, a watcher lets another one be active.
 const BLIND_EPOCHS: u32 = 2;
 /// After this long without a connection for alerts, it does so as well.
-const MUTE_MAX: Duration = Duration::from_secs(3);
+const ALERTS_DISCONNECTED_MAX: Duration = Duration::from_secs(3);
 /// How long publishing waits at most for a state to reach the others.
 const SHARED_WITHIN: Duration = Duration::from_secs(1);
 
@@ -39,18 +39,18 @@ pub(super) struct Coordinator {
     /// Whether an epoch has not ended long after its timeout.
     stuck: bool,
     /// Since when there has been no connection for alerts.
-    mute_since: Option<Stamp>,
+    alerts_disconnected_since: Option<Stamp>,
     role: Role,
     /// How many batches of messages to the others are being sent.
     batches_in_flight: u32,
     /// The state that is being sent has the events before this place in the outbox ...
-    telling_until: u64,
+    replicating_until: u64,
     /// ... and the standbys have those before this one.
-    told_until: u64,
+    replicated_until: u64,
     /// Since when the watcher has been trying to send that state.
-    telling_since: Option<Stamp>,
+    replicating_since: Option<Stamp>,
     /// When to retry the messages that could not be sent.
-    again: Option<Stamp>,
+    retry_at: Option<Stamp>,
     warned_isolated: bool,
     warned_too_large: bool,
     warned_other_version: bool,
@@ -75,13 +75,13 @@ impl Coordinator {
             heartbeats: format!("{prefix}.heartbeat"),
             blind_epochs: 0,
             stuck: false,
-            mute_since: Some(now),
+            alerts_disconnected_since: Some(now),
             role: Role::Joining,
             batches_in_flight: 0,
-            telling_until: 0,
-            told_until: 0,
-            telling_since: None,
-            again: None,
+            replicating_until: 0,
+            replicated_until: 0,
+            replicating_since: None,
+            retry_at: None,
             warned_isolated: false,
             warned_too_large: false,
             warned_other_version: false,
@@ -138,7 +138,7 @@ impl Coordinator {
     /// received.
     pub(super) fn next_tick(&self, now: Stamp) -> Stamp {
         let next = self.election.next_tick(now);
-        let late = self.telling_since.map(|since| since.plus(SHARED_WITHIN));
+        let late = self.replicating_since.map(|since| since.plus(SHARED_WITHIN));
         late.filter(|late| !now.has_reached(*late) && next.has_reached(*late)).unwrap_or(next)
     }
 
@@ -151,9 +151,9 @@ impl Coordinator {
             }
             LinkNews::Refused { subject, publish } if subject.starts_with(&self.subjects) => {
                 self.election.set_denied(true);
-                let right = if *publish { "publish" } else { "subscribe" };
+                let permission = if *publish { "publish" } else { "subscribe" };
                 self.warn_isolated(
-                    &format!("add \"{}*\" to the user's {right} permissions", self.subjects),
+                    &format!("add \"{}*\" to the user's {permission} permissions", self.subjects),
                     lines,
                 );
             }
@@ -246,9 +246,9 @@ impl Coordinator {
     }
 
     /// Records the end of an epoch, and whether any server replied in it.
-    pub(super) fn epoch_ended(&mut self, saw: bool) {
+    pub(super) fn epoch_ended(&mut self, has_replies: bool) {
         self.stuck = false;
-        self.blind_epochs = if saw { 0 } else { self.blind_epochs.saturating_add(1) };
+        self.blind_epochs = if has_replies { 0 } else { self.blind_epochs.saturating_add(1) };
     }
 
     /// Records that an epoch has not ended long after its timeout. Another watcher may do better.
@@ -257,13 +257,13 @@ impl Coordinator {
     }
 
     /// Records whether the state can be written to disk and no server has refused the alerts lately.
-    pub(super) fn take_fitness(&mut self, fit: bool) {
+    pub(super) fn set_fit(&mut self, fit: bool) {
         self.election.set_fit(fit);
     }
 
     /// Records whether there is a connection for alerts.
-    pub(super) fn set_alert_link(&mut self, up: bool, now: Stamp) {
-        self.mute_since = if up { None } else { self.mute_since.or(Some(now)) };
+    pub(super) fn set_alert_connection(&mut self, up: bool, now: Stamp) {
+        self.alerts_disconnected_since = if up { None } else { self.alerts_disconnected_since.or(Some(now)) };
     }
 
     /// Decides again whether this watcher is active, and tells the pipeline and the outbox. Returns true if
@@ -275,12 +275,13 @@ impl Coordinator {
         now: Stamp,
         lines: &mut Vec<Line>,
     ) -> bool {
-        if self.mute_since.is_some() {
+        if self.alerts_disconnected_since.is_some() {
             // Heartbeats come over the connection for alerts, too.
             self.expect_no_heartbeats();
         }
-        let mute = self.mute_since.is_some_and(|since| now.since(since) > MUTE_MAX);
-        let sees_servers = self.blind_epochs < BLIND_EPOCHS && !self.stuck && !mute;
+        let cannot_publish =
+            self.alerts_disconnected_since.is_some_and(|since| now.since(since) > ALERTS_DISCONNECTED_MAX);
+        let sees_servers = self.blind_epochs < BLIND_EPOCHS && !self.stuck && !cannot_publish;
         let role = self.election.tick(sees_servers, now);
         if self.election.is_isolated(now) {
             let hint = "a server or gateway is not forwarding their messages, or the connection \
@@ -297,7 +298,7 @@ impl Coordinator {
             return false;
         }
         // A watcher that resigns has said why, and still hears the others.
-        lines.extend(self.line_of(before, now).filter(|_| !resigned));
+        lines.extend(self.role_change_line(before, now).filter(|_| !resigned));
         if role == Role::Standby {
             let active = self.election.active_name(now).unwrap_or("nobody");
             lines.push(Line::debug(format!("{active} has chosen this watcher as a standby")));
@@ -313,12 +314,12 @@ impl Coordinator {
             Self::merge(state, pipeline, outbox, now);
         }
         // Whatever was sent before was not the state of this term.
-        (self.telling_until, self.told_until) = (0, 0);
-        self.telling_since = (self.batches_in_flight > 0).then_some(now);
+        (self.replicating_until, self.replicated_until) = (0, 0);
+        self.replicating_since = (self.batches_in_flight > 0).then_some(now);
         role == Role::Active
     }
 
-    fn line_of(&self, before: Role, now: Stamp) -> Option<Line> {
+    fn role_change_line(&self, before: Role, now: Stamp) -> Option<Line> {
         let active = self.election.active_name(now).unwrap_or("nobody");
         let watchers = self.election.watchers();
         let was_silent = matches!(before, Role::Standby | Role::Reserve);
@@ -379,20 +380,20 @@ impl Coordinator {
         end: u64,
         lines: &mut Vec<Line>,
     ) -> Option<Vec<PeerMessage>> {
-        self.again.take_if(|at| now.has_reached(*at));
-        if self.batches_in_flight > 0 || self.again.is_some() {
+        self.retry_at.take_if(|at| now.has_reached(*at));
+        if self.batches_in_flight > 0 || self.retry_at.is_some() {
             return None;
         }
         let Some(messages) = self.election.state_messages(now, max_payload) else {
             // A state that could not be sent may have nobody left to go to.
-            self.telling_since.take_if(|_| !self.election.has_changed());
+            self.replicating_since.take_if(|_| !self.election.has_changed());
             return None;
         };
         match messages {
             Ok(messages) => {
                 self.batches_in_flight += 1;
-                self.telling_until = end;
-                self.telling_since.get_or_insert(now);
+                self.replicating_until = end;
+                self.replicating_since.get_or_insert(now);
                 Some(messages)
             }
             Err(too_large) => {
@@ -410,28 +411,28 @@ impl Coordinator {
     pub(super) fn messages_sent(&mut self, sent: bool, now: Stamp) {
         self.batches_in_flight = self.batches_in_flight.saturating_sub(1);
         if sent {
-            self.told_until = self.telling_until;
-            self.telling_since = None;
+            self.replicated_until = self.replicating_until;
+            self.replicating_since = None;
         } else {
-            self.again = Some(now.plus(self.election.pace() / 2));
+            self.retry_at = Some(now.plus(self.election.pace() / 2));
             self.election.send_again();
         }
     }
 
     /// Whether the state that is being sent should have arrived by now.
     fn is_late(&self, now: Stamp) -> bool {
-        self.telling_since.is_some_and(|since| now.since(since) >= SHARED_WITHIN)
+        self.replicating_since.is_some_and(|since| now.since(since) >= SHARED_WITHIN)
     }
 
     /// Returns the place in the outbox before which no event has to wait for the standbys: they have it, or
     /// the line is too slow. `end` is the next place.
-    pub(super) fn told_until(&self, end: u64, now: Stamp) -> u64 {
-        let all_told = !self.election.has_changed() && self.batches_in_flight == 0;
-        if all_told || self.is_late(now) { end } else { self.told_until }
+    pub(super) fn replicated_until(&self, end: u64, now: Stamp) -> u64 {
+        let all_replicated = !self.election.has_changed() && self.batches_in_flight == 0;
+        if all_replicated || self.is_late(now) { end } else { self.replicated_until }
     }
 
     /// Whether no message to the others is being sent.
-    pub(super) fn is_quiet(&self) -> bool {
+    pub(super) fn is_idle(&self) -> bool {
         self.batches_in_flight == 0
     }
 

@@ -16,23 +16,23 @@ const IN_FLIGHT_MAX: usize = 1_000;
 /// The largest number of events that may be on their way to streams ...
 const STORING_MAX: usize = 256;
 /// ... and how many of those may be retries.
-const STORING_AGAIN_MAX: usize = 64;
+const STORING_RETRIES_MAX: usize = 64;
 /// The pause of an event after its first failure. It doubles with each further one ...
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 /// ... up to this.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// How long to wait before publishing again on a subject that the server refused.
-const REFUSED_AGAIN: Duration = Duration::from_secs(60);
+const DENIED_RETRY_AFTER: Duration = Duration::from_secs(60);
 /// How long a refusal counts against a watcher that does not publish. A server can give it the permission
 /// without a new connection, and then only another attempt shows that.
-const REFUSED_FOR: Duration = Duration::from_secs(600);
+const DENIAL_EXPIRES_AFTER: Duration = Duration::from_secs(600);
 /// How long the clients of a stopping server may need to connect to another one. They try a server at once,
 /// and wait 2 s before they try it again. The alert about the stop goes out just when they lose their
 /// connection, and core NATS keeps no messages for absent subscribers. So events of that time are published
 /// a second time after it.
-const AWAY: Duration = Duration::from_secs(3);
+const CLIENT_RECONNECT_TIME: Duration = Duration::from_secs(3);
 /// The approximate size in bytes of the shortest possible event, with its headers.
-const MESSAGE_NEEDED: usize = 1_024;
+const PAYLOAD_MIN: usize = 1_024;
 
 /// When an event counts as delivered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -48,20 +48,20 @@ pub enum Mode {
 #[derive(Clone, Copy, Debug, Default)]
 struct PublishPermission {
     /// When publishing was last refused, unless it has succeeded since or the connection is new.
-    shut: Option<Stamp>,
+    denied_at: Option<Stamp>,
     /// Publishing was refused and has not succeeded since, so events are tried one at a time.
-    in_doubt: bool,
+    is_probing: bool,
     logged: bool,
 }
 
 impl PublishPermission {
-    fn is_open(&self, now: Stamp) -> bool {
-        self.shut.is_none_or(|shut| now.since(shut) >= REFUSED_AGAIN)
+    fn may_publish(&self, now: Stamp) -> bool {
+        self.denied_at.is_none_or(|denied_at| now.since(denied_at) >= DENIED_RETRY_AFTER)
     }
 
     /// Publishing has succeeded. If it is refused after this, that is news again.
     fn succeeded(&mut self) {
-        (self.shut, self.in_doubt, self.logged) = (None, false, false);
+        (self.denied_at, self.is_probing, self.logged) = (None, false, false);
     }
 }
 
@@ -74,7 +74,7 @@ pub struct Dispatcher {
     /// Whether alerts go over the observing connection, where the replies to epochs confirm them.
     shared: bool,
     prefix: String,
-    link: AlertLink,
+    connection: AlertLink,
     /// Whether a batch is on its way over a connection of its own and not confirmed yet.
     busy: bool,
     alerts: PublishPermission,
@@ -98,7 +98,7 @@ impl Dispatcher {
             mode,
             shared,
             prefix: prefix.to_owned(),
-            link: AlertLink::default(),
+            connection: AlertLink::default(),
             busy: false,
             alerts: PublishPermission::default(),
             heartbeats: PublishPermission::default(),
@@ -114,8 +114,9 @@ impl Dispatcher {
     /// Adds a new event. While the clients of a stopping server reconnect, it will be published twice, except
     /// in JetStream mode, where the stream keeps it for absent subscribers.
     pub fn enqueue(&mut self, outgoing: Outgoing, now: Stamp) {
-        let away = self.stopped.is_some_and(|at| now.since(at) <= AWAY) && self.mode == Mode::Core;
-        self.outbox.enqueue(outgoing, away.then(|| now.plus(AWAY)));
+        let clients_reconnecting =
+            self.stopped.is_some_and(|at| now.since(at) <= CLIENT_RECONNECT_TIME) && self.mode == Mode::Core;
+        self.outbox.enqueue(outgoing, clients_reconnecting.then(|| now.plus(CLIENT_RECONNECT_TIME)));
     }
 
     /// Records that a server has announced its stop.
@@ -137,34 +138,37 @@ impl Dispatcher {
     /// Handles a report about deliveries or about the connection.
     pub fn receive(&mut self, report: DeliveryReport, now: Stamp, lines: &mut Vec<Line>) {
         match report {
-            DeliveryReport::Link(link) => self.link(link, lines),
+            DeliveryReport::Link(connection) => self.connection(connection, lines),
             DeliveryReport::Published(published) => self.published(published, now),
             DeliveryReport::Confirmed { generation, passed } => self.confirmed(generation, passed, now),
             DeliveryReport::Stored { place, generation, outcome } => {
                 self.stored(place, generation, outcome, now, lines);
             }
-            DeliveryReport::Refused { subject } => self.refused(&subject, now, lines),
+            DeliveryReport::Refused { subject } => self.handle_denial(&subject, now, lines),
         }
     }
 
-    fn link(&mut self, link: AlertLink, lines: &mut Vec<Line>) {
-        if link.generation != self.link.generation {
-            self.outbox.reconnected(link.generation);
+    fn connection(&mut self, connection: AlertLink, lines: &mut Vec<Line>) {
+        if connection.generation != self.connection.generation {
+            self.outbox.reconnected(connection.generation);
             self.busy = false;
             self.paused = None;
-            (self.alerts.shut, self.heartbeats.shut) = (None, None);
+            (self.alerts.denied_at, self.heartbeats.denied_at) = (None, None);
         }
-        if link.up && link.max_payload < MESSAGE_NEEDED && !std::mem::replace(&mut self.warned_small, true) {
+        if connection.up
+            && connection.max_payload < PAYLOAD_MIN
+            && !std::mem::replace(&mut self.warned_small, true)
+        {
             let text = format!(
                 "the server's max_payload is only {} bytes, so alert events and heartbeats are shortened, \
                  and dropped if they still do not fit",
-                link.max_payload
+                connection.max_payload
             );
             let hint =
-                format!("raise max_payload on the servers that receive alerts to at least {MESSAGE_NEEDED}");
+                format!("raise max_payload on the servers that receive alerts to at least {PAYLOAD_MIN}");
             lines.push(Line::error(text).hint(hint));
         }
-        self.link = link;
+        self.connection = connection;
     }
 
     /// Handles news about the observing connection.
@@ -172,7 +176,7 @@ impl Dispatcher {
         if let LinkNews::Refused { subject, publish: true } = news
             && self.shared
         {
-            self.refused(subject, now, lines);
+            self.handle_denial(subject, now, lines);
         }
     }
 
@@ -210,7 +214,7 @@ impl Dispatcher {
 
     /// Records the answer to the request that was sent behind the events of this connection.
     fn confirmed(&mut self, generation: u64, passed: bool, now: Stamp) {
-        if generation != self.link.generation {
+        if generation != self.connection.generation {
             return;
         }
         self.busy = false;
@@ -235,7 +239,7 @@ impl Dispatcher {
                 self.alerts.succeeded();
             }
             // Without a connection or the permission to publish, a failure says nothing about the stream.
-            Stored::NotYet { .. } if !self.link.up || !self.alerts.is_open(now) => {
+            Stored::NotYet { .. } if !self.connection.up || !self.alerts.may_publish(now) => {
                 self.outbox.not_accepted(place, generation);
             }
             Stored::NotYet { reason, hint, refused } => {
@@ -253,11 +257,11 @@ impl Dispatcher {
     }
 
     /// The server refuses to let us publish on this subject. The refused events are published again later.
-    fn refused(&mut self, subject: &str, now: Stamp, lines: &mut Vec<Line>) {
+    fn handle_denial(&mut self, subject: &str, now: Stamp, lines: &mut Vec<Line>) {
         let Some(rest) = subject.strip_prefix(&self.prefix).and_then(|rest| rest.strip_prefix('.')) else {
             return;
         };
-        let (gate, what) = if rest.starts_with("alert.") {
+        let (permission, what) = if rest.starts_with("alert.") {
             self.outbox.requeue_in_flight();
             self.busy = false;
             (&mut self.alerts, "Retrying every minute, unless another watcher can send the alerts")
@@ -277,9 +281,9 @@ impl Dispatcher {
         } else {
             return;
         };
-        gate.shut = Some(now);
-        gate.in_doubt = true;
-        if !std::mem::replace(&mut gate.logged, true) {
+        permission.denied_at = Some(now);
+        permission.is_probing = true;
+        if !std::mem::replace(&mut permission.logged, true) {
             let hint = format!(
                 "add \"{}.>\" to the user's permissions {{ publish: {{ allow: [ … ] }} }}, or choose another \
                  --prefix",
@@ -296,15 +300,15 @@ impl Dispatcher {
     pub fn advance(&mut self, now: Stamp, effects: &mut Vec<Effect>) {
         self.outbox.wake(now);
         self.paused.take_if(|until| now.has_reached(*until));
-        if !self.link.up || self.paused.is_some() || !self.alerts.is_open(now) {
+        if !self.connection.up || self.paused.is_some() || !self.alerts.may_publish(now) {
             return;
         }
-        let generation = self.link.generation;
-        let at_once = if self.alerts.in_doubt { 1 } else { IN_FLIGHT_MAX };
+        let generation = self.connection.generation;
+        let at_once = if self.alerts.is_probing { 1 } else { IN_FLIGHT_MAX };
         match self.mode {
             Mode::JetStream => {
                 let room = at_once.min(STORING_MAX).saturating_sub(self.outbox.in_flight());
-                let again = STORING_AGAIN_MAX.saturating_sub(self.outbox.in_flight_again());
+                let again = STORING_RETRIES_MAX.saturating_sub(self.outbox.in_flight_again());
                 let batch = self.outbox.dispatch_to_stream(room, again, generation);
                 let stores = self
                     .fitted(batch)
@@ -337,7 +341,7 @@ impl Dispatcher {
         let batch = self.fitted(batch);
         let any = !batch.is_empty();
         if any {
-            let generation = self.link.generation;
+            let generation = self.connection.generation;
             effects.push(Effect::Deliver(Order::Publish { batch, generation, confirm }));
         }
         any
@@ -345,7 +349,7 @@ impl Dispatcher {
 
     /// Shortens the events to the size that the server accepts, and drops those that can never fit.
     fn fitted(&mut self, mut batch: Vec<Dispatched>) -> Vec<Dispatched> {
-        let limit = self.link.max_payload;
+        let limit = self.connection.max_payload;
         batch.retain_mut(|event| match fit_to(&mut event.outgoing, limit) {
             Fit::Whole => true,
             Fit::Shortened => {
@@ -365,12 +369,12 @@ impl Dispatcher {
     /// the pause between two attempts. Otherwise watchers that may not publish would hand over to each other
     /// all the time.
     pub fn is_refused(&self, now: Stamp) -> bool {
-        self.alerts.shut.is_some_and(|shut| now.since(shut) < REFUSED_FOR)
+        self.alerts.denied_at.is_some_and(|denied_at| now.since(denied_at) < DENIAL_EXPIRES_AFTER)
     }
 
     /// Whether there is a connection for alerts.
     pub fn is_connected(&self) -> bool {
-        self.link.up
+        self.connection.up
     }
 
     /// Completes a heartbeat with the delivery counts. Returns `None` if it cannot be sent.
@@ -385,7 +389,7 @@ impl Dispatcher {
         details: &mut ListDetails,
         now: Stamp,
     ) -> Option<Effect> {
-        if !self.link.up || !self.heartbeats.is_open(now) {
+        if !self.connection.up || !self.heartbeats.may_publish(now) {
             return None;
         }
         heartbeat.undelivered = self.outbox.dropped();
@@ -394,7 +398,7 @@ impl Dispatcher {
         let summary = printable(&heartbeat.summary).into_owned();
         let headers = [("Content-Type", "application/json"), ("Metawatch-Summary", summary.as_str())];
         // The client refuses a heartbeat that does not fit at all; the user was warned of that at the start.
-        details.fit(&mut heartbeat, header_bytes(headers.into_iter()), self.link.max_payload);
+        details.fit(&mut heartbeat, header_bytes(headers.into_iter()), self.connection.max_payload);
         Some(Effect::Deliver(Order::Heartbeat(Box::new(heartbeat))))
     }
 
@@ -414,7 +418,7 @@ impl Dispatcher {
     /// When there is something to do if nothing else happens.
     pub fn next_due(&self, now: Stamp) -> Option<Stamp> {
         let earlier = |one: Stamp, other: Stamp| if other.has_reached(one) { one } else { other };
-        let due = self.outbox.next_due(now).filter(|_| self.link.up);
+        let due = self.outbox.next_due(now).filter(|_| self.connection.up);
         due.into_iter().chain(self.paused).reduce(earlier)
     }
 }
@@ -444,11 +448,11 @@ mod tests {
     }
 
     #[test]
-    fn after_a_refusal_one_event_is_tried_and_once_it_is_stored_all_others_follow() {
+    fn retries_one_event_after_permission_error() {
         let at = |seconds: i64| Stamp::new(seconds * 1_000_000_000, 0);
         let (mut dispatcher, mut lines) = (Dispatcher::new(Mode::JetStream, false, "metawatch"), Vec::new());
-        let link = AlertLink { generation: 1, up: true, max_payload: 1 << 20 };
-        dispatcher.receive(DeliveryReport::Link(link), at(0), &mut lines);
+        let connection = AlertLink { generation: 1, up: true, max_payload: 1 << 20 };
+        dispatcher.receive(DeliveryReport::Link(connection), at(0), &mut lines);
         (0..9).for_each(|incident| dispatcher.enqueue(outgoing(incident), at(0)));
         dispatcher.outbox.release(u64::MAX);
         for (begin, left) in [(0, 9), (100, 8)] {

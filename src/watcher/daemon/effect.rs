@@ -9,7 +9,7 @@ pub use crate::base::log::{Level, Line};
 use crate::base::rejection::Rejection;
 use crate::base::stamp::Stamp;
 use crate::decide::diagnosis::Replies;
-use crate::decide::impact::{HealthAnswers, HealthRound};
+use crate::decide::impact::{HealthResponses, HealthRound};
 use crate::observe::epoch::{EpochData, Plan};
 use crate::observe::gate_reports::GateReport;
 use crate::observe::inventory::{Inventories, InventoryRefresh, RefreshResult};
@@ -24,7 +24,7 @@ use crate::watcher::election::{AuxState, PeerMessage};
 pub(crate) enum Input {
     Wake(Wake),
     AssetsRefreshed(RefreshResult),
-    HealthChecked(HealthAnswers),
+    HealthChecked(HealthResponses),
     GateReported(GateReport),
     /// How many requests to the service were wrong themselves, since the start.
     MalformedRequests(u64),

@@ -22,23 +22,23 @@ impl Daemon {
     /// Events are taken from the outbox. Standbys have that before an event is published, so they know it even
     /// if the active watcher dies before it has shared its history.
     pub(super) fn keep_history(&mut self, now: Stamp) {
-        let mut news = false;
+        let mut has_changed = false;
         if let Some(other) = self.take_aux_state(AuxState::Incidents) {
             self.incident_log.merge(other);
-            news = true;
+            has_changed = true;
         }
         if self.changed {
             let newest: Vec<_> = self.dispatcher.outbox.iter().rev().take(EVENTS_MAX).collect();
             for outgoing in newest.into_iter().rev() {
-                news |= self.incident_log.take(outgoing);
+                has_changed |= self.incident_log.record(outgoing);
             }
         }
         if self.changed && self.is_active(now) {
-            news |= self.incident_log.complete(self.pipeline.alert_table(), now);
+            has_changed |= self.incident_log.add_missing_open(self.pipeline.alert_table(), now);
             let open = self.pipeline.alert_table().active().map(|alert| alert.incident.as_str());
-            news |= self.incident_log.compare(&open.collect());
+            has_changed |= self.incident_log.mark_untracked(&open.collect());
         }
-        if news {
+        if has_changed {
             let mut log = std::mem::take(&mut self.incident_log);
             log.prune(now);
             self.keep_aux_state(AuxState::Incidents, &log);

@@ -2,7 +2,7 @@
 
 use super::{AuxState, Daemon, EPOCHS_APART_MIN, Line, Output};
 use crate::base::stamp::Stamp;
-use crate::decide::impact::{HealthAnswers, HealthRound};
+use crate::decide::impact::{HealthResponses, HealthRound};
 use crate::observe::inventory::{Inventories, InventoryRefresh, RefreshResult};
 
 impl Daemon {
@@ -38,7 +38,7 @@ impl Daemon {
         self.pipeline.keeper().due_health_round(&self.last.as_ref()?.step.view, now)
     }
 
-    pub(super) fn take_health(&mut self, answers: HealthAnswers, now: Stamp) {
+    pub(super) fn handle_health_checks(&mut self, answers: HealthResponses, now: Stamp) {
         for (run, answer) in answers.iter().flatten() {
             let failure = answer.check.as_ref().err();
             self.lines.extend(
@@ -48,7 +48,7 @@ impl Daemon {
         self.pipeline.keeper().health_checked(answers, now);
     }
 
-    pub(super) fn take_refresh(&mut self, refreshed: RefreshResult, now: Stamp) {
+    pub(super) fn handle_refresh(&mut self, refreshed: RefreshResult, now: Stamp) {
         let failure = refreshed.failures.first().map(|why| format!("the inventory is incomplete: {why}"));
         let RefreshResult { group, inventory, .. } = &refreshed;
         let assets: u64 = inventory.placements.iter().map(|it| it.totals()).map(|(a, b)| a + b).sum();

@@ -88,7 +88,7 @@ impl LossKind {
     }
 
     /// Returns what happened, and what to do about it.
-    fn words(self) -> (&'static str, &'static str) {
+    fn message_and_hint(self) -> (&'static str, &'static str) {
         match self {
             Self::PeerMessages => (
                 "dropped invalid or excess messages on the watchers' subjects",
@@ -187,7 +187,7 @@ impl LossCounters {
             if count.total == count.logged || waits {
                 continue;
             }
-            let (what, hint) = kind.words();
+            let (what, hint) = kind.message_and_hint();
             let (more, total) = (count.total - count.logged, count.total);
             lines.push(Line::warn(format!("{what} ({more} more, {total} in total)")).hint(hint));
             (count.logged, count.logged_at) = (total, Some(now));
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn every_loss_is_counted_and_told_at_its_begin_and_then_once_a_minute() {
+    fn losses_logged_once_per_minute() {
         let mut loss_counters = LossCounters::default();
         let mut logged = Vec::new();
         for second in 0..130 {
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn totals_only_rise_and_what_is_not_lost_is_not_told() {
+    fn totals_never_decrease() {
         let mut loss_counters = LossCounters::default();
         loss_counters.raise(LossKind::Recorded, 0);
         loss_counters.raise(LossKind::Replies, 5);

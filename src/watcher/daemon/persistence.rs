@@ -9,7 +9,7 @@ use crate::base::stamp::Stamp;
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// After a failure, the next attempt waits for the end of an epoch, but not longer than this: a reserve runs
 /// no epochs.
-const REST_MAX: Duration = Duration::from_secs(10);
+const BACKOFF_MAX: Duration = Duration::from_secs(10);
 
 /// The progress of saving the state.
 #[derive(Clone, Copy, Debug)]
@@ -22,7 +22,7 @@ pub(super) struct Persistence {
     /// Whether the last attempt failed or took too long. Until a write succeeds, nothing waits for the file.
     failing: bool,
     /// Whether an attempt failed and the next one waits.
-    resting: bool,
+    backing_off: bool,
     /// Since when it has been saving or resting, once known.
     since: Option<Stamp>,
     /// The state that is being written has the events before this place in the outbox ...
@@ -38,7 +38,7 @@ impl Persistence {
             behind: false,
             saving: false,
             failing: false,
-            resting: false,
+            backing_off: false,
             since: None,
             saving_until: 0,
             saved_until: 0,
@@ -58,13 +58,13 @@ impl Persistence {
 
     /// Allows the next attempt after a failure.
     pub(super) fn epoch_ended(&mut self) {
-        self.resting = false;
+        self.backing_off = false;
     }
 
     /// Whether the state should be written now. If so, it counts as being written. It has the events before
     /// `end`, the next place in the outbox.
     pub(super) fn wants_to_save(&mut self, end: u64) -> bool {
-        let wants = self.behind && !self.saving && !self.resting;
+        let wants = self.behind && !self.saving && !self.backing_off;
         if wants {
             (self.saving, self.behind, self.since) = (true, false, None);
             self.saving_until = end;
@@ -74,14 +74,14 @@ impl Persistence {
 
     /// Stops waiting for a disk that does not answer, and ends the rest after a failure.
     pub(super) fn advance(&mut self, now: Stamp, lines: &mut Vec<Line>) {
-        if !self.saving && !self.resting {
+        if !self.saving && !self.backing_off {
             return;
         }
         let waited = now.since(*self.since.get_or_insert(now));
         if self.saving && waited >= TIMEOUT {
             self.fail("the disk is not responding", lines);
         }
-        self.resting &= waited < REST_MAX;
+        self.backing_off &= waited < BACKOFF_MAX;
     }
 
     /// Records the result of writing the file.
@@ -95,7 +95,7 @@ impl Persistence {
                 }
             }
             Err(why) => {
-                (self.behind, self.resting, self.since) = (true, true, None);
+                (self.behind, self.backing_off, self.since) = (true, true, None);
                 self.fail(&why, lines);
             }
         }
@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_disk_that_was_full_is_tried_again_though_no_epoch_ends() {
+    fn failed_write_retried_without_epochs() {
         let (mut persistence, mut lines) = (Persistence::new(true), Vec::new());
         persistence.change();
         assert!(persistence.wants_to_save(0));
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn events_in_the_file_need_not_wait_for_the_next_write_but_only_what_the_active_watcher_wrote_counts() {
+    fn saved_events_do_not_wait_for_next_write() {
         let (mut persistence, mut lines) = (Persistence::new(true), Vec::new());
         for (end, safe) in [(3, 0), (5, 3), (8, 5)] {
             persistence.change();

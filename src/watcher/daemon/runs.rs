@@ -22,16 +22,16 @@ pub(super) struct KeptRuns {
 
 impl Daemon {
     /// Call this before an epoch opens.
-    pub(super) fn recall_runs(&mut self, now: Stamp) {
+    pub(super) fn restore_runs(&mut self, now: Stamp) {
         if let Some(saved) = self.take_aux_state(AuxState::Runs) {
-            self.pipeline.history().recall_runs(saved, now);
+            self.pipeline.history().restore_runs(saved, now);
             // The active watcher's copy has replaced our file, and may lack a crash that only we have seen.
             self.kept_runs.confirmed = None;
         }
     }
 
     pub(super) fn keep_runs(&mut self, now: Stamp) {
-        let is_stopped = matches!(self.phase, Phase::Leaving(_));
+        let is_stopped = matches!(self.phase, Phase::ShuttingDown(_));
         // Without a reply, nothing is newer than the last copy.
         let runs = if self.current(now).is_some_and(|step| step.view.epoch.informative) {
             self.kept_runs.newest = self.pipeline.history().save_runs(is_stopped, now);
@@ -40,7 +40,7 @@ impl Daemon {
             self.kept_runs.newest.clone().filter(|_| is_stopped).map(SavedRuns::of_a_stopped_watcher)
         };
         let Some(runs) = runs else { return };
-        if self.kept_runs.shared.as_ref().is_none_or(|last| runs.is_news_after(last)) {
+        if self.kept_runs.shared.as_ref().is_none_or(|last| runs.should_save_after(last)) {
             self.keep_aux_state(AuxState::Runs, &runs);
             (self.kept_runs.shared, self.kept_runs.confirmed) = (Some(runs), Some(now));
         } else if self.is_confirmation_due(now) && !is_stopped {

@@ -50,7 +50,7 @@ impl StatusHistory {
     }
 
     /// Adds the results of an epoch.
-    pub(super) fn take(&mut self, view: &ClusterView) {
+    pub(super) fn record(&mut self, view: &ClusterView) {
         self.totals.take(&view.epoch);
         self.took = self.took.saturating_add(view.epoch.closed.since(view.epoch.opened));
         if view.epoch.is_complete() {
@@ -117,17 +117,17 @@ impl Daemon {
         let publishing = self.publishing();
         Numbers {
             monitor: settings.monitor.clone(),
-            since: self.shown.since,
+            since: self.status_history.since,
             system: self.pipeline.system().map(str::to_owned),
             interval,
             role: publishing.role,
-            totals: self.shown.totals,
-            epochs_took: self.shown.took,
-            complete: self.shown.complete,
+            totals: self.status_history.totals,
+            epochs_took: self.status_history.took,
+            complete: self.status_history.complete,
             reconnects,
             publishing,
             losses: LossKind::ALL.map(|kind| (kind.as_str(), self.loss_counters.total(kind))).to_vec(),
-            seen: self.assessment(now).map(|assessment| Seen::of(&assessment, &self.shown.leaders)),
+            seen: self.assessment(now).map(|assessment| Seen::of(&assessment, &self.status_history.leaders)),
         }
     }
 
@@ -135,7 +135,7 @@ impl Daemon {
     pub fn vitals(&self, now: Stamp) -> Vitals {
         Vitals {
             interval: self.pipeline.settings().rules.interval,
-            complete: self.shown.complete.map(|at| now.since(at)),
+            complete: self.status_history.complete.map(|at| now.since(at)),
             follows: matches!(self.role(), Role::Standby | Role::Reserve),
             stuck: self.is_stuck(now),
         }
@@ -144,10 +144,10 @@ impl Daemon {
     fn status_context<'a>(&'a self, login: &'a str, limits: Limits) -> StatusContext<'a> {
         StatusContext {
             alerts: self.pipeline.alert_table(),
-            recent: &self.shown.recent,
-            totals: &self.shown.totals,
+            recent: &self.status_history.recent,
+            totals: &self.status_history.totals,
             monitor: &self.pipeline.settings().monitor,
-            since: self.shown.since,
+            since: self.status_history.since,
             system: self.pipeline.system(),
             login,
             limits,
@@ -157,7 +157,7 @@ impl Daemon {
     fn publishing(&self) -> PublishingStatus {
         let outbox = self.outbox();
         PublishingStatus {
-            role: self.role().word(),
+            role: self.role().as_str(),
             watchers: self.coordinator.watchers(),
             prefix: self.pipeline.settings().prefix.clone(),
             connected: self.dispatcher.is_connected(),
@@ -173,7 +173,7 @@ impl Daemon {
 
 impl Role {
     /// Returns its word in the status and the metrics.
-    pub(crate) fn word(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Joining => "joining",
             Self::Standby => "standby",

@@ -18,7 +18,7 @@ const START_REPORTED_EVERY: Duration = Duration::from_secs(5);
 /// ... and how much time it asks for.
 const START_EXTENDED_BY: Duration = Duration::from_secs(30);
 /// How often the watchdog is fed within its timeout, so that one or two messages may be late.
-const FED_TIMES: u32 = 3;
+const WATCHDOG_PINGS_PER_TIMEOUT: u32 = 3;
 /// The longest status in characters. A service manager ignores messages of more than 4,096 bytes (systemd
 /// 252, `src/core/manager.h`, `NOTIFY_BUFFER_MAX`).
 const STATUS_MAX: usize = 500;
@@ -61,7 +61,7 @@ impl Daemon {
         Progress {
             ready: vitals.complete.is_some() || vitals.follows,
             works: !vitals.stuck,
-            stopping: matches!(self.phase, Phase::Leaving(_)),
+            stopping: matches!(self.phase, Phase::ShuttingDown(_)),
             status,
         }
     }
@@ -69,7 +69,7 @@ impl Daemon {
 
 /// What was reported so far.
 #[derive(Clone, Debug, Default)]
-struct ReportedProblems {
+struct ReportedState {
     ready: bool,
     stopping: bool,
     status: String,
@@ -82,13 +82,13 @@ struct ReportedProblems {
 pub struct Supervision {
     /// The timeout of the service manager's watchdog, if it has one.
     watchdog: Option<Duration>,
-    reported: ReportedProblems,
+    reported: ReportedState,
 }
 
 impl Supervision {
     /// Creates a reporter. `watchdog` is the timeout of the service manager's watchdog, if it has one.
     pub fn new(watchdog: Option<Duration>) -> Self {
-        Self { watchdog, reported: ReportedProblems::default() }
+        Self { watchdog, reported: ReportedState::default() }
     }
 
     /// Passes the message that is due, if any, to `send`. If `send` returns false, the message is repeated
@@ -129,7 +129,7 @@ impl Supervision {
 
     /// When to call [`Self::tell`] next if nothing else happens. `None`: no need to, or it is due now.
     pub fn due(&self) -> Option<Stamp> {
-        let feeding = self.watchdog.map(|timeout| timeout / FED_TIMES);
+        let feeding = self.watchdog.map(|timeout| timeout / WATCHDOG_PINGS_PER_TIMEOUT);
         let every =
             feeding.into_iter().chain((!self.reported.ready).then_some(START_REPORTED_EVERY)).min()?;
         self.reported.checked_at.map(|checked_at| checked_at.plus(every))
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn more_time_is_asked_for_until_it_is_ready_and_the_watchdog_is_fed_from_the_start() {
+    fn extends_startup_timeout_until_ready() {
         let mut supervision = Supervision::new(Some(Duration::from_secs(30)));
         let starting = Progress { status: "a".into(), ..Progress::connecting() };
         assert_eq!(
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watcher_whose_epochs_do_not_end_feeds_no_watchdog_and_asks_for_no_more_time() {
+    fn stuck_watcher_stops_feeding_watchdog() {
         let mut supervision = Supervision::new(Some(Duration::from_secs(30)));
         let stuck = |progress: Progress| Progress { works: false, ..progress };
         let starting = Progress { status: String::new(), ..Progress::connecting() };
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_taken_is_told_again_and_without_a_watchdog_only_what_is_new_is() {
+    fn failed_notification_is_retried() {
         let mut supervision = Supervision::new(None);
         supervision.tell(&watching("a"), at(0), |_| false);
         assert_eq!(reported(&mut supervision, &watching("a"), 1..100), "1 READY=1 STATUS=a");

@@ -73,7 +73,7 @@ pub(crate) struct AuxStates {
     unsaved: BTreeMap<AuxState, Arc<RawValue>>,
     unsent: BTreeMap<AuxState, Arc<RawValue>>,
     /// `None` until an active watcher has named its digests: our files may be older than our state.
-    lacking: Option<bool>,
+    missing: Option<bool>,
     /// Whether a file was missing or damaged at the start, and no other watcher has sent its auxiliary states since.
     pub(crate) has_lost_file: bool,
 }
@@ -132,13 +132,13 @@ impl AuxStates {
     }
 
     /// Whether the active watcher has an auxiliary state that never arrived here.
-    pub(super) fn is_lacking(&self) -> bool {
-        self.lacking == Some(true)
+    pub(super) fn is_missing(&self) -> bool {
+        self.missing == Some(true)
     }
 
     /// Whether all auxiliary states that the active watcher last named are here.
     pub(super) fn are_current(&self) -> bool {
-        self.lacking == Some(false)
+        self.missing == Some(false)
     }
 
     pub(super) fn has_unsent(&self) -> bool {
@@ -146,7 +146,7 @@ impl AuxStates {
     }
 
     /// Another watcher lacks something. If a change is about to be sent, it is most likely that.
-    pub(super) fn ask(&mut self) {
+    pub(super) fn request_resend(&mut self) {
         if self.unsent.is_empty() {
             self.unsent =
                 self.held.iter().map(|(aux_state, (_, content))| (*aux_state, content.clone())).collect();
@@ -180,7 +180,7 @@ impl AuxStates {
 
     /// Takes in the offers of the active watcher. Auxiliary states of later versions are ignored.
     pub(super) fn receive(&mut self, mut offers: Offers) {
-        (self.lacking, self.has_lost_file) = (Some(false), false);
+        (self.missing, self.has_lost_file) = (Some(false), false);
         for aux_state in AuxState::ALL {
             let Some(Offer { digest, content }) = offers.aux_states.remove(aux_state.name()) else {
                 continue;
@@ -196,7 +196,7 @@ impl AuxStates {
                         self.restore(aux_state, content);
                     }
                 }
-                None => self.lacking = Some(true),
+                None => self.missing = Some(true),
             }
         }
     }

@@ -37,7 +37,7 @@ impl Election {
             self.role_before = self.role;
             self.role = Role::Candidate;
             self.candidate_since = Some(now);
-            self.replication.forget_what_was_in_vain();
+            self.replication.clear_failed_requests();
             self.next_message = Some(now);
         }
         if may_wait && let Some(heard) = self.better_candidate() {
@@ -47,9 +47,9 @@ impl Election {
         }
         let settled = self.candidate_since.is_some_and(|at| now.since(at) >= self.settle());
         let heard = isolated || (listened && self.is_leased(now));
-        let defers = may_wait && self.is_led_unheard(now);
-        if settled && heard && !defers && self.replication.asking().is_none() {
-            self.begin(now);
+        let defers = may_wait && self.only_standby_reaches_active(now);
+        if settled && heard && !defers && self.replication.pending_request().is_none() {
+            self.become_active(now);
         }
     }
 
@@ -82,11 +82,11 @@ impl Election {
     }
 
     /// Becomes active. The state may have changed since we were last active, so it gets a new version.
-    pub(super) fn begin(&mut self, now: Stamp) {
+    pub(super) fn become_active(&mut self, now: Stamp) {
         self.role = Role::Active;
         self.resigned = false;
         self.term = self.term.saturating_add(1).min(COUNT_MAX - 1);
-        self.to_merge = self.replication.begin(self.term, &self.me.instance);
+        self.to_merge = self.replication.become_active(self.term, &self.me.instance);
         (self.candidate_since, self.leaderless_since, self.followed) = (None, None, None);
         self.candidates.clear();
         self.takeover_due = None;

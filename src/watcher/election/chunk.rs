@@ -11,9 +11,9 @@ use crate::publish::replicated_state::{ReplicatedState, StateVersion};
 
 /// The largest part in bytes, even if the server accepts more, so that other messages can go in between. A
 /// line of 1 Mbit/s takes half a second for it.
-const PART_BYTES: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 /// The smallest part in bytes that is worth a message.
-const PART_BYTES_MIN: usize = 64;
+const CHUNK_BYTES_MIN: usize = 64;
 /// The largest number of parts of a state that is believed ...
 const CHUNKS_MAX: usize = 1 << 16;
 /// ... and its largest size in bytes: about that of 10,000 alerts and as many waiting events.
@@ -59,8 +59,8 @@ pub(super) fn split_state(
     overhead: usize,
     limit: usize,
 ) -> Result<Vec<Chunk>, TooLarge> {
-    let room = limit.saturating_sub(overhead).min(PART_BYTES);
-    if room < PART_BYTES_MIN {
+    let room = limit.saturating_sub(overhead).min(CHUNK_BYTES);
+    if room < CHUNK_BYTES_MIN {
         return Err(TooLarge::NoRoom(limit));
     }
     let text = serde_json::to_string(state).map_err(|error| TooLarge::Unwritable(error.to_string()))?;
@@ -104,9 +104,9 @@ pub(super) enum Reassembled {
     /// Other parts are missing.
     NotYet,
     /// The state is complete.
-    Whole(Box<ReplicatedState>, Offers),
+    Complete(Box<ReplicatedState>, Offers),
     /// The part is not valid, or the complete text is not a valid state.
-    Refused,
+    Rejected,
 }
 
 /// The parts of one state of one sender that have arrived so far.
@@ -121,11 +121,11 @@ pub(super) struct Reassembly {
 
 impl Reassembly {
     /// Adds a part. Returns the state once it is complete.
-    pub(super) fn take(&mut self, sender: &str, chunk: Chunk, now: Stamp) -> Reassembled {
+    pub(super) fn add(&mut self, sender: &str, chunk: Chunk, now: Stamp) -> Reassembled {
         let Chunk { version, index, count, text } = chunk;
         // `split_state` never exceeds these limits.
-        if count > CHUNKS_MAX || index >= count || text.len() > 2 * PART_BYTES {
-            return Reassembled::Refused;
+        if count > CHUNKS_MAX || index >= count || text.len() > 2 * CHUNK_BYTES {
+            return Reassembled::Rejected;
         }
         let of = (sender.to_owned(), version);
         if self.of.as_ref() != Some(&of) || self.chunks.len() != count {
@@ -140,7 +140,7 @@ impl Reassembly {
         self.bytes = self.bytes.saturating_add(text.len());
         if self.bytes > BYTES_MAX {
             *self = Self::default();
-            return Reassembled::Refused;
+            return Reassembled::Rejected;
         }
         self.chunks[index] = Some(text);
         if self.missing > 0 {
@@ -150,9 +150,9 @@ impl Reassembly {
         let text: String = chunks.into_iter().flatten().collect();
         match serde_json::from_str::<ReplicatedState>(&text) {
             Ok(state) if state.is_valid() && state.version == of.map(|(_, version)| version) => {
-                Reassembled::Whole(Box::new(state), serde_json::from_str(&text).unwrap_or_default())
+                Reassembled::Complete(Box::new(state), serde_json::from_str(&text).unwrap_or_default())
             }
-            Ok(_) | Err(_) => Reassembled::Refused,
+            Ok(_) | Err(_) => Reassembled::Rejected,
         }
     }
 
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_is_cut_into_parts_that_fit_as_json_strings() {
+    fn chunks_fit_after_json_escaping() {
         let text = serde_json::to_string(&["a\\b\"c\n", "é€😀", "plain"].repeat(50)).unwrap();
         for room in [64, 65, 100, 10_000] {
             let parts = split(&text, room);
@@ -193,19 +193,19 @@ mod tests {
     }
 
     #[test]
-    fn a_state_that_has_no_room_is_told_to_have_none() {
+    fn tiny_max_payload_is_error() {
         let state = ReplicatedState::default();
         assert_eq!(split_state(&state, &version(), 400, 450).unwrap_err(), TooLarge::NoRoom(450));
         assert_eq!(split_state(&state, &version(), 400, 600).map(|chunks| chunks.len()), Ok(1));
     }
 
     #[test]
-    fn parts_that_never_become_whole_are_limited_and_given_back() {
+    fn incomplete_state_is_bounded_and_expires() {
         let mut reassembly = Reassembly::default();
-        let text = "x".repeat(2 * PART_BYTES);
+        let text = "x".repeat(2 * CHUNK_BYTES);
         for index in 0..1_020 {
             let chunk = Chunk { version: version(), index, count: 1_021, text: text.clone() };
-            reassembly.take("stranger", chunk, at(0));
+            reassembly.add("stranger", chunk, at(0));
             assert!(reassembly.bytes() <= BYTES_MAX);
         }
         assert!(reassembly.bytes() > 0);
@@ -215,19 +215,19 @@ mod tests {
     }
 
     #[test]
-    fn half_a_state_is_none_and_what_cannot_be_read_as_a_whole_is_refused() {
+    fn incomplete_or_invalid_state_is_not_used() {
         let state = ReplicatedState { version: Some(version()), ..ReplicatedState::default() };
         let chunks = split_state(&state, &version(), 0, 64).unwrap();
         assert!(chunks.len() > 1);
         let mut reassembly = Reassembly::default();
         for chunk in chunks.iter().skip(1).chain(chunks.iter().skip(1)).cloned() {
-            assert_eq!(reassembly.take("a", chunk, at(0)), Reassembled::NotYet);
+            assert_eq!(reassembly.add("a", chunk, at(0)), Reassembled::NotYet);
         }
         // A part of another sender starts again from the beginning.
-        assert_eq!(reassembly.clone().take("b", chunks[0].clone(), at(0)), Reassembled::NotYet);
+        assert_eq!(reassembly.clone().add("b", chunks[0].clone(), at(0)), Reassembled::NotYet);
         assert_eq!(
-            reassembly.take("a", chunks[0].clone(), at(0)),
-            Reassembled::Whole(Box::new(state), Offers::default())
+            reassembly.add("a", chunks[0].clone(), at(0)),
+            Reassembled::Complete(Box::new(state), Offers::default())
         );
         let bad = |index: usize, count: usize, text: &str| Chunk {
             version: version(),
@@ -236,7 +236,7 @@ mod tests {
             text: text.into(),
         };
         for (index, count) in [(0, 0), (5, 5), (0, usize::MAX), (usize::MAX, 2)] {
-            assert_eq!(reassembly.take("a", bad(index, count, ""), at(0)), Reassembled::Refused);
+            assert_eq!(reassembly.add("a", bad(index, count, ""), at(0)), Reassembled::Rejected);
         }
         for text in [
             "",
@@ -244,7 +244,7 @@ mod tests {
             r#"{"alerts":[]}"#,
             r#"{"alerts":[],"version":{"term":1,"revision":2,"writer":"a"}}"#,
         ] {
-            assert_eq!(reassembly.take("a", bad(0, 1, text), at(0)), Reassembled::Refused, "{text}");
+            assert_eq!(reassembly.add("a", bad(0, 1, text), at(0)), Reassembled::Rejected, "{text}");
         }
     }
 }

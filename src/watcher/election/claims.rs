@@ -88,7 +88,7 @@ impl Claims {
     }
 
     /// Whether this watcher claims to be active and has sent a heartbeat.
-    pub(super) fn is_backed(&self, instance: &str) -> bool {
+    pub(super) fn has_heartbeat(&self, instance: &str) -> bool {
         self.claims.iter().any(|claim| claim.message.instance == instance && claim.backed.is_some())
     }
 
@@ -121,11 +121,12 @@ impl Claims {
     /// Forgets claims and heartbeats that are too old.
     pub(super) fn expire(&mut self, timing: Timing, now: Stamp) {
         let gone = |claim: &Claim| now.since(claim.at) > timing.with(claim.message.interval_ms).silence() * 2;
-        let strangers = self.claims.iter().filter(|claim| gone(claim) && claim.backed.is_none()).count();
+        let without_heartbeat =
+            self.claims.iter().filter(|claim| gone(claim) && claim.backed.is_none()).count();
         self.claims.retain(|claim| !gone(claim));
         self.heartbeats.retain(|(_, at)| now.since(*at) <= HEARTBEATS_REQUIRED_FOR);
         if self.receives_heartbeats {
-            self.strikes = self.strikes.saturating_add(u32::try_from(strangers).unwrap_or(u32::MAX));
+            self.strikes = self.strikes.saturating_add(u32::try_from(without_heartbeat).unwrap_or(u32::MAX));
             if self.strikes >= STRIKES_MAX {
                 (self.strikes, self.heartbeats_required_until) = (0, Some(now.plus(HEARTBEATS_REQUIRED_FOR)));
             }
@@ -144,11 +145,11 @@ impl Claims {
 
     /// Returns the claim of the active watcher: the one with the highest rank of those that count.
     pub(super) fn leader(&self, timing: Timing, interval: Duration, now: Stamp) -> Option<&Claim> {
-        let wary = self.requires_heartbeats(now);
+        let needs_heartbeat = self.requires_heartbeats(now);
         let counts = |claim: &&Claim| {
             let alive = now.since(claim.at) <= timing.with(claim.message.interval_ms).silence();
             let backed = claim.backed.is_some_and(|at| now.since(at) <= timeout(&claim.message, interval, 0));
-            alive && (!wary || backed || self.trusted_standbys.contains(&claim.message.instance))
+            alive && (!needs_heartbeat || backed || self.trusted_standbys.contains(&claim.message.instance))
         };
         self.claims
             .iter()
@@ -158,7 +159,12 @@ impl Claims {
 
     /// Returns the name of the watcher that is followed if it sends no heartbeats although they reach us.
     /// From then on it is not believed.
-    pub(super) fn judge(&mut self, timing: Timing, interval: Duration, now: Stamp) -> Option<String> {
+    pub(super) fn check_heartbeats(
+        &mut self,
+        timing: Timing,
+        interval: Duration,
+        now: Stamp,
+    ) -> Option<String> {
         let Some(leader) = self.leader(timing, interval, now) else {
             self.backed = None;
             return None;
@@ -172,7 +178,7 @@ impl Claims {
         if !self.receives_heartbeats || now.since(heard) <= limit {
             return None;
         }
-        self.trusted_standbys.retain(|heir| *heir != distrusted);
+        self.trusted_standbys.retain(|standby| *standby != distrusted);
         self.heartbeats_required_until = Some(now.plus(HEARTBEATS_REQUIRED_FOR));
         self.doublings = (self.doublings + 1).min(DOUBLINGS_MAX);
         self.backed = None;

@@ -10,7 +10,7 @@ use super::{Role, STANDBYS};
 use crate::base::stamp::Stamp;
 
 /// The largest number of other watchers that are tracked.
-const MEMBERS_MAX: usize = 4_096;
+const OTHER_WATCHERS_MAX: usize = 4_096;
 /// A standby that has not answered this many units after it was named is replaced.
 const NAMED_UNITS: u32 = 3;
 /// How long a reserve counts as blind that saw no servers when it last polled them. It does not poll them
@@ -45,7 +45,7 @@ impl OtherWatchers {
             self.forget(&message.instance);
             return true;
         }
-        if !self.by_instance.contains_key(&message.instance) && self.by_instance.len() >= MEMBERS_MAX {
+        if !self.by_instance.contains_key(&message.instance) && self.by_instance.len() >= OTHER_WATCHERS_MAX {
             return false;
         }
         let known = self.by_instance.get(&message.instance).and_then(|other| other.blind_at);
@@ -89,7 +89,7 @@ impl OtherWatchers {
             // A joining watcher may become a reserve. One that was named as standby gets time to answer.
             let slow = matches!(other.role, Role::Reserve | Role::Joining);
             let called = slow && named.iter().any(|(name, _)| name == instance);
-            called || now.since(other.at) <= timing.with(other.interval_ms).counted(slow, watchers)
+            called || now.since(other.at) <= timing.with(other.interval_ms).expiry(slow, watchers)
         });
     }
 
@@ -107,8 +107,8 @@ impl OtherWatchers {
         let mut blind = Vec::new();
         for (name, since) in &self.named {
             let other = self.by_instance.get(name);
-            let answers = other.is_some_and(|other| other.role == Role::Standby);
-            if !answers && now.since(*since) > timing.unit * NAMED_UNITS {
+            let responds = other.is_some_and(|other| other.role == Role::Standby);
+            if !responds && now.since(*since) > timing.unit * NAMED_UNITS {
                 silent.push(name.clone());
             } else if other.is_some_and(|other| !other.sees_servers) {
                 blind.push(name.clone());

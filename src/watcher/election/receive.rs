@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::timing::{ANSWER_WINDOW, SUBSCRIBED_WITHIN};
+use super::timing::{RESPONSE_WINDOW, SUBSCRIBED_WITHIN};
 use super::{CANDIDATES_MAX, Chunk, Election, PeerMessage, Role, StateUpdate};
 use crate::base::stamp::Stamp;
 use crate::publish::replicated_state::StateVersion;
@@ -44,19 +44,19 @@ impl Election {
                 self.candidates.remove(&message.instance);
             }
         }
-        self.note_rivals(&message, now);
-        let is_newer = |version: &StateVersion| version.term > self.term_of_own();
+        self.track_competing_watchers(&message, now);
+        let is_newer = |version: &StateVersion| version.term > self.own_term();
         match self.role {
             Role::Active if message.role == Role::Active => {}
             // Those are the alerts of a watcher that is still active. We may not see the fault that it sees.
-            Role::Active if message.vouches() && message.version.as_ref().is_some_and(is_newer) => {}
+            Role::Active if message.confirms_active() && message.version.as_ref().is_some_and(is_newer) => {}
             Role::Active | Role::Candidate => {
                 if message.lacks_state || message.role == Role::Joining {
-                    self.replication.ask();
+                    self.replication.request_resend();
                 }
-                let before = self.replication.asking().cloned();
+                let before = self.replication.pending_request().cloned();
                 self.replication.request_missing_state(&message, now);
-                if self.replication.asking() != before.as_ref() {
+                if self.replication.pending_request() != before.as_ref() {
                     self.next_message = Some(now);
                 }
             }
@@ -106,7 +106,7 @@ impl Election {
     /// The active watcher has resigned or is not believed any more. The standbys take over at once, in order.
     pub(super) fn start_takeover_timer(&mut self, now: Stamp) {
         let wait = match self.standby_index() {
-            Some(standby) => self.timing.turn_of(standby),
+            Some(standby) => self.timing.takeover_delay(standby),
             None => self.timing.unit + self.rng.part_of(self.timing.spread(self.watchers)),
         };
         self.takeover_due = Some(now.plus(wait));
@@ -152,7 +152,7 @@ impl Election {
         let lacks = self.replication.version().is_some_and(|version| !knows(version) || message.lacks_state);
         self.candidates.insert(message.instance.clone(), (message.clone(), now));
         if lacks && self.role != Role::Active {
-            let among = if self.role == Role::Reserve { ANSWER_WINDOW } else { Duration::ZERO };
+            let among = if self.role == Role::Reserve { RESPONSE_WINDOW } else { Duration::ZERO };
             let earliest = if self.role == Role::Joining { SUBSCRIBED_WITHIN } else { Duration::ZERO };
             let soon = earliest + self.rng.part_of(among);
             self.send_by(now.plus(soon));

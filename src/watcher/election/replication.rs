@@ -19,9 +19,9 @@ use crate::publish::replicated_state::{COUNT_MAX, ReplicatedState, StateVersion}
 /// How many states are kept until they are merged.
 const UNMERGED_MAX: usize = 4;
 /// How many versions are remembered that nobody delivered, so that they are not requested again at once ...
-const IN_VAIN_MAX: usize = 8;
+const FAILED_REQUESTS_MAX: usize = 8;
 /// ... and for how many units.
-const IN_VAIN_UNITS: u32 = 10;
+const FAILED_REQUEST_UNITS: u32 = 10;
 
 /// A request for a state.
 #[derive(Clone, Debug)]
@@ -50,14 +50,14 @@ pub(super) struct Replication {
     /// ... and to all.
     changed_for_all: bool,
     /// Whether another watcher lacks it.
-    asked: bool,
+    requested: bool,
     /// When it was last sent to all, and its size in bytes.
     to_all: Option<(Stamp, usize)>,
     /// The version that another watcher has requested from this one.
     wanted: Option<StateVersion>,
     pending_request: Option<PendingStateRequest>,
     /// The versions that nobody delivered, and since when they are not requested.
-    in_vain: VecDeque<(StateVersion, Stamp)>,
+    failed_requests: VecDeque<(StateVersion, Stamp)>,
     from_active: Reassembly,
     from_holder: Reassembly,
 }
@@ -87,7 +87,7 @@ impl Replication {
         self.unmerged.first().and_then(|state| state.version.as_ref())
     }
 
-    pub(super) fn asking(&self) -> Option<&StateRequest> {
+    pub(super) fn pending_request(&self) -> Option<&StateRequest> {
         self.pending_request.as_ref().map(|pending| &pending.request)
     }
 
@@ -100,17 +100,17 @@ impl Replication {
     /// that makes a new version.
     ///
     /// The memory of the servers is sent with the next version. If nothing else has changed, it makes a new
-    /// version by itself, but not sooner than `rest` after the last change that was sent.
+    /// version by itself, but not sooner than `cooldown` after the last change that was sent.
     pub(super) fn keep(
         &mut self,
         mut state: ReplicatedState,
         active: bool,
-        rest: Duration,
+        cooldown: Duration,
         now: Stamp,
     ) -> bool {
         let history = state.history.take();
         let same = self.state.holds_the_same(&state);
-        let learned = active && self.keep_history(history, !same, rest, now);
+        let learned = active && self.keep_history(history, !same, cooldown, now);
         if same && !learned {
             return false;
         }
@@ -128,13 +128,13 @@ impl Replication {
         &mut self,
         history: Option<SavedHistory>,
         is_sent: bool,
-        rest: Duration,
+        cooldown: Duration,
         now: Stamp,
     ) -> bool {
         let Some(history) = history else { return false };
         let same = self.history.as_ref().is_some_and(|before| before.tells_the_same(&history));
-        let rested = self.history_sent.is_none_or(|sent| now.since(sent) >= rest);
-        if !same && (is_sent || rested) {
+        let has_cooled_down = self.history_sent.is_none_or(|sent| now.since(sent) >= cooldown);
+        if !same && (is_sent || has_cooled_down) {
             self.history_sent = Some(now);
         } else if !same {
             return false;
@@ -168,7 +168,7 @@ impl Replication {
 
     /// Makes this watcher the active one in this term. The state becomes its own, with a new version. Returns
     /// the states to merge into it.
-    pub(super) fn begin(&mut self, term: u64, instance: &str) -> Vec<ReplicatedState> {
+    pub(super) fn become_active(&mut self, term: u64, instance: &str) -> Vec<ReplicatedState> {
         let own = |version: &StateVersion| version.writer == instance && version.term == term;
         if !self.state.version.as_ref().is_some_and(own) {
             let version = StateVersion { term, revision: 0, writer: instance.to_owned() };
@@ -177,7 +177,7 @@ impl Replication {
             }
         }
         self.renew();
-        (self.pending_request, self.asked, self.aux_states.has_lost_file) = (None, false, false);
+        (self.pending_request, self.requested, self.aux_states.has_lost_file) = (None, false, false);
         let unmerged = std::mem::take(&mut self.unmerged);
         let versions = unmerged.iter().flat_map(|state| state.merged_versions.iter().chain(&state.version));
         versions.cloned().collect::<Vec<_>>().into_iter().for_each(|version| self.learn(version));
@@ -204,10 +204,10 @@ impl Replication {
         if is_held && self.aux_states.are_current() {
             return (StateUpdate::Nothing, true);
         }
-        match self.from_active.take(sender, chunk, now) {
+        match self.from_active.add(sender, chunk, now) {
             Reassembled::NotYet => (StateUpdate::Nothing, true),
-            Reassembled::Refused => (StateUpdate::Nothing, false),
-            Reassembled::Whole(mut state, offers) => {
+            Reassembled::Rejected => (StateUpdate::Nothing, false),
+            Reassembled::Complete(mut state, offers) => {
                 self.aux_states.receive(offers);
                 if is_held {
                     return (StateUpdate::Nothing, true);
@@ -244,16 +244,17 @@ impl Replication {
         active: bool,
         now: Stamp,
     ) -> (StateUpdate, bool) {
-        let asked = self.asking().is_some_and(|asks| asks.holder == sender && asks.version == chunk.version);
+        let requested =
+            self.pending_request().is_some_and(|asks| asks.holder == sender && asks.version == chunk.version);
         // Over a slow route, the answer comes after the request was given up.
         let is_late = active
             && self.pending_request.is_none()
             && !self.includes(&chunk.version)
-            && self.in_vain.iter().any(|(version, _)| *version == chunk.version);
-        if !asked && !is_late {
+            && self.failed_requests.iter().any(|(version, _)| *version == chunk.version);
+        if !requested && !is_late {
             return (StateUpdate::Nothing, true);
         }
-        match self.from_holder.take(sender, chunk, now) {
+        match self.from_holder.add(sender, chunk, now) {
             Reassembled::NotYet => {
                 // A large state may take longer than a unit. Only a candidate has no time for that.
                 if let Some(pending) = self.pending_request.as_mut().filter(|_| active) {
@@ -261,11 +262,11 @@ impl Replication {
                 }
                 (StateUpdate::Nothing, true)
             }
-            Reassembled::Refused => {
-                self.give_up_asking(now);
+            Reassembled::Rejected => {
+                self.abandon_request(now);
                 (StateUpdate::Nothing, false)
             }
-            Reassembled::Whole(mut state, offers) => {
+            Reassembled::Complete(mut state, offers) => {
                 self.aux_states.inherit(offers, active);
                 self.pending_request = None;
                 state.history = None;
@@ -304,11 +305,12 @@ impl Replication {
         }
         let held = message.unmerged.iter().chain(&message.version);
         let is_kept = |version: &StateVersion| self.unmerged.iter().any(|state| state.includes(version));
-        let is_in_vain = |version: &StateVersion| self.in_vain.iter().any(|(vain, _)| vain == version);
+        let has_failed =
+            |version: &StateVersion| self.failed_requests.iter().any(|(failed, _)| failed == version);
         let is_wanted = |version: &StateVersion| {
             !self.state.includes(version) || (self.wants_aux_states() && self.version() == Some(version))
         };
-        let missing = held.filter(|version| is_wanted(version) && !is_kept(version) && !is_in_vain(version));
+        let missing = held.filter(|version| is_wanted(version) && !is_kept(version) && !has_failed(version));
         let has_room = self.unmerged.len() < UNMERGED_MAX;
         if let Some(version) = missing.max().filter(|_| has_room) {
             let request = StateRequest { holder: message.instance.clone(), version: version.clone() };
@@ -327,30 +329,30 @@ impl Replication {
     pub(super) fn expire(&mut self, timing: Timing, now: Stamp) {
         self.from_active.expire(now);
         self.from_holder.expire(now);
-        self.in_vain.retain(|(_, since)| now.since(*since) <= timing.unit * IN_VAIN_UNITS);
+        self.failed_requests.retain(|(_, since)| now.since(*since) <= timing.unit * FAILED_REQUEST_UNITS);
         if self.pending_request.as_ref().is_some_and(|pending| now.since(pending.since) > timing.unit) {
-            self.give_up_asking(now);
+            self.abandon_request(now);
         }
     }
 
-    fn give_up_asking(&mut self, now: Stamp) {
+    fn abandon_request(&mut self, now: Stamp) {
         if let Some(pending) = self.pending_request.take() {
-            self.in_vain.push_back((pending.request.version, now));
-            if self.in_vain.len() > IN_VAIN_MAX {
-                self.in_vain.pop_front();
+            self.failed_requests.push_back((pending.request.version, now));
+            if self.failed_requests.len() > FAILED_REQUESTS_MAX {
+                self.failed_requests.pop_front();
             }
         }
     }
 
     /// Starts a new round of requests: versions that nobody delivered may be requested again.
-    pub(super) fn forget_what_was_in_vain(&mut self) {
-        self.in_vain.clear();
+    pub(super) fn clear_failed_requests(&mut self) {
+        self.failed_requests.clear();
     }
 
     /// Records that another watcher lacks the state.
-    pub(super) fn ask(&mut self) {
-        self.asked = true;
-        self.aux_states.ask();
+    pub(super) fn request_resend(&mut self) {
+        self.requested = true;
+        self.aux_states.request_resend();
     }
 
     /// Whether the standbys lack the latest version.
@@ -366,15 +368,16 @@ impl Replication {
     /// Whether an active watcher must send its state now: `Some(true)` to all, `Some(false)` to the standbys
     /// only. A change goes to the standbys at once, and to all as soon as that does not cost too much.
     pub(super) fn sending_due(&self, timing: Timing, watchers: u64, now: Stamp) -> Option<bool> {
-        let has_rested = |least: Duration| {
-            self.to_all
-                .is_none_or(|(at, bytes)| now.since(at) >= timing.state_rest(bytes, watchers).max(least))
+        let has_cooled_down = |least: Duration| {
+            self.to_all.is_none_or(|(at, bytes)| {
+                now.since(at) >= timing.broadcast_cooldown(bytes, watchers).max(least)
+            })
         };
         if self.changed {
-            return Some(has_rested(Duration::ZERO));
+            return Some(has_cooled_down(Duration::ZERO));
         }
-        let wanted = self.changed_for_all || self.asked || self.aux_states.has_unsent();
-        (wanted && has_rested(timing.pace() / 2)).then_some(true)
+        let wanted = self.changed_for_all || self.requested || self.aux_states.has_unsent();
+        (wanted && has_cooled_down(timing.pace() / 2)).then_some(true)
     }
 
     /// Returns the state that another watcher has requested.
@@ -410,7 +413,7 @@ impl Replication {
     pub(super) fn sent(&mut self, to_all: bool) {
         self.changed = false;
         if to_all {
-            (self.changed_for_all, self.asked) = (false, false);
+            (self.changed_for_all, self.requested) = (false, false);
         }
     }
 }

@@ -22,7 +22,7 @@ impl Election {
         let leader = || self.claims.leader(self.timing, self.interval, now);
         let lacks = |version: &Option<StateVersion>| {
             (version.is_some() && version.as_ref() != self.replication.version())
-                || self.replication.aux_states.is_lacking()
+                || self.replication.aux_states.is_missing()
         };
         let follows = matches!(self.role, Role::Standby | Role::Reserve);
         let sees_servers = self.sees_servers || self.role == Role::Reserve;
@@ -42,20 +42,20 @@ impl Election {
             role: self.role,
             sees_servers: sees_servers && self.fit,
             unfit: sees_servers && !self.fit,
-            term: if active { self.term_of_own() } else { self.term },
+            term: if active { self.own_term() } else { self.term },
             version: self.replication.version().cloned(),
             unmerged: self.replication.unmerged().cloned(),
             lacks_state: (follows && leader().is_some_and(|leader| lacks(&leader.message.version)))
                 || (self.role == Role::Candidate && self.replication.wants_aux_states()),
             resigns: self.resigned,
             leaving: false,
-            standbys: if active || self.leader_in_earshot(now).is_some() {
+            standbys: if active || self.recent_active_message(now).is_some() {
                 self.standbys.clone()
             } else {
                 Vec::new()
             },
             watchers: self.watchers().min(WATCHERS_MAX),
-            asks: self.replication.asking().cloned(),
+            asks: self.replication.pending_request().cloned(),
             chunk: None,
         }
     }
@@ -73,7 +73,7 @@ impl Election {
                 self.timing.unit * UNMERGED_UNITS
             }
             Role::Reserve => {
-                let usual = self.timing.sign_of_life(self.watchers);
+                let usual = self.timing.keepalive_interval(self.watchers);
                 usual * 3 / 4 + self.rng.part_of(usual / 2)
             }
         };

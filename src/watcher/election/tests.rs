@@ -29,7 +29,7 @@ fn version(term: u64, revision: u64, writer: &str) -> StateVersion {
 }
 
 /// The message of an active watcher with this name.
-fn beat(name: &str, term: u64) -> PeerMessage {
+fn active_message(name: &str, term: u64) -> PeerMessage {
     let other = election(name, 0);
     PeerMessage {
         audience: Audience::All,
@@ -53,7 +53,7 @@ fn chunk(of: StateVersion, merged: &[StateVersion]) -> Option<Chunk> {
 }
 
 #[test]
-fn a_watcher_that_is_alone_listens_and_then_is_active() {
+fn single_watcher_becomes_active() {
     let mut alone = election("a", 0);
     assert_eq!(pass(&mut alone, 0, 700), Role::Joining);
     assert_eq!(pass(&mut alone, 750, 1_400), Role::Active);
@@ -62,7 +62,7 @@ fn a_watcher_that_is_alone_listens_and_then_is_active() {
 }
 
 #[test]
-fn a_watcher_with_a_long_name_believes_its_own_messages() {
+fn long_watcher_name_is_accepted() {
     let me = WatcherIdentity::new("a".into(), "ä".repeat(100), 0);
     let mut alone = Election::new(me, INTERVAL, ReplicatedState::default(), at(0));
     assert_eq!(pass(&mut alone, 0, 2_000), Role::Active);
@@ -70,14 +70,14 @@ fn a_watcher_with_a_long_name_believes_its_own_messages() {
 }
 
 #[test]
-fn one_that_does_not_hear_itself_any_more_stops_before_others_take_over() {
+fn lease_expires_before_takeover() {
     let mut alone = election("a", 0);
     pass(&mut alone, 0, 2_000);
     assert!(alone.is_active(at(3_000)) && !alone.is_active(at(3_600)));
     assert_eq!(alone.tick(true, at(3_600)), Role::Joining);
     // A standby waits longer than that.
     let mut other = election("b", 1);
-    let named = PeerMessage { standbys: vec!["b".into()], ..beat("a", 1) };
+    let named = PeerMessage { standbys: vec!["b".into()], ..active_message("a", 1) };
     for millis in (0..=2_000).step_by(500) {
         other.receive(named.clone(), at(millis));
         pass(&mut other, millis, millis + 450);
@@ -88,9 +88,9 @@ fn one_that_does_not_hear_itself_any_more_stops_before_others_take_over() {
 }
 
 #[test]
-fn a_claim_that_arrives_after_the_resignation_delays_no_takeover() {
+fn stale_claim_does_not_delay_takeover() {
     let mut standby = election("b", 1);
-    let named = PeerMessage { standbys: vec!["b".into()], ..beat("a", 1) };
+    let named = PeerMessage { standbys: vec!["b".into()], ..active_message("a", 1) };
     for millis in (0..=2_000).step_by(500) {
         standby.receive(named.clone(), at(millis));
         pass(&mut standby, millis, millis + 450);
@@ -101,17 +101,17 @@ fn a_claim_that_arrives_after_the_resignation_delays_no_takeover() {
 }
 
 #[test]
-fn one_that_may_not_hear_the_others_is_active_all_the_same() {
+fn isolated_watcher_becomes_active() {
     let mut denied = election("a", 0);
     denied.set_denied(true);
     denied.tick(true, at(0));
     assert_eq!(denied.tick(true, at(300)), Role::Active);
     // The server refuses nothing, but the messages do not come back for a while.
-    let mut unheard = election("b", 0);
-    assert_eq!(unheard.tick(true, at(0)), Role::Joining);
-    assert_eq!(unheard.tick(true, at(3_000)), Role::Joining);
-    unheard.tick(true, at(3_100));
-    assert_eq!(unheard.tick(true, at(3_400)), Role::Active);
+    let mut without_echo = election("b", 0);
+    assert_eq!(without_echo.tick(true, at(0)), Role::Joining);
+    assert_eq!(without_echo.tick(true, at(3_000)), Role::Joining);
+    without_echo.tick(true, at(3_100));
+    assert_eq!(without_echo.tick(true, at(3_400)), Role::Active);
     // But never while it sees no server: then the connection is the problem.
     let mut blind = election("c", 0);
     assert_eq!(blind.tick(false, at(60_000)), Role::Joining);
@@ -123,10 +123,10 @@ fn one_that_may_not_hear_the_others_is_active_all_the_same() {
 }
 
 #[test]
-fn a_reserve_that_loses_its_connection_does_not_take_over_without_one() {
+fn disconnected_reserve_does_not_take_over() {
     let mut reserve = election("b", 1);
     for millis in (0..=10_000).step_by(500) {
-        reserve.receive(beat("a", 1), at(millis));
+        reserve.receive(active_message("a", 1), at(millis));
         pass(&mut reserve, millis, millis + 450);
     }
     assert_eq!(reserve.role(), Role::Reserve);
@@ -139,10 +139,10 @@ fn a_reserve_that_loses_its_connection_does_not_take_over_without_one() {
 }
 
 #[test]
-fn a_standby_that_loses_its_new_connection_at_once_does_not_take_over_without_one() {
+fn disconnected_standby_does_not_take_over() {
     let me = WatcherIdentity::new("b".into(), "b".into(), 1);
     let mut standby = Election::new(me, INTERVAL * 10, ReplicatedState::default(), at(0));
-    let named = PeerMessage { standbys: vec!["b".into()], ..beat("a", 1) };
+    let named = PeerMessage { standbys: vec!["b".into()], ..active_message("a", 1) };
     for millis in (0..=30_000).step_by(500) {
         standby.receive(named.clone(), at(millis));
         pass(&mut standby, millis, millis + 450);
@@ -161,11 +161,11 @@ fn a_standby_that_loses_its_new_connection_at_once_does_not_take_over_without_on
 fn quick_and_slow(started: i64) -> (Election, PeerMessage) {
     let me = WatcherIdentity::new("b".into(), "b".into(), started);
     let quick = Election::new(me, INTERVAL / 2, ReplicatedState::default(), at(0));
-    (quick, PeerMessage { interval_ms: 2_000, version: None, ..beat("a", 1) })
+    (quick, PeerMessage { interval_ms: 2_000, version: None, ..active_message("a", 1) })
 }
 
 #[test]
-fn a_watcher_with_a_short_interval_gives_an_active_one_with_a_long_interval_its_time() {
+fn waits_for_slower_active_watcher() {
     for (standbys, role, until) in
         [(vec!["b".to_owned()], Role::Standby, 9_950), (Vec::new(), Role::Reserve, 11_950)]
     {
@@ -181,7 +181,7 @@ fn a_watcher_with_a_short_interval_gives_an_active_one_with_a_long_interval_its_
 }
 
 #[test]
-fn an_active_watcher_with_a_short_interval_keeps_a_standby_with_a_long_interval() {
+fn keeps_standby_with_longer_interval() {
     let (mut quick, slow) = quick_and_slow(0);
     assert_eq!(pass(&mut quick, 0, 2_000), Role::Active);
     let standby = PeerMessage { role: Role::Standby, audience: Audience::Electors, ..slow };
@@ -196,19 +196,20 @@ fn an_active_watcher_with_a_short_interval_keeps_a_standby_with_a_long_interval(
 }
 
 #[test]
-fn of_two_active_watchers_the_one_with_the_higher_term_goes_on_and_asks_for_what_the_other_told() {
+fn higher_term_wins_and_merges_state() {
     let mut first = election("a", 9);
     pass(&mut first, 0, 2_000);
     assert_eq!(first.version().map(|version| version.term), Some(1));
-    assert_eq!(first.receive(beat("b", 1), at(2_000)), StateUpdate::Nothing);
+    assert_eq!(first.receive(active_message("b", 1), at(2_000)), StateUpdate::Nothing);
     assert_eq!(pass(&mut first, 2_000, 2_050), Role::Reserve, "of one term, who has run longest");
     let mut second = election("c", 0);
     pass(&mut second, 0, 2_000);
     second.term = 5;
-    second.begin(at(2_000));
-    second.receive(beat("b", 3), at(2_050));
+    second.become_active(at(2_000));
+    second.receive(active_message("b", 3), at(2_050));
     assert_eq!(pass(&mut second, 2_050, 2_100), Role::Active);
-    let steps_down = PeerMessage { role: Role::Standby, audience: Audience::Electors, ..beat("b", 3) };
+    let steps_down =
+        PeerMessage { role: Role::Standby, audience: Audience::Electors, ..active_message("b", 3) };
     second.receive(steps_down.clone(), at(2_150));
     let asks = second.due_message(at(2_150)).and_then(|message| message.asks).expect("a question");
     assert_eq!((asks.holder.as_str(), &asks.version), ("b", &version(3, 1, "b")));
@@ -218,11 +219,11 @@ fn of_two_active_watchers_the_one_with_the_higher_term_goes_on_and_asks_for_what
 }
 
 #[test]
-fn a_state_that_did_not_arrive_in_time_is_requested_again_later_and_may_be_large() {
+fn timed_out_state_request_is_retried() {
     let mut active = election("a", 0);
     pass(&mut active, 0, 2_000);
     // This one was active at the same time, and is too busy to answer.
-    let other = PeerMessage { role: Role::Standby, audience: Audience::Electors, ..beat("b", 1) };
+    let other = PeerMessage { role: Role::Standby, audience: Audience::Electors, ..active_message("b", 1) };
     let mut asked = Vec::new();
     for millis in (2_050..=13_500).step_by(50) {
         assert_eq!(active.receive(other.clone(), at(millis)), StateUpdate::Nothing);
@@ -242,10 +243,10 @@ fn a_state_that_did_not_arrive_in_time_is_requested_again_later_and_may_be_large
 }
 
 #[test]
-fn messages_that_cannot_be_believed_are_counted_and_change_nothing() {
+fn invalid_messages_are_counted_and_ignored() {
     let mut election = election("a", 0);
     pass(&mut election, 0, 2_000);
-    let good = beat("b", 1);
+    let good = active_message("b", 1);
     let bad = [
         PeerMessage { v: 2, ..good.clone() },
         PeerMessage { instance: String::new(), ..good.clone() },
@@ -270,12 +271,13 @@ fn messages_that_cannot_be_believed_are_counted_and_change_nothing() {
 }
 
 #[test]
-fn a_state_with_versions_that_cannot_be_is_not_taken_over() {
+fn state_with_invalid_version_is_rejected() {
     let mut election = election("b", 1);
     pass(&mut election, 0, 500);
     let mut receive = |revision: u64, merged: StateVersion| {
         let of = version(1, revision, "a");
-        let message = PeerMessage { chunk: chunk(of.clone(), &[merged]), version: Some(of), ..beat("a", 1) };
+        let message =
+            PeerMessage { chunk: chunk(of.clone(), &[merged]), version: Some(of), ..active_message("a", 1) };
         (election.receive(message, at(600)), election.refused())
     };
     assert_eq!(receive(3, version(1, u64::MAX, "c")), (StateUpdate::Nothing, 1));
@@ -284,7 +286,7 @@ fn a_state_with_versions_that_cannot_be_is_not_taken_over() {
 }
 
 #[test]
-fn who_knows_more_than_the_active_watcher_keeps_it_until_that_one_has_merged_it() {
+fn local_state_is_kept_until_merged() {
     let alert = serde_json::json!({
         "check": "META_001", "group": "default", "peer": "3ahZoO2Q", "name": "s3",
         "incident": "Ab3", "seq": 2, "state": "firing", "since_ns": 1_795_380_200_000_000_000_i64,
@@ -296,7 +298,7 @@ fn who_knows_more_than_the_active_watcher_keeps_it_until_that_one_has_merged_it(
         Election::new(WatcherIdentity::new("b".into(), "b".into(), 1), INTERVAL, known.clone(), at(0));
     pass(&mut restarted, 0, 100);
     let stale = version(8, 1, "a");
-    let message = PeerMessage { chunk: chunk(stale.clone(), &[]), ..beat("a", 8) };
+    let message = PeerMessage { chunk: chunk(stale.clone(), &[]), ..active_message("a", 8) };
     assert!(matches!(restarted.receive(message, at(150)), StateUpdate::Adopt(_)));
     assert_eq!(restarted.to_be_saved(), &known, "a crash must not lose it either");
     pass(&mut restarted, 150, 900);
@@ -307,7 +309,7 @@ fn who_knows_more_than_the_active_watcher_keeps_it_until_that_one_has_merged_it(
     let message = PeerMessage {
         chunk: chunk(merged.clone(), &[version(7, 3, "old")]),
         version: Some(merged),
-        ..beat("a", 8)
+        ..active_message("a", 8)
     };
     assert!(matches!(restarted.receive(message, at(950)), StateUpdate::Adopt(_)));
     assert_eq!(restarted.message_now(at(950)).unmerged, None);
@@ -317,7 +319,7 @@ fn who_knows_more_than_the_active_watcher_keeps_it_until_that_one_has_merged_it(
 /// A starting watcher with an old state requests the newest one that it has heard of and waits for it, but
 /// not forever.
 #[test]
-fn whoever_begins_asks_for_the_highest_version_it_has_heard_of_first() {
+fn candidate_requests_newest_state() {
     for answers in [true, false] {
         let old: ReplicatedState =
             serde_json::from_value(serde_json::json!({ "alerts": [], "version": version(3, 1, "old") }))
@@ -334,7 +336,7 @@ fn whoever_begins_asks_for_the_highest_version_it_has_heard_of_first() {
                     role: Role::Reserve,
                     audience: Audience::Electors,
                     version: Some(version(3, 9, "old")),
-                    ..beat("c", 3)
+                    ..active_message("c", 3)
                 };
                 assert_eq!(restarted.receive(knows.clone(), at(millis)), StateUpdate::Nothing);
                 let asks = restarted.message_now(at(millis)).asks;
@@ -359,7 +361,7 @@ fn whoever_begins_asks_for_the_highest_version_it_has_heard_of_first() {
 }
 
 #[test]
-fn an_aux_state_reaches_a_late_joiner_despite_a_lost_part_and_is_then_not_sent_again() {
+fn aux_state_resent_after_lost_chunk() {
     let (mut active, mut late) = (election("a", 0), election("b", 1));
     assert_eq!(pass(&mut active, 0, 2_000), Role::Active);
     let content = |text: String| Arc::from(serde_json::value::to_raw_value(&text).unwrap());
@@ -392,7 +394,7 @@ fn an_aux_state_reaches_a_late_joiner_despite_a_lost_part_and_is_then_not_sent_a
 }
 
 #[test]
-fn a_newcomer_that_takes_over_before_the_standby_gets_the_aux_states() {
+fn new_active_watcher_inherits_aux_states() {
     let exchange = |mut both: [&mut Election; 2], from: i64, to: i64| {
         for now in (from..to).step_by(50).map(at) {
             let mut messages = Vec::new();
@@ -424,18 +426,19 @@ fn a_newcomer_that_takes_over_before_the_standby_gets_the_aux_states() {
 }
 
 #[test]
-fn a_candidate_that_overtakes_another_with_a_requested_state_says_so_before_it_takes_over() {
+fn candidate_announces_raised_rank() {
     let mut first = election("a", 0);
     let stood = (0..).step_by(50).find(|now| pass(&mut first, *now, *now) == Role::Candidate).unwrap();
-    let holder = PeerMessage { role: Role::Joining, ..beat("c", 1) };
+    let holder = PeerMessage { role: Role::Joining, ..active_message("c", 1) };
     first.receive(holder.clone(), at(stood));
     pass(&mut first, stood + 50, stood + 50);
     // The rival has the newer state, too, and was started later.
-    let rival = PeerMessage { role: Role::Candidate, instance: "b".into(), started_ns: 1, ..holder.clone() };
-    first.receive(rival, at(stood + 100));
+    let competitor =
+        PeerMessage { role: Role::Candidate, instance: "b".into(), started_ns: 1, ..holder.clone() };
+    first.receive(competitor, at(stood + 100));
     first.receive(PeerMessage { chunk: chunk(version(1, 1, "c"), &[]), ..holder }, at(stood + 100));
-    let told = first.due_message(at(stood + 100)).and_then(|message| message.version);
-    assert_eq!(told, Some(version(1, 1, "c")));
+    let announced = first.due_message(at(stood + 100)).and_then(|message| message.version);
+    assert_eq!(announced, Some(version(1, 1, "c")));
     assert_eq!(pass(&mut first, stood + 100, stood + 350), Role::Candidate);
     assert_eq!(pass(&mut first, stood + 400, stood + 400), Role::Active);
 }
@@ -444,7 +447,7 @@ proptest::proptest! {
     /// Whatever numbers another watcher sends, this one reaches a decision, and its own terms and revisions
     /// keep counting.
     #[test]
-    fn no_number_of_another_watcher_wraps_ours(
+    fn received_numbers_do_not_overflow(
         sent: i64, started: i64, term: u64, terms: [u64; 2], revisions: [u64; 2], interval: u64,
     ) {
         let mut election = election("a", 0);
@@ -452,11 +455,11 @@ proptest::proptest! {
         let other = |which: usize| version(terms[which], revisions[which], "b");
         let message = PeerMessage {
             sent_ns: sent, started_ns: started, term, interval_ms: interval, version: Some(other(0)),
-            unmerged: Some(other(1)), chunk: chunk(other(0), &[other(1)]), ..beat("b", 1)
+            unmerged: Some(other(1)), chunk: chunk(other(0), &[other(1)]), ..active_message("b", 1)
         };
-        let sound = message.is_valid();
+        let valid = message.is_valid();
         election.receive(message, at(2_000));
-        proptest::prop_assert_eq!(election.refused(), u64::from(!sound));
+        proptest::prop_assert_eq!(election.refused(), u64::from(!valid));
         pass(&mut election, 2_050, 15_000);
         proptest::prop_assert!(election.is_active(at(15_000)), "it is alone again");
         let before = election.version().cloned().expect("a version");

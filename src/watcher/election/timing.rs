@@ -25,7 +25,7 @@ const LEASE_UNIT_MAX: Duration = Duration::from_secs(2);
 /// How long a former standby waits as a candidate for a better one. Any other candidate waits twice as long.
 pub(super) const SETTLE: Duration = Duration::from_millis(150);
 /// A watcher that holds a newer state than a candidate says so within this time.
-pub(super) const ANSWER_WINDOW: Duration = Duration::from_millis(60);
+pub(super) const RESPONSE_WINDOW: Duration = Duration::from_millis(60);
 /// A candidate that was no standby has only just subscribed. An answer within this time may not reach it.
 pub(super) const SUBSCRIBED_WITHIN: Duration = Duration::from_millis(30);
 /// A watcher that sees the servers but has not received its own messages after this many units never will.
@@ -44,7 +44,7 @@ impl super::PeerMessage {
     /// How long its sender counts as a watcher without another message.
     pub(crate) fn counts_for(&self) -> Duration {
         let is_slow = matches!(self.role, super::Role::Reserve | super::Role::Joining);
-        Timing::new(Duration::from_millis(self.interval_ms)).counted(is_slow, self.watchers)
+        Timing::new(Duration::from_millis(self.interval_ms)).expiry(is_slow, self.watchers)
     }
 }
 
@@ -85,7 +85,7 @@ impl Timing {
     }
 
     /// How much later than the first standby this one takes over.
-    pub(super) fn turn_of(self, standby: usize) -> Duration {
+    pub(super) fn takeover_delay(self, standby: usize) -> Duration {
         self.unit / 4 * u32::try_from(standby).unwrap_or(u32::MAX)
     }
 
@@ -102,18 +102,18 @@ impl Timing {
     }
 
     /// How often a reserve sends a message. All reserves together send about four per unit.
-    pub(super) fn sign_of_life(self, watchers: u64) -> Duration {
+    pub(super) fn keepalive_interval(self, watchers: u64) -> Duration {
         let units = (watchers / 4).clamp(15, 120);
         self.unit * u32::try_from(units).unwrap_or(120)
     }
 
     /// How long a watcher counts after its last message.
-    pub(super) fn counted(self, reserve: bool, watchers: u64) -> Duration {
-        if reserve { self.sign_of_life(watchers) * 5 / 2 } else { self.silence() }
+    pub(super) fn expiry(self, reserve: bool, watchers: u64) -> Duration {
+        if reserve { self.keepalive_interval(watchers) * 5 / 2 } else { self.silence() }
     }
 
     /// How long to wait after sending a state of this size to all watchers, before sending them the next one.
-    pub(super) fn state_rest(self, bytes: usize, watchers: u64) -> Duration {
+    pub(super) fn broadcast_cooldown(self, bytes: usize, watchers: u64) -> Duration {
         let delivered = (bytes as u64).saturating_mul(watchers);
         let eighths = (delivered / (STATE_BYTES_PER_UNIT / 8)).min(80);
         self.unit / 8 * u32::try_from(eighths).unwrap_or(80)

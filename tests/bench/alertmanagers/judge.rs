@@ -15,7 +15,7 @@ const PAGE_WITHIN: Duration = Duration::from_secs(10);
 /// A notification that a group fires, and the next end of that group.
 struct Firing {
     at: Instant,
-    ended: Option<Instant>,
+    resolved: Option<Instant>,
 }
 
 /// Returns what has fired from this crash to the next, in the groups that ever had this alert about the server.
@@ -23,7 +23,7 @@ fn firings(notified: &[Page], outage: &Outage, alertname: &str, server_label: &s
     let is_alert =
         |page: &&Page| page.labels["alertname"] == alertname && page.labels[server_label] == outage.server;
     let groups: BTreeSet<&String> = notified.iter().filter(is_alert).map(|page| &page.group).collect();
-    let end_of = |page: &Page| {
+    let resolution_of = |page: &Page| {
         notified
             .iter()
             .find(|end| end.group == page.group && end.at > page.at && !end.is_group_firing)
@@ -33,10 +33,10 @@ fn firings(notified: &[Page], outage: &Outage, alertname: &str, server_label: &s
         .iter()
         .filter(|page| page.is_firing && groups.contains(&page.group))
         .filter(|page| page.at >= outage.crashed && outage.next_crash.is_none_or(|next| page.at < next))
-        .map(|page| Firing { at: page.at, ended: end_of(page) })
+        .map(|page| Firing { at: page.at, resolved: resolution_of(page) })
         .collect();
     // A further notification of an open incident wakes nobody.
-    firings.dedup_by_key(|firing| firing.ended);
+    firings.dedup_by_key(|firing| firing.resolved);
     firings
 }
 
@@ -44,14 +44,14 @@ fn firings(notified: &[Page], outage: &Outage, alertname: &str, server_label: &s
 fn mistake(outage: &Outage, setup: &Setup, pages: &[Firing], by_rules: &[Firing]) -> Option<&'static str> {
     let Some(first) = pages.first() else { return Some("no page") };
     // The manual names both limits.
-    let may_be_late = outage.crash == Crash::AfterSilencedEnd;
-    let may_page_again = outage.crash == Crash::AlertmanagerRestarts && setup.members > 1;
+    let may_be_late = outage.crash == Crash::AfterSilencedResolution;
+    let may_page_again = outage.crash == Crash::AlertmanagerRestarts && setup.instances > 1;
     let due = if may_be_late { outage.returned } else { outage.crashed + PAGE_WITHIN };
     let rules_page = setup.sources == Sources::ForwardersAndRules;
     [
         (first.at > due, "a late page"),
-        (first.ended.is_some_and(|ended| ended < outage.returned), "an early end"),
-        (pages.iter().any(|page| page.ended.is_none()), "no end"),
+        (first.resolved.is_some_and(|resolved| resolved < outage.returned), "an early end"),
+        (pages.iter().any(|page| page.resolved.is_none()), "no end"),
         (pages.len() > 1 && !may_page_again, "a second page"),
         (!rules_page && !by_rules.is_empty(), "a page from the rules"),
         (rules_page && outage.crash == Crash::First && by_rules.is_empty(), "no page from the rules"),
@@ -65,7 +65,7 @@ fn mistake(outage: &Outage, setup: &Setup, pages: &[Firing], by_rules: &[Firing]
 pub(super) struct Tally {
     crashes: usize,
     latest_page: Duration,
-    latest_end: Duration,
+    latest_resolution: Duration,
     paged_again: usize,
     paged_by_rules: usize,
     pub(super) wrong: usize,
@@ -76,17 +76,20 @@ impl Tally {
         let pages = firings(notified, outage, "META_001", "peer");
         let by_rules = firings(notified, outage, "MetawatchPeerOffline", "name");
         let page_after = pages.first().map(|page| page.at - outage.crashed);
-        let end_after = pages.last().and_then(|page| page.ended).map(|ended| ended - outage.returned);
+        let resolved_after =
+            pages.last().and_then(|page| page.resolved).map(|resolved| resolved - outage.returned);
         self.crashes += 1;
         self.latest_page = self.latest_page.max(page_after.unwrap_or_default());
-        self.latest_end = self.latest_end.max(end_after.unwrap_or_default());
+        self.latest_resolution = self.latest_resolution.max(resolved_after.unwrap_or_default());
         self.paged_again += usize::from(pages.len() > 1);
         self.paged_by_rules += usize::from(!by_rules.is_empty());
         if let Some(what) = mistake(outage, setup, &pages, &by_rules) {
             self.wrong += 1;
             let Outage { server, crash, crashed, returned, .. } = outage;
-            let times: Vec<_> =
-                pages.iter().map(|page| (page.at - *crashed, page.ended.map(|at| at - *crashed))).collect();
+            let times: Vec<_> = pages
+                .iter()
+                .map(|page| (page.at - *crashed, page.resolved.map(|at| at - *crashed)))
+                .collect();
             let (name, down) = (setup.name, *returned - *crashed);
             progress(&format!(
                 "WRONG behind {name}: {what} for {server} ({crash}), down for {down:.0?}: {times:.1?}"
@@ -98,7 +101,7 @@ impl Tally {
 impl fmt::Display for Tally {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { crashes, paged_again, paged_by_rules, wrong, .. } = self;
-        let [page, end] = [self.latest_page, self.latest_end].map(|time| time.as_secs_f64());
+        let [page, end] = [self.latest_page, self.latest_resolution].map(|time| time.as_secs_f64());
         write!(out, "{crashes} | {page:.1} s | {end:.0} s | {paged_again} | {paged_by_rules} | {wrong}")
     }
 }

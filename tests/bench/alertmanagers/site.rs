@@ -23,18 +23,18 @@ const MANUAL: &str = include_str!("../../../docs/planned-stops.md");
 /// The gossip of new Alertmanagers settles in this time, and Prometheus finds its targets.
 const SETTLE: Duration = Duration::from_secs(20);
 /// Longer than a server's start, a `group_interval` and the wait of the third member together.
-const LAST_NEWS_WITHIN: Duration = Duration::from_secs(80);
+const LAST_NOTIFICATION_WITHIN: Duration = Duration::from_secs(80);
 
 pub(super) struct Setup {
     pub(super) name: &'static str,
-    pub(super) members: usize,
+    pub(super) instances: usize,
     pub(super) sources: Sources,
 }
 
 pub(super) const SETUPS: [Setup; 3] = [
-    Setup { name: "one", members: 1, sources: Sources::Forwarders },
-    Setup { name: "one, the rules page too", members: 1, sources: Sources::ForwardersAndRules },
-    Setup { name: "three, the rules page too", members: 3, sources: Sources::ForwardersAndRules },
+    Setup { name: "one", instances: 1, sources: Sources::Forwarders },
+    Setup { name: "one, the rules page too", instances: 1, sources: Sources::ForwardersAndRules },
+    Setup { name: "three, the rules page too", instances: 3, sources: Sources::ForwardersAndRules },
 ];
 
 pub(super) struct Outage {
@@ -71,18 +71,18 @@ impl Site {
         let route = fs::read_to_string(deploy.join("alertmanager.yml"))?;
         let (mut pagers, mut prometheuses, mut forwarders) = (Vec::new(), Vec::new(), Vec::new());
         for setup in SETUPS {
-            let folder = cluster.folder().join(setup.name);
-            fs::create_dir(&folder)?;
-            let pager = Pager::start_cluster(&folder, setup.members, &route).await?;
-            prometheuses.push(Prometheus::start(&folder, deploy, setup.sources, &scraped, &pager.addresses)?);
+            let dir = cluster.dir().join(setup.name);
+            fs::create_dir(&dir)?;
+            let pager = Pager::start_cluster(&dir, setup.instances, &route).await?;
+            prometheuses.push(Prometheus::start(&dir, deploy, setup.sources, &scraped, &pager.addresses)?);
             pagers.push(pager);
         }
         for state in ["forward-1.state", "forward-2.state"] {
             let arguments = ["forward", "--user=admin", "--password=admin", "--server", &url];
-            let mut forward = Tool::new("forward", &program, &arguments).command(&cluster.folder());
+            let mut forward = Tool::new("forward", &program, &arguments).command(&cluster.dir());
             let addresses = pagers.iter().flat_map(|pager| &pager.addresses);
             forward.args(addresses.map(|address| format!("--alertmanager=http://{address}")));
-            forwarders.push(forward.arg("--state").arg(cluster.folder().join(state)).spawn()?);
+            forwarders.push(forward.arg("--state").arg(cluster.dir().join(state)).spawn()?);
         }
         Ok(Self { pagers, _prometheuses: prometheuses, _forwarders: forwarders, _watcher: watcher, cluster })
     }
@@ -114,13 +114,13 @@ impl Site {
                 Action::EndSilence => self.follow_manual("amtool silence expire ", &server).await?,
                 Action::RestartAlertmanager => {
                     for pager in &mut self.pagers {
-                        pager.restart_oldest_member().await?;
+                        pager.restart_oldest().await?;
                     }
                 }
             }
         }
-        sleep(LAST_NEWS_WITHIN).await;
-        Ok(Record { outages, notified: self.pagers.iter().map(Pager::pages_and_ends).collect() })
+        sleep(LAST_NOTIFICATION_WITHIN).await;
+        Ok(Record { outages, notified: self.pagers.iter().map(Pager::notifications).collect() })
     }
 
     /// Runs the manual's command that begins with these words, for this server and every setup.

@@ -4,7 +4,9 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::support::Random;
-use Crash::{After, AfterSilencedEnd, AlertmanagerRestarts, First, SilenceEndsFirst, SilencedEnd};
+use Crash::{
+    After, AfterSilencedResolution, AlertmanagerRestarts, First, SilenceEndsFirst, SilencedResolution,
+};
 
 /// The shipped `repeat_interval`, a `group_interval`, and the time that a page may take.
 const REPEATED_WITHIN: Duration = Duration::from_secs(15 * 60 + 35 + 10);
@@ -16,9 +18,9 @@ pub(super) enum Crash {
     After(u64),
     /// As the manual advises, the silence ends before the server returns.
     SilenceEndsFirst,
-    SilencedEnd,
+    SilencedResolution,
     /// The server stays down until the Alertmanager must have repeated the page of the crash before.
-    AfterSilencedEnd,
+    AfterSilencedResolution,
     AlertmanagerRestarts,
 }
 
@@ -28,8 +30,8 @@ impl fmt::Display for Crash {
             First => write!(out, "the first"),
             After(seconds) => write!(out, "again after {seconds} s"),
             SilenceEndsFirst => write!(out, "a silence ends before the return"),
-            SilencedEnd => write!(out, "a silence outlasts the return"),
-            AfterSilencedEnd => write!(out, "again after such a silence"),
+            SilencedResolution => write!(out, "a silence outlasts the return"),
+            AfterSilencedResolution => write!(out, "again after such a silence"),
             AlertmanagerRestarts => write!(out, "an Alertmanager restarts"),
         }
     }
@@ -49,7 +51,10 @@ const REPEATED: [&[Crash]; 2] =
 pub(super) const STORIES: [Story; 4] = [
     Story { name: "second crashes, soon at first", victims: &[REPEATED[0]; 4] },
     Story { name: "second crashes, soon at last", victims: &[REPEATED[1]; 4] },
-    Story { name: "silences", victims: &[&[SilenceEndsFirst, After(180)], &[SilencedEnd, AfterSilencedEnd]] },
+    Story {
+        name: "silences",
+        victims: &[&[SilenceEndsFirst, After(180)], &[SilencedResolution, AfterSilencedResolution]],
+    },
     Story { name: "restarts", victims: &[&[AlertmanagerRestarts; 3]] },
 ];
 
@@ -97,7 +102,7 @@ impl Story {
                             (seconds(1), Boot),
                         ]
                     }
-                    SilencedEnd => {
+                    SilencedResolution => {
                         vec![
                             (seconds(0), kill),
                             (seconds(20), Silence),
@@ -105,7 +110,7 @@ impl Story {
                             (seconds(180), EndSilence),
                         ]
                     }
-                    AfterSilencedEnd => vec![(seconds(0), kill), (REPEATED_WITHIN - at, Boot)],
+                    AfterSilencedResolution => vec![(seconds(0), kill), (REPEATED_WITHIN - at, Boot)],
                     AlertmanagerRestarts => {
                         let pause = seconds(if at.is_zero() { 0 } else { 300 });
                         vec![(pause, kill), (between(15, 50), RestartAlertmanager), (between(40, 75), Boot)]

@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 use super::hosts::address;
 
 /// The limit of every wait. It is long because TCP backs off during a partition.
-pub(super) const PATIENCE: Duration = Duration::from_secs(120);
+pub(super) const WAIT_LIMIT: Duration = Duration::from_secs(120);
 
 pub(super) async fn connect(host: usize, user: &str, password: &str) -> io::Result<Client> {
     let options = ConnectOptions::with_user_and_password(user.to_owned(), password.to_owned());
@@ -25,7 +25,7 @@ pub(super) async fn request(client: &Client, subject: &str, body: &Value) -> Opt
 
 pub(super) async fn retry<T>(what: &str, attempt: impl AsyncFn() -> Option<T>) -> io::Result<T> {
     let began = Instant::now();
-    while began.elapsed() < PATIENCE {
+    while began.elapsed() < WAIT_LIMIT {
         if let Some(result) = attempt().await {
             return Ok(result);
         }

@@ -26,7 +26,7 @@ const CALM_FOR: Duration = Duration::from_secs(12);
 /// TCP waits longer and longer before it sends again.
 const CALM_WITHIN: Duration = Duration::from_secs(150);
 /// How long a request to the service may take.
-const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often the manual's recipe sends it.
 pub(super) const TRIES: usize = 6;
 
@@ -39,13 +39,13 @@ pub(super) struct Site {
     logs: PathBuf,
     processes: BTreeMap<usize, Vec<Child>>,
     application: JoinSet<()>,
-    folder: TempDir,
+    dir: TempDir,
 }
 
 impl Site {
     pub(super) async fn start(size: usize, server: &Path, record: Option<&Path>) -> io::Result<Self> {
-        let folder = tempfile::Builder::new().prefix("metawatch-").tempdir()?;
-        let logs = record.unwrap_or(folder.path()).join(format!("{size}-hosts"));
+        let dir = tempfile::Builder::new().prefix("metawatch-").tempdir()?;
+        let logs = record.unwrap_or(dir.path()).join(format!("{size}-hosts"));
         fs::create_dir_all(&logs)?;
         let mut site = Self {
             hosts: Hosts::start(size).await?,
@@ -55,7 +55,7 @@ impl Site {
             logs,
             processes: BTreeMap::new(),
             application: JoinSet::new(),
-            folder,
+            dir,
         };
         site.configure()?;
         site.start_alertmanager()?;
@@ -72,7 +72,7 @@ impl Site {
     }
 
     fn file(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.dir.path().join(name)
     }
 
     fn configure(&self) -> io::Result<()> {
@@ -139,8 +139,8 @@ impl Site {
 
     fn spawn(&mut self, host: usize, name: &str, mut command: Command) -> io::Result<()> {
         let log = File::options().create(true).append(true).open(self.logs.join(format!("{name}.log")))?;
-        tools::prepare(&mut command, self.folder.path());
-        let child = command.current_dir(self.folder.path()).stderr(log).spawn()?;
+        tools::prepare(&mut command, self.dir.path());
+        let child = command.current_dir(self.dir.path()).stderr(log).spawn()?;
         self.processes.entry(host).or_default().push(child);
         Ok(())
     }
@@ -153,7 +153,7 @@ impl Site {
     /// Kills all programs of a host, and deletes the state of its watcher and its forwarder.
     pub(super) fn replace(&mut self, host: usize) -> io::Result<()> {
         self.kill(host);
-        for file in fs::read_dir(self.folder.path())? {
+        for file in fs::read_dir(self.dir.path())? {
             let file = file?;
             if file.file_name().to_string_lossy().contains(&format!("-s{host}.state")) {
                 fs::remove_file(file.path())?;
@@ -197,19 +197,19 @@ impl Site {
     }
 
     /// Asks the service through this host again and again, for so long.
-    pub(super) async fn ask_for(&mut self, time: Duration, host: usize) -> io::Result<()> {
+    pub(super) async fn send_requests_for(&mut self, time: Duration, host: usize) -> io::Result<()> {
         let (client, began) = (self.client(host, "admin", "admin").await?, Instant::now());
         // Every try ends before the heal, which would deliver it.
-        while began.elapsed() + ANSWER_WITHIN * (TRIES as u32) < time {
+        while began.elapsed() + REQUEST_TIMEOUT * (TRIES as u32) < time {
             let mut tries = 0;
             // All requests go through the same queue group, and this one is answered at once.
             while tries < TRIES
-                && timeout(ANSWER_WITHIN, client.request("metawatch.alerts", "".into())).await.is_err()
+                && timeout(REQUEST_TIMEOUT, client.request("metawatch.alerts", "".into())).await.is_err()
             {
                 tries += 1;
             }
             self.lost_tries.push(tries);
-            sleep(ANSWER_WITHIN).await;
+            sleep(REQUEST_TIMEOUT).await;
         }
         sleep(time.saturating_sub(began.elapsed())).await;
         Ok(())

@@ -17,7 +17,7 @@ use futures_util::{StreamExt, stream};
 use metawatch::shell::demo::binary::nats_server;
 
 use super::hosts;
-use crate::figures::{Samples, progress, say};
+use crate::figures::{Samples, print_line, progress};
 use crate::support::Random;
 use faults::{FAULTS, Fault};
 use judge::Outcome;
@@ -78,7 +78,7 @@ pub(crate) async fn run(plan: &Plan<'_>) -> io::Result<()> {
     let trials = trials(plan);
     if hosts::is_isolated()? {
         let trial = hosts::own_trial(&trials)?;
-        return say(&serde_json::to_string(&run_trial(plan, trial).await?)?);
+        return print_line(&serde_json::to_string(&run_trial(plan, trial).await?)?);
     }
     if trials.is_empty() {
         return Err(io::Error::other(format!("no fault of these layouts matches {:?}", plan.fault)));
@@ -87,17 +87,17 @@ pub(crate) async fn run(plan: &Plan<'_>) -> io::Result<()> {
     plan.versions.iter().try_for_each(|version| nats_server(Some(version)).map(drop))?;
     let children = trials.iter().enumerate().map(|(index, trial)| run_child(index, trial));
     let outcomes: BTreeMap<_, _> = stream::iter(children).buffer_unordered(plan.jobs).collect().await;
-    say(
+    print_line(
         "| layout | fault | trials | median | longest | first names it | pages | other pages | later | failed |",
     )?;
-    say("|---|---|---|---|---|---|---|---|---|---|")?;
+    print_line("|---|---|---|---|---|---|---|---|---|---|")?;
     for layout in plan.layouts {
         for (fault, name) in FAULTS {
             let in_row = |index: usize| trials[index].layout == layout && trials[index].fault == fault;
             let row: Vec<_> =
                 outcomes.iter().filter(|(index, _)| in_row(**index)).map(|(_, it)| it).collect();
             if !row.is_empty() {
-                say(&format!("| {layout} | {name} | {} |", columns(&row)))?;
+                print_line(&format!("| {layout} | {name} | {} |", columns(&row)))?;
             }
         }
     }

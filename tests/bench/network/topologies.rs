@@ -21,7 +21,7 @@ use tokio::sync::Mutex;
 use tokio::time::sleep;
 
 use super::hosts;
-use crate::figures::{progress, say};
+use crate::figures::{print_line, progress};
 use faults::Fault;
 use judge::Outcome;
 use system::System;
@@ -74,7 +74,7 @@ pub(crate) async fn run(plan: &Plan<'_>) -> io::Result<()> {
     let rows = rows(plan)?;
     if hosts::is_isolated()? {
         let outcome = run_row(hosts::own_trial(&rows)?, plan.record).await;
-        return say(&serde_json::to_string(&outcome.unwrap_or_else(Outcome::from))?);
+        return print_line(&serde_json::to_string(&outcome.unwrap_or_else(Outcome::from))?);
     }
     // A row's namespace has no route to the download.
     plan.versions.iter().try_for_each(|version| nats_server(Some(version)).map(drop))?;
@@ -89,10 +89,10 @@ pub(crate) async fn run(plan: &Plan<'_>) -> io::Result<()> {
         (index, (line, outcome.has_passed()))
     });
     let results: BTreeMap<_, _> = stream::iter(children).buffer_unordered(plan.jobs).collect().await;
-    say("| row | nats-server | result | pages | first page | summaries |\n|---|---|---|---|---|---|")?;
-    results.values().try_for_each(|(line, _)| say(line))?;
+    print_line("| row | nats-server | result | pages | first page | summaries |\n|---|---|---|---|---|---|")?;
+    results.values().try_for_each(|(line, _)| print_line(line))?;
     match results.values().filter(|(_, has_passed)| !has_passed).count() {
-        0 => say(&format!("All {} rows passed.", rows.len())),
+        0 => print_line(&format!("All {} rows passed.", rows.len())),
         failed => Err(io::Error::other(format!("{failed} of {} rows failed", rows.len()))),
     }
 }

@@ -17,11 +17,11 @@ use tokio::time::sleep;
 use super::health::Snapshot;
 use super::system::connect;
 use super::{Plan, save};
-use crate::assets::{Events, ask};
+use crate::assets::{Events, run_json};
 use crate::cluster::application::Application;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::{Cluster, Layout};
-use crate::figures::{Samples, progress, say};
+use crate::figures::{Samples, print_line, progress};
 use crate::tools;
 use clients::Stream;
 use streams::Traffic;
@@ -57,7 +57,7 @@ struct Tally {
     waits: [Share; 2],
     waited: Samples,
     /// The waits that rightly failed, because a restart had left a hole that the application then found.
-    holes: usize,
+    gaps: usize,
     stops: usize,
     lost: usize,
     /// How often the limit of a stream was raised or lowered.
@@ -82,20 +82,20 @@ pub(crate) async fn run(versions: &[&str], plan: &Plan<'_>) -> io::Result<()> {
     let mut tallies: Vec<Tally> = versions.iter().map(|_| Tally::default()).collect();
     let runs = versions.iter().zip(&mut tallies).map(|(version, tally)| run_version(version, plan, tally));
     let ends = join_all(runs).await;
-    say(
+    print_line(
         "| server | single calls OK | after the stops | `--wait 30s` OK | after a restart | slowest | refused for a real hole | other alerts | allowed stops | messages lost | limit changes |",
     )?;
-    say("|---|---|---|---|---|---|---|---|---|---|---|")?;
+    print_line("|---|---|---|---|---|---|---|---|---|---|---|")?;
     for (version, tally) in versions.iter().zip(&tallies) {
         let Tally {
-            calls: [before, after], waits: [calm, rolling], waited, holes, stops, lost, alerts, ..
+            calls: [before, after], waits: [calm, rolling], waited, gaps, stops, lost, alerts, ..
         } = tally;
         let (slowest, changes) = (waited.max(), tally.limit_changes.load(Ordering::Relaxed));
-        say(&format!(
-            "| {version} | {before} | {after} | {calm} | {rolling} | {slowest:.1} s | {holes} | {alerts:?} | {stops} | {lost} | {changes} |"
+        print_line(&format!(
+            "| {version} | {before} | {after} | {calm} | {rolling} | {slowest:.1} s | {gaps} | {alerts:?} | {stops} | {lost} | {changes} |"
         ))?;
     }
-    tallies.iter().flat_map(|tally| &tally.findings).try_for_each(|text| say(&format!("- {text}")))?;
+    tallies.iter().flat_map(|tally| &tally.findings).try_for_each(|text| print_line(&format!("- {text}")))?;
     ends.into_iter().collect()
 }
 
@@ -108,15 +108,15 @@ async fn run_version(version: &str, plan: &Plan<'_>, tally: &mut Tally) -> io::R
     for account in streams::ACCOUNTS {
         streams.extend(clients::start(&connect(&cluster, account).await?, account).await?);
     }
-    brief.spawn(clients::come_and_go(streams[0].app.clone()));
+    brief.spawn(clients::churn_streams(streams[0].app.clone()));
     for changes in streams.iter().filter_map(|it| clients::change_limit(it, tally.limit_changes.clone())) {
         brief.spawn(changes);
     }
     let (admin, events) =
-        (connect(&cluster, "admin").await?, Events::hear_on(&cluster, "metawatch.alert.>").await?);
+        (connect(&cluster, "admin").await?, Events::subscribe_to(&cluster, "metawatch.alert.>").await?);
     let mut system = System { version, plan, tally, begun: Instant::now(), cluster, admin, streams };
     let mut watcher = system.watcher()?;
-    system.ask_for_a_while(0).await?;
+    system.call_repeatedly(0).await?;
     system.check_copies().await?;
     system.count_alerts(&events, system.begun, &[]).await;
     let rolling = Instant::now();
@@ -129,7 +129,7 @@ async fn run_version(version: &str, plan: &Plan<'_>, tally: &mut Tally) -> io::R
         system.restart(&format!("s{}", stop % 3 + 1), stop % 2 == 0).await?;
     }
     system.wait_for_gate("s1", 1).await?;
-    system.ask_for_a_while(1).await?;
+    system.call_repeatedly(1).await?;
     system.count_alerts(&events, rolling, &OF_STOPS).await;
     system.last_audit().await;
     Ok(())
@@ -138,7 +138,7 @@ async fn run_version(version: &str, plan: &Plan<'_>, tally: &mut Tally) -> io::R
 impl System<'_> {
     /// Starts a watcher with all usual checks, which remembers nothing.
     fn watcher(&self) -> io::Result<Sidecar> {
-        let state = self.cluster.folder().join(format!("{}.state", self.tally.stops)).display().to_string();
+        let state = self.cluster.dir().join(format!("{}.state", self.tally.stops)).display().to_string();
         let flags = ["--interval", "2s", "--inventory", "30s", "--state", &state];
         Sidecar::start(&self.cluster, &tools::metawatch()?, "watcher", &self.cluster.urls(), &flags)
     }
@@ -154,37 +154,38 @@ impl System<'_> {
         line
     }
 
-    async fn note(&mut self, text: &str, answer: &Value) {
+    async fn note(&mut self, text: &str, result: &Value) {
         self.tally.findings.push(self.log(text));
         let Some(record) = self.plan.record else { return };
-        let evidence = json!({"answer": answer, "servers": Snapshot::take(&self.admin.0, 3).await});
-        let folder = record.join(format!("{}-{}", self.version, self.tally.findings.len()));
-        if let Err(error) = save(&folder, &evidence, &self.cluster) {
-            self.log(&format!("cannot write to {}: {error}", folder.display()));
+        let evidence = json!({"answer": result, "servers": Snapshot::take(&self.admin.0, 3).await});
+        let dir = record.join(format!("{}-{}", self.version, self.tally.findings.len()));
+        if let Err(error) = save(&dir, &evidence, &self.cluster) {
+            self.log(&format!("cannot write to {}: {error}", dir.display()));
         }
     }
 
     async fn gate(&mut self, server: &str, more: &str) -> io::Result<Value> {
-        let answer = ask(&self.cluster.urls(), &format!("ok-to-stop {server} --keep-messages{more}")).await?;
-        if answer["code"] != 0 {
-            self.note(&format!("{server}{more}: {}", super::trial::reasons(&answer)), &answer).await;
+        let result =
+            run_json(&self.cluster.urls(), &format!("ok-to-stop {server} --keep-messages{more}")).await?;
+        if result["code"] != 0 {
+            self.note(&format!("{server}{more}: {}", super::trial::reasons(&result)), &result).await;
         }
-        Ok(answer)
+        Ok(result)
     }
 
     /// Whether the application finds a hole in a stream that blocks. Such a stream is purged, so that the run goes on.
-    async fn confirm_holes(&self, answer: &Value) -> io::Result<bool> {
-        let blocking = answer["blocking"].as_array().map_or(&[][..], Vec::as_slice);
+    async fn confirm_gaps(&self, result: &Value) -> io::Result<bool> {
+        let blocking = result["blocking"].as_array().map_or(&[][..], Vec::as_slice);
         let blocks = |it: &&Stream| {
             blocking
                 .iter()
                 .any(|asset| asset["account"] == it.account.to_uppercase() && asset["stream"] == it.spec.name)
         };
         let mut is_confirmed = false;
-        for stream @ Stream { app, spec, ledger, .. } in self.streams.iter().filter(blocks) {
-            if ledger.has_a_hole(app, spec.name).await? {
+        for stream @ Stream { app, spec, ack_log, .. } in self.streams.iter().filter(blocks) {
+            if ack_log.has_gap(app, spec.name).await? {
                 self.log(&format!("a replica of {} does lack messages", stream.label()));
-                ledger.purge(app, spec.name).await?;
+                ack_log.purge(app, spec.name).await?;
                 is_confirmed = true;
             }
         }
@@ -194,19 +195,19 @@ impl System<'_> {
     async fn wait_for_gate(&mut self, server: &str, column: usize) -> io::Result<bool> {
         loop {
             let begun = Instant::now();
-            let answer = self.gate(server, " --wait 30s").await?;
-            let (is_open, took) = (answer["code"] == 0, begun.elapsed());
-            if !self.confirm_holes(&answer).await? {
+            let result = self.gate(server, " --wait 30s").await?;
+            let (is_open, took) = (result["code"] == 0, begun.elapsed());
+            if !self.confirm_gaps(&result).await? {
                 self.tally.waits[column].add(is_open);
                 self.tally.waited.push(took);
                 return Ok(is_open);
             }
-            self.tally.holes += 1;
+            self.tally.gaps += 1;
         }
     }
 
     /// Asks about each server in turn. Every tenth call waits.
-    async fn ask_for_a_while(&mut self, phase: usize) -> io::Result<()> {
+    async fn call_repeatedly(&mut self, phase: usize) -> io::Result<()> {
         let (begun, length) = (Instant::now(), CALM[phase].mul_f64(self.plan.percent as f64 / 100.0));
         for call in (1..).take_while(|_| begun.elapsed() < length) {
             let server = format!("s{}", call % 3 + 1);
@@ -226,7 +227,8 @@ impl System<'_> {
     /// Fails if a mirror or a source has copied nothing, so that the system is less busy than it should be.
     async fn check_copies(&self) -> io::Result<()> {
         for Stream { app, spec, .. } in self.streams.iter().filter(|it| it.spec.traffic == Traffic::Copied) {
-            let info = app.insist(&format!("$JS.API.STREAM.INFO.{}", spec.name), &json!({})).await?;
+            let info =
+                app.request_with_retry(&format!("$JS.API.STREAM.INFO.{}", spec.name), &json!({})).await?;
             if info["state"]["messages"] == 0 {
                 return Err(io::Error::other(format!("{} copies nothing: {info}", spec.name)));
             }
@@ -256,13 +258,13 @@ impl System<'_> {
         ));
         if by_lame_duck {
             self.cluster.lame_duck(server)?;
-            self.cluster.wait_for_end(server).await?;
+            self.cluster.wait_for_exit(server).await?;
         } else {
             self.cluster.kill(server)?;
         }
         let ended = Instant::now();
         let is_stalled = |stream: &&Stream| {
-            let last = stream.ledger.entries().worked.values().next().copied();
+            let last = stream.ack_log.entries().worked.values().next().copied();
             stream.spec.rate > 0
                 && stream.spec.config["num_replicas"] == 3
                 && last.is_some_and(|at| at < ended)
@@ -276,13 +278,13 @@ impl System<'_> {
         }
         self.cluster.boot(server)?;
         self.audit().await;
-        self.cluster.wait_until_well().await
+        self.cluster.wait_until_healthy().await
     }
 
     /// Reads back what was acknowledged. Returns the streams that cannot be read.
     async fn audit(&mut self) -> Vec<String> {
-        let owing = || self.streams.iter().filter(|it| !it.ledger.entries().acked.is_empty());
-        let audits = owing().map(async |it| (it.label(), it.ledger.audit(&it.app, it.spec.name).await));
+        let owing = || self.streams.iter().filter(|it| !it.ack_log.entries().acked.is_empty());
+        let audits = owing().map(async |it| (it.label(), it.ack_log.audit(&it.app, it.spec.name).await));
         let mut unread = Vec::new();
         for (label, lost) in join_all(audits).await {
             match lost {
@@ -305,7 +307,7 @@ impl System<'_> {
             unread.retain(|label| again.contains(label));
         }
         let lost = self.streams.iter().filter(|it| unread.contains(&it.label()));
-        self.tally.lost += lost.map(|it| it.ledger.owed().len()).sum::<usize>();
+        self.tally.lost += lost.map(|it| it.ack_log.owed().len()).sum::<usize>();
         if !unread.is_empty() {
             self.note(&format!("{unread:?} cannot be read"), &Value::Null).await;
         }

@@ -79,11 +79,11 @@ impl System<'_> {
             }
             Fault::Move => {
                 let subject = format!("$JS.API.ACCOUNT.STREAM.MOVE.APP.{name}");
-                self.admin.insist(&subject, &json!({"server": server})).await?;
+                self.admin.request_with_retry(&subject, &json!({"server": server})).await?;
             }
             Fault::Scale => self.scale(index).await?,
             Fault::RemoveReplica => {
-                self.cluster.wait_until_well().await?;
+                self.cluster.wait_until_healthy().await?;
                 self.request(
                     self.app.clone(),
                     &format!("STREAM.PEER.REMOVE.{name}"),
@@ -125,7 +125,8 @@ impl System<'_> {
 
     /// Asks once, and logs a refusal: the fault is then a smaller one.
     async fn request(&self, client: Application, api: &str, request: Value) {
-        let reply = client.ask(&format!("$JS.API.{api}"), request.to_string(), Duration::from_secs(5)).await;
+        let reply =
+            client.request(&format!("$JS.API.{api}"), request.to_string(), Duration::from_secs(5)).await;
         if let Err(error) = reply {
             self.tally.log(&format!("{api}: {error}"));
         }
@@ -136,14 +137,16 @@ impl System<'_> {
             REPLICAS.into_iter().filter(|n| *n != self.streams[index].replicas).collect();
         let replicas = self.pick(&others).unwrap_or(3);
         let stream = &mut self.streams[index];
-        self.app.insist(&format!("$JS.API.STREAM.UPDATE.{}", stream.name), &stream.config(replicas)).await?;
+        self.app
+            .request_with_retry(&format!("$JS.API.STREAM.UPDATE.{}", stream.name), &stream.config(replicas))
+            .await?;
         stream.replicas = replicas;
         self.tally.log(&format!("scaled to {}", stream.label()));
         Ok(())
     }
 
     async fn replace(&mut self, server: &str) -> io::Result<()> {
-        self.cluster.wait_until_well().await?;
+        self.cluster.wait_until_healthy().await?;
         self.request(self.admin.clone(), "SERVER.REMOVE", json!({"peer": server})).await;
         self.compare_impact().await?;
         // Under its old name it would be shut out for five minutes.
@@ -151,8 +154,8 @@ impl System<'_> {
     }
 
     fn damage(&mut self, server: &str, stream: &str, before: &Snapshot) -> io::Result<()> {
-        let folder = self.cluster.stream_folder(server, stream);
-        let block = self.pick(&blocks(&folder.join("msgs")));
+        let dir = self.cluster.stream_dir(server, stream);
+        let block = self.pick(&blocks(&dir.join("msgs")));
         let what = match (self.random.below(6), block) {
             (0..3, Some(block)) => {
                 fs::remove_file(&block).map(|()| format!("deleted {}", block.display()))?
@@ -161,11 +164,11 @@ impl System<'_> {
                 let file = fs::File::options().write(true).open(&block)?;
                 file.set_len(file.metadata()?.len() / 2).map(|()| format!("halved {}", block.display()))?
             }
-            (4, Some(_)) => fs::remove_dir_all(&folder).map(|()| format!("deleted {}", folder.display()))?,
+            (4, Some(_)) => fs::remove_dir_all(&dir).map(|()| format!("deleted {}", dir.display()))?,
             _ => self.cluster.wipe(server).map(|()| format!("deleted the store of {server}"))?,
         };
         self.tally.log(&what);
-        let is_wiped = !self.cluster.folder().join(server).join("js").exists();
+        let is_wiped = !self.cluster.dir().join(server).join("js").exists();
         let only_there =
             |stream: &&mut Stream| stream.replicas == 1 && before.holders(&stream.name).contains(server);
         self.streams.iter_mut().filter(only_there).for_each(|stream| stream.destroyed |= is_wiped);
@@ -173,8 +176,8 @@ impl System<'_> {
     }
 }
 
-fn blocks(folder: &Path) -> Vec<PathBuf> {
-    let files = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+fn blocks(dir: &Path) -> Vec<PathBuf> {
+    let files = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
     let mut blocks: Vec<PathBuf> =
         files.filter(|file| file.extension().is_some_and(|end| end == "blk")).collect();
     blocks.sort();

@@ -22,7 +22,7 @@ fn each(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
-async fn ask_all(admin: &Client, endpoint: &str, request: Value, servers: usize) -> Option<Vec<Value>> {
+async fn request_all(admin: &Client, endpoint: &str, request: Value, servers: usize) -> Option<Vec<Value>> {
     let (inbox, subject) = (admin.new_inbox(), format!("$SYS.REQ.SERVER.PING.{endpoint}"));
     let mut messages = admin.subscribe(inbox.clone()).await.ok()?;
     admin.publish_with_reply(subject, inbox, request.to_string().into()).await.ok()?;
@@ -39,8 +39,8 @@ async fn ask_all(admin: &Client, endpoint: &str, request: Value, servers: usize)
 impl Snapshot {
     pub(super) async fn take(admin: &Client, servers: usize) -> Self {
         let (jsz, raftz) = tokio::join!(
-            ask_all(admin, "JSZ", json!({"consumer": true, "config": true}), servers),
-            ask_all(admin, "RAFTZ", json!({"account": "APP"}), servers)
+            request_all(admin, "JSZ", json!({"consumer": true, "config": true}), servers),
+            request_all(admin, "RAFTZ", json!({"account": "APP"}), servers)
         );
         Self { jsz: jsz.unwrap_or_default(), raftz: raftz.unwrap_or_default() }
     }
@@ -80,7 +80,7 @@ impl Snapshot {
     }
 
     /// Returns what is wrong with a stream or its consumers.
-    pub(super) fn ailment(&self, stream: &Stream) -> Option<String> {
+    pub(super) fn problem(&self, stream: &Stream) -> Option<String> {
         let states = self.replicas(&stream.name).into_iter().map(|(_, own)| {
             let number = |field: &str| own["state"][field].as_u64().unwrap_or(0);
             // Only the leader of an empty mirror has a sequence.
@@ -90,14 +90,14 @@ impl Snapshot {
         });
         let states: BTreeSet<(u64, u64)> = states.collect();
         let of_consumer = |(name, own): &(String, usize)| {
-            self.group_ailment(name, if *own == 0 { stream.replicas } else { *own })
+            self.group_problem(name, if *own == 0 { stream.replicas } else { *own })
         };
-        self.group_ailment(&stream.name, stream.replicas)
+        self.group_problem(&stream.name, stream.replicas)
             .or_else(|| stream.consumers.iter().find_map(of_consumer))
             .or_else(|| (states.len() > 1).then(|| format!("its replicas differ: {states:?}")))
     }
 
-    fn group_ailment(&self, asset: &str, size: usize) -> Option<String> {
+    fn group_problem(&self, asset: &str, size: usize) -> Option<String> {
         let replicas = self.replicas(asset);
         if replicas.len() != size {
             return Some(format!("{asset} has {} of {size} replicas", replicas.len()));

@@ -89,7 +89,7 @@ impl<'a> System<'a> {
         let begun = Instant::now();
         let failing = || {
             let of = |stream: &Stream| {
-                let worked = &stream.ledger.entries().worked;
+                let worked = &stream.ack_log.entries().worked;
                 let fails = |asset: &&String| worked.get(*asset).is_none_or(|at| *at < begun);
                 stream.assets().filter(fails).cloned().collect::<Vec<_>>()
             };
@@ -105,7 +105,7 @@ impl<'a> System<'a> {
     /// Reads the streams. A loss is the fault's only if that destroyed every copy, or if no holder was allowed to
     /// stop since the last audit.
     pub(super) async fn audit(&mut self) {
-        let audits = self.streams.iter().map(|stream| stream.ledger.audit(&self.app, &stream.name));
+        let audits = self.streams.iter().map(|stream| stream.ack_log.audit(&self.app, &stream.name));
         let losses = join_all(audits).await;
         for (index, lost) in losses.into_iter().enumerate() {
             if let Some(lost) = lost {
@@ -130,21 +130,21 @@ impl<'a> System<'a> {
     pub(super) async fn settle(&mut self) -> io::Result<()> {
         for _ in 0..4 {
             self.boot_all()?;
-            self.cluster.wait_until_well().await?;
-            let sick = self.sick().await;
+            self.cluster.wait_until_healthy().await?;
+            let unhealthy = self.unhealthy().await;
             self.audit().await;
-            if !sick.is_empty() {
+            if !unhealthy.is_empty() {
                 let evidence = json!({"servers": self.snapshot().await, "last_stop": self.evidence});
-                self.tally.note(Finding::Replaced, &format!("{sick:?}"), &evidence, &self.cluster);
+                self.tally.note(Finding::Replaced, &format!("{unhealthy:?}"), &evidence, &self.cluster);
                 self.compare_impact().await?;
             }
             for index in (0..self.streams.len()).rev() {
                 let stream = &self.streams[index];
-                if stream.broken || stream.destroyed || sick.contains_key(&stream.name) {
+                if stream.broken || stream.destroyed || unhealthy.contains_key(&stream.name) {
                     self.delete(index).await?;
                 }
             }
-            if sick.is_empty() && self.streams.len() >= STREAMS {
+            if unhealthy.is_empty() && self.streams.len() >= STREAMS {
                 return Ok(());
             }
             while self.streams.len() < STREAMS {
@@ -155,35 +155,36 @@ impl<'a> System<'a> {
     }
 
     /// Returns the streams that are at no moment healthy and in use, and why.
-    async fn sick(&mut self) -> BTreeMap<String, String> {
-        let sound = self.streams.iter().filter(|stream| !stream.broken);
-        let mut sick: BTreeMap<_, _> = sound.map(|stream| (stream.name.clone(), String::new())).collect();
+    async fn unhealthy(&mut self) -> BTreeMap<String, String> {
+        let intact = self.streams.iter().filter(|stream| !stream.broken);
+        let mut unhealthy: BTreeMap<_, _> =
+            intact.map(|stream| (stream.name.clone(), String::new())).collect();
         let begun = Instant::now();
-        while !sick.is_empty() && begun.elapsed() < RECOVERY {
+        while !unhealthy.is_empty() && begun.elapsed() < RECOVERY {
             let (failing, snapshot) = (self.unavailable(WINDOW).await, self.snapshot().await);
             for stream in &self.streams {
                 let fails = stream.assets().find(|asset| failing.contains(*asset));
-                match snapshot.ailment(stream).or_else(|| fails.map(|asset| format!("{asset} does not work")))
+                match snapshot.problem(stream).or_else(|| fails.map(|asset| format!("{asset} does not work")))
                 {
-                    Some(why) => drop(sick.entry(stream.name.clone()).and_modify(|known| *known = why)),
-                    None => drop(sick.remove(&stream.name)),
+                    Some(why) => drop(unhealthy.entry(stream.name.clone()).and_modify(|known| *known = why)),
+                    None => drop(unhealthy.remove(&stream.name)),
                 }
             }
         }
-        sick
+        unhealthy
     }
 
     /// Reads a stream for the last time. What it does not serve now is lost.
     async fn last_audit(&mut self, index: usize) {
-        let Stream { name, ledger, .. } = &self.streams[index];
-        let (begun, mut lost) = (Instant::now(), ledger.audit(&self.app, name).await);
+        let Stream { name, ack_log, .. } = &self.streams[index];
+        let (begun, mut lost) = (Instant::now(), ack_log.audit(&self.app, name).await);
         while lost.is_none() && begun.elapsed() < RECOVERY / 2 {
             sleep(Duration::from_millis(500)).await;
-            lost = ledger.audit(&self.app, name).await;
+            lost = ack_log.audit(&self.app, name).await;
         }
         match lost {
             Some(lost) => self.charge(index, lost, "lost"),
-            None => self.charge(index, ledger.owed().len(), "no longer serves"),
+            None => self.charge(index, ack_log.owed().len(), "no longer serves"),
         }
     }
 
@@ -201,7 +202,7 @@ impl<'a> System<'a> {
         let subject = format!("$JS.API.STREAM.DELETE.{name}");
         for _ in 0..10 {
             // A stream without a leader is deleted without a reply.
-            self.app.ask(&subject, String::new(), Duration::from_secs(1)).await.ok();
+            self.app.request(&subject, String::new(), Duration::from_secs(1)).await.ok();
             if self.snapshot().await.holders(&name).is_empty() {
                 return Ok(());
             }

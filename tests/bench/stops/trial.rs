@@ -10,7 +10,7 @@ use super::Finding;
 use super::faults::Fault;
 use super::system::{System, WINDOW};
 use super::workload::Stream;
-use crate::assets::ask;
+use crate::assets::run_json;
 use crate::cluster::application::names;
 
 /// A stream of three or more replicas may be without an ack for this long.
@@ -42,8 +42,8 @@ impl System<'_> {
             let running = self.running();
             suspects.retain(|server| running.contains(server));
             let server = suspects.pop().or_else(|| self.pick(&running)).unwrap_or_default();
-            if let Some(answer) = self.wait_for_gate(&server, is_healthy).await? {
-                self.stop(&server, answer).await?;
+            if let Some(result) = self.wait_for_gate(&server, is_healthy).await? {
+                self.stop(&server, result).await?;
             }
             self.boot_all()?;
             is_healthy = false;
@@ -53,7 +53,7 @@ impl System<'_> {
 
     /// Gives the watcher some seconds to learn of new streams. Nobody else knows them once their servers are down.
     async fn wait_for_inventory(&self) {
-        let (file, begun) = (self.cluster.folder().join("watcher.state.inventory"), Instant::now());
+        let (file, begun) = (self.cluster.dir().join("watcher.state.inventory"), Instant::now());
         let has_all = |saved: String| self.streams.iter().all(|stream| saved.contains(&stream.name));
         while begun.elapsed() < INVENTORY_WITHIN && !std::fs::read_to_string(&file).is_ok_and(has_all) {
             sleep(Duration::from_millis(200)).await;
@@ -64,30 +64,30 @@ impl System<'_> {
     async fn wait_for_gate(&mut self, server: &str, is_healthy: bool) -> io::Result<Option<Value>> {
         if !is_healthy {
             if self.running().len() < self.cluster.names().len() {
-                let answer = self.gate(server, Duration::from_secs(3)).await?;
-                if answer["code"] == 0 {
-                    return Ok(Some(answer));
+                let result = self.gate(server, Duration::from_secs(3)).await?;
+                if result["code"] == 0 {
+                    return Ok(Some(result));
                 }
                 self.boot_all()?;
             }
-            let answer = self.gate(server, Duration::from_secs(12)).await?;
-            if answer["code"] == 0 {
-                return Ok(Some(answer));
+            let result = self.gate(server, Duration::from_secs(12)).await?;
+            if result["code"] == 0 {
+                return Ok(Some(result));
             }
             self.tally.refusals += 1;
-            self.tally.log(&format!("{server} may not stop: {}", reasons(&answer)));
+            self.tally.log(&format!("{server} may not stop: {}", reasons(&result)));
             self.settle().await?;
         }
         let begun = Instant::now();
-        let answer = self.gate(server, OPENS_WITHIN).await?;
+        let result = self.gate(server, OPENS_WITHIN).await?;
         self.tally.opened.push(begun.elapsed());
-        if answer["code"] == 0 {
-            return Ok(Some(answer));
+        if result["code"] == 0 {
+            return Ok(Some(result));
         }
-        self.evidence = json!({"answer": answer, "servers": self.snapshot().await});
+        self.evidence = json!({"answer": result, "servers": self.snapshot().await});
         self.note(
             Finding::Closed,
-            &format!("all is healthy, but {server} may not stop: {}", reasons(&answer)),
+            &format!("all is healthy, but {server} may not stop: {}", reasons(&result)),
         );
         Ok(None)
     }
@@ -102,9 +102,9 @@ impl System<'_> {
         let keep = if self.tally.has_flags { " --keep-messages" } else { "" };
         let (mut words, mut given_up) = (format!("ok-to-stop {server}{keep}"), Vec::new());
         if self.tally.has_flags && !doomed.is_empty() {
-            let answer = ask(&urls, &words).await?;
-            if answer["code"] == 0 {
-                return Ok(answer);
+            let result = run_json(&urls, &words).await?;
+            if result["code"] == 0 {
+                return Ok(result);
             }
             words.extend(doomed.iter().map(|name| format!(" --ignore APP/{name}")));
             given_up = doomed;
@@ -115,23 +115,24 @@ impl System<'_> {
             self.audit().await;
             std::future::pending().await
         };
-        let mut answer = tokio::select! { answer = ask(&urls, &words) => answer?, () = audit => Value::Null };
-        answer["given_up"] = json!(given_up);
-        Ok(answer)
+        let mut result =
+            tokio::select! { result = run_json(&urls, &words) => result?, () = audit => Value::Null };
+        result["given_up"] = json!(given_up);
+        Ok(result)
     }
 
-    async fn stop(&mut self, server: &str, answer: Value) -> io::Result<()> {
+    async fn stop(&mut self, server: &str, result: Value) -> io::Result<()> {
         let (snapshot, by_lame_duck) = (self.snapshot().await, self.random.one_in(2));
         let (begun, mut watched) = (Instant::now(), Vec::new());
         for (index, stream) in self.streams.iter_mut().enumerate() {
             let is_held = snapshot.may_hold(server, &stream.name);
-            if answer["given_up"].as_array().is_some_and(|names| names.contains(&json!(stream.name))) {
+            if result["given_up"].as_array().is_some_and(|names| names.contains(&json!(stream.name))) {
                 (stream.given_up, stream.broken) = (true, true);
             } else if is_held {
                 stream.exposed = true;
                 self.tally.covered.insert((stream.kind, stream.in_memory, stream.replicas));
             }
-            let works = stream.ledger.entries().acks.last().is_some_and(|at| begun - *at < GAP_MAX / 3);
+            let works = stream.ack_log.entries().acks.last().is_some_and(|at| begun - *at < GAP_MAX / 3);
             if stream.kind.is_written() && stream.replicas >= 3 && (is_held || works) {
                 watched.push(index);
             }
@@ -139,21 +140,21 @@ impl System<'_> {
         let how = if by_lame_duck { "lame duck mode" } else { "SIGTERM" };
         self.tally.stops += 1;
         self.tally.log(&format!("stopping {server} by {how}"));
-        self.evidence = json!({"answer": answer, "servers": snapshot});
+        self.evidence = json!({"answer": result, "servers": snapshot});
         if by_lame_duck {
             self.cluster.lame_duck(server)?;
-            self.cluster.wait_for_end(server).await?;
+            self.cluster.wait_for_exit(server).await?;
         } else {
             self.cluster.stop(server).await?;
         }
         let ended = Instant::now();
-        let has_resumed = |stream: &Stream| stream.ledger.entries().worked.get(&stream.name) > Some(&ended);
+        let has_resumed = |stream: &Stream| stream.ack_log.entries().worked.get(&stream.name) > Some(&ended);
         while ended.elapsed() < DOWN_MAX && !watched.iter().all(|index| has_resumed(&self.streams[*index])) {
             sleep(Duration::from_millis(100)).await;
         }
         let gap = |index: usize| {
             let stream = &self.streams[index];
-            (index, stream.ledger.longest_gap(begun), has_resumed(stream))
+            (index, stream.ack_log.longest_gap(begun), has_resumed(stream))
         };
         for (index, gap, has_resumed) in watched.into_iter().map(gap).collect::<Vec<_>>() {
             self.tally.gaps.push(gap);
@@ -176,17 +177,17 @@ impl System<'_> {
         loop {
             // A difference that lasts must not come from a slow machine.
             let window = WINDOW.max(begun.elapsed() / 3);
-            let (answer, found) = tokio::join!(ask(&urls, "impact"), self.unavailable(window));
-            let answer = answer.unwrap_or_else(|error| json!({"failed": error.to_string()}));
-            let listed = names(&answer["unavailable"]);
-            let agrees = listed == found && answer["failed"].is_null();
+            let (result, found) = tokio::join!(run_json(&urls, "impact"), self.unavailable(window));
+            let result = result.unwrap_or_else(|error| json!({"failed": error.to_string()}));
+            let listed = names(&result["unavailable"]);
+            let agrees = listed == found && result["failed"].is_null();
             if agrees && agreed.as_ref() == Some(&found) {
                 return Ok(());
             }
             if !agrees && begun.elapsed() > IMPACT_SETTLES {
                 let (extra, missing) = (&listed - &found, &found - &listed);
-                let evidence = json!({"answer": answer, "servers": self.snapshot().await});
-                let admits = if answer["complete"] == true { "" } else { "; it says \"at least\"" };
+                let evidence = json!({"answer": result, "servers": self.snapshot().await});
+                let admits = if result["complete"] == true { "" } else { "; it says \"at least\"" };
                 let text = format!(
                     "`impact` lists {extra:?}, which work, and lacks {missing:?}, which fail{admits}"
                 );
@@ -198,8 +199,8 @@ impl System<'_> {
     }
 }
 
-pub(super) fn reasons(answer: &Value) -> String {
-    let first = [&answer["blocking"][0], &answer["changing"][0]].into_iter().find(|asset| asset.is_object());
+pub(super) fn reasons(result: &Value) -> String {
+    let first = [&result["blocking"][0], &result["changing"][0]].into_iter().find(|asset| asset.is_object());
     let asset = first.map(|asset| format!("; {} {}", asset["stream"], asset["because"]));
-    format!("{}{}", answer["summary"], asset.unwrap_or_default())
+    format!("{}{}", result["summary"], asset.unwrap_or_default())
 }

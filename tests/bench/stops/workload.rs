@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::ledger::{Acked, Ledger};
+use super::ack_log::{AckLog, Acked};
 use super::pulls::Pulls;
 use crate::cluster::application::Application;
 
@@ -92,7 +92,7 @@ pub(super) struct Stream {
     pub(super) replicas: usize,
     /// Its durable consumers, as `STREAM/consumer`, and their replicas; 0 for those of the stream.
     pub(super) consumers: Vec<(String, usize)>,
-    pub(super) ledger: Ledger,
+    pub(super) ack_log: AckLog,
     /// Whether a server with a replica was allowed to stop since the last audit.
     pub(super) exposed: bool,
     /// Whether its only copy was stopped with `--ignore`.
@@ -117,7 +117,7 @@ impl Stream {
         };
         let consumers =
             consumers.iter().map(|(own, replicas)| (format!("{name}/{own}"), *replicas)).collect();
-        let (ledger, clients) = (Ledger::default(), JoinSet::new());
+        let (ack_log, clients) = (AckLog::default(), JoinSet::new());
         let [exposed, given_up, destroyed, broken] = [false; 4];
         Self {
             name,
@@ -125,7 +125,7 @@ impl Stream {
             in_memory,
             replicas,
             consumers,
-            ledger,
+            ack_log,
             exposed,
             given_up,
             destroyed,
@@ -154,23 +154,23 @@ impl Stream {
     /// Creates it with its consumers and first messages, and starts its clients.
     pub(super) async fn start(&mut self, app: &Application) -> io::Result<()> {
         let (name, kind) = (&self.name, self.kind);
-        app.insist(&format!("$JS.API.STREAM.CREATE.{name}"), &self.config(self.replicas)).await?;
+        app.request_with_retry(&format!("$JS.API.STREAM.CREATE.{name}"), &self.config(self.replicas)).await?;
         for (asset, replicas) in &self.consumers {
             let config = json!({"durable_name": asset[name.len() + 1..], "ack_policy": "explicit",
                 "ack_wait": 2_000_000_000, "num_replicas": replicas});
             let subject = format!("$JS.API.CONSUMER.CREATE.{}", asset.replace('/', "."));
-            app.insist(&subject, &json!({"stream_name": name, "config": config})).await?;
-            self.clients.spawn(consume(app.clone(), asset.clone(), kind, self.ledger.clone()));
+            app.request_with_retry(&subject, &json!({"stream_name": name, "config": config})).await?;
+            self.clients.spawn(consume(app.clone(), asset.clone(), kind, self.ack_log.clone()));
         }
         app.fill(&[(name.clone(), 0)], kind.initial() as usize).await?;
         if kind == Kind::Purged {
-            app.insist(&format!("$JS.API.STREAM.PURGE.{name}"), &json!({})).await?;
+            app.request_with_retry(&format!("$JS.API.STREAM.PURGE.{name}"), &json!({})).await?;
         } else {
             let entry = |sequence| (sequence, Acked { sequence, expires: None, verified: true });
-            self.ledger.entries().acked.extend((1..=kind.initial()).map(entry));
+            self.ack_log.entries().acked.extend((1..=kind.initial()).map(entry));
         }
         if kind.is_written() {
-            self.clients.spawn(publish(app.clone(), name.clone(), kind, self.ledger.clone()));
+            self.clients.spawn(publish(app.clone(), name.clone(), kind, self.ack_log.clone()));
         }
         if kind == Kind::Kv {
             self.clients.spawn(watch_keys(app.clone(), name.clone()));
@@ -182,24 +182,24 @@ impl Stream {
     pub(super) async fn probe(&self, app: &Application, limit: Duration) {
         let (subject, sent) = (format!("$JS.API.STREAM.PURGE.{}", self.name), Instant::now());
         let nothing = json!({"filter": "nothing"}).to_string();
-        if !self.kind.is_written() && app.ask(&subject, nothing, limit).await.is_ok() {
-            self.ledger.entries().worked.insert(self.name.clone(), sent);
+        if !self.kind.is_written() && app.request(&subject, nothing, limit).await.is_ok() {
+            self.ack_log.entries().worked.insert(self.name.clone(), sent);
         }
     }
 }
 
-async fn publish(app: Application, stream: String, kind: Kind, ledger: Ledger) {
+async fn publish(app: Application, stream: String, kind: Kind, ack_log: AckLog) {
     let mut requests = JoinSet::new();
     for number in kind.initial() + 1.. {
         // Every second message of a bucket overwrites one key.
         let is_overwritten = kind == Kind::Kv && number % 2 == 0;
         let key = if is_overwritten { 0 } else { number };
         let subject = if kind == Kind::Kv { format!("{stream}.{key}") } else { stream.clone() };
-        let (app, stream, ledger, sent) = (app.clone(), stream.clone(), ledger.clone(), Instant::now());
+        let (app, stream, ack_log, sent) = (app.clone(), stream.clone(), ack_log.clone(), Instant::now());
         requests.spawn(async move {
-            let ack = app.ask(&subject, number.to_string(), TIMEOUT).await.unwrap_or_default();
+            let ack = app.request(&subject, number.to_string(), TIMEOUT).await.unwrap_or_default();
             let Some(sequence) = ack["seq"].as_u64() else { return };
-            let mut entries = ledger.entries();
+            let mut entries = ack_log.entries();
             entries.acks.push(Instant::now());
             entries.worked.insert(stream, sent);
             if !is_overwritten {
@@ -213,7 +213,7 @@ async fn publish(app: Application, stream: String, kind: Kind, ledger: Ledger) {
 }
 
 /// Drains a queue. Other streams it reads more slowly than they grow, so that there is always a message.
-async fn consume(app: Application, asset: String, kind: Kind, ledger: Ledger) {
+async fn consume(app: Application, asset: String, kind: Kind, ack_log: AckLog) {
     let is_queue = matches!(kind, Kind::Queue | Kind::Interest);
     let (request, mut acks) =
         (json!({"batch": if is_queue { 20 } else { 1 }, "no_wait": true}), JoinSet::new());
@@ -224,11 +224,11 @@ async fn consume(app: Application, asset: String, kind: Kind, ledger: Ledger) {
         let message = pulls.next().await;
         let Some(reply) = message.reply else { continue };
         let number = serde_json::from_slice::<u64>(&message.payload).ok();
-        ledger.entries().consumed.extend(number.filter(|_| is_queue));
-        let (app, asset, ledger, sent) = (app.clone(), asset.clone(), ledger.clone(), Instant::now());
+        ack_log.entries().consumed.extend(number.filter(|_| is_queue));
+        let (app, asset, ack_log, sent) = (app.clone(), asset.clone(), ack_log.clone(), Instant::now());
         acks.spawn(async move {
             if let Ok(Ok(_)) = timeout(TIMEOUT, app.0.request(reply, "+ACK".into())).await {
-                ledger.entries().worked.insert(asset, sent);
+                ack_log.entries().worked.insert(asset, sent);
             }
         });
         while acks.try_join_next().is_some() {}
@@ -241,7 +241,7 @@ async fn watch_keys(app: Application, stream: String) {
         "mem_storage": true, "deliver_subject": app.0.new_inbox()});
     let request = json!({"stream_name": stream, "config": config}).to_string();
     loop {
-        app.ask(&format!("$JS.API.CONSUMER.CREATE.{stream}"), request.clone(), PULL_EVERY).await.ok();
+        app.request(&format!("$JS.API.CONSUMER.CREATE.{stream}"), request.clone(), PULL_EVERY).await.ok();
         sleep(PULL_EVERY).await;
     }
 }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::{Truth, contradictions, contradictions_of_report, truth_at, truths};
 use crate::cli::cases::{self, Case, Observation};
 use crate::core::{recordings, scenarios};
-use crate::support::{in_full, one_in};
+use crate::support::{one_in, with_full_summary};
 
 /// One input and the events that result from it.
 struct Input {
@@ -19,7 +19,8 @@ struct Input {
 
 impl Input {
     fn of_case(case: &Case) -> Self {
-        let events = case.reported.iter().flat_map(|it| [it.event.clone(), it.in_full.clone()]).collect();
+        let events =
+            case.reported.iter().flat_map(|it| [it.event.clone(), it.with_full_summary.clone()]).collect();
         Self { name: case.name.clone(), recording: case.input.clone(), events }
     }
 }
@@ -31,12 +32,12 @@ const REPORTED_BYTES_MAX: usize = 300_000;
 
 /// The rules hold for the summary and for the description.
 fn both_forms(outgoing: &Outgoing) -> [AlertEvent; 2] {
-    [in_full(outgoing.document()), outgoing.event.clone()]
+    [with_full_summary(outgoing.document()), outgoing.event.clone()]
 }
 
 fn scenarios() -> Vec<Input> {
     let inputs = one_in(12, scenarios::all()).map(|(file, played)| {
-        let events = played.events.iter().chain(&played.besides).flat_map(both_forms);
+        let events = played.events.iter().chain(&played.diagnosis_events).flat_map(both_forms);
         Input { name: name(file), recording: played.recording.clone(), events: events.collect() }
     });
     inputs.collect()
@@ -133,19 +134,19 @@ fn check_with_reports(inputs: &[Input]) {
 }
 
 #[test]
-fn no_scenario_leads_to_words_that_contradict_each_other() {
+fn no_contradictions_in_scenarios() {
     check_with_reports(&scenarios());
 }
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn no_recording_leads_to_words_that_contradict_each_other() {
+fn no_contradictions_in_recordings() {
     check_with_reports(&recordings());
 }
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn no_case_leads_to_words_that_contradict_each_other() {
+fn no_contradictions_in_cases() {
     let inputs: Vec<Input> = cases::all().iter().map(Input::of_case).collect();
     let observation =
         |case: &'static Case| (case.input.len() <= REPORTED_BYTES_MAX).then(|| case.observation());

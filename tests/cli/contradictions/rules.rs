@@ -6,52 +6,54 @@ use regex::Regex;
 use serde_json::Value;
 
 use super::Truth;
-use super::answer::Answer;
+use super::statement::Statement;
 
-type Rule = fn(&Answer, Option<&Truth>) -> Option<&'static str>;
+type Rule = fn(&Statement, Option<&Truth>) -> Option<&'static str>;
 
 const RULES: [Rule; 24] = [
-    all_online_beside_one_offline,
-    more_online_than_there_are,
+    offline_but_all_online,
+    online_exceeds_size,
     failures_left_do_not_add_up,
-    numbers_in_words_are_not_those_of_the_group,
-    quorum_lost_beside_enough,
-    quorum_lost_beside_enough_in_words,
-    removed_beside_a_quorum_that_is_lost,
+    summary_counts_differ_from_group,
+    quorum_lost_but_enough_online,
+    quorum_lost_but_enough_responding,
+    removed_without_quorum,
     removal_advised_and_forbidden,
     removal_without_condition_and_cost,
-    removal_of_one_that_answers,
-    start_of_one_that_answers,
-    start_of_a_server_named_by_an_id,
-    bring_back_those_that_answer,
-    crashed_beside_an_announcement,
-    no_announcement_beside_one,
-    no_announcement_while_we_were_blind,
-    routes_without_a_witness_of_its_cluster,
-    held_routes_beside_none,
+    advises_removing_responding_peer,
+    advises_starting_responding_peer,
+    advice_uses_peer_id_as_name,
+    advises_bringing_back_responding_peer,
+    crashed_but_announced,
+    announced_and_unannounced,
+    unannounced_while_blind,
+    routes_lost_without_evidence,
+    no_route_but_route_held,
     never_heard_beside_a_contact,
-    silent_beside_an_answer,
+    silent_but_responded,
     none_answered_beside_an_announcement,
-    leader_beside_none,
-    recovered_beside_a_flag,
-    frozen_beside_a_monitoring_that_is_stuck,
+    summary_leader_differs_from_group,
+    recovered_but_flagged_offline,
+    frozen_but_active,
 ];
 
 /// Returns what all rules find.
-pub(super) fn all(answer: &Answer, truth: Option<&Truth>) -> Vec<String> {
-    let found = RULES.iter().filter_map(|rule| rule(answer, truth));
-    found.map(|what| format!("{what}: {} {}: {}", answer.check, answer.state, answer.text())).collect()
+pub(super) fn all(statement: &Statement, truth: Option<&Truth>) -> Vec<String> {
+    let found = RULES.iter().filter_map(|rule| rule(statement, truth));
+    found
+        .map(|what| format!("{what}: {} {}: {}", statement.check, statement.state, statement.text()))
+        .collect()
 }
 
 /// Returns the contradictions between the findings of one report, and with its status and its numbers.
-pub(super) fn together(report: &Value, answers: &[Answer]) -> Vec<String> {
+pub(super) fn across_findings(report: &Value, statements: &[Statement]) -> Vec<String> {
     let mut found = Vec::new();
-    let text: String = answers.iter().map(|answer| answer.text() + " | ").collect();
-    if says(&text, &PEER_REMOVE) && says(&text, &NO_REMOVAL) {
+    let text: String = statements.iter().map(|statement| statement.text() + " | ").collect();
+    if has_match(&text, &PEER_REMOVE) && has_match(&text, &NO_REMOVAL) {
         found.push(format!("peer-remove is advised and forbidden in one report: {text}"));
     }
     let faults = |check: &str| {
-        answers.iter().filter(|answer| answer.state == "firing" && answer.check == check).count()
+        statements.iter().filter(|statement| statement.state == "firing" && statement.check == check).count()
     };
     let status = report["status"].as_str().unwrap_or_default();
     if faults("META_001") + faults("META_006") > 0 && status != "CRITICAL" {
@@ -94,7 +96,7 @@ words! {
     BRING_BACK = r"bring back (.*?)(?:\. |[:|]|$)";
 }
 
-fn says(text: &str, words: &Regex) -> bool {
+fn has_match(text: &str, words: &Regex) -> bool {
     words.is_match(text)
 }
 
@@ -103,49 +105,50 @@ fn number(text: &str, words: &Regex, at: usize) -> Option<u64> {
     words.captures(text)?.get(at)?.as_str().parse().ok()
 }
 
-fn online(answer: &Answer) -> Option<(u64, u64)> {
-    answer.group.as_ref().and_then(|group| group.online.zip(group.size))
+fn online(statement: &Statement) -> Option<(u64, u64)> {
+    statement.group.as_ref().and_then(|group| group.online.zip(group.size))
 }
 
 /// Whether the peer answered as an enabled member in this epoch.
-fn answers(answer: &Answer, truth: Option<&Truth>) -> bool {
-    let disabled = answer.evidence.as_ref().is_some_and(|evidence| evidence.disabled);
-    let answered = |name: &String| truth.is_some_and(|truth| truth.answered.contains(&answer.server(name)));
-    !disabled && answer.name.as_ref().is_some_and(answered)
+fn peer_responded(statement: &Statement, truth: Option<&Truth>) -> bool {
+    let disabled = statement.evidence.as_ref().is_some_and(|evidence| evidence.disabled);
+    let responded =
+        |name: &String| truth.is_some_and(|truth| truth.responded.contains(&statement.server(name)));
+    !disabled && statement.name.as_ref().is_some_and(responded)
 }
 
-fn stands(answer: &Answer) -> bool {
-    matches!(answer.state.as_str(), "firing" | "suspected")
+fn is_open(statement: &Statement) -> bool {
+    matches!(statement.state.as_str(), "firing" | "suspected")
 }
 
-fn all_online_beside_one_offline(answer: &Answer, _: Option<&Truth>) -> Option<&'static str> {
-    let in_words = ONLINE.captures(&answer.summary).is_some_and(|found| found[1] == found[2]);
-    let all = in_words || online(answer).is_some_and(|(online, size)| online >= size);
-    (answer.accuses() && all).then_some("all are online, and one is offline")
+fn offline_but_all_online(statement: &Statement, _: Option<&Truth>) -> Option<&'static str> {
+    let in_text = ONLINE.captures(&statement.summary).is_some_and(|found| found[1] == found[2]);
+    let all = in_text || online(statement).is_some_and(|(online, size)| online >= size);
+    (statement.reports_offline() && all).then_some("all are online, and one is offline")
 }
 
-fn more_online_than_there_are(answer: &Answer, _: Option<&Truth>) -> Option<&'static str> {
+fn online_exceeds_size(statement: &Statement, _: Option<&Truth>) -> Option<&'static str> {
     let more = |text: &str, words: &Regex| {
         number(text, words, 1).zip(number(text, words, 2)).is_some_and(|(some, all)| some > all)
     };
-    let in_words = more(&answer.text(), &ONLINE) || more(&answer.text(), &ANSWERING);
-    let counted = online(answer).is_some_and(|(online, size)| online > size);
-    (in_words || counted).then_some("more are there than there are")
+    let in_text = more(&statement.text(), &ONLINE) || more(&statement.text(), &ANSWERING);
+    let counted = online(statement).is_some_and(|(online, size)| online > size);
+    (in_text || counted).then_some("more are there than there are")
 }
 
-fn failures_left_do_not_add_up(answer: &Answer, _: Option<&Truth>) -> Option<&'static str> {
-    let group = answer.group.as_ref()?;
+fn failures_left_do_not_add_up(statement: &Statement, _: Option<&Truth>) -> Option<&'static str> {
+    let group = statement.group.as_ref()?;
     let (online, quorum, left) = (group.online?, group.quorum?, group.failures_left);
     let right = i64::try_from(online).ok()? - i64::try_from(quorum).ok()?;
     // With enough peers online, there may be no failure left. With too few, there cannot be one left.
     (left != Some(right)).then_some("failures_left is not online less quorum")
 }
 
-fn numbers_in_words_are_not_those_of_the_group(answer: &Answer, _: Option<&Truth>) -> Option<&'static str> {
-    let group = answer.group.as_ref()?;
-    let text = &answer.summary;
+fn summary_counts_differ_from_group(statement: &Statement, _: Option<&Truth>) -> Option<&'static str> {
+    let group = statement.group.as_ref()?;
+    let text = &statement.summary;
     let differs = |words: &Regex, at: usize, counted: Option<u64>| {
-        number(text, words, at).is_some_and(|said| counted.is_some_and(|counted| counted != said))
+        number(text, words, at).is_some_and(|stated| counted.is_some_and(|counted| counted != stated))
     };
     let left = FAILURES.captures(text).map(|found| found[1].parse::<i64>().unwrap_or(0));
     let wrong = differs(&ONLINE, 1, group.online)
@@ -155,40 +158,42 @@ fn numbers_in_words_are_not_those_of_the_group(answer: &Answer, _: Option<&Truth
     wrong.then_some("the summary has other numbers than the group")
 }
 
-fn quorum_lost_beside_enough(answer: &Answer, _: Option<&Truth>) -> Option<&'static str> {
-    let group = answer.group.as_ref()?;
+fn quorum_lost_but_enough_online(statement: &Statement, _: Option<&Truth>) -> Option<&'static str> {
+    let group = statement.group.as_ref()?;
     let enough = group.online? >= group.quorum?;
-    let text = answer.text();
+    let text = statement.text();
     // Enough peers may be online without a leader.
-    let lost = says(&text, &TOO_FEW) || (says(&text, &QUORUM_LOST) && !says(&text, &NO_LEADER));
-    (stands(answer) && enough && lost).then_some("the quorum is lost, and enough are online")
+    let lost =
+        has_match(&text, &TOO_FEW) || (has_match(&text, &QUORUM_LOST) && !has_match(&text, &NO_LEADER));
+    (is_open(statement) && enough && lost).then_some("the quorum is lost, and enough are online")
 }
 
-fn quorum_lost_beside_enough_in_words(answer: &Answer, _: Option<&Truth>) -> Option<&'static str> {
-    let text = answer.text();
+fn quorum_lost_but_enough_responding(statement: &Statement, _: Option<&Truth>) -> Option<&'static str> {
+    let text = statement.text();
     let answering = number(&text, &ANSWERING, 1)?;
-    let needed = number(&text, &QUORUM, 1).or(answer.group.as_ref()?.quorum)?;
-    (says(&text, &TOO_FEW) && answering >= needed).then_some("the quorum is lost, and enough answer")
+    let needed = number(&text, &QUORUM, 1).or(statement.group.as_ref()?.quorum)?;
+    (has_match(&text, &TOO_FEW) && answering >= needed).then_some("the quorum is lost, and enough answer")
 }
 
-fn removed_beside_a_quorum_that_is_lost(answer: &Answer, _: Option<&Truth>) -> Option<&'static str> {
-    let lost = says(&answer.summary, &QUORUM_LOST)
-        || answer.group.as_ref().is_some_and(|group| group.failures_left.is_some_and(|left| left < 0));
-    (answer.reason == "removed" && lost).then_some("it was removed, and nobody could agree")
+fn removed_without_quorum(statement: &Statement, _: Option<&Truth>) -> Option<&'static str> {
+    let lost = has_match(&statement.summary, &QUORUM_LOST)
+        || statement.group.as_ref().is_some_and(|group| group.failures_left.is_some_and(|left| left < 0));
+    (statement.reason == "removed" && lost).then_some("it was removed, and nobody could agree")
 }
 
-fn removal_advised_and_forbidden(answer: &Answer, _: Option<&Truth>) -> Option<&'static str> {
-    let text = answer.text();
-    (says(&text, &PEER_REMOVE) && says(&text, &NO_REMOVAL)).then_some("peer-remove is advised and forbidden")
+fn removal_advised_and_forbidden(statement: &Statement, _: Option<&Truth>) -> Option<&'static str> {
+    let text = statement.text();
+    (has_match(&text, &PEER_REMOVE) && has_match(&text, &NO_REMOVAL))
+        .then_some("peer-remove is advised and forbidden")
 }
 
-fn removal_without_condition_and_cost(answer: &Answer, _: Option<&Truth>) -> Option<&'static str> {
-    let removes = |advice: &&String| says(advice, &PEER_REMOVE);
+fn removal_without_condition_and_cost(statement: &Statement, _: Option<&Truth>) -> Option<&'static str> {
+    let removes = |advice: &&String| has_match(advice, &PEER_REMOVE);
     let bare = |advice: &String| {
         let lower = advice.to_lowercase();
         !(lower.contains("if ") && lower.contains("5 min"))
     };
-    answer
+    statement
         .advice
         .iter()
         .filter(removes)
@@ -196,27 +201,29 @@ fn removal_without_condition_and_cost(answer: &Answer, _: Option<&Truth>) -> Opt
         .then_some("peer-remove is advised without its condition or its cost")
 }
 
-fn removal_of_one_that_answers(answer: &Answer, truth: Option<&Truth>) -> Option<&'static str> {
-    let removes = answer.advice.iter().any(|advice| says(advice, &PEER_REMOVE));
-    (removes && answers(answer, truth)).then_some("peer-remove is advised for one that answers as a member")
+fn advises_removing_responding_peer(statement: &Statement, truth: Option<&Truth>) -> Option<&'static str> {
+    let removes = statement.advice.iter().any(|advice| has_match(advice, &PEER_REMOVE));
+    (removes && peer_responded(statement, truth))
+        .then_some("peer-remove is advised for one that answers as a member")
 }
 
-fn start_of_one_that_answers(answer: &Answer, truth: Option<&Truth>) -> Option<&'static str> {
-    let again = format!("start {}", answer.name.as_deref().unwrap_or_default());
+fn advises_starting_responding_peer(statement: &Statement, truth: Option<&Truth>) -> Option<&'static str> {
+    let again = format!("start {}", statement.name.as_deref().unwrap_or_default());
     // This does not match `restart s3`, which is meant for a running server.
     let starts = |advice: &String| {
         let advice = format!(" {advice} ");
         advice.contains("start it again") || advice.contains(&format!(" {again} "))
     };
-    let start = answer.advice.iter().any(starts);
+    let start = statement.advice.iter().any(starts);
     // The peer may have answered a moment before it announced its stop.
-    let announced = answer.evidence.as_ref().is_some_and(|evidence| evidence.announced.is_some());
-    (start && !announced && answers(answer, truth)).then_some("it is to be started, and answers as a member")
+    let announced = statement.evidence.as_ref().is_some_and(|evidence| evidence.announced.is_some());
+    (start && !announced && peer_responded(statement, truth))
+        .then_some("it is to be started, and answers as a member")
 }
 
-fn start_of_a_server_named_by_an_id(answer: &Answer, _: Option<&Truth>) -> Option<&'static str> {
-    let id = answer.id.as_ref().filter(|_| answer.name.is_none())?;
-    let named = answer.advice.iter().filter(|advice| !says(advice, &PEER_REMOVE));
+fn advice_uses_peer_id_as_name(statement: &Statement, _: Option<&Truth>) -> Option<&'static str> {
+    let id = statement.id.as_ref().filter(|_| statement.name.is_none())?;
+    let named = statement.advice.iter().filter(|advice| !has_match(advice, &PEER_REMOVE));
     let forms = [
         format!("named {id}"),
         format!("start {id}"),
@@ -228,92 +235,97 @@ fn start_of_a_server_named_by_an_id(answer: &Answer, _: Option<&Truth>) -> Optio
     found.then_some("a peer id is no name of a server")
 }
 
-fn bring_back_those_that_answer(answer: &Answer, truth: Option<&Truth>) -> Option<&'static str> {
-    let (text, truth) = (answer.advice.join(" | "), truth?);
+fn advises_bringing_back_responding_peer(
+    statement: &Statement,
+    truth: Option<&Truth>,
+) -> Option<&'static str> {
+    let (text, truth) = (statement.advice.join(" | "), truth?);
     let names = BRING_BACK.captures(&text)?;
     let mut names = names[1].split([',', ' ']).map(str::trim).filter(|name| !name.is_empty());
     names
-        .any(|name| truth.answered.contains(&answer.server(name)))
+        .any(|name| truth.responded.contains(&statement.server(name)))
         .then_some("one that answers is to be brought back")
 }
 
-fn crashed_beside_an_announcement(answer: &Answer, _: Option<&Truth>) -> Option<&'static str> {
-    let announced = answer.evidence.as_ref().is_some_and(|evidence| evidence.announced.is_some());
-    let crashed = answer.cause.starts_with("crashed") || answer.summary.contains("(crashed");
-    (stands(answer) && announced && crashed).then_some("it crashed, and announced its stop")
+fn crashed_but_announced(statement: &Statement, _: Option<&Truth>) -> Option<&'static str> {
+    let announced = statement.evidence.as_ref().is_some_and(|evidence| evidence.announced.is_some());
+    let crashed = statement.cause.starts_with("crashed") || statement.summary.contains("(crashed");
+    (is_open(statement) && announced && crashed).then_some("it crashed, and announced its stop")
 }
 
-fn no_announcement_beside_one(answer: &Answer, _: Option<&Truth>) -> Option<&'static str> {
-    let text = answer.text();
-    let announced = answer.evidence.as_ref().is_some_and(|evidence| evidence.announced.is_some())
-        || says(&text, &ANNOUNCED);
-    (announced && says(&text, &NO_ANNOUNCEMENT)).then_some("it announced its stop, and did not")
+fn announced_and_unannounced(statement: &Statement, _: Option<&Truth>) -> Option<&'static str> {
+    let text = statement.text();
+    let announced = statement.evidence.as_ref().is_some_and(|evidence| evidence.announced.is_some())
+        || has_match(&text, &ANNOUNCED);
+    (announced && has_match(&text, &NO_ANNOUNCEMENT)).then_some("it announced its stop, and did not")
 }
 
 /// A watcher that received nothing for a while cannot claim that nothing was announced in that time.
-fn no_announcement_while_we_were_blind(answer: &Answer, truth: Option<&Truth>) -> Option<&'static str> {
-    let (last_heard, since) = (answer.last_heard?, answer.since?);
+fn unannounced_while_blind(statement: &Statement, truth: Option<&Truth>) -> Option<&'static str> {
+    let (last_heard, since) = (statement.last_heard?, statement.since?);
     let blind = truth?.blind.iter().any(|(from, to)| *to > last_heard && *from <= since);
-    (blind && says(&answer.text(), &NO_ANNOUNCEMENT))
+    (blind && has_match(&statement.text(), &NO_ANNOUNCEMENT))
         .then_some("nothing was announced while nobody could hear it")
 }
 
 /// Routes connect only servers of one cluster, so no other server can testify that one is gone. A watcher
 /// that continues from the state of an earlier run no longer has the witnesses of that run.
-fn routes_without_a_witness_of_its_cluster(answer: &Answer, truth: Option<&Truth>) -> Option<&'static str> {
-    let (evidence, truth) = (answer.evidence.as_ref()?, truth?);
-    let text = answer.text();
-    let told_before = says(&text, &REPORTED_EARLIER);
-    let claims = answer.cause == "crashed" || says(&text, &NO_ROUTE);
-    let own = answer.name.as_ref().and_then(|name| truth.clusters.get(&answer.server(name)));
+fn routes_lost_without_evidence(statement: &Statement, truth: Option<&Truth>) -> Option<&'static str> {
+    let (evidence, truth) = (statement.evidence.as_ref()?, truth?);
+    let text = statement.text();
+    let reported_earlier = has_match(&text, &REPORTED_EARLIER);
+    let claims = statement.cause == "crashed" || has_match(&text, &NO_ROUTE);
+    let own = statement.name.as_ref().and_then(|name| truth.clusters.get(&statement.server(name)));
     // The cluster of a peer that has never answered is only known from its routes.
-    let of_it = |name: &String| own.is_none_or(|own| truth.clusters.get(&answer.server(name)) == Some(own));
-    let testifies = |(name, route): (&String, &String)| route == "lost" && of_it(name);
-    let witness = evidence.routes.iter().any(testifies);
-    (stands(answer) && claims && !told_before && !witness)
+    let of_it =
+        |name: &String| own.is_none_or(|own| truth.clusters.get(&statement.server(name)) == Some(own));
+    let reports_lost_route = |(name, route): (&String, &String)| route == "lost" && of_it(name);
+    let has_evidence = evidence.routes.iter().any(reports_lost_route);
+    (is_open(statement) && claims && !reported_earlier && !has_evidence)
         .then_some("nobody of its cluster said that its routes are gone")
 }
 
-fn held_routes_beside_none(answer: &Answer, _: Option<&Truth>) -> Option<&'static str> {
-    let held = answer.evidence.as_ref()?.routes.values().any(|route| route == "held");
-    (held && says(&answer.text(), &NO_ROUTE)).then_some("a route is held, and none is")
+fn no_route_but_route_held(statement: &Statement, _: Option<&Truth>) -> Option<&'static str> {
+    let held = statement.evidence.as_ref()?.routes.values().any(|route| route == "held");
+    (held && has_match(&statement.text(), &NO_ROUTE)).then_some("a route is held, and none is")
 }
 
-fn never_heard_beside_a_contact(answer: &Answer, _: Option<&Truth>) -> Option<&'static str> {
+fn never_heard_beside_a_contact(statement: &Statement, _: Option<&Truth>) -> Option<&'static str> {
     let contact =
-        answer.evidence.as_ref().is_some_and(|evidence| evidence.contact_ns.is_some_and(|ago| ago > 0));
-    let heard = answer.last_heard.is_some() || contact;
-    (heard && says(&answer.text(), &NEVER_HEARD)).then_some("it was heard, and never was")
+        statement.evidence.as_ref().is_some_and(|evidence| evidence.contact_ns.is_some_and(|ago| ago > 0));
+    let heard = statement.last_heard.is_some() || contact;
+    (heard && has_match(&statement.text(), &NEVER_HEARD)).then_some("it was heard, and never was")
 }
 
-fn silent_beside_an_answer(answer: &Answer, truth: Option<&Truth>) -> Option<&'static str> {
-    let silent = says(&answer.summary, &SILENT);
-    (stands(answer) && silent && answers(answer, truth)).then_some("it does not answer, and does")
+fn silent_but_responded(statement: &Statement, truth: Option<&Truth>) -> Option<&'static str> {
+    let silent = has_match(&statement.summary, &SILENT);
+    (is_open(statement) && silent && peer_responded(statement, truth))
+        .then_some("it does not answer, and does")
 }
 
-fn none_answered_beside_an_announcement(answer: &Answer, _: Option<&Truth>) -> Option<&'static str> {
-    let announced = answer.evidence.as_ref().is_some_and(|evidence| evidence.announced.is_some());
-    let none = answer.summary.to_lowercase().contains("none of ");
+fn none_answered_beside_an_announcement(statement: &Statement, _: Option<&Truth>) -> Option<&'static str> {
+    let announced = statement.evidence.as_ref().is_some_and(|evidence| evidence.announced.is_some());
+    let none = statement.summary.to_lowercase().contains("none of ");
     (announced && none).then_some("an announced stop needs no replies: none were due")
 }
 
-fn leader_beside_none(answer: &Answer, _: Option<&Truth>) -> Option<&'static str> {
-    let leader = answer.group.as_ref().and_then(|group| group.leader.as_ref());
-    let none_said = stands(answer) && says(&answer.summary, &NO_LEADER);
-    let said = LED_BY
-        .captures(&answer.summary)
+fn summary_leader_differs_from_group(statement: &Statement, _: Option<&Truth>) -> Option<&'static str> {
+    let leader = statement.group.as_ref().and_then(|group| group.leader.as_ref());
+    let claims_no_leader = is_open(statement) && has_match(&statement.summary, &NO_LEADER);
+    let stated = LED_BY
+        .captures(&statement.summary)
         .map(|found| found[1].trim_end_matches([':', ',', ';', '.']).to_owned());
-    let wrong = (leader.is_some() && none_said)
-        || said.is_some_and(|said| leader.is_none_or(|leader| *leader != said));
+    let wrong = (leader.is_some() && claims_no_leader)
+        || stated.is_some_and(|stated| leader.is_none_or(|leader| *leader != stated));
     wrong.then_some("somebody leads, and nobody or another one does")
 }
 
-fn recovered_beside_a_flag(answer: &Answer, _: Option<&Truth>) -> Option<&'static str> {
-    let flagged = answer.evidence.as_ref()?.flag == Some(true);
-    (answer.reason == "recovered" && flagged).then_some("it is back, and the leader calls it offline")
+fn recovered_but_flagged_offline(statement: &Statement, _: Option<&Truth>) -> Option<&'static str> {
+    let flagged = statement.evidence.as_ref()?.flag == Some(true);
+    (statement.reason == "recovered" && flagged).then_some("it is back, and the leader calls it offline")
 }
 
-fn frozen_beside_a_monitoring_that_is_stuck(answer: &Answer, _: Option<&Truth>) -> Option<&'static str> {
-    let frozen = answer.cause == "frozen_or_partitioned" || answer.summary.contains("(frozen");
-    (frozen && says(&answer.text(), &STUCK)).then_some("it is frozen, and takes part")
+fn frozen_but_active(statement: &Statement, _: Option<&Truth>) -> Option<&'static str> {
+    let frozen = statement.cause == "frozen_or_partitioned" || statement.summary.contains("(frozen");
+    (frozen && has_match(&statement.text(), &STUCK)).then_some("it is frozen, and takes part")
 }

@@ -20,7 +20,7 @@ fn server(name: &str) -> (String, String) {
 
 fn truth() -> Truth {
     let clusters = ["s1", "s2", "s3"].map(|name| (server(name), "c1".to_owned()));
-    Truth { answered: ["s2", "s3"].map(server).into(), clusters: clusters.into(), blind: Vec::new() }
+    Truth { responded: ["s2", "s3"].map(server).into(), clusters: clusters.into(), blind: Vec::new() }
 }
 
 /// Returns what the rules find after these values were put into the event.
@@ -36,7 +36,7 @@ fn found(changes: &[(&str, Value)], truth: &Truth) -> Vec<String> {
 }
 
 #[test]
-fn an_event_that_is_right_contradicts_nothing() {
+fn valid_events_have_no_contradictions() {
     assert_eq!(found(&[], &truth()), Vec::<String>::new());
     for file in crate::support::files("events/v1", ".json") {
         let event: AlertEvent =
@@ -50,7 +50,7 @@ fn an_event_that_is_right_contradicts_nothing() {
 }
 
 #[test]
-fn each_contradiction_is_found() {
+fn detects_each_sample_contradiction() {
     let cases = std::fs::read_to_string(path("contradictions/samples.ndjson")).expect("the samples");
     for line in cases.lines() {
         let (kind, changes): (String, BTreeMap<String, Value>) =
@@ -62,8 +62,8 @@ fn each_contradiction_is_found() {
 }
 
 #[test]
-fn what_contradicts_the_truth_is_found() {
-    let answers = Truth { answered: ["s1", "s2", "s3"].map(server).into(), ..truth() };
+fn detects_conflict_with_server_replies() {
+    let answers = Truth { responded: ["s1", "s2", "s3"].map(server).into(), ..truth() };
     assert_eq!(found(&[], &answers), ["it is to be started, and answers as a member"]);
     let restart = [("/advice", json!([{"do": "restart s1, so that it asks to join again"}]))];
     assert_eq!(found(&restart, &answers), Vec::<String>::new());
@@ -82,7 +82,7 @@ fn what_contradicts_the_truth_is_found() {
 }
 
 #[test]
-fn a_report_that_contradicts_itself_is_found() {
+fn detects_inconsistent_check_report() {
     let group = json!({"name": "default", "domain": "", "clusters": ["c1"], "leader": "s2", "size": 3,
         "quorum": 2, "online": 2, "failures_left": 0, "offline": 1, "suspected": 0, "silent": 1});
     let finding = json!({"check": "META_001", "group": "default", "peer": {"id": "k2My6qdB", "name": "s1"},

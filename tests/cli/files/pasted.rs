@@ -4,7 +4,7 @@
 use serde_json::{Value, json};
 
 use super::{feed, utf16};
-use crate::cli::{check, lines, member, row};
+use crate::cli::{check, lines, peer_reply, row};
 use crate::support::path;
 
 const CHECK: &[&str] = &["check", "--format", "text", "--from", "-"];
@@ -22,7 +22,7 @@ fn each_line(text: &str, prefix: &str, ending: &str) -> String {
 }
 
 #[test]
-fn tables_and_excerpts_show_the_leaders_view() {
+fn tables_and_excerpts_show_leader_view() {
     for (name, code, status, view) in [
         ("healthy.txt", 0, "3 of 3 peers online", "domain hub, cluster c, leader n2"),
         ("supercluster.txt", 0, "4 of 4 peers online", "leader w14"),
@@ -31,22 +31,22 @@ fn tables_and_excerpts_show_the_leaders_view() {
         ("leader.json", 0, "3 of 3 peers online", "leader n2.example.test"),
         ("offline.json", 2, "s3 is offline", "leader s2"),
     ] {
-        let said = check(CHECK, &sample(name), code, &[status, "only the leader's view"], &[]);
-        assert_eq!(said.err, "", "{name}");
+        let output = check(CHECK, &sample(name), code, &[status, "only the leader's view"], &[]);
+        assert_eq!(output.err, "", "{name}");
         assert_eq!(
-            said.out.contains("--no-compact"),
+            output.out.contains("--no-compact"),
             ["healthy.txt", "down.txt"].contains(&name),
-            "{said:?}"
+            "{output:?}"
         );
         let table = check(&["view", "--from", "-"], &sample(name), 0, &[view], &[]);
-        for text in [&said.out, &table.out] {
+        for text in [&output.out, &table.out] {
             assert!(!text.contains("servers responded") && !text.contains("no reply"), "{name}: {text}");
         }
     }
 }
 
 #[test]
-fn values_in_a_row_decide_the_status() {
+fn table_row_decides_status() {
     let with = |row: &str| sample("ascii.txt").replace("false   | true    | 8.00s  | 7", row);
     for (row, code) in [
         ("true | false | 0.00s | 0", 0),
@@ -69,7 +69,7 @@ fn values_in_a_row_decide_the_status() {
 }
 
 #[test]
-fn surrounding_text_and_encodings_do_not_change_the_result() {
+fn ignores_surrounding_text_and_encoding() {
     for text in ["down.txt", "ascii.txt", "offline.json"].map(sample) {
         let expected = feed(CHECK, text.as_bytes());
         let prompt = "$ curl -s localhost:8222/jsz | jq '{meta_leader, meta_cluster}'";
@@ -85,15 +85,19 @@ fn surrounding_text_and_encodings_do_not_change_the_result() {
             utf16(&text),
             utf16(&misdecoded),
         ] {
-            let said = feed(CHECK, &variant);
+            let output = feed(CHECK, &variant);
             let shown = String::from_utf8_lossy(&variant);
-            assert_eq!((said.code, &said.out, said.err.as_str()), (Some(2), &expected.out, ""), "{shown}");
+            assert_eq!(
+                (output.code, &output.out, output.err.as_str()),
+                (Some(2), &expected.out, ""),
+                "{shown}"
+            );
         }
     }
 }
 
 #[test]
-fn excerpts_need_no_enclosing_object() {
+fn json_excerpt_without_outer_object() {
     let text = sample("offline.json");
     let bare = &text[text.find("\"meta_cluster\"").unwrap()..text.rfind("\n}").unwrap()];
     for excerpt in [
@@ -107,7 +111,7 @@ fn excerpts_need_no_enclosing_object() {
 }
 
 #[test]
-fn the_worst_report_of_each_group_is_evaluated() {
+fn worst_report_per_group_wins() {
     let [healthy, down, no_leader] = ["healthy.txt", "down.txt", "no-leader.txt"].map(sample);
     let led_by_n1 =
         meta_table("healthy.txt").replace("n1 ", "nx ").replace("n2 ", "n1 ").replace("nx ", "n2 ");
@@ -129,7 +133,7 @@ fn the_worst_report_of_each_group_is_evaluated() {
 }
 
 #[test]
-fn a_domain_without_a_table_is_not_ok() {
+fn domain_without_meta_table_is_not_ok() {
     let with_row = |start: &str| {
         let row = format!("│ {start} │ 0 │ 0 │ 0 │ 0 B │ 0 B │ 0 B │ 0 │ 0 │ 0 │ false │\n│ n3     │");
         sample("healthy.txt").replace("│ n3     │", &row)
@@ -142,7 +146,7 @@ fn a_domain_without_a_table_is_not_ok() {
 }
 
 #[test]
-fn incomplete_and_unrelated_output_gets_a_specific_error() {
+fn incomplete_or_unrelated_input_errors() {
     let (healthy, leader) = (sample("healthy.txt"), sample("leader.json"));
     let until = |end: &str| healthy[..healthy.rfind(end).unwrap()].to_owned();
     let varz = r#"{"server":{"name":"s1","id":"N1"},"data":{"server_id":"N1","connections":1}}"#;
@@ -166,8 +170,8 @@ fn incomplete_and_unrelated_output_gets_a_specific_error() {
         (leader.replace("\"replicas\": [", "\"replicas\": [ ..."), "not valid JSON"),
         (r#"{"meta_leader": null, "meta_cluster": null}"#.to_owned(), "is null"),
     ] {
-        let said = check(CHECK, &input, 3, &["UNKNOWN"], &[words, "hint: "]);
-        assert!(!said.err.contains("warning") && !said.out.contains("no server responded"), "{said:?}");
+        let output = check(CHECK, &input, 3, &["UNKNOWN"], &[words, "hint: "]);
+        assert!(!output.err.contains("warning") && !output.out.contains("no server responded"), "{output:?}");
     }
     check(&["view", "--from", "-"], &sample("server-list.json"), 1, &[], &["error: "]);
     check(CHECK, &leader.replace("\"cluster_size\": 3", "\"cluster_size\": 5"), 3, &["is incomplete"], &[]);
@@ -176,8 +180,8 @@ fn incomplete_and_unrelated_output_gets_a_specific_error() {
 /// Returns the replies of the servers in `healthy.txt` or `down.txt`, starting with the leader's.
 fn replies(is_down: bool, second: u32) -> Vec<Value> {
     let rows = [row("n1", json!({})), row("n3", json!({"offline": is_down}))];
-    let mut replies = vec![member("n2", Some("n2"), 3, &rows), member("n1", Some("n2"), 3, &[])];
-    replies.extend((!is_down).then(|| member("n3", Some("n2"), 3, &[])));
+    let mut replies = vec![peer_reply("n2", Some("n2"), 3, &rows), peer_reply("n1", Some("n2"), 3, &[])];
+    replies.extend((!is_down).then(|| peer_reply("n3", Some("n2"), 3, &[])));
     for reply in &mut replies {
         let time = format!("2026-11-22T12:{:02}:{:02}Z", second / 60, second % 60);
         (reply["server"]["time"], reply["data"]["now"]) = (json!(time), json!(time));
@@ -207,27 +211,27 @@ fn check_mails(ones: &[String], others: &[String], code: i32) {
             [(one, other, ""), (other, one, ""), (one, other, "> "), (other, one, "> ")]
         {
             let mail = format!("{upper}\n\nKim wrote:\n{}", each_line(lower, quote, "\n"));
-            let said = feed(CHECK, mail.as_bytes());
-            assert_eq!(said.code, Some(code), "{said:?}\n{mail}");
+            let output = feed(CHECK, mail.as_bytes());
+            assert_eq!(output.code, Some(code), "{output:?}\n{mail}");
         }
     }
 }
 
 #[test]
-fn outage_wins_in_any_mix() {
+fn outage_wins_over_healthy_report() {
     let [outages, healthy] = [(true, 20), (false, 10)]
         .map(|(is_down, second)| [without_timestamp(is_down), with_timestamp(is_down, second)].concat());
     check_mails(&outages, &healthy, 2);
 }
 
 #[test]
-fn healthy_mix_is_ok() {
+fn several_healthy_reports_are_ok() {
     let healthy = [without_timestamp(false), with_timestamp(false, 10)].concat();
     check_mails(&healthy, &[sample("healthy.txt"), jsz(false, 300)], 0);
 }
 
 #[test]
-fn only_a_later_view_of_the_group_ends_an_outage() {
+fn only_newer_report_clears_outage() {
     check_mails(&with_timestamp(true, 10), &with_timestamp(false, 20), 0);
     let outage = [jsz(true, 10)];
     check_mails(&outage, &[format!("{}\n{}", jsz(false, 300), sample("healthy.txt"))], 0);
@@ -238,7 +242,7 @@ fn only_a_later_view_of_the_group_ends_an_outage() {
 }
 
 #[test]
-fn partial_evidence_of_an_outage_is_not_ok() {
+fn partial_outage_evidence_is_not_ok() {
     let (healthy, offline) = ([sample("healthy.txt"), jsz(false, 10)], sample("offline.json"));
     let leaderless = r#"{"name": "c1", "cluster_size": 3}"#.to_owned();
     let without_top = offline[offline.find("\"replicas\"").unwrap()..].to_owned();
@@ -254,7 +258,7 @@ fn report_in_oversized_input_is_not_ok() {
 }
 
 #[test]
-fn oversized_paste_error_names_the_limit() {
+fn oversized_paste_error_names_limit() {
     for paste in ["down.txt", "offline.json"].map(sample) {
         let padded_to = |bytes: usize| format!("{paste}{}", " ".repeat(bytes - paste.len()));
         check(CHECK, &padded_to(250 << 10), 2, &["is offline"], &[]);

@@ -75,14 +75,15 @@ fn compare(place: &str, step: &Step, alerts: &AlertTable) -> CheckReport {
 
     let events = step.events.iter().map(|outgoing| &outgoing.event.group);
     // If the epoch has no count, an event gives the last one.
-    let events = events
-        .filter(|told| step.view.groups.iter().any(|it| it.key.as_str() == told.name && it.online.is_some()));
-    for told in events.chain(&step.heartbeat.groups) {
-        let Some(group) = report.groups.iter().find(|group| group.numbers.name == told.name) else {
+    let events = events.filter(|published| {
+        step.view.groups.iter().any(|it| it.key.as_str() == published.name && it.online.is_some())
+    });
+    for published in events.chain(&step.heartbeat.groups) {
+        let Some(group) = report.groups.iter().find(|group| group.numbers.name == published.name) else {
             continue;
         };
-        let shown = status.groups.iter().find(|group| group.group == told.name).expect("the group");
-        assert_eq!((told.online, told.online), (group.numbers.online, shown.online), "{place}");
+        let shown = status.groups.iter().find(|group| group.group == published.name).expect("the group");
+        assert_eq!((published.online, published.online), (group.numbers.online, shown.online), "{place}");
     }
 
     let checked = report
@@ -117,11 +118,11 @@ fn compare(place: &str, step: &Step, alerts: &AlertTable) -> CheckReport {
 }
 
 fn compare_commands(place: &str, recording: &str) {
-    let said = |command, format| {
+    let output = |command, format| {
         run(&[command, "--from", "-", "--checks", "all", "--format", format], recording).out
     };
     let (report, view, table) =
-        (json_of(&said("check", "json")), json_of(&said("view", "json")), said("view", "table"));
+        (json_of(&output("check", "json")), json_of(&output("view", "json")), output("view", "table"));
     let list = |value: &Value| value.as_array().expect("a list").clone();
     assert_eq!((&view["status"], &view["summary"]), (&report["status"], &report["summary"]), "{place}");
     let mut bad = list(&report["findings"]);
@@ -169,7 +170,7 @@ fn all_outputs_agree_in_every_scenario() {
 }
 
 #[test]
-fn a_chosen_group_is_not_blamed_for_another_one() {
+fn group_filter_hides_other_warnings() {
     let group = |domain: &str| {
         let mut replies = healthy();
         for (number, reply) in replies.iter_mut().enumerate() {
@@ -185,8 +186,8 @@ fn a_chosen_group_is_not_blamed_for_another_one() {
     for (other, words) in [(sizes, "different sizes"), (twins, "two servers are responding as s3")] {
         let input = lines(&[group("a"), other].concat());
         for command in ["check", "view"] {
-            let said = check(&[command, "--from", "-", "--group", "a"], &input, 0, &["OK "], &[]);
-            assert!(!said.out.contains(words), "{said:?}");
+            let output = check(&[command, "--from", "-", "--group", "a"], &input, 0, &["OK "], &[]);
+            assert!(!output.out.contains(words), "{output:?}");
         }
         check(&["check", "--from", "-", "--group", "ab"], &input, 1, &[words], &[]);
         check(&["view", "--from", "-", "--problems"], &input, 0, &["WARNING", "domain ab,", words], &[]);

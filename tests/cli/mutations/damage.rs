@@ -30,9 +30,9 @@ enum Kind {
     RowsReversed,
     RowTwice(usize),
     Lost,
-    Doubled,
+    Duplicated,
     /// Only this many bytes arrive.
-    Cut(usize),
+    Truncated(usize),
     /// One byte is different.
     Byte(usize, u8),
     /// The replies arrive in another order.
@@ -46,7 +46,7 @@ impl fmt::Display for Damage {
 }
 
 /// Returns values that no field should have, and some that only some fields should have.
-fn odd() -> Vec<Value> {
+fn odd_values() -> Vec<Value> {
     vec![
         Value::Null,
         json!(-1),
@@ -89,7 +89,7 @@ fn pointers(value: &Value, at: &str, found: &mut Vec<String>) {
 fn others(reply: &Value, pointer: &str, all: &[String]) -> Vec<Value> {
     let key = pointer.rsplit('/').next();
     let elsewhere = all.iter().filter(|other| *other != pointer && other.rsplit('/').next() == key);
-    odd().into_iter().chain(elsewhere.filter_map(|other| reply.pointer(other).cloned())).collect()
+    odd_values().into_iter().chain(elsewhere.filter_map(|other| reply.pointer(other).cloned())).collect()
 }
 
 /// Returns every damage to every single field in the replies of an epoch.
@@ -132,8 +132,8 @@ impl Damage {
         let at = random.below(bytes.len());
         match random.below(10) {
             0 => Kind::Lost,
-            1 => Kind::Doubled,
-            2 => Kind::Cut(at),
+            1 => Kind::Duplicated,
+            2 => Kind::Truncated(at),
             3 => Kind::Byte(at, random.next() as u8),
             4 => Kind::RowsReversed,
             5 => Kind::RowTwice(random.below(8)),
@@ -164,7 +164,7 @@ impl Damage {
     /// Returns a change that loses no information.
     pub(super) fn without_loss(epoch: usize, lines: &[Line], random: &mut Random) -> Self {
         let kind = match random.below(3) {
-            0 => Kind::Doubled,
+            0 => Kind::Duplicated,
             1 => Kind::RowsReversed,
             _ => Kind::Rotated,
         };
@@ -176,12 +176,12 @@ impl Damage {
         let Some(reply) = replies.get_mut(self.reply) else { return };
         match &self.kind {
             Kind::Lost => drop(replies.remove(self.reply)),
-            Kind::Doubled => {
+            Kind::Duplicated => {
                 let again = reply.clone();
                 replies.push(again);
             }
             Kind::Rotated => replies.rotate_left(1),
-            Kind::Cut(at) => reply.truncate(*at),
+            Kind::Truncated(at) => reply.truncate(*at),
             Kind::Byte(at, byte) => {
                 if let Some(place) = reply.get_mut(*at) {
                     *place = *byte;
@@ -225,7 +225,9 @@ impl Kind {
                 let again = rows.get(at % rows.len().max(1))?.clone();
                 rows.push(again);
             }
-            Self::Lost | Self::Doubled | Self::Cut(_) | Self::Byte(..) | Self::Rotated => return None,
+            Self::Lost | Self::Duplicated | Self::Truncated(_) | Self::Byte(..) | Self::Rotated => {
+                return None;
+            }
         }
         Some(value.to_string().into_bytes())
     }

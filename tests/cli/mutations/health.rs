@@ -23,7 +23,7 @@ fn rows(reply: &Value) -> impl Iterator<Item = &Value> {
 }
 
 /// Returns the ids of all peers that were ever in a list or answered as a member.
-pub(super) fn everybody(lines: &[Line]) -> BTreeSet<String> {
+pub(super) fn all_peers(lines: &[Line]) -> BTreeSet<String> {
     let mut ids = BTreeSet::new();
     for reply in lines.iter().flat_map(replies) {
         if reply["data"]["meta_cluster"].is_object() {
@@ -37,12 +37,12 @@ pub(super) fn everybody(lines: &[Line]) -> BTreeSet<String> {
 /// Whether the replies show that each of these peers is well. The peer must answer as an enabled member. It
 /// must also be the leader, or be in the list of a leader that is complete, not offline and with a recent
 /// contact.
-pub(super) fn shown(line: &Line, everybody: &BTreeSet<String>) -> bool {
+pub(super) fn proves_health(line: &Line, all_peers: &BTreeSet<String>) -> bool {
     let replies = replies(line);
-    let members: BTreeSet<String> =
+    let responding: BTreeSet<String> =
         replies.iter().filter(|reply| reply["data"]["meta_cluster"].is_object()).filter_map(id_of).collect();
     let leads = |reply: &&Value| reply["data"]["meta_cluster"]["leader"] == reply["server"]["name"];
-    let mut well: BTreeSet<String> = BTreeSet::new();
+    let mut healthy: BTreeSet<String> = BTreeSet::new();
     for leader in replies.iter().filter(leads) {
         let complete = leader["data"]["meta_cluster"]["cluster_size"] == rows(leader).count() + 1;
         let fresh = |row: &&Value| {
@@ -50,9 +50,10 @@ pub(super) fn shown(line: &Line, everybody: &BTreeSet<String>) -> bool {
             row["offline"] != true && (row["current"] == true || (contact > 0 && contact <= FRESH_NS))
         };
         if complete {
-            well.extend(id_of(leader));
-            well.extend(rows(leader).filter(fresh).filter_map(|row| row["peer"].as_str().map(str::to_owned)));
+            healthy.extend(id_of(leader));
+            healthy
+                .extend(rows(leader).filter(fresh).filter_map(|row| row["peer"].as_str().map(str::to_owned)));
         }
     }
-    everybody.iter().all(|id| well.contains(id) && members.contains(id))
+    all_peers.iter().all(|id| healthy.contains(id) && responding.contains(id))
 }

@@ -14,7 +14,7 @@ use crate::core::recordings::{lines, outages, read};
 use crate::support::{files, path, pipeline_with};
 
 /// Returns the events that the released stages make of the findings of a step.
-fn by_hand(table: &mut AlertTable, step: &Step, settings: &Settings) -> Vec<Outgoing> {
+fn run_public_stages(table: &mut AlertTable, step: &Step, settings: &Settings) -> Vec<Outgoing> {
     let Step { view, findings, .. } = step;
     let shown = EpochCoverage { whole: view.epoch.informative, superseded: &view.superseded };
     let about = |_: &Identity| SubjectInfo { name: Name::new("_"), domain: Name::default(), size: None };
@@ -54,14 +54,14 @@ fn check_explained(step: &Step, outgoing: &Outgoing) {
     let finding = own.find(|finding| finding.peer.as_ref().map(|id| id.as_str()) == peer).unwrap();
     let explained =
         event::explain(finding, group, view, findings, check::impact(group, findings), &[]).unwrap();
-    let description = crate::support::in_full(outgoing.document()).summary;
+    let description = crate::support::with_full_summary(outgoing.document()).summary;
     assert!(description.starts_with(&explained.headline), "{description}\n{}", explained.headline);
     assert_eq!(explained.advice, event.advice, "{}", event.summary);
 }
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn the_released_stages_give_the_events_of_the_pipeline() {
+fn public_stages_match_pipeline_events() {
     let mut causes = BTreeSet::new();
     let crashes = files("recordings", ".ndjson.gz").into_iter();
     let crashes = crashes.filter(|file| file.to_string_lossy().contains("R_crash"));
@@ -72,18 +72,18 @@ fn the_released_stages_give_the_events_of_the_pipeline() {
         let mut is_attributed = false;
         for (line, number) in lines(&read(&file)).iter().zip(1..) {
             let step = line.play(&mut pipeline, number);
-            let said = |all: &[Outgoing]| -> Vec<_> {
+            let compared_fields = |all: &[Outgoing]| -> Vec<_> {
                 let events = all.iter().map(|outgoing| outgoing.event.clone());
                 events.map(|event| (event.id, event.reason, event.cause, event.advice)).collect()
             };
-            let released = by_hand(&mut table, &step, pipeline.settings());
+            let released = run_public_stages(&mut table, &step, pipeline.settings());
             let place = format!("{}: epoch {number}", file.display());
             is_attributed |= step.events.iter().any(has_supercluster_advice);
             if is_attributed {
                 assert_eq!(state_changes(&released), state_changes(&step.events), "{place}");
                 continue;
             }
-            assert_eq!(said(&released), said(&step.events), "{place}");
+            assert_eq!(compared_fields(&released), compared_fields(&step.events), "{place}");
             for outgoing in &step.events {
                 let Some(cause) = &outgoing.event.cause else { continue };
                 causes.insert((outgoing.event.check.clone(), cause.kind));
@@ -96,7 +96,7 @@ fn the_released_stages_give_the_events_of_the_pipeline() {
 
 /// The reference is what was done to the servers while they were recorded, as `recordings/truth.txt` notes it.
 #[test]
-fn findings_of_an_earlier_epoch_neither_hide_a_crash_nor_prolong_it() {
+fn stale_findings_do_not_affect_crash_verdict() {
     const NAME: &str = "R_crash-2.14.6";
     /// Without a history, a crash is certain when the leader has not heard the peer for 4 s. A return is as quick.
     const DELAY_NS: i64 = 7_000_000_000;

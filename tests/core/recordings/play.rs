@@ -39,7 +39,7 @@ pub(crate) struct Played {
     pub(crate) closed_ns: i64,
     pub(crate) asked_statsz: bool,
     /// The enabled members that answered.
-    pub(crate) answered: BTreeSet<String>,
+    pub(crate) responded: BTreeSet<String>,
     /// Whether every group has a leader whose list counts.
     pub(crate) led: bool,
     pub(crate) events: Vec<Outgoing>,
@@ -89,13 +89,13 @@ pub(crate) fn play_lines(lines: &[Line], interval: Duration) -> Vec<Played> {
         pipeline_with(rules, AlertRules { flap_window: Duration::ZERO, ..AlertRules::default() });
     let played = lines.iter().zip(1..).map(|(line, number)| {
         let step = line.play(&mut pipeline, number);
-        let members = step.view.servers.iter().filter(|server| server.part == Part::Member);
+        let peers = step.view.servers.iter().filter(|server| server.part == Part::Member);
         Played {
             day: step.view.epoch.opened.to_string(),
             opened_ns: line.opened_ns,
             closed_ns: step.view.epoch.closed.wall_ns(),
             asked_statsz: line.statsz.is_some(),
-            answered: members.map(|server| server.name.as_str().to_owned()).collect(),
+            responded: peers.map(|server| server.name.as_str().to_owned()).collect(),
             led: !step.view.groups.is_empty()
                 && step.view.groups.iter().all(|group| group.authority.is_some()),
             events: step.events,

@@ -26,7 +26,7 @@ fn assert_says(event: &Value, headline: &str, first_step: &str, topic: &str) {
 }
 
 #[test]
-fn a_lost_cluster_is_named_until_one_of_its_servers_answers() {
+fn cluster_unreachable_until_server_responds() {
     let about = notifications("super-lost_cluster-2.15.3");
     for server in ["w1", "w2", "w3"] {
         let (first, headline) = (&about(server)[0], format!("cluster west is unreachable ({server})"));
@@ -38,7 +38,7 @@ fn a_lost_cluster_is_named_until_one_of_its_servers_answers() {
 }
 
 #[test]
-fn bystanders_point_at_the_silent_host() {
+fn bystander_alerts_name_silent_host() {
     for (recording, host, bystanders) in [
         ("super-silent_bystander-2.15.3", "e1", ["w1", "s1"]),
         ("super-answering_bystander-2.12.8", "w1", ["e2", "s2"]),

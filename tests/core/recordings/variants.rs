@@ -5,7 +5,7 @@ use std::time::Duration;
 use metawatch::event::Outgoing;
 
 use super::play::{Line, Played, play_lines};
-use super::{Recording, SECOND, all, check_no_end_without_a_leader, check_nobody_accused, outages};
+use super::{Recording, SECOND, all, check_no_false_offline, check_no_resolution_without_leader, outages};
 use crate::support::Random;
 
 const SEED: u64 = 20_261_122;
@@ -26,16 +26,16 @@ fn check_same(what: &str, plain: &[Played], changed: &[Played], only: Option<&st
         format!("{} {}", outgoing.subject, serde_json::to_string(&event).expect("an event"))
     };
     let wanted = |outgoing: &&Outgoing| only.is_none_or(|check| outgoing.event.check == check);
-    let plain_told: Vec<String> =
+    let plain_events: Vec<String> =
         reported(plain).into_iter().filter(|event| wanted(event)).map(|event| one(&event)).collect();
-    let changed_told: Vec<String> =
+    let changed_events: Vec<String> =
         reported(changed).into_iter().filter(|event| wanted(event)).map(|event| one(&event)).collect();
-    let differs = plain_told.iter().zip(&changed_told).find(|(plain, changed)| plain != changed);
+    let differs = plain_events.iter().zip(&changed_events).find(|(plain, changed)| plain != changed);
     assert!(
-        plain_told == changed_told,
+        plain_events == changed_events,
         "{what} (seed {SEED}): {} events became {}; first difference: {differs:#?}",
-        plain_told.len(),
-        changed_told.len()
+        plain_events.len(),
+        changed_events.len()
     );
 }
 
@@ -93,7 +93,7 @@ fn sampled(lines: &[Line], interval: Duration, offset: usize) -> Vec<Line> {
 }
 
 #[test]
-fn the_order_and_the_number_of_replies_change_nothing() {
+fn reply_order_and_duplicates_are_irrelevant() {
     let mut random = Random::new(SEED);
     for Recording { name, lines, played, .. } in crate::support::one_in(6, all()) {
         let mut shuffled = lines.clone();
@@ -103,7 +103,7 @@ fn the_order_and_the_number_of_replies_change_nothing() {
 }
 
 #[test]
-fn noise_on_the_inbox_changes_no_alert() {
+fn inbox_noise_changes_no_alert() {
     let mut random = Random::new(SEED);
     for Recording { name, lines, played, .. } in crate::support::one_in(6, all()) {
         let mut noisy = lines.clone();
@@ -114,7 +114,7 @@ fn noise_on_the_inbox_changes_no_alert() {
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn lost_epochs_and_slow_watchers_accuse_nobody() {
+fn skipped_epochs_raise_no_false_alert() {
     for Recording { name: recording, lines, .. } in crate::support::one_in(15, all()) {
         let outages = outages(recording, &super::play::day(lines));
         for nth in [2, 3, 7] {
@@ -126,16 +126,16 @@ fn lost_epochs_and_slow_watchers_accuse_nobody() {
                 .collect();
             let what = format!("{recording} without every {nth}th epoch");
             let played = play_lines(&kept, Duration::from_secs(1));
-            check_nobody_accused(&what, &played, &outages);
-            check_no_end_without_a_leader(&what, &played);
+            check_no_false_offline(&what, &played, &outages);
+            check_no_resolution_without_leader(&what, &played);
         }
         for seconds in [2, 5, 10, 30] {
             for offset in [0, 1, 3] {
                 let what = format!("{recording} every {seconds} s from epoch {offset}");
                 let interval = Duration::from_secs(seconds);
                 let played = play_lines(&sampled(lines, interval, offset), interval);
-                check_nobody_accused(&what, &played, &outages);
-                check_no_end_without_a_leader(&what, &played);
+                check_no_false_offline(&what, &played, &outages);
+                check_no_resolution_without_leader(&what, &played);
             }
         }
     }

@@ -45,9 +45,9 @@ pub(super) fn reply(sample: &[u8], input: &[u8]) -> bool {
     let group = &view.groups[0];
     let (own, others): (Vec<_>, Vec<_>) =
         TargetServer::all_of(group).into_iter().partition(|target| target.name.as_str() == "s3");
-    let sound = world.snapshot(AssetSnapshot::new(world.now), &others);
+    let healthy = world.snapshot(AssetSnapshot::new(world.now), &others);
     let mut snapshots = [input, if input.len().is_multiple_of(2) { input } else { sample }].map(|list| {
-        let mut snapshot = sound.clone();
+        let mut snapshot = healthy.clone();
         snapshot.add(&own[0], AssetListReply::read(list));
         snapshot
     });
@@ -104,8 +104,8 @@ pub(super) fn document(_: &[u8], input: &[u8]) -> bool {
     let now = world.now;
     let accepted = [
         serde_json::from_slice(input).map(|inventories| pipeline.keeper().adopt(inventories, now)),
-        serde_json::from_slice(input).map(|runs| pipeline.history().recall_runs(runs, now)),
-        serde_json::from_slice::<GateReport>(input).map(|report| pipeline.gate_reports.take(report, now)),
+        serde_json::from_slice(input).map(|runs| pipeline.history().restore_runs(runs, now)),
+        serde_json::from_slice::<GateReport>(input).map(|report| pipeline.gate_reports.record(report, now)),
         serde_json::from_slice(input).map(|log| incidents(log, now)),
         serde_json::from_slice(input).map(|saved| {
             let receivers = vec![(ReceiverKind::Webhook, "hook".to_owned())];

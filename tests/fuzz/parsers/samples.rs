@@ -60,11 +60,11 @@ pub(super) fn advisories() -> Samples {
     epochs().flat_map(|epoch| epoch.events).map(|event| event.payload.get().into()).collect()
 }
 
-pub(super) fn answers() -> Samples {
+pub(super) fn follow_up_replies() -> Samples {
     let mut archive =
         zip::ZipArchive::new(std::io::Cursor::new(read("files/audit.zip"))).expect("an archive");
-    let unpack = |folder| {
-        let file = archive.by_name(&format!("capture/{folder}/0001.json")).expect("a file");
+    let unpack = |dir| {
+        let file = archive.by_name(&format!("capture/{dir}/0001.json")).expect("a file");
         json(&serde_json::from_reader::<_, serde_json::Value>(file).expect("JSON"))
     };
     let (leader, follower) =

@@ -22,8 +22,8 @@ pub const TARGETS: &[Target] = &[
     Target { name: "jsz", samples: samples::jsz, run: jsz },
     Target {
         name: "replies",
-        samples: || [samples::statsz(), samples::advisories(), samples::answers()].concat(),
-        run: |_, input| is_read(wire::decode_statsz(input)) | advisory(input) | answer(input),
+        samples: || [samples::statsz(), samples::advisories(), samples::follow_up_replies()].concat(),
+        run: |_, input| is_read(wire::decode_statsz(input)) | advisory(input) | follow_up_reply(input),
     },
     Target { name: "inventory", samples: assets::replies, run: assets::reply },
     Target { name: "contexts", samples: samples::contexts, run: context },
@@ -93,7 +93,7 @@ fn advisory(input: &[u8]) -> bool {
     wire::decode_event("$SYS.SERVER.N1.SHUTDOWN", input).is_some_and(is_read) || read.contains(&true)
 }
 
-fn answer(input: &[u8]) -> bool {
+fn follow_up_reply(input: &[u8]) -> bool {
     is_read(decode_healthz(input)) | is_read(decode_raftz(input))
 }
 
@@ -104,8 +104,8 @@ fn context(_: &[u8], input: &[u8]) -> bool {
     let flags = ConnectFlags { context: Some(file.path().display().to_string()), ..ConnectFlags::default() };
     let secret = file.path().file_name().expect("a name").to_string_lossy().chars().rev().collect::<String>();
     let config = ConnectConfig::resolve(&flags, &Env::new([("HOME", "/nowhere"), ("SECRET", &secret)]));
-    let refusal = config.as_ref().err().map(ToString::to_string).unwrap_or_default();
-    assert!(!refusal.contains(char::is_control) && !refusal.contains(&secret), "{refusal:?}");
+    let error = config.as_ref().err().map(ToString::to_string).unwrap_or_default();
+    assert!(!error.contains(char::is_control) && !error.contains(&secret), "{error:?}");
     config.is_ok()
 }
 

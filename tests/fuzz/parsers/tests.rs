@@ -4,15 +4,15 @@ use std::panic::catch_unwind;
 use std::time::{Duration, Instant};
 
 use super::{TARGETS, Target, mutate};
-use crate::support::{Random, say};
+use crate::support::{Random, print_line};
 
 impl Target {
-    /// Tries inputs while `goes_on` says so for their number. Returns how many there were, and how many of them
+    /// Tries inputs while `should_continue` says so for their number. Returns how many there were, and how many of them
     /// were accepted. An input that fails is saved in a temporary file.
-    fn fuzz(&self, seed: u64, goes_on: impl Fn(u64) -> bool) -> (u64, u64) {
+    fn fuzz(&self, seed: u64, should_continue: impl Fn(u64) -> bool) -> (u64, u64) {
         let (samples, mut random) = ((self.samples)(), Random::new(seed));
         let (mut inputs, mut accepted) = (0, 0);
-        while goes_on(inputs) {
+        while should_continue(inputs) {
             let [sample, other] = [(); 2].map(|()| &samples[random.below(samples.len())]);
             let input = mutate::mutated(sample, other, &mut random);
             let Ok(is_accepted) = catch_unwind(|| (self.run)(sample, &input)) else {
@@ -30,7 +30,7 @@ impl Target {
 #[test]
 #[expect(clippy::disallowed_methods, reason = "a long run is limited by real time")]
 #[ignore = "slow: tests/run runs it"]
-fn every_parser_withstands_mutations_of_real_samples() {
+fn every_parser_withstands_mutations() {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
     let (count, seed) = (number("FUZZ_INPUTS").unwrap_or(200), number("FUZZ_SEED").unwrap_or(1));
     let length = number("FUZZ_SECONDS").map(Duration::from_secs);
@@ -43,7 +43,7 @@ fn every_parser_withstands_mutations_of_real_samples() {
             .fuzz(seed, |inputs| inputs < count || length.is_some_and(|length| began.elapsed() < length));
         assert!(accepted > 0, "{} accepts no input", target.name);
         if length.is_some() {
-            say(&format!("{}: {inputs} inputs, {accepted} accepted", target.name));
+            print_line(&format!("{}: {inputs} inputs, {accepted} accepted", target.name));
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Replicas that are broken, empty or uncounted while their servers run. Most of these faults need a certain
 //! version of nats-server, so each test names its own.
 
-mod holes;
+mod gaps;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -15,7 +15,7 @@ use crate::cluster::application::{Application, assets, names};
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::{Cluster, Layout, Mode, Node, User, tested_version};
 use crate::fixtures::BINARY;
-use crate::fixtures::commands::{ADMIN, allowed, ask, connect, eventually, next_event, refused};
+use crate::fixtures::commands::{ADMIN, allowed, connect, eventually, next_event, refused, run_json};
 
 /// A cluster, and an application that follows its servers through restarts.
 struct Site {
@@ -31,7 +31,7 @@ impl Site {
     }
 
     async fn api(&self, api: &str, request: Value) -> Value {
-        self.app.insist(&format!("$JS.API.{api}"), &request).await.unwrap()
+        self.app.request_with_retry(&format!("$JS.API.{api}"), &request).await.unwrap()
     }
 
     /// Creates a stream with so many messages. Returns its servers, the leader first.
@@ -73,7 +73,7 @@ impl Site {
     /// Waits until `impact` lists exactly these assets.
     async fn expect_impact(&self, unavailable: &[&str], degraded: &[&str]) -> Value {
         eventually(async || {
-            let (_, list) = ask(&self.urls, ADMIN, "impact").await;
+            let (_, list) = run_json(&self.urls, ADMIN, "impact").await;
             let has = |field: &str, assets| list[field].is_array() && names(&list[field]) == set(assets);
             (has("unavailable", unavailable) && has("no_margin", degraded), list)
         })
@@ -83,11 +83,12 @@ impl Site {
     /// Waits until a stream blocks a stop for this reason. The stop must not be allowed meanwhile.
     async fn expect_blocking(&self, words: &str, stream: &str, reason: &str) -> Value {
         eventually(async || {
-            let mut answer = refused(&self.urls, ADMIN, words).await;
-            let fits = |it: &Value| it["stream"] == stream && it["because"].to_string().contains(reason);
-            match answer["blocking"].as_array().unwrap().iter().position(fits) {
-                Some(index) => (true, answer["blocking"][index].take()),
-                None => (false, answer),
+            let mut response = refused(&self.urls, ADMIN, words).await;
+            let is_expected =
+                |it: &Value| it["stream"] == stream && it["because"].to_string().contains(reason);
+            match response["blocking"].as_array().unwrap().iter().position(is_expected) {
+                Some(index) => (true, response["blocking"][index].take()),
+                None => (false, response),
             }
         })
         .await
@@ -103,7 +104,7 @@ impl Site {
         let url = self.cluster.url(server);
         let events = connect(&url, "admin").await.subscribe("metawatch.alert.>").await.unwrap();
         let watcher = Sidecar::start(&self.cluster, Path::new(BINARY), "watcher", &url, &[]).unwrap();
-        let saved = || fs::read_to_string(self.cluster.folder().join("watcher.state.inventory"));
+        let saved = || fs::read_to_string(self.cluster.dir().join("watcher.state.inventory"));
         eventually(async || (saved().is_ok_and(|text| text.contains(stream)), json!(watcher.log()))).await;
         (watcher, events)
     }
@@ -127,7 +128,7 @@ async fn expect_named(events: &mut async_nats::Subscriber, check: &str, stream: 
 }
 
 #[tokio::test]
-async fn two_copies_in_memory_keep_their_messages_and_streams_that_do_not_load_are_named() {
+async fn r2_memory_restart_and_stream_load_failure() {
     let mut site = Site::start(Layout::cluster(3), "2.10.25").await;
     let pair = site.stream("SCANS", json!({"num_replicas": 2, "storage": "memory"}), 20_000).await;
     // Soon after the stop, the last replica steps down, and the stream gives no count any more.
@@ -149,7 +150,7 @@ async fn two_copies_in_memory_keep_their_messages_and_streams_that_do_not_load_a
     assert_eq!(allowed(&site.urls, ADMIN, &first).await["voters_unchecked"], true, "it has no RAFTZ");
     let (_watcher, mut events) = site.watch(third, "CRATES").await;
     let shrink = async |server: &str, site: &mut Site| {
-        let store = site.cluster.folder().join(server).join("js");
+        let store = site.cluster.dir().join(server).join("js");
         site.cluster
             .set_extra(&format!("jetstream {{ store_dir: {store:?}, max_mem: 64MB, max_file: 50MB }}"));
         site.restart(server).await;
@@ -161,13 +162,13 @@ async fn two_copies_in_memory_keep_their_messages_and_streams_that_do_not_load_a
     site.expect_working("CRATES", false).await;
     site.expect_blocking(second, "PALLETS", "has not created its replica").await;
     shrink(second, &mut site).await;
-    site.cluster.wait_until_well().await.unwrap();
+    site.cluster.wait_until_healthy().await.unwrap();
     site.expect_impact(&["CRATES", "PALLETS"], &[]).await;
     site.expect_working("PALLETS", false).await;
 }
 
 #[tokio::test]
-async fn an_empty_mirror_and_consumers_that_clients_replace_close_no_gate() {
+async fn empty_mirror_and_ephemeral_consumers_allow_stop() {
     let site = Site::start(Layout::cluster(3), "2.12.8").await;
     site.stream("ORIGIN", json!({"num_replicas": 3}), 100).await;
     site.api("STREAM.PURGE.ORIGIN", json!({})).await;
@@ -184,41 +185,42 @@ async fn an_empty_mirror_and_consumers_that_clients_replace_close_no_gate() {
     allowed(&site.urls, ADMIN, &format!("{server} --strict")).await;
     assert_eq!(site.expect_impact(&[], &[]).await["catch_up"], json!([]));
 
-    let come_and_go = async {
+    let churn_consumers = async {
         for replicas in [1, 3].into_iter().cycle() {
             consumer(json!({"inactive_threshold": 500_000_000, "num_replicas": replicas})).await;
             sleep(Duration::from_millis(150)).await;
         }
     };
-    let asking = async {
+    let polling = async {
         for server in site.cluster.names() {
-            let (code, answer) = ask(&site.urls, ADMIN, &format!("ok-to-stop {server} --strict")).await;
-            let named = ["blocking", "changing", "interrupted"].map(|list| names(&answer[list]));
-            assert_eq!((code, named), (0, Default::default()), "{answer:#}");
+            let (code, response) =
+                run_json(&site.urls, ADMIN, &format!("ok-to-stop {server} --strict")).await;
+            let named = ["blocking", "changing", "interrupted"].map(|list| names(&response[list]));
+            assert_eq!((code, named), (0, Default::default()), "{response:#}");
         }
     };
-    tokio::select! { () = come_and_go => {}, () = asking => {} }
+    tokio::select! { () = churn_consumers => {}, () = polling => {} }
 }
 
 #[tokio::test]
-async fn a_replica_that_never_comes_blocks_with_its_reason() {
+async fn missing_replica_blocks_stop_with_reason() {
     let mut site = Site::start(Layout::cluster(3), "2.12.8").await;
     let tracks = site.stream("TRACKS", json!({"num_replicas": 3}), 10).await;
-    let (whole, missing) = (&tracks[1], &tracks[2]);
+    let (complete, missing) = (&tracks[1], &tracks[2]);
     allowed(&site.urls, ADMIN, missing).await;
     site.cluster.set_extra(
         "accounts { SYS { users: [{ user: admin, password: admin }] }, APP { users: [{ user: app, password: app }] } }",
     );
     site.restart(missing).await;
-    site.expect_blocking(whole, "TRACKS", "HEALTHZ: JetStream stream 'APP > TRACKS'").await;
+    site.expect_blocking(complete, "TRACKS", "HEALTHZ: JetStream stream 'APP > TRACKS'").await;
     assert_eq!(site.expect_impact(&[], &["TRACKS"]).await["offline"], json!([]));
-    refused(&site.urls, ADMIN, &format!("{whole} --ignore APP/TRACK --ignore AP")).await;
-    let answer = allowed(&site.urls, ADMIN, &format!("{whole} --ignore APP")).await;
-    assert_eq!(names(&answer["ignored"]), set(&["TRACKS"]));
+    refused(&site.urls, ADMIN, &format!("{complete} --ignore APP/TRACK --ignore AP")).await;
+    let response = allowed(&site.urls, ADMIN, &format!("{complete} --ignore APP")).await;
+    assert_eq!(names(&response["ignored"]), set(&["TRACKS"]));
 }
 
 #[tokio::test]
-async fn a_voter_that_jsz_hides_is_counted_and_without_raftz_no_stop_is_safe() {
+async fn stale_raft_voter_blocks_stop() {
     let publish = ["JSZ", "STATSZ"].map(|endpoint| format!("$SYS.REQ.SERVER.PING.{endpoint}")).into();
     let user = User { account: "SYS", name: "blind", publish, subscribe: Vec::new() };
     let mut site = Site::start(Layout::cluster(4).user(user), "2.12.8").await;
@@ -227,19 +229,19 @@ async fn a_voter_that_jsz_hides_is_counted_and_without_raftz_no_stop_is_safe() {
     site.cluster.stop(&removed).await.unwrap();
     site.api("STREAM.PEER.REMOVE.ORDERS", json!({"peer": removed})).await;
     site.cluster.boot(&removed).unwrap();
-    site.cluster.wait_until_well().await.unwrap();
+    site.cluster.wait_until_healthy().await.unwrap();
     let follower = site.holders("ORDERS").await.remove(1);
     site.expect_impact(&[], &["ORDERS"]).await;
     assert_eq!(site.expect_blocking(&follower, "ORDERS", "4 voters").await["needed"], 3);
 
     let blind = "--user blind --password blind";
     eventually(async || {
-        let (code, answer) = ask(&site.urls, blind, &format!("ok-to-stop {follower}")).await;
-        assert_ne!(code, 0, "{answer:#}");
-        (code == 3 && answer["unknown"].to_string().contains("RAFTZ"), answer)
+        let (code, response) = run_json(&site.urls, blind, &format!("ok-to-stop {follower}")).await;
+        assert_ne!(code, 0, "{response:#}");
+        (code == 3 && response["unknown"].to_string().contains("RAFTZ"), response)
     })
     .await;
-    assert_eq!(ask(&site.urls, blind, "impact").await.1["voters_unchecked"], true);
+    assert_eq!(run_json(&site.urls, blind, "impact").await.1["voters_unchecked"], true);
 
     site.cluster.stop(&follower).await.unwrap();
     site.expect_impact(&["ORDERS"], &[]).await;
@@ -247,14 +249,14 @@ async fn a_voter_that_jsz_hides_is_counted_and_without_raftz_no_stop_is_safe() {
 }
 
 #[tokio::test]
-async fn a_sequence_that_went_back_a_lost_leader_and_a_removed_replica_are_named() {
+async fn reports_sequence_reset_and_replica_loss() {
     let mut site = Site::start(Layout::cluster(3), "2.15.1").await;
     let holder = site.stream("JOBS", json!({"retention": "workqueue"}), 300).await.remove(0);
     site.api("STREAM.PURGE.JOBS", json!({})).await;
     let (watcher, mut events) = site.watch(&site.others(&holder)[0], "JOBS").await;
     site.cluster.kill(&holder).unwrap();
     next_event(&mut events, |event| event["state"] == "firing").await;
-    let messages = site.cluster.stream_folder(&holder, "JOBS").join("msgs");
+    let messages = site.cluster.stream_dir(&holder, "JOBS").join("msgs");
     fs::remove_dir_all(&messages).and_then(|()| fs::create_dir(&messages)).unwrap();
     site.cluster.boot(&holder).unwrap();
     expect_named(&mut events, "META_109", "JOBS").await;
@@ -268,12 +270,12 @@ async fn a_sequence_that_went_back_a_lost_leader_and_a_removed_replica_are_named
     // A leader that survives stays one.
     cache[..2].iter().for_each(|server| site.cluster.kill(server).unwrap());
     site.cluster.boot(&cache[1]).unwrap();
-    site.cluster.wait_until_well().await.unwrap();
+    site.cluster.wait_until_healthy().await.unwrap();
     site.expect_working("FILES", true).await;
     site.expect_impact(&["CACHE"], &["FILES"]).await;
     site.expect_working("CACHE", false).await;
 
-    site.app.ask("$JS.API.STREAM.DELETE.CACHE", String::new(), Duration::from_secs(1)).await.ok();
+    site.app.request("$JS.API.STREAM.DELETE.CACHE", String::new(), Duration::from_secs(1)).await.ok();
     site.cluster.peer_remove(&cache[0]).await.unwrap();
     eventually(async || {
         let list = site.expect_impact(&[], &["FILES"]).await;
@@ -283,7 +285,7 @@ async fn a_sequence_that_went_back_a_lost_leader_and_a_removed_replica_are_named
 }
 
 #[tokio::test]
-async fn a_distant_follower_of_a_busy_stream_is_in_sync() {
+async fn lagging_distant_follower_allows_stop() {
     let cluster =
         Cluster::start(Layout::cluster(3).proxied().version(tested_version().as_deref())).await.unwrap();
     let mut site =
@@ -309,15 +311,15 @@ async fn a_distant_follower_of_a_busy_stream_is_in_sync() {
             ticks.tick().await;
         }
     };
-    let asking = async {
+    let polling = async {
         sleep(Duration::from_secs(1)).await;
         allowed(&site.urls, ADMIN, near).await
     };
-    tokio::select! { () = publishing => {}, _ = asking => {} }
+    tokio::select! { () = publishing => {}, _ = polling => {} }
 }
 
 #[tokio::test]
-async fn a_list_that_is_too_large_for_a_leaf_link_does_not_cut_it() {
+async fn large_stream_list_keeps_leaf_connected() {
     let hub = Node { jetstream: false, ..Node::new("hub", "hub") };
     let leaf = |name| Node { domain: "edge".into(), leaf_of: Some("hub".into()), ..Node::new(name, "edge") };
     let layout = Layout { nodes: vec![hub, leaf("e1"), leaf("e2"), leaf("e3")], ..Layout::default() };
@@ -334,9 +336,9 @@ async fn a_list_that_is_too_large_for_a_leaf_link_does_not_cut_it() {
     site.cluster.wait_for_replies("hub", 4).await.unwrap();
 
     let hub = site.cluster.url("hub");
-    let (code, answer) = ask(&hub, ADMIN, "ok-to-stop e2").await;
-    assert!(code == 3 && answer["unknown"].to_string().contains("max_payload"), "{answer:#}");
-    assert_ne!(ask(&hub, ADMIN, "impact").await.1["complete"], true);
-    let log = fs::read_to_string(site.cluster.folder().join("hub/log")).unwrap();
+    let (code, response) = run_json(&hub, ADMIN, "ok-to-stop e2").await;
+    assert!(code == 3 && response["unknown"].to_string().contains("max_payload"), "{response:#}");
+    assert_ne!(run_json(&hub, ADMIN, "impact").await.1["complete"], true);
+    let log = fs::read_to_string(site.cluster.dir().join("hub/log")).unwrap();
     assert!(!log.to_lowercase().contains("payload exceeded"), "{log}");
 }

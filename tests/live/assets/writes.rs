@@ -12,7 +12,7 @@ use crate::cluster::application::Application;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::{Cluster, Layout, User};
 use crate::fixtures::BINARY;
-use crate::fixtures::commands::{ADMIN, allowed, ask, connect, eventually, next_event};
+use crate::fixtures::commands::{ADMIN, allowed, connect, eventually, next_event, run_json};
 use crate::support::skipped;
 
 /// Returns three servers, their application, and the servers of its stream `TRACKS`, the leader first.
@@ -22,7 +22,7 @@ async fn with_a_stream(layout: Layout) -> (Cluster, Application, Vec<String>) {
     let tracks = [("TRACKS".to_owned(), 3)];
     app.create(&tracks, "file").await.unwrap();
     app.fill(&tracks, 1).await.unwrap();
-    let info = app.insist("$JS.API.STREAM.INFO.TRACKS", &json!({})).await.unwrap();
+    let info = app.request_with_retry("$JS.API.STREAM.INFO.TRACKS", &json!({})).await.unwrap();
     let mut servers = cluster.names();
     servers.sort_by_key(|name| info["cluster"]["leader"] != **name);
     (cluster, app, servers)
@@ -33,7 +33,7 @@ async fn watch(cluster: &Cluster, server: &str) -> (Sidecar, async_nats::Subscri
     let url = cluster.url(server);
     let events = connect(&url, "admin").await.subscribe("metawatch.alert.>").await.unwrap();
     let watcher = Sidecar::start(cluster, Path::new(BINARY), "watcher", &url, &[]).unwrap();
-    let saved = || fs::read_to_string(cluster.folder().join("watcher.state.inventory"));
+    let saved = || fs::read_to_string(cluster.dir().join("watcher.state.inventory"));
     eventually(async || (saved().is_ok_and(|text| text.contains("TRACKS")), json!(watcher.log()))).await;
     (watcher, events)
 }
@@ -53,22 +53,22 @@ pub(crate) async fn fail_writes(cluster: &mut Cluster, app: &Application, server
     let (mut random, mut sequence) = (crate::support::Random::new(1), 0);
     // Servers compress their Raft logs.
     let mut noise = || (0..50_000).map(|_| char::from(b'0' + random.below(75) as u8)).collect();
-    while let Ok(ack) = app.ask("TRACKS", noise(), Duration::from_secs(5)).await {
+    while let Ok(ack) = app.request("TRACKS", noise(), Duration::from_secs(5)).await {
         sequence = ack["seq"].as_u64().unwrap();
     }
     limit("unlimited").await.map(|()| sequence)
 }
 
-async fn expect_check(urls: &str, login: &str, code: i32) -> Value {
+async fn expect_check(urls: &str, credentials: &str, code: i32) -> Value {
     eventually(async || {
-        let (found, report) = ask(urls, login, "check").await;
+        let (found, report) = run_json(urls, credentials, "check").await;
         (found == code, report)
     })
     .await
 }
 
 #[tokio::test]
-async fn a_stream_whose_followers_cannot_write_is_critical_until_they_restart() {
+async fn follower_write_errors_critical_until_restart() {
     let (mut cluster, app, servers) = with_a_stream(Layout::cluster(3).version(Some("2.15.1"))).await;
     let (_watcher, mut events) = watch(&cluster, &servers[0]).await;
     let Some(acknowledged) = fail_writes(&mut cluster, &app, &servers[1..]).await else {
@@ -88,34 +88,36 @@ async fn a_stream_whose_followers_cannot_write_is_critical_until_they_restart() 
     let event = next_event(&mut events, |it| it["check"] == "META_107" && it["severity"] == "critical").await;
     let summary = event["summary"].as_str().unwrap();
     assert!(summary.contains("APP/TRACKS unavailable") && summary.contains("(file too large)"), "{event:#}");
-    let (_, list) = ask(&urls, ADMIN, "impact").await;
+    let (_, list) = run_json(&urls, ADMIN, "impact").await;
     assert!(list["unavailable"][0]["reason"].to_string().contains("write error: file too large"), "{list:#}");
 
     for server in &servers[1..] {
         cluster.stop(server).await.unwrap();
         cluster.boot(server).unwrap();
-        cluster.wait_until_well().await.unwrap();
+        cluster.wait_until_healthy().await.unwrap();
     }
     next_event(&mut events, |event| event["check"] == "META_107" && event["state"] == "resolved").await;
-    assert!(app.insist("TRACKS", &json!("again")).await.unwrap()["seq"].as_u64() > Some(acknowledged));
+    assert!(
+        app.request_with_retry("TRACKS", &json!("again")).await.unwrap()["seq"].as_u64() > Some(acknowledged)
+    );
     expect_check(&urls, ADMIN, 0).await;
 }
 
 #[tokio::test]
-async fn a_leader_that_hides_its_write_error_from_healthz_is_found_in_raftz() {
+async fn leader_write_error_found_in_raftz() {
     let (mut cluster, app, servers) = with_a_stream(Layout::cluster(3).version(Some("2.12.8"))).await;
     if fail_writes(&mut cluster, &app, &servers[..1]).await.is_none() {
         return skipped("failed writes, because there is no prlimit");
     }
     eventually(async || {
-        let (_, list) = ask(&cluster.urls(), ADMIN, "impact").await;
+        let (_, list) = run_json(&cluster.urls(), ADMIN, "impact").await;
         (list["unavailable"][0]["reason"].to_string().contains("node write error: file too large"), list)
     })
     .await;
 }
 
 #[tokio::test]
-async fn a_server_whose_health_check_can_deadlock_is_asked_only_with_a_reason() {
+async fn full_healthz_not_requested_when_healthy() {
     let (mut cluster, app, servers) = with_a_stream(Layout::cluster(3).version(Some("2.12.8"))).await;
     let (urls, admin) = (cluster.urls(), cluster.admin().await.unwrap());
     let mut requests = admin.subscribe("$SYS.REQ.SERVER.*.HEALTHZ").await.unwrap();
@@ -135,13 +137,13 @@ async fn a_server_whose_health_check_can_deadlock_is_asked_only_with_a_reason() 
 }
 
 #[tokio::test]
-async fn a_consumer_whose_followers_cannot_write_is_a_warning_without_a_list_of_consumers() {
+async fn consumer_write_error_is_warning() {
     let mut cluster = Cluster::start(Layout::cluster(3).version(Some("2.12.8"))).await.unwrap();
     let app = Application(cluster.client("app").await.unwrap());
     let assets = [("TRACKS".to_owned(), 3), ("TRACKS/worker".to_owned(), 3)];
     app.create(&assets, "file").await.unwrap();
     app.fill(&assets, 1_000).await.unwrap();
-    let info = app.insist("$JS.API.CONSUMER.INFO.TRACKS.worker", &json!({})).await.unwrap();
+    let info = app.request_with_retry("$JS.API.CONSUMER.INFO.TRACKS.worker", &json!({})).await.unwrap();
     allowed(&cluster.urls(), ADMIN, "s1").await;
     for follower in cluster.names().iter().filter(|name| info["cluster"]["leader"] != **name) {
         // Only the consumer's log grows from now on, and the meta log is smaller than this.
@@ -158,7 +160,7 @@ async fn a_consumer_whose_followers_cannot_write_is_a_warning_without_a_list_of_
             }
         }
         eventually(async || {
-            let (code, report) = ask(&cluster.urls(), ADMIN, "check").await;
+            let (code, report) = run_json(&cluster.urls(), ADMIN, "check").await;
             let summary = report["summary"].to_string();
             (code == 1 && summary.contains("APP/TRACKS/worker") && summary.contains(follower), report)
         })
@@ -167,7 +169,7 @@ async fn a_consumer_whose_followers_cannot_write_is_a_warning_without_a_list_of_
 }
 
 #[tokio::test]
-async fn without_the_permission_a_check_is_ok_and_says_what_it_could_not_see() {
+async fn check_notes_missing_healthz_permission() {
     let publish = ["$SYS.REQ.SERVER.PING.JSZ", "metawatch.>"].map(str::to_owned).into();
     let user = User { account: "SYS", name: "least", publish, subscribe: Vec::new() };
     let (cluster, ..) = with_a_stream(Layout::cluster(3).version(Some("2.15.1")).user(user)).await;
@@ -177,7 +179,7 @@ async fn without_the_permission_a_check_is_ok_and_says_what_it_could_not_see() {
 }
 
 #[tokio::test]
-async fn a_watcher_whose_server_takes_no_more_connections_says_so() {
+async fn warns_when_server_at_max_connections() {
     let layout = Layout { extra: "max_connections: 12\n".to_owned(), ..Layout::cluster(3) };
     let (cluster, ..) = with_a_stream(layout).await;
     let (_watcher, mut events) = watch(&cluster, "s1").await;

@@ -26,13 +26,13 @@ fn client_port(cluster: &Cluster, name: &str) -> u16 {
     cluster.url(name).rsplit(':').next().unwrap().parse().unwrap()
 }
 
-pub(super) async fn says(log: impl Fn() -> String, words: &str) {
-    let said = async {
+pub(super) async fn wait_for_text(log: impl Fn() -> String, words: &str) {
+    let printed = async {
         while !log().contains(words) {
             sleep(Duration::from_millis(50)).await;
         }
     };
-    assert!(timeout(SOON, said).await.is_ok(), "{words:?} is missing: {}", log());
+    assert!(timeout(SOON, printed).await.is_ok(), "{words:?} is missing: {}", log());
 }
 
 /// Starts `metawatch listen` in the account APP. Returns what reads its output; it ends with `place`.
@@ -54,7 +54,7 @@ pub(super) fn start(place: &mut Server, command: Command) -> impl Fn() -> String
 }
 
 #[tokio::test]
-async fn servers_that_join_later_are_learned_and_verified_against_the_configured_name() {
+async fn tls_failover_to_discovered_server() {
     let mut place = Server::new();
     let named = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     let cert = place.write("cert.pem", &named.cert.pem());
@@ -66,70 +66,71 @@ async fn servers_that_join_later_are_learned_and_verified_against_the_configured
     let url = cluster.url("s1").replace("nats://127.0.0.1", "tls://localhost");
     let flags = [&AS_APP[..], &["--tlsca", &cert]].concat();
     let watcher = Sidecar::start(&cluster, Path::new(BINARY), "watcher", &url, &flags).unwrap();
-    says(
+    wait_for_text(
         || watcher.log(),
         "alerts: no other server to fail over to, so metawatch will be disconnected whenever s1",
     )
     .await;
-    says(|| watcher.log(), "two or more servers in --server").await;
-    let heard = listen(&mut place, &["--server", &url, "--tlsca", &cert]);
-    says(&heard, "metawatch.alert.>").await;
+    wait_for_text(|| watcher.log(), "two or more servers in --server").await;
+    let received = listen(&mut place, &["--server", &url, "--tlsca", &cert]);
+    wait_for_text(&received, "metawatch.alert.>").await;
     cluster.boot("s2").unwrap();
     cluster.boot("s3").unwrap();
     let mut watch = cluster.observe(Watching { user: "app", ..Watching::default() }).await.unwrap();
-    says(|| watcher.log(), "discovered another server for failover").await;
+    wait_for_text(|| watcher.log(), "discovered another server for failover").await;
     watch.expect_status(Status::Ok).await;
     cluster.kill("s1").unwrap();
     watch.expect_peer("s1", State::Firing).await;
-    says(&heard, "CRITICAL firing    META_001 default s1").await;
-    assert!(heard().contains("tls://127.0.0.1:"), "{}", heard());
+    wait_for_text(&received, "CRITICAL firing    META_001 default s1").await;
+    assert!(received().contains("tls://127.0.0.1:"), "{}", received());
 }
 
 #[tokio::test]
-async fn a_watcher_its_alerts_and_a_forwarder_start_without_their_server_if_they_have_met_the_others() {
+async fn restart_uses_saved_server_addresses() {
     let mut cluster = Cluster::start(advertised()).await.unwrap();
-    let (folder, url, pager) = (cluster.folder(), cluster.url("s1"), Mock::default());
+    let (dir, url, pager) = (cluster.dir(), cluster.url("s1"), Mock::default());
     let address = format!("127.0.0.1:{}", free_port().unwrap());
     pager.listen_on(&address).await;
-    let (hook, state) = (format!("http://{address}/"), folder.join("forward.state"));
+    let (hook, state) = (format!("http://{address}/"), dir.join("forward.state"));
     let flags = ["--server", &url, "--webhook", &hook, "--state", state.to_str().unwrap(), "--only-firing"];
     let as_app = [("NATS_USER", "app"), ("NATS_PASSWORD", "app")];
     let forwarder = Forwarder::start_in(&cluster, &flags, &as_app);
     let mut watcher = Sidecar::start(&cluster, Path::new(BINARY), "watcher", &url, &AS_APP).unwrap();
     for file in ["watcher.state.servers", "watcher.state.alert-servers", "forward.state.servers"] {
-        says(|| std::fs::read_to_string(folder.join(file)).unwrap_or_default(), &cluster.url("s2")).await;
+        wait_for_text(|| std::fs::read_to_string(dir.join(file)).unwrap_or_default(), &cluster.url("s2"))
+            .await;
     }
-    says(|| watcher.log(), "3 of 3 peers online").await;
+    wait_for_text(|| watcher.log(), "3 of 3 peers online").await;
     forwarder.kill().await;
     watcher.kill().unwrap();
     cluster.kill("s1").unwrap();
 
     let forwarder = Forwarder::start_in(&cluster, &flags, &as_app);
-    forwarder.says("connected to a fallback server").await;
-    watcher.again().unwrap();
+    forwarder.wait_for_log("connected to a fallback server").await;
+    watcher.restart().unwrap();
     assert_eq!(pager.sent(1).await[0].1["peer"]["name"], "s1");
     assert!(!forwarder.log().contains("any NATS server"), "{}", forwarder.log());
 }
 
 #[tokio::test]
-async fn another_cluster_at_a_remembered_address_gets_no_login() {
+async fn skips_foreign_cluster_at_saved_address() {
     let (mut ours, theirs) =
         tokio::try_join!(Cluster::start(advertised()), Cluster::start(advertised())).unwrap();
-    let (file, url) = (ours.folder().join("watcher.state.servers"), ours.url("s1"));
+    let (file, url) = (ours.dir().join("watcher.state.servers"), ours.url("s1"));
     let saved = || std::fs::read_to_string(&file).unwrap_or_default();
     let mut watcher = Sidecar::start(&ours, Path::new(BINARY), "watcher", &url, &[]).unwrap();
-    says(saved, &ours.url("s2")).await;
+    wait_for_text(saved, &ours.url("s2")).await;
     watcher.kill().unwrap();
     ours.names().iter().for_each(|name| ours.kill(name).unwrap());
     // It has the same name and the same login.
     std::fs::write(&file, saved().replace(&ours.url("s2"), &theirs.url("s2"))).unwrap();
-    watcher.again().unwrap();
-    says(|| watcher.log(), "not connected; retrying").await;
+    watcher.restart().unwrap();
+    wait_for_text(|| watcher.log(), "not connected; retrying").await;
     assert!(!watcher.log().contains("connected to a fallback server"), "{}", watcher.log());
 }
 
 #[tokio::test]
-async fn working_server_is_not_left_for_another_cluster_at_a_configured_address() {
+async fn no_failback_to_foreign_cluster() {
     let (mut ours, theirs) =
         tokio::try_join!(Cluster::start(advertised()), Cluster::start(advertised())).unwrap();
     let retired = Proxy::start(client_port(&theirs, "s1")).unwrap();
@@ -160,15 +161,15 @@ async fn failover_to_another_cluster_pages() {
     let hook = format!("http://{}/", pager.listen().await);
     let watcher =
         Sidecar::start(&ours, Path::new(BINARY), "watcher", &servers, &["--system", "prod"]).unwrap();
-    says(|| watcher.log(), "3 of 3 peers online").await;
+    wait_for_text(|| watcher.log(), "3 of 3 peers online").await;
     let forwarder = Forwarder::start(&ours, &["--server", &servers, "--webhook", &hook, "--only-critical"]);
-    forwarder.says("forwarding to").await;
+    forwarder.wait_for_log("forwarding to").await;
     // The other cluster accepts the same credentials.
     retired.set(Mode::Pass);
     ours.kill("s2").unwrap();
     ours.kill("s3").unwrap();
-    says(|| watcher.log(), "partitioned from other servers").await;
-    says(|| pager.requests.lock().unwrap().concat(), r#""check":"META_101""#).await;
+    wait_for_text(|| watcher.log(), "partitioned from other servers").await;
+    wait_for_text(|| pager.requests.lock().unwrap().concat(), r#""check":"META_101""#).await;
 }
 
 /// As in a rolling change of the route password, each restarted server loses its route to `s1`.
@@ -176,15 +177,15 @@ async fn failover_to_another_cluster_pages() {
 async fn failover_to_restarted_majority() {
     let mut cluster = Cluster::start(advertised().proxied()).await.unwrap();
     let watcher = Sidecar::start(&cluster, Path::new(BINARY), "watcher", &cluster.urls(), &[]).unwrap();
-    says(|| watcher.log(), "3 of 3 peers online").await;
+    wait_for_text(|| watcher.log(), "3 of 3 peers online").await;
     for name in ["s2", "s3"] {
         cluster.stop(name).await.unwrap();
         cluster.route("s1", name, Mode::Reset);
     }
-    says(|| watcher.log(), "META_006").await;
+    wait_for_text(|| watcher.log(), "META_006").await;
     cluster.boot("s2").unwrap();
     cluster.boot("s3").unwrap();
-    says(|| watcher.log(), "partitioned from other servers").await;
+    wait_for_text(|| watcher.log(), "partitioned from other servers").await;
     let beyond = Watching { servers: cluster.url("s2"), ..Watching::default() };
     let mut watch = cluster.observe(beyond).await.unwrap();
     watch
@@ -212,53 +213,53 @@ async fn failover_to_distant_server() {
 }
 
 #[tokio::test]
-async fn the_given_address_is_tried_again_while_other_attempts_hang() {
+async fn reconnects_while_other_attempt_hangs() {
     let server = Server::with("").await;
     let balancer = Proxy::start(server.port).unwrap();
     let unreachable = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let list = format!("127.0.0.1:{},{}", balancer.port(), unreachable.local_addr().unwrap());
     // No attempt times out within this test.
     let flags = ConnectFlags { server: secret(&list), timeout: Some(SOON * 10), ..server.flags() };
-    let mut link = once(&flags).await.unwrap();
+    let mut connection = once(&flags).await.unwrap();
     balancer.set(Mode::Reset);
-    receive(&mut link, LinkEvent::Disconnected).await;
+    receive(&mut connection, LinkEvent::Disconnected).await;
     let _hanging = timeout(SOON, unreachable.accept()).await.unwrap().unwrap();
     balancer.set(Mode::Pass);
-    receive(&mut link, LinkEvent::Connected).await;
+    receive(&mut connection, LinkEvent::Connected).await;
 }
 
 #[tokio::test]
-async fn a_server_without_routes_is_left_by_the_watcher_its_alerts_and_a_subscriber() {
+async fn watcher_and_listen_leave_isolated_server() {
     let cluster = Cluster::start(advertised().proxied()).await.unwrap();
     let (url, mut place) = (cluster.url("s1"), Server::new());
     let watcher = Sidecar::start(&cluster, Path::new(BINARY), "watcher", &url, &AS_APP).unwrap();
-    let heard = listen(&mut place, &["--server", &url]);
+    let received = listen(&mut place, &["--server", &url]);
     let beyond = Watching { user: "app", servers: cluster.url("s2"), ..Watching::default() };
     let mut watch = cluster.observe(beyond).await.unwrap();
     watch.expect_status(Status::Ok).await;
-    says(&heard, "metawatch.alert.>").await;
+    wait_for_text(&received, "metawatch.alert.>").await;
     cluster.routes("s1", Mode::Reset);
-    says(&heard, "partitioned from other servers").await;
-    says(&heard, "CRITICAL firing    META_001 default s1").await;
+    wait_for_text(&received, "partitioned from other servers").await;
+    wait_for_text(&received, "CRITICAL firing    META_001 default s1").await;
     let log = watcher.log();
     assert!(log.contains("alerts: connection closed"), "{log}");
     assert!(!log.contains("s2 is offline") && !log.contains("s3 is offline"), "{log}");
 }
 
 #[tokio::test]
-async fn a_server_without_routes_is_left_although_a_load_balancer_mostly_leads_back_to_it() {
+async fn leaves_isolated_server_behind_load_balancer() {
     let cluster = Cluster::start(Layout { advertised: false, ..advertised() }.proxied()).await.unwrap();
     let own = cluster.follower("").await.unwrap();
     let other = cluster.follower(&own).await.unwrap();
     let [bad, good] = [&own, &other].map(|name| cluster.url(name).replace("nats://", ""));
     let balancer = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("nats://{}", balancer.local_addr().unwrap());
-    let (cut, is_cut) = tokio::sync::watch::channel(false);
+    let (partition, is_partitioned) = tokio::sync::watch::channel(false);
     tokio::spawn(async move {
         // The connection that follows a good one is always bad.
         for turn in 0_u32.. {
             let (mut client, _) = balancer.accept().await.unwrap();
-            let address = if *is_cut.borrow() && turn % 3 == 0 { &good } else { &bad };
+            let address = if *is_partitioned.borrow() && turn % 3 == 0 { &good } else { &bad };
             let mut server = tokio::net::TcpStream::connect(address).await.unwrap();
             tokio::spawn(async move { tokio::io::copy_bidirectional(&mut client, &mut server).await.ok() });
         }
@@ -267,21 +268,21 @@ async fn a_server_without_routes_is_left_although_a_load_balancer_mostly_leads_b
     let beyond = Watching { servers: cluster.url(&other), ..Watching::default() };
     let mut watch = cluster.observe(beyond).await.unwrap();
     watch.expect_status(Status::Ok).await;
-    cut.send_replace(true);
+    partition.send_replace(true);
     cluster.routes(&own, Mode::Reset);
     watch.expect_peer(&own, State::Firing).await;
     assert!(!watcher.log().contains("META_006"), "{}", watcher.log());
 }
 
 #[tokio::test]
-async fn a_server_without_routes_is_left_by_a_screen() {
+async fn view_watch_leaves_isolated_server() {
     let cluster = Cluster::start(advertised().proxied()).await.unwrap();
     let (own, mut place) = (cluster.follower("").await.unwrap(), Server::new());
     let shown = start(&mut place, command("view --watch", "admin", &["--server", &cluster.url(&own)]));
-    says(&shown, "3 of 3 peers online").await;
+    wait_for_text(&shown, "3 of 3 peers online").await;
     cluster.routes(&own, Mode::Reset);
-    says(&shown, "partitioned from other servers").await;
-    says(
+    wait_for_text(&shown, "partitioned from other servers").await;
+    wait_for_text(
         &shown,
         &format!(
             "CRITICAL c1: {own} is running, but has no routes to the other servers. 2 of 3 peers online."
@@ -291,7 +292,7 @@ async fn a_server_without_routes_is_left_by_a_screen() {
 }
 
 #[tokio::test]
-async fn a_server_without_routes_is_left_by_commands_that_list_streams() {
+async fn one_shot_commands_leave_isolated_server() {
     let cluster = Cluster::start(advertised().proxied()).await.unwrap();
     let own = cluster.follower("").await.unwrap();
     let other = cluster.follower(&own).await.unwrap();
@@ -303,20 +304,20 @@ async fn a_server_without_routes_is_left_by_commands_that_list_streams() {
         (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
     };
     // The two others keep their quorum without it, which cannot be seen from there.
-    let (code, said) = run(&format!("ok-to-stop {own} --wait 50s")).await;
-    assert!(code == Some(0) && said.contains("partitioned from other servers"), "{code:?}: {said}");
-    let (code, said) = run(&format!("ok-to-stop {other}")).await;
-    assert_eq!(code, Some(2), "{said}");
+    let (code, printed) = run(&format!("ok-to-stop {own} --wait 50s")).await;
+    assert!(code == Some(0) && printed.contains("partitioned from other servers"), "{code:?}: {printed}");
+    let (code, printed) = run(&format!("ok-to-stop {other}")).await;
+    assert_eq!(code, Some(2), "{printed}");
     for words in ["impact", "view", "check"] {
-        let (code, said) = run(words).await;
-        assert_eq!(code, Some(if words == "check" { 2 } else { 0 }), "{said}");
-        assert!(said.contains("partitioned from other servers"), "{said}");
-        assert!(!said.contains("no reply within") && !said.contains("did not list"), "{said}");
+        let (code, printed) = run(words).await;
+        assert_eq!(code, Some(if words == "check" { 2 } else { 0 }), "{printed}");
+        assert!(printed.contains("partitioned from other servers"), "{printed}");
+        assert!(!printed.contains("no reply within") && !printed.contains("did not list"), "{printed}");
     }
 }
 
 #[tokio::test]
-async fn doctor_warns_until_another_server_can_be_reached() {
+async fn doctor_warns_without_failover_server() {
     let mut cluster = Cluster::prepare(advertised()).await.unwrap();
     for (servers, name) in [(1, "s1"), (2, "s2")] {
         cluster.boot(name).unwrap();
@@ -326,14 +327,14 @@ async fn doctor_warns_until_another_server_can_be_reached() {
         doctor
             .args("doctor --no-context --user admin --password admin --state none --interval 1s".split(' '));
         let output = doctor.args(["--server", &cluster.url("s1")]).env_clear().output().await.unwrap();
-        let said = String::from_utf8(output.stdout).unwrap();
-        assert!(said.contains("s1"), "{said}");
-        assert_eq!(said.contains("no other server to fail over to"), servers == 1, "{said}");
+        let printed = String::from_utf8(output.stdout).unwrap();
+        assert!(printed.contains("s1"), "{printed}");
+        assert_eq!(printed.contains("no other server to fail over to"), servers == 1, "{printed}");
     }
 }
 
 #[tokio::test]
-async fn a_watcher_returns_to_its_own_server_and_leaves_it_when_it_freezes() {
+async fn fails_back_then_leaves_frozen_server() {
     let mut cluster = Cluster::start(advertised()).await.unwrap();
     let beyond = Watching { servers: cluster.url("s2"), ..Watching::default() };
     let mut watch = cluster.observe(beyond).await.unwrap();
@@ -344,7 +345,7 @@ async fn a_watcher_returns_to_its_own_server_and_leaves_it_when_it_freezes() {
     cluster.kill("s1").unwrap();
     watch.expect_peer("s1", State::Firing).await;
     cluster.boot("s1").unwrap();
-    says(|| watcher.log(), "the first configured server is healthy again").await;
+    wait_for_text(|| watcher.log(), "the first configured server is healthy again").await;
     watch.expect_peer("s1", State::Resolved).await;
     cluster.freeze("s1").unwrap();
     watch.expect_peer("s1", State::Firing).await;

@@ -5,7 +5,7 @@ use crate::fixtures::commands::eventually;
 use crate::nsc::operator::{OperatorCluster, nsc_steps};
 
 #[tokio::test]
-async fn pagers_authenticate_with_nats_creds_and_report_a_crash() {
+async fn pagers_authenticate_with_creds_file() {
     let Some(mut cluster) = OperatorCluster::start().await else { return };
     cluster.run(&nsc_steps("docs/consumers.md"));
     let watcher = format!("metawatch run --no-context --server {} --creds sys.creds", cluster.url("s1"));

@@ -23,46 +23,42 @@ fn consumer(name: &str) -> PathBuf {
 
 /// Returns the folder for installed client libraries, below `target`.
 fn libraries(language: &str) -> PathBuf {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/consumers").join(language);
-    std::fs::create_dir_all(&folder).unwrap();
-    folder
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/consumers").join(language);
+    std::fs::create_dir_all(&dir).unwrap();
+    dir
 }
 
 /// Runs a program to its end. Returns whether it succeeded.
-fn succeeds(program: &str, arguments: &[&str], folder: &Path) -> bool {
+fn succeeds(program: &str, arguments: &[&str], dir: &Path) -> bool {
     let mut command = Command::new("timeout");
-    command.arg(INSTALL_MAX).arg(program).args(arguments).current_dir(folder);
+    command.arg(INSTALL_MAX).arg(program).args(arguments).current_dir(dir);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     command.status().is_ok_and(|status| status.success())
 }
 
 /// Returns the command for `alerts.py`, if Python and its client library are available.
 fn python() -> Option<Command> {
-    let folder = libraries("python");
-    let site = folder.display().to_string();
-    let installed = ["nats", "nkeys"].iter().all(|package| folder.join(package).is_dir())
-        || succeeds(
-            "python3",
-            &["-m", "pip", "install", "--quiet", "--target", &site, PYTHON_CLIENT],
-            &folder,
-        );
+    let dir = libraries("python");
+    let site = dir.display().to_string();
+    let installed = ["nats", "nkeys"].iter().all(|package| dir.join(package).is_dir())
+        || succeeds("python3", &["-m", "pip", "install", "--quiet", "--target", &site, PYTHON_CLIENT], &dir);
     installed.then(|| {
         let mut command = Command::new("python3");
-        command.env("PYTHONPATH", folder).arg(consumer("alerts.py"));
+        command.env("PYTHONPATH", dir).arg(consumer("alerts.py"));
         command
     })
 }
 
 /// Returns the command for `alerts.mjs`, if Node.js and its client library are available.
 fn node() -> Option<Command> {
-    let folder = libraries("node");
-    let installed = folder.join("node_modules/@nats-io/transport-node").is_dir()
-        || succeeds("npm", &["install", "--silent", "--no-save", "--prefix", ".", NODE_CLIENT], &folder);
+    let dir = libraries("node");
+    let installed = dir.join("node_modules/@nats-io/transport-node").is_dir()
+        || succeeds("npm", &["install", "--silent", "--no-save", "--prefix", ".", NODE_CLIENT], &dir);
     // Node.js searches for a module next to the file that imports it.
-    let copy = folder.join("alerts.mjs");
+    let copy = dir.join("alerts.mjs");
     // Another test may be reading the copy.
-    std::fs::copy(consumer("alerts.mjs"), folder.join("next")).unwrap();
-    std::fs::rename(folder.join("next"), &copy).unwrap();
+    std::fs::copy(consumer("alerts.mjs"), dir.join("next")).unwrap();
+    std::fs::rename(dir.join("next"), &copy).unwrap();
     installed.then(|| {
         let mut command = Command::new("node");
         command.arg(copy);
@@ -73,19 +69,18 @@ fn node() -> Option<Command> {
 /// Returns the command for `alerts.go`, if Go and its client library are available.
 fn go() -> Option<Command> {
     static IS_BUILT: OnceLock<bool> = OnceLock::new();
-    let folder = libraries("go");
+    let dir = libraries("go");
     let build = || {
-        std::fs::copy(consumer("alerts.go"), folder.join("alerts.go")).unwrap();
-        let installed = (folder.join("go.mod").is_file()
-            || succeeds("go", &["mod", "init", "pager"], &folder))
-            && succeeds("go", &["get", GO_CLIENT], &folder);
+        std::fs::copy(consumer("alerts.go"), dir.join("alerts.go")).unwrap();
+        let installed = (dir.join("go.mod").is_file() || succeeds("go", &["mod", "init", "pager"], &dir))
+            && succeeds("go", &["get", GO_CLIENT], &dir);
         if installed {
-            let built = Command::new("go").args(["build", "alerts.go"]).current_dir(&folder).status();
+            let built = Command::new("go").args(["build", "alerts.go"]).current_dir(&dir).status();
             assert!(built.unwrap().success(), "alerts.go does not compile");
         }
         installed
     };
-    IS_BUILT.get_or_init(build).then(|| Command::new(folder.join("alerts")))
+    IS_BUILT.get_or_init(build).then(|| Command::new(dir.join("alerts")))
 }
 
 /// Returns the command for `alerts.sh`, if bash, jq and the nats CLI are available.
@@ -113,14 +108,16 @@ const PASSWORD_IN_URL: &str = "a=b+c%2Fd%40e%25=";
 /// Pagers that are ready to start, with their names.
 pub(super) type Commands = Vec<(&'static str, Command)>;
 
-fn with_login(mut command: Command, servers: &str, user: &str) -> Command {
+fn with_credentials(mut command: Command, servers: &str, user: &str) -> Command {
     command.envs([("NATS_URL", servers), ("NATS_USER", user), ("NATS_PASSWORD", PASSWORD)]);
     command
 }
 
 /// Returns copies of the program on the library's front page, set up as that page says.
-pub(super) fn front_page(copies: usize, servers: &str, user: &str) -> Commands {
-    available((0..copies).map(|_| ("subscriber.rs", rust().map(|it| with_login(it, servers, user)), &[][..])))
+pub(super) fn rust_copies(copies: usize, servers: &str, user: &str) -> Commands {
+    available(
+        (0..copies).map(|_| ("subscriber.rs", rust().map(|it| with_credentials(it, servers, user)), &[][..])),
+    )
 }
 
 /// Keeps two tests from installing the client libraries at the same time.
@@ -147,12 +144,12 @@ pub(super) fn from_environment(variables: &[(&str, &str)]) -> Commands {
 pub(super) fn one_of_each(servers: &str, user: &str) -> Commands {
     let _alone = INSTALLING.lock().unwrap();
     // Only the first address contains the login.
-    let login = servers.replacen("://", &format!("://{user}:{PASSWORD_IN_URL}@"), 1);
+    let credentials = servers.replacen("://", &format!("://{user}:{PASSWORD_IN_URL}@"), 1);
     let hosts = servers.replace("tls://", "");
     let all: [(&'static str, Option<Command>, &[&str]); 5] = [
-        ("subscriber.rs", rust(), &[&login]),
-        ("alerts.go", go().map(|it| with_login(it, servers, user)), &[]),
-        ("alerts.py", python(), &[&login]),
+        ("subscriber.rs", rust(), &[&credentials]),
+        ("alerts.go", go().map(|it| with_credentials(it, servers, user)), &[]),
+        ("alerts.py", python(), &[&credentials]),
         ("alerts.mjs", node(), &[&hosts, user, PASSWORD]),
         (
             "alerts.sh",
@@ -196,9 +193,9 @@ impl Pager {
         // Its own process group, so that a whole pipeline can be stopped.
         let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).process_group(0).spawn().unwrap();
         let out = BufReader::new(child.stdout.take().unwrap()).lines().map_while(Result::ok);
-        let (tell, lines) = mpsc::sync_channel(1_000);
+        let (sender, lines) = mpsc::sync_channel(1_000);
         std::thread::spawn(move || {
-            out.filter(|it| it != "listening").all(|it| tell.send((now(), it)).is_ok())
+            out.filter(|it| it != "listening").all(|it| sender.send((now(), it)).is_ok())
         });
         Self { name, child, lines, open: Vec::new() }
     }
@@ -293,7 +290,7 @@ impl Pagers {
         }
         let seconds: Vec<_> =
             slowest.iter().map(|(name, time)| format!("{name} {:.1}", time.as_secs_f64())).collect();
-        crate::support::say(&format!("{} {changes:?}: {}", self.step, seconds.join(", ")));
+        crate::support::print_line(&format!("{} {changes:?}: {}", self.step, seconds.join(", ")));
     }
 
     /// Freezes them for this long, as on a suspended host.

@@ -18,11 +18,11 @@ async fn history(cluster: &Cluster, more: &[&str]) -> Result<String, String> {
 
 /// Waits until the history lists all of these incidents as ended, and returns all that it lists.
 async fn closed(cluster: &Cluster, ids: &[String]) -> Vec<Value> {
-    let mut told = Err(String::new());
-    let asking = async {
+    let mut reported = Err(String::new());
+    let polling = async {
         loop {
-            told = history(cluster, &["--format", "json"]).await;
-            if let Ok(json) = &told {
+            reported = history(cluster, &["--format", "json"]).await;
+            if let Ok(json) = &reported {
                 let listed =
                     serde_json::from_str::<Value>(json).unwrap()["incidents"].as_array().unwrap().clone();
                 if ids
@@ -35,8 +35,8 @@ async fn closed(cluster: &Cluster, ids: &[String]) -> Vec<Value> {
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
     };
-    let listed = tokio::time::timeout(LONG, asking).await;
-    listed.unwrap_or_else(|_| panic!("{ids:?}: {told:?}"))
+    let listed = tokio::time::timeout(LONG, polling).await;
+    listed.unwrap_or_else(|_| panic!("{ids:?}: {reported:?}"))
 }
 
 impl Mock {
@@ -54,7 +54,7 @@ impl Mock {
 }
 
 #[tokio::test]
-async fn after_every_watcher_was_killed_in_turn_each_incident_is_listed_once() {
+async fn history_survives_replacing_all_watchers() {
     let mut cluster = three().await;
     assert!(history(&cluster, &[]).await.unwrap_err().contains("no watcher is running"));
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
@@ -65,7 +65,7 @@ async fn after_every_watcher_was_killed_in_turn_each_incident_is_listed_once() {
     let mut watchers: Vec<_> = ["a", "b", "c"].map(|name| start(&cluster, name)).into();
     watch.expect_heartbeat("all", |beat| beat.watchers == 3 && beat.status == Status::Ok).await;
     let mut crashes = Vec::new();
-    for heir in ["d", "e", "f"] {
+    for replacement in ["d", "e", "f"] {
         let server = cluster
             .follower(crashes.last().map_or("", |(server, _): &(String, String)| server))
             .await
@@ -82,7 +82,7 @@ async fn after_every_watcher_was_killed_in_turn_each_incident_is_listed_once() {
         let active =
             watchers.iter().position(|(name, _)| *name == firing.monitor.name && name.as_str() < "d");
         watchers.remove(active.unwrap_or(0));
-        watchers.push(start(&cluster, heir));
+        watchers.push(start(&cluster, replacement));
         cluster.boot(&server).unwrap();
         closed(&cluster, std::slice::from_ref(&firing.incident)).await;
         crashes.push((server, firing.incident));
@@ -105,11 +105,11 @@ async fn after_every_watcher_was_killed_in_turn_each_incident_is_listed_once() {
     // One of them alone has it from its file.
     watchers.truncate(1);
     let (name, last) = &mut watchers[0];
-    let file = cluster.folder().join(format!("{name}.state.incidents"));
+    let file = cluster.dir().join(format!("{name}.state.incidents"));
     closed(&cluster, &ids).await;
     last.signal("TERM").unwrap();
     last.wait().unwrap();
-    last.again().unwrap();
+    last.restart().unwrap();
     closed(&cluster, &ids).await;
     let text = history(&cluster, &["--since", "1h"]).await.unwrap();
     assert_eq!(text.matches("UTC  critical   META_001").count(), 3, "{text}");
@@ -122,21 +122,21 @@ async fn after_every_watcher_was_killed_in_turn_each_incident_is_listed_once() {
 
     last.kill().unwrap();
     std::fs::write(&file, &std::fs::read(&file).unwrap()[..500]).unwrap();
-    last.again().unwrap();
+    last.restart().unwrap();
     assert!(closed(&cluster, &[]).await.iter().all(|one| one["incident"] != ids[0]));
     assert_eq!(last.log().matches("It has been moved aside").count(), 1, "only the history: {}", last.log());
 }
 
 #[tokio::test]
-async fn the_least_user_forwards_whole_events_after_a_late_start_and_after_a_whole_incident() {
+async fn forwarder_fetches_missed_events() {
     let mut cluster = with_accounts("user.conf").await;
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
-    let login = ["--user", "metawatch", "--password", "metawatch", "--inbox-prefix", "_METAWATCH"];
-    let _watcher = Sidecar::start(&cluster, Path::new(BINARY), "one", &cluster.urls(), &login).unwrap();
+    let credentials = ["--user", "metawatch", "--password", "metawatch", "--inbox-prefix", "_METAWATCH"];
+    let _watcher = Sidecar::start(&cluster, Path::new(BINARY), "one", &cluster.urls(), &credentials).unwrap();
     watch.expect_status(Status::Ok).await;
     let (late, away) = (Mock::default(), Mock::default());
     let hooks = [late.listen().await, away.listen().await].map(|address| format!("http://{address}/"));
-    let state = cluster.folder().join("forward");
+    let state = cluster.dir().join("forward");
     let with_state = ["--webhook", &hooks[1], "--state", state.to_str().unwrap()];
     let least = [("NATS_USER", "metawatch"), ("NATS_PASSWORD", "metawatch")];
     let forwarder = Forwarder::start_in(&cluster, &with_state, &least);

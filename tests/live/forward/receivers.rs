@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::*;
-use crate::fixtures::forward::is_whole;
+use crate::fixtures::forward::is_complete;
 
 const KEY: &str = "0123456789abcdef0123456789abcdef";
 const NAME: &str = "<!channel> @everyone [x](http://x.invalid) ``` \"}\\ \n&";
@@ -55,23 +55,23 @@ async fn vendor(accepts: fn(&Value) -> bool) -> (Mock, String) {
 }
 
 /// Runs `metawatch forward --test`. Returns what it complains of.
-async fn try_out(flags: &[&str], variables: &[(&str, &str)]) -> Result<(), String> {
+async fn run_forward_test(flags: &[&str], variables: &[(&str, &str)]) -> Result<(), String> {
     let mut command = Command::new(BINARY);
     command.args(["forward", "--test"]).args(flags).env_clear().envs(variables.iter().copied());
     let output = command.output().await.unwrap();
-    let said = String::from_utf8(output.stderr).unwrap();
-    assert!(!said.contains("s3cr3t") && !said.contains(KEY), "{said}");
-    if output.status.success() { Ok(()) } else { Err(said) }
+    let printed = String::from_utf8(output.stderr).unwrap();
+    assert!(!printed.contains("s3cr3t") && !printed.contains(KEY), "{printed}");
+    if output.status.success() { Ok(()) } else { Err(printed) }
 }
 
 #[tokio::test]
-async fn every_vendor_takes_an_overdue_stop_with_its_impact_and_odd_names_stay_text() {
+async fn vendor_payloads_valid_and_escaped() {
     let cluster = alone(Layout::cluster(1)).await;
     let (slack, pagerduty) = (vendor(slack).await, vendor(pagerduty).await);
     let (discord, teams) = (vendor(discord).await, vendor(teams).await);
     let urgent = vendor(|_| true).await;
     let shipped = |name: &str| format!("{}/examples/deploy/{name}.json.j2", env!("CARGO_MANIFEST_DIR"));
-    let (state, templates) = (cluster.folder().join("forward"), ["discord", "teams"].map(shipped));
+    let (state, templates) = (cluster.dir().join("forward"), ["discord", "teams"].map(shipped));
     let flags = [
         ["--slack", &slack.1, "--state", state.to_str().unwrap()],
         ["--pagerduty", KEY, "--pagerduty-url", &pagerduty.1],
@@ -80,10 +80,10 @@ async fn every_vendor_takes_an_overdue_stop_with_its_impact_and_odd_names_stay_t
     ]
     .concat();
     let forwarder = Forwarder::start(&cluster, &flags);
-    forwarder.says("forwarding to pagerduty").await;
+    forwarder.wait_for_log("forwarding to pagerduty").await;
     let only_critical =
         Forwarder::start(&cluster, &["--webhook", &urgent.1, "--only-critical", "--state", "none"]);
-    only_critical.says("forwarding to webhook").await;
+    only_critical.wait_for_log("forwarding to webhook").await;
     let mut events = [event(1, "firing"), event(2, "firing"), event(3, "firing"), event(4, "resolved")];
     let counts = json!({"unavailable": 5, "no_margin": 936});
     events[0]["severity"] = "warning".into();
@@ -119,11 +119,11 @@ async fn every_vendor_takes_an_overdue_stop_with_its_impact_and_odd_names_stay_t
     );
     assert!(pages[0].1["payload"]["custom_details"]["impact"].to_string().contains("936"));
     assert!(!forwarder.stop().await.contains(KEY) && !std::fs::read_to_string(&state).unwrap().contains(KEY));
-    assert_eq!(try_out(&flags, &[]).await, Ok(()));
+    assert_eq!(run_forward_test(&flags, &[]).await, Ok(()));
 }
 
 #[tokio::test]
-async fn what_is_wrong_is_told_without_secrets() {
+async fn errors_do_not_leak_secrets() {
     let (_, url) = vendor(|_| false).await;
     let (hook, header) = (format!("{url}/{SECRET}"), format!("X-Key: {KEY}"));
     let file = tempfile::NamedTempFile::new().unwrap();
@@ -137,18 +137,18 @@ async fn what_is_wrong_is_told_without_secrets() {
         (["--webhook", &url, "--webhook-template", file.path().to_str().unwrap()], "line 2: syntax error"),
         (["--slack", &url, "--webhook-template", "none"], "1 --webhook-template for 0 --webhook"),
     ] {
-        let said = try_out(&flags, &[]).await.unwrap_err();
-        assert!(said.contains(words), "{words}: {said}");
+        let printed = run_forward_test(&flags, &[]).await.unwrap_err();
+        assert!(printed.contains(words), "{words}: {printed}");
     }
 }
 
 #[tokio::test]
-async fn a_given_header_replaces_ours() {
+async fn custom_header_overrides_default() {
     let (mock, url) = vendor(|_| true).await;
     let names = ["host", "content-type", "user-agent", "idempotency-key"];
     let headers = names.map(|name| format!("--webhook-header={name}: given"));
     let flags: Vec<&str> = headers.iter().map(String::as_str).chain(["--webhook", &url]).collect();
-    try_out(&flags, &[]).await.unwrap();
+    run_forward_test(&flags, &[]).await.unwrap();
     let (head, _) = mock.sent(1).await.remove(0);
     assert!(
         names.iter().all(|name| head.matches(name).count() == 1) && head.matches(": given").count() == 4,
@@ -163,7 +163,7 @@ pub(super) async fn check_authorities(hook: &str, ca: &Path) {
         .unwrap();
     for (system, given) in [(ca, other.path().to_str().unwrap()), ("/dev/null", ca)] {
         let flags = ["--pagerduty", KEY, "--pagerduty-url", hook, "--receiver-tlsca", given];
-        assert_eq!(try_out(&flags, &[("SSL_CERT_FILE", system)]).await, Ok(()));
+        assert_eq!(run_forward_test(&flags, &[("SSL_CERT_FILE", system)]).await, Ok(()));
     }
 }
 
@@ -176,7 +176,7 @@ pub(super) async fn check_proxy(address: &str, ca: &Path) {
     let variables = [("HTTPS_PROXY", proxy.as_str()), ("NO_PROXY", "127.0.0.1")];
     let tunnel = async move {
         let ((mut client, _), mut head) = (listener.accept().await.unwrap(), String::new());
-        while !is_whole(&head) {
+        while !is_complete(&head) {
             head.push(client.read_u8().await.unwrap().into());
         }
         assert!(head.starts_with(&format!("CONNECT {address} ")), "{head}");
@@ -185,19 +185,19 @@ pub(super) async fn check_proxy(address: &str, ca: &Path) {
             .await
             .ok();
     };
-    let both = tokio::join!(try_out(&flags, &variables[..1]), tokio::time::timeout(LONG, tunnel));
+    let both = tokio::join!(run_forward_test(&flags, &variables[..1]), tokio::time::timeout(LONG, tunnel));
     assert_eq!(both, (Ok(()), Ok(())));
     // The proxy is gone now.
-    let said = try_out(&flags, &variables[..1]).await.unwrap_err();
-    assert!(said.contains("through the proxy"), "{said}");
-    assert_eq!(try_out(&flags, &variables).await, Ok(()));
+    let printed = run_forward_test(&flags, &variables[..1]).await.unwrap_err();
+    assert!(printed.contains("through the proxy"), "{printed}");
+    assert_eq!(run_forward_test(&flags, &variables).await, Ok(()));
 }
 
 #[tokio::test]
 async fn delivery_is_logged_unless_template_renders_nothing() {
     let cluster = alone(Layout::cluster(1)).await;
     let (_receiver, url) = vendor(|_| true).await;
-    let template = cluster.folder().join("firing.j2");
+    let template = cluster.dir().join("firing.j2");
     std::fs::write(&template, "{% if state == 'firing' %}[\"{{ summary }}\"]{% endif %}").unwrap();
     let flags = [
         "--webhook",
@@ -210,12 +210,12 @@ async fn delivery_is_logged_unless_template_renders_nothing() {
         "none",
     ];
     let forwarder = Forwarder::start(&cluster, &flags);
-    forwarder.says("forwarding to slack").await;
+    forwarder.wait_for_log("forwarding to slack").await;
     publish(&cluster, &event(1, "firing")).await;
-    forwarder.says("delivered a critical alert to webhook").await;
-    forwarder.says("delivered a critical alert to slack").await;
+    forwarder.wait_for_log("delivered a critical alert to webhook").await;
+    forwarder.wait_for_log("delivered a critical alert to slack").await;
     publish(&cluster, &event(2, "resolved")).await;
-    forwarder.says("delivered a resolution to slack").await;
+    forwarder.wait_for_log("delivered a resolution to slack").await;
     let log = forwarder.stop().await;
     assert!(!log.contains("delivered a resolution to webhook"), "{log}");
 }

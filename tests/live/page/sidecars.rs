@@ -19,22 +19,23 @@ use crate::fixtures::http::free_address;
 use crate::samples::Samples;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
-const LEAST: [&str; 6] = ["--user", "metawatch", "--password", "metawatch", "--inbox-prefix", "_METAWATCH"];
+const RESTRICTED_USER: [&str; 6] =
+    ["--user", "metawatch", "--password", "metawatch", "--inbox-prefix", "_METAWATCH"];
 
 async fn get(address: SocketAddr, path: &str) -> Option<String> {
-    let (mut stream, mut answer) = (TcpStream::connect(address).await.ok()?, String::new());
+    let (mut stream, mut response) = (TcpStream::connect(address).await.ok()?, String::new());
     stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await.ok()?;
-    stream.read_to_string(&mut answer).await.ok()?;
-    Some(answer.split_once("\r\n\r\n")?.1.to_owned())
+    stream.read_to_string(&mut response).await.ok()?;
+    Some(response.split_once("\r\n\r\n")?.1.to_owned())
 }
 
 /// Returns the first of these watchers whose status fits, with that status.
-async fn status_of(addresses: &[SocketAddr], fits: impl Fn(&Value) -> bool) -> (SocketAddr, Value) {
+async fn status_of(addresses: &[SocketAddr], is_expected: impl Fn(&Value) -> bool) -> (SocketAddr, Value) {
     let mut last = Value::Null;
     let found = tokio::time::timeout(LONG, async {
         for address in addresses.iter().cycle() {
             last = get(*address, "/status.json").await.map_or(Value::Null, |text| text.parse().unwrap());
-            if fits(&last) {
+            if is_expected(&last) {
                 return *address;
             }
             tokio::time::sleep(std::time::Duration::from_millis(100)).await;
@@ -48,14 +49,14 @@ fn command(url: &str, words: &str) -> Command {
     let mut command = Command::new(BINARY);
     command
         .args(words.split(' '))
-        .args(LEAST)
+        .args(RESTRICTED_USER)
         .args(["--no-context", "-s", url])
         .env_clear()
         .kill_on_drop(true);
     command
 }
 
-async fn said(url: &str, words: &str) -> String {
+async fn printed(url: &str, words: &str) -> String {
     String::from_utf8(command(url, words).output().await.unwrap().stdout).unwrap()
 }
 
@@ -69,15 +70,15 @@ async fn commands_show(url: &str, assets: &Value) {
         "view --format json",
         "check --no-impact",
     ];
-    let answers = futures_util::future::join_all(asked.map(|words| said(url, words))).await;
-    for text in &answers[..3] {
+    let responses = futures_util::future::join_all(asked.map(|words| printed(url, words))).await;
+    for text in &responses[..3] {
         let impact = text.lines().nth(1).and_then(|line| line.strip_prefix("  impact  "));
         assert_eq!(impact.map(str::trim_start), Some(words), "{text}");
     }
-    for json in &answers[3..5] {
+    for json in &responses[3..5] {
         assert_eq!(json.parse::<Value>().unwrap()["assets"][0]["impact"]["streams"], *streams, "{json}");
     }
-    assert!(answers[5].starts_with("CRITICAL") && !answers[5].contains(words), "{}", answers[5]);
+    assert!(responses[5].starts_with("CRITICAL") && !responses[5].contains(words), "{}", responses[5]);
     let mut watch = command(url, "view --watch --format json").stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(watch.stdout.take().unwrap()).lines();
     let shown = async { while !lines.next_line().await.unwrap().unwrap().contains(words) {} };
@@ -85,7 +86,7 @@ async fn commands_show(url: &str, assets: &Value) {
 }
 
 #[tokio::test]
-async fn a_reserve_shows_the_outage_its_impact_its_history_and_all_watchers() {
+async fn reserve_watcher_shows_full_status() {
     let mut cluster = with_accounts("user.conf").await;
     let app = Application(cluster.client("app").await.unwrap());
     app.create(&assets(&[(1, 12), (3, 4)]), "file").await.unwrap();
@@ -94,34 +95,38 @@ async fn a_reserve_shows_the_outage_its_impact_its_history_and_all_watchers() {
         (cluster.url("s1"), [free_address(), free_address(), free_address(), free_address()]);
     let _sidecars = [0, 1, 2, 3].map(|number| {
         let listen = addresses[number].to_string();
-        let flags = [&LEAST[..], &["--listen", &listen]].concat();
+        let flags = [&RESTRICTED_USER[..], &["--listen", &listen]].concat();
         Sidecar::start(&cluster, Path::new(BINARY), &format!("watcher-{number}"), &url, &flags).unwrap()
     });
     let is = |status: &Value, role: &str| status["watcher"]["publishing"]["role"] == role;
-    let (_, well) = status_of(&addresses, |status| {
+    let (_, healthy) = status_of(&addresses, |status| {
         is(status, "reserve")
             && status["assets"][0]["impact"]["complete"] == true
             && status["watchers"][3]["role"] == "reserve"
     })
     .await;
     let host = String::from_utf8(Command::new("uname").arg("-n").output().await.unwrap().stdout).unwrap();
-    assert!(well["watchers"].as_array().unwrap().iter().all(|one| one["host"] == host.trim()), "{well:#}");
-    assert_eq!(well["source"]["publishing"]["role"], "active");
+    assert!(
+        healthy["watchers"].as_array().unwrap().iter().all(|one| one["host"] == host.trim()),
+        "{healthy:#}"
+    );
+    assert_eq!(healthy["source"]["publishing"]["role"], "active");
 
     cluster.kill(&lost).unwrap();
-    let is_hurt = |status: &Value| {
+    let shows_outage = |status: &Value| {
         let records = status["history"]["incidents"].as_array();
         status["status"] == "CRITICAL"
             && records
                 .is_some_and(|all| all.iter().any(|one| one["fired"] == true && one["impact"].is_object()))
     };
-    let (reserve, outage) = status_of(&addresses, |status| is(status, "reserve") && is_hurt(status)).await;
+    let (reserve, outage) =
+        status_of(&addresses, |status| is(status, "reserve") && shows_outage(status)).await;
     let (assets, offline) = (&outage["assets"][0], format!("{lost} crashed."));
     assert_eq!(assets["impact"]["streams"]["no_margin"], 4, "{outage:#}");
     let page = get(reserve, "/").await.unwrap();
     let title = page.split("<pre>").nth(1).and_then(|text| text.lines().next()).unwrap();
     assert!(title.starts_with("CRITICAL  ") && title.contains(&offline), "without scripts: {title}");
-    let (active, _) = status_of(&addresses, |status| is(status, "active") && is_hurt(status)).await;
+    let (active, _) = status_of(&addresses, |status| is(status, "active") && shows_outage(status)).await;
     let samples = Samples::read(&get(active, "/metrics").await.unwrap());
     assert_eq!(samples.value("metawatch_streams_no_margin", &[]), "4");
     assert_eq!(
@@ -136,7 +141,7 @@ async fn a_reserve_shows_the_outage_its_impact_its_history_and_all_watchers() {
     commands_show(&url, assets).await;
 
     if let Some(mut browser) = Browser::start() {
-        browser.helper.tell(json!(["open", format!("http://{reserve}/")])).await;
+        browser.helper.send(json!(["open", format!("http://{reserve}/")])).await;
         browser.wait("document.querySelector('.track .fg-critical') !== null").await;
         let text = browser.text().await;
         for words in [&offline, "Streams degraded", "What to do", "(this page)", host.trim()] {
@@ -150,20 +155,20 @@ async fn a_reserve_shows_the_outage_its_impact_its_history_and_all_watchers() {
         let history = browser.text().await;
         assert!(!history.contains("undefined"), "{history}");
         let tracks = "[...document.querySelectorAll('.track:has(.fg-critical)')].map(track => track.previousSibling.innerText)";
-        assert_eq!(browser.helper.tell(json!(["tell", tracks])).await, json!([lost]));
-        assert_eq!(browser.helper.tell(json!(["violations"])).await, json!([]));
+        assert_eq!(browser.helper.send(json!(["tell", tracks])).await, json!([lost]));
+        assert_eq!(browser.helper.send(json!(["violations"])).await, json!([]));
         browser.helper.end().await;
     }
 }
 
 /// The final verdict would take 11 s.
 #[tokio::test]
-async fn a_lost_quorum_is_critical_before_the_deadline() {
+async fn check_reports_lost_quorum_by_deadline() {
     let mut cluster = with_accounts("user.conf").await;
     cluster.names().iter().for_each(|name| cluster.kill(name).unwrap());
     cluster.boot("s1").unwrap();
     cluster.client_soon("app").await;
-    let hurried = said(&cluster.url("s1"), "check --deadline 9s").await;
+    let hurried = printed(&cluster.url("s1"), "check --deadline 9s").await;
     // A server that has had no route since its start cannot know that the others are down.
     assert!(
         hurried.starts_with("CRITICAL metawatch meta group default is unreachable from metawatch's server"),

@@ -23,7 +23,7 @@ fn start(program: &Path, directory: &Path, config: &str, flags: &[&str]) -> Chil
 }
 
 #[tokio::test]
-async fn lost_quorum_pages_through_prometheus_when_all_forwarders_are_dead() {
+async fn lost_quorum_pages_without_forwarders() {
     let Some(prometheus) = program("prometheus") else { return };
     let Some(alertmanager) = program("prometheus-alertmanager") else { return };
     let mut cluster = three().await;
@@ -35,17 +35,17 @@ async fn lost_quorum_pages_through_prometheus_when_all_forwarders_are_dead() {
     let config = shipped("alertmanager.yml").replace("127.0.0.1:5001", &pager.listen().await);
     let address = format!("--web.listen-address={alertmanager_at}");
     let flags = [&address, "--cluster.listen-address=", "--storage.path=alertmanager"];
-    let _alertmanager = start(&alertmanager, &cluster.folder(), &config, &flags);
+    let _alertmanager = start(&alertmanager, &cluster.dir(), &config, &flags);
     let config = shipped("compose/prometheus.yml")
         .replace("metawatch:7778", &metrics.to_string())
         .replace("alertmanager:9093", &alertmanager_at.to_string())
         .replace("/etc/prometheus/", deployed("").to_str().unwrap());
     let address = format!("--web.listen-address={prometheus_at}");
-    let _prometheus = start(&prometheus, &cluster.folder(), &config, &[&address, "--storage.tsdb.path=tsdb"]);
+    let _prometheus = start(&prometheus, &cluster.dir(), &config, &[&address, "--storage.tsdb.path=tsdb"]);
 
     let flags = ["--alertmanager", &format!("http://{alertmanager_at}"), "--state", "none"];
     for forwarder in [Forwarder::start(&cluster, &flags), Forwarder::start(&cluster, &flags)] {
-        forwarder.says("forwarding to alertmanager").await;
+        forwarder.wait_for_log("forwarding to alertmanager").await;
         forwarder.kill().await;
     }
     until(alertmanager_at, "/-/ready", "ready", |status, _| status == 200).await;

@@ -27,7 +27,7 @@ fn accounts() -> String {
 }
 
 #[tokio::test]
-async fn the_commands_for_the_nats_cli_show_a_crash_to_each_recommended_login() {
+async fn readme_commands_show_crash_to_each_user() {
     if ["nats", "jq"].iter().any(|program| Command::new(program).arg("--version").output().is_err()) {
         return skipped("the README's commands for the nats CLI, which need nats and jq");
     }
@@ -35,31 +35,31 @@ async fn the_commands_for_the_nats_cli_show_a_crash_to_each_recommended_login() 
         commands("README.md").into_iter().filter(|it| it.starts_with("nats ")).collect();
     let [events, open_now] = &written[..] else { panic!("{written:?}") };
     let mut cluster = with_accounts_of(&accounts()).await;
-    let (folder, url, mut place) = (cluster.folder(), cluster.url("s1"), Server::new());
+    let (dir, url, mut place) = (cluster.dir(), cluster.url("s1"), Server::new());
     let command = |user: &str, line: &str| {
-        shell(&folder.join(user), &[("system", json!({"url": url, "user": user, "password": user}))], line)
+        shell(&dir.join(user), &[("system", json!({"url": url, "user": user, "password": user}))], line)
     };
-    let ask =
+    let list_open_alerts =
         async |user: &str| tokio::process::Command::from(command(user, open_now)).output().await.unwrap();
-    let log = |user: &str| folder.join(format!("{user}.events"));
+    let log = |user: &str| dir.join(format!("{user}.events"));
     let _listeners =
         USERS.map(|user| Process::spawn(command(user, events), &log(user), &mut place.reaper).unwrap());
-    let unwatched = ask("app").await;
+    let unwatched = list_open_alerts("app").await;
     assert!(
         !unwatched.status.success() && String::from_utf8_lossy(&unwatched.stderr).contains("no heartbeat"),
         "{unwatched:?}"
     );
 
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
-    let (program, login) =
+    let (program, credentials) =
         (Path::new(env!("CARGO_BIN_EXE_metawatch")), ["--user", "metawatch", "--password", "metawatch"]);
-    let _watcher = Sidecar::start(&cluster, program, "watcher", &url, &login).unwrap();
+    let _watcher = Sidecar::start(&cluster, program, "watcher", &url, &credentials).unwrap();
     watch.expect_status(Status::Ok).await;
     cluster.kill("s3").unwrap();
     for user in USERS {
         eventually(async || {
             let events = fs::read_to_string(log(user)).unwrap();
-            let open = String::from_utf8(ask(user).await.stdout).unwrap();
+            let open = String::from_utf8(list_open_alerts(user).await.stdout).unwrap();
             assert!(events.lines().chain(open.lines()).all(|line| line.len() <= 160), "{events}{open}");
             let is_shown = events.lines().any(|line| line.starts_with("firing critical c1: s3 "))
                 && open.lines().any(|line| line == "firing critical META_001 s3");

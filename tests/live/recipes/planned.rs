@@ -10,7 +10,7 @@ use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
 
 #[tokio::test]
-async fn the_grace_outlasts_a_takeover_and_a_restart_and_ends_with_a_crash() {
+async fn grace_survives_takeover_until_second_failure() {
     let mut cluster = crate::fixtures::three().await;
     let leader = cluster.leader().await.unwrap();
     let stopped = cluster.follower("").await.unwrap();
@@ -29,7 +29,7 @@ async fn the_grace_outlasts_a_takeover_and_a_restart_and_ends_with_a_crash() {
     assert_eq!(planned.severity, Severity::Warning, "{}", planned.summary);
     first.kill().unwrap();
     let beat = watch.expect_heartbeat("a takeover", |beat| beat.speaker == "second" && beat.calm).await;
-    second.again().unwrap();
+    second.restart().unwrap();
     watch.expect_heartbeat("a restart", |next| next.monitor != beat.monitor && next.calm).await;
 
     cluster.kill(&crashed).unwrap();
@@ -41,7 +41,7 @@ async fn the_grace_outlasts_a_takeover_and_a_restart_and_ends_with_a_crash() {
 }
 
 #[tokio::test]
-async fn an_overdue_stop_names_the_server_that_came_back_without_jetstream() {
+async fn expired_grace_reports_disabled_jetstream() {
     let mut cluster = crate::fixtures::three().await;
     let url = cluster.url(&cluster.leader().await.unwrap());
     let stopped = cluster.follower("").await.unwrap();

@@ -17,20 +17,20 @@ esac
 
 /// Returns whether the script succeeded, and what it ran.
 fn roll(codes: &str, wait: &str) -> (bool, String) {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     // A shell writes it: a file that this process has open for writing cannot be run.
     let mut write = Command::new("sh");
-    write.args(["-c", r#"printf %s "$0" >metawatch"#, METAWATCH]).current_dir(&folder).status().unwrap();
-    fs::set_permissions(folder.path().join("metawatch"), fs::Permissions::from_mode(0o755)).unwrap();
-    let path = format!("{}:{}", folder.path().display(), std::env::var("PATH").unwrap());
+    write.args(["-c", r#"printf %s "$0" >metawatch"#, METAWATCH]).current_dir(&dir).status().unwrap();
+    fs::set_permissions(dir.path().join("metawatch"), fs::Permissions::from_mode(0o755)).unwrap();
+    let path = format!("{}:{}", dir.path().display(), std::env::var("PATH").unwrap());
     let mut script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/examples/deploy/rolling-restart.sh"));
-    script.args(["echo restart >>calls", "s1"]).current_dir(&folder).env_clear();
+    script.args(["echo restart >>calls", "s1"]).current_dir(&dir).env_clear();
     let output = script.envs([("PATH", &*path), ("CODES", codes), ("WAIT", wait)]).output().unwrap();
-    (output.status.success(), fs::read_to_string(folder.path().join("calls")).unwrap_or_default())
+    (output.status.success(), fs::read_to_string(dir.path().join("calls")).unwrap_or_default())
 }
 
 #[test]
-fn only_a_fresh_ok_comes_before_a_restart() {
+fn restarts_only_right_after_ok_to_stop() {
     if Command::new("jq").arg("--version").output().is_err() {
         return skipped("the script for rolling restarts, because there is no jq");
     }

@@ -25,16 +25,16 @@ async fn request(client: &Client, subject: &str, body: Value) -> Value {
 }
 
 /// Asks until the answer fits.
-async fn until(client: &Client, subject: &str, body: Value, fits: impl Fn(&Value) -> bool) -> Value {
-    let mut answer = request(client, subject, body.clone()).await;
+async fn until(client: &Client, subject: &str, body: Value, is_expected: impl Fn(&Value) -> bool) -> Value {
+    let mut response = request(client, subject, body.clone()).await;
     let fitting = async {
-        while !fits(&answer) {
+        while !is_expected(&response) {
             sleep(Duration::from_millis(200)).await;
-            answer = request(client, subject, body.clone()).await;
+            response = request(client, subject, body.clone()).await;
         }
     };
-    assert!(timeout(LONG, fitting).await.is_ok(), "{answer:#}");
-    answer
+    assert!(timeout(LONG, fitting).await.is_ok(), "{response:#}");
+    response
 }
 
 /// Returns the JSON of a command.
@@ -46,7 +46,7 @@ pub(super) async fn command(url: &str, words: &str) -> Value {
 
 /// Checks what commands and the service say between two crashes of a loop, of which the servers show nothing.
 pub(crate) async fn check_crash_loop(cluster: &mut Cluster, victim: &str) {
-    cluster.wait_until_well().await.unwrap();
+    cluster.wait_until_healthy().await.unwrap();
     let (url, client) = (cluster.url("s1"), cluster.admin().await.unwrap());
     let is_the_loop = |entry: &&Value| entry["check"] == "META_103";
     let report = command(&url, "check").await;
@@ -55,38 +55,41 @@ pub(crate) async fn check_crash_loop(cluster: &mut Cluster, victim: &str) {
     assert_eq!(command(&url, &format!("ok-to-stop {victim} --wait 60s")).await["code"], 0);
     assert_eq!(command(&url, "ok-to-stop s1 --prefix nobody --wait 60s").await["code"], 0);
     let asked = request(&client, "metawatch.ok-to-stop", json!({"servers": ["s1"]}));
-    for answer in <[Value; 2]>::from(tokio::join!(command(&url, "ok-to-stop s1"), asked)) {
+    for response in <[Value; 2]>::from(tokio::join!(command(&url, "ok-to-stop s1"), asked)) {
         assert!(
-            answer["code"] != 0 && answer["alerts"].as_array().unwrap().iter().any(|it| is_the_loop(&it)),
-            "{answer:#}"
+            response["code"] != 0 && response["alerts"].as_array().unwrap().iter().any(|it| is_the_loop(&it)),
+            "{response:#}"
         );
     }
 }
 
 #[tokio::test]
-async fn an_application_asks_about_streams_and_stops_through_the_optional_exports() {
+async fn impact_and_ok_to_stop_through_exports() {
     let mut cluster = with_accounts_of(&shipped("user.conf").replace("# { service:", "{ service:")).await;
     let app = Application(cluster.client("app").await.unwrap());
-    let host = app.insist("$JS.API.STREAM.CREATE.LOGS", &json!({"name": "LOGS"})).await.unwrap();
+    let host = app.request_with_retry("$JS.API.STREAM.CREATE.LOGS", &json!({"name": "LOGS"})).await.unwrap();
     let host = host["cluster"]["leader"].as_str().unwrap();
     let other = cluster.url(cluster.names().iter().find(|name| *name != host).unwrap());
     let mut watch = cluster.observe(Watching { user: "app", ..Watching::default() }).await.unwrap();
-    let login = ["--user", "metawatch", "--password", "metawatch", "--inbox-prefix", "_METAWATCH"];
-    let _watcher = Sidecar::start(&cluster, Path::new(BINARY), "one", &other, &login).unwrap();
+    let credentials = ["--user", "metawatch", "--password", "metawatch", "--inbox-prefix", "_METAWATCH"];
+    let _watcher = Sidecar::start(&cluster, Path::new(BINARY), "one", &other, &credentials).unwrap();
     watch.expect_status(Status::Ok).await;
     let options = async_nats::ConnectOptions::with_user_and_password("app".into(), "app".into());
     let client = options.connect(&other).await.unwrap();
-    until(&client, "metawatch.ok-to-stop", json!({"servers": [host]}), |answer| answer["code"] == 0).await;
+    until(&client, "metawatch.ok-to-stop", json!({"servers": [host]}), |response| response["code"] == 0)
+        .await;
     let strict = json!({"servers": [host], "strict": true});
-    until(&client, "metawatch.ok-to-stop", strict, |answer| names(&answer["blocking"]).contains("LOGS"))
+    until(&client, "metawatch.ok-to-stop", strict, |response| names(&response["blocking"]).contains("LOGS"))
         .await;
     cluster.kill(host).unwrap();
-    until(&client, "metawatch.impact", json!({}), |answer| names(&answer["unavailable"]).contains("LOGS"))
-        .await;
+    until(&client, "metawatch.impact", json!({}), |response| {
+        names(&response["unavailable"]).contains("LOGS")
+    })
+    .await;
 }
 
 #[tokio::test]
-async fn the_service_tells_the_impact_and_whether_servers_may_stop() {
+async fn impact_and_ok_to_stop_endpoints() {
     // The user for alerts has the permissions of 0.2.0.
     let conf = shipped("user.conf");
     let (system, rest) = conf.split_once("user: alerts").unwrap();
@@ -114,19 +117,21 @@ async fn the_service_tells_the_impact_and_whether_servers_may_stop() {
     let client = options.connect(&url).await.unwrap();
     let stop =
         async |servers: Value| request(&client, "metawatch.ok-to-stop", json!({"servers": servers})).await;
-    until(&client, "metawatch.ok-to-stop", json!({"servers": ["s2"]}), |answer| answer["code"] == 0).await;
+    until(&client, "metawatch.ok-to-stop", json!({"servers": ["s2"]}), |response| response["code"] == 0)
+        .await;
     assert!(!watcher.log().contains("WARN") && !watcher.log().contains("ERROR"), "{}", watcher.log());
 
     // Different questions share a round, in which each of three servers is asked a few times.
     let mut lists = client.subscribe("$SYS.REQ.SERVER.PING.JSZ").await.unwrap();
-    let questions =
-        (0..100).map(|number| stop(json!([format!("s{}", number % 2 + 1), format!("s{number}")])));
-    let answers = join_all(questions).await;
+    let requests = (0..100).map(|number| stop(json!([format!("s{}", number % 2 + 1), format!("s{number}")])));
+    let responses = join_all(requests).await;
     lists.unsubscribe().await.unwrap();
     let listed = lists.filter(|request| std::future::ready(request.payload.len() > 2)).count().await;
     assert!((6..40).contains(&listed), "{listed} requests for lists");
-    assert_eq!((&answers[2]["servers"], &answers[2]["code"]), (&json!(["s1", "s2"]), &json!(2)));
-    assert!(answers[9]["code"] == 3 && answers[9]["summary"].to_string().contains("Known peers: s1, s2, s3"));
+    assert_eq!((&responses[2]["servers"], &responses[2]["code"]), (&json!(["s1", "s2"]), &json!(2)));
+    assert!(
+        responses[9]["code"] == 3 && responses[9]["summary"].to_string().contains("Known peers: s1, s2, s3")
+    );
     let hostile = request(&client, "metawatch.ok-to-stop", json!({"a\r\nb": 1})).await;
     assert_eq!(hostile["error"]["code"], 400, "{hostile:#}");
 
@@ -137,11 +142,11 @@ async fn the_service_tells_the_impact_and_whether_servers_may_stop() {
         cluster.kill("s3").unwrap();
         tokio::join!(stop(json!(["s2"])), request(&client, "metawatch.impact", json!({})))
     };
-    let (_, (answer, impact)) = tokio::join!(safe, after_the_crash);
+    let (_, (response, impact)) = tokio::join!(safe, after_the_crash);
     assert_eq!(impact["offline"], json!(["s3"]), "{impact:#}");
-    assert!(answer["code"] == 2 || answer["code"] == 3, "{answer:#}");
+    assert!(response["code"] == 2 || response["code"] == 3, "{response:#}");
 
-    let is_degraded = |answer: &Value| answer["streams"]["no_margin"] == 2;
+    let is_degraded = |response: &Value| response["streams"]["no_margin"] == 2;
     let all = until(&client, "metawatch.impact", json!({}), is_degraded).await;
     assert_eq!(names(&all["no_margin"]), names(&command(&url, "impact").await["no_margin"]));
     let one = request(&client, "metawatch.impact", json!({"account": "APP", "stream": "R3_1"})).await;
@@ -150,9 +155,10 @@ async fn the_service_tells_the_impact_and_whether_servers_may_stop() {
     let mistyped = request(&client, "metawatch.impact", json!({"stream": "R3_9"})).await;
     assert_eq!(mistyped["error"]["code"], 404, "{mistyped:#}");
     for subject in ["metawatch.view", "metawatch.check", "discreet.view", "discreet.check"] {
-        let answer =
-            until(&client, subject, json!({}), |answer| is_degraded(&answer["assets"][0]["impact"])).await;
-        assert_eq!(answer.to_string().contains("R3_"), subject.starts_with("metawatch"), "{answer:#}");
+        let response =
+            until(&client, subject, json!({}), |response| is_degraded(&response["assets"][0]["impact"]))
+                .await;
+        assert_eq!(response.to_string().contains("R3_"), subject.starts_with("metawatch"), "{response:#}");
     }
     let impact = until(&client, "discreet.impact", json!({}), is_degraded).await;
     let gate =

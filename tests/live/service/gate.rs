@@ -17,41 +17,41 @@ use crate::fixtures::three;
 use crate::support::skipped;
 
 async fn allowed(url: &str, words: &str) -> Value {
-    let answer = command(url, &format!("ok-to-stop {words} --wait 90s")).await;
-    assert_eq!(answer["code"], 0, "{answer:#}");
-    answer
+    let response = command(url, &format!("ok-to-stop {words} --wait 90s")).await;
+    assert_eq!(response["code"], 0, "{response:#}");
+    response
 }
 
 /// Asks until the answer fits. It must not be OK meanwhile.
-async fn never_ok_until(url: &str, words: &str, fits: impl Fn(&Value) -> bool) -> Value {
-    let mut answer = Value::Null;
-    let asking = async {
-        while !fits(&answer) {
-            answer = command(url, &format!("ok-to-stop {words}")).await;
-            assert_ne!(answer["code"], 0, "{answer:#}");
+async fn never_ok_until(url: &str, words: &str, is_expected: impl Fn(&Value) -> bool) -> Value {
+    let mut response = Value::Null;
+    let polling = async {
+        while !is_expected(&response) {
+            response = command(url, &format!("ok-to-stop {words}")).await;
+            assert_ne!(response["code"], 0, "{response:#}");
         }
     };
-    assert!(timeout(LONG, asking).await.is_ok(), "{answer:#}");
-    answer
+    assert!(timeout(LONG, polling).await.is_ok(), "{response:#}");
+    response
 }
 
 #[tokio::test]
-async fn two_servers_whose_packets_are_dropped_need_the_third() {
+async fn partition_between_followers_blocks_leader_stop() {
     let cluster =
         Cluster::start(Layout::cluster(3).proxied().version(tested_version().as_deref())).await.unwrap();
     let leader = cluster.leader().await.unwrap();
     let (url, ends) =
         (cluster.url(&leader), Vec::from_iter(cluster.names().into_iter().filter(|it| *it != leader)));
-    let answer = allowed(&url, &leader).await;
-    assert!(answer["checked"].to_string().contains("routes"), "{answer:#}");
+    let response = allowed(&url, &leader).await;
+    assert!(response["checked"].to_string().contains("routes"), "{response:#}");
     cluster.routes(&ends[0], Mode::Hold);
     cluster.routes(&leader, Mode::Pass);
-    never_ok_until(&url, &leader, |answer| answer["cut"][0]["between"] == json!(ends)).await;
+    never_ok_until(&url, &leader, |response| response["cut"][0]["between"] == json!(ends)).await;
     allowed(&url, &ends[0]).await;
 }
 
 #[tokio::test]
-async fn a_frozen_watcher_shuts_the_gate_and_the_manuals_script_needs_an_ok() {
+async fn ok_to_stop_script_and_frozen_watcher() {
     let cluster = three().await;
     let url = cluster.url("s1");
     assert_eq!(allowed(&url, "s2").await["watcher_heard"], false);
@@ -83,13 +83,13 @@ async fn a_frozen_watcher_shuts_the_gate_and_the_manuals_script_needs_an_ok() {
         skipped("the nats CLI is not on the PATH, or jq");
     }
     watcher.signal("STOP").unwrap();
-    let answer =
-        never_ok_until(&url, "s2", |answer| answer["summary"].to_string().contains("a watcher")).await;
-    assert_eq!((&answer["code"], &answer["watcher_heard"]), (&json!(3), &json!(false)));
+    let response =
+        never_ok_until(&url, "s2", |response| response["summary"].to_string().contains("a watcher")).await;
+    assert_eq!((&response["code"], &response["watcher_heard"]), (&json!(3), &json!(false)));
 }
 
 #[tokio::test]
-async fn an_empty_origin_a_lasting_consumer_and_a_full_server_block() {
+async fn mirror_origin_r1_consumer_full_storage_block_stop() {
     let cluster = three().await;
     let (url, app) = (cluster.url("s1"), Application(cluster.client("app").await.unwrap()));
     // In memory, a consumer of one replica would block its server too, and that may be the origin's.
@@ -98,18 +98,21 @@ async fn an_empty_origin_a_lasting_consumer_and_a_full_server_block() {
     app.create(&replicated, "memory").await.unwrap();
     let create = async |config: Value| {
         let subject = format!("$JS.API.STREAM.CREATE.{}", config["name"].as_str().unwrap());
-        app.insist(&subject, &config).await.unwrap()["cluster"]["leader"].as_str().unwrap().to_owned()
+        app.request_with_retry(&subject, &config).await.unwrap()["cluster"]["leader"]
+            .as_str()
+            .unwrap()
+            .to_owned()
     };
     let blocks = async |words: String, name: &str| {
-        never_ok_until(&url, &words, |answer| {
-            answer["code"] == 2 && names(&answer["blocking"]).contains(name)
+        never_ok_until(&url, &words, |response| {
+            response["code"] == 2 && names(&response["blocking"]).contains(name)
         })
         .await
     };
 
     let host = create(json!({"name": "ORIGIN", "storage": "memory"})).await;
-    app.insist("ORIGIN", &json!({})).await.unwrap();
-    app.insist("$JS.API.STREAM.PURGE.ORIGIN", &json!({})).await.unwrap();
+    app.request_with_retry("ORIGIN", &json!({})).await.unwrap();
+    app.request_with_retry("$JS.API.STREAM.PURGE.ORIGIN", &json!({})).await.unwrap();
     allowed(&url, &format!("{host} --keep-messages")).await;
     create(json!({"name": "MIRROR", "num_replicas": 3, "mirror": {"name": "ORIGIN"}})).await;
     blocks(format!("{host} --keep-messages"), "ORIGIN").await;
@@ -118,17 +121,17 @@ async fn an_empty_origin_a_lasting_consumer_and_a_full_server_block() {
     let config =
         json!({"name": "named", "ack_policy": "explicit", "num_replicas": 1, "inactive_threshold": week});
     let request = json!({"stream_name": "R3_0", "config": config});
-    let named = app.insist("$JS.API.CONSUMER.CREATE.R3_0.named", &request).await.unwrap();
+    let named = app.request_with_retry("$JS.API.CONSUMER.CREATE.R3_0.named", &request).await.unwrap();
     blocks(format!("{} --strict", named["cluster"]["leader"].as_str().unwrap()), "R3_0/named").await;
 
     let full = create(json!({"name": "BIG", "storage": "memory"})).await;
-    let fill = async { while app.ask("BIG", "x".repeat(1_000_000), LONG).await.is_ok() {} };
+    let fill = async { while app.request("BIG", "x".repeat(1_000_000), LONG).await.is_ok() {} };
     timeout(LONG, fill).await.unwrap();
     let other = cluster.names().into_iter().find(|name| *name != full).unwrap();
-    let answer = blocks(other, "R3_0").await;
+    let response = blocks(other, "R3_0").await;
     assert!(
-        answer["blocking"].to_string().contains(&format!("{full} is at its storage limit")),
-        "{answer:#}"
+        response["blocking"].to_string().contains(&format!("{full} is at its storage limit")),
+        "{response:#}"
     );
     allowed(&url, &full).await;
 }

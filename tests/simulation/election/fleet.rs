@@ -35,7 +35,7 @@ pub(crate) struct Fleet {
     pub(crate) watchers: Vec<Watcher>,
     pub(crate) index: BTreeMap<String, usize>,
     /// Messages on their way: when they arrive, and at which watcher.
-    pub(crate) mail: BTreeMap<(i64, u64), (usize, std::rc::Rc<PeerMessage>)>,
+    pub(crate) in_transit: BTreeMap<(i64, u64), (usize, std::rc::Rc<PeerMessage>)>,
     pub(crate) wakes: BTreeSet<(i64, usize)>,
     pub(crate) delivered: u64,
     /// How often watchers polled the servers, at most once each per interval.
@@ -58,7 +58,7 @@ impl Fleet {
             random: Random::new(seed),
             watchers: Vec::new(),
             index: BTreeMap::new(),
-            mail: BTreeMap::new(),
+            in_transit: BTreeMap::new(),
             wakes: BTreeSet::new(),
             delivered: 0,
             asked: 0,
@@ -103,19 +103,20 @@ impl Fleet {
         if at < self.watchers.len() { self.watchers[at] = watcher } else { self.watchers.push(watcher) }
     }
 
-    pub(crate) fn say(&mut self, from: usize, message: PeerMessage) {
+    pub(crate) fn send(&mut self, from: usize, message: PeerMessage) {
         let sender = &self.watchers[from];
         let (side, server) = (sender.side, sender.server);
         let message = PeerMessage { server: format!("s{server}"), ..message };
         let message = std::rc::Rc::new(message);
         for to in 0..self.watchers.len() {
-            let hearer = &self.watchers[to];
-            let hears = message.audience == Audience::All || hearer.subscribes_to_all || to == from;
-            if hears && hearer.runs && hearer.side == side {
+            let recipient = &self.watchers[to];
+            let is_subscribed =
+                message.audience == Audience::All || recipient.subscribes_to_all || to == from;
+            if is_subscribed && recipient.runs && recipient.side == side {
                 self.order += 1;
                 self.delivered += 1;
                 let delay = 1 + self.random.below(4) as i64;
-                self.mail.insert((self.now + delay, self.order), (to, message.clone()));
+                self.in_transit.insert((self.now + delay, self.order), (to, message.clone()));
             }
         }
     }
@@ -138,7 +139,7 @@ impl Fleet {
         watcher.wake_at = wake_at.max(self.now + 1);
         self.wakes.insert((watcher.wake_at, at));
         for message in messages {
-            self.say(at, message);
+            self.send(at, message);
         }
     }
 
@@ -146,7 +147,7 @@ impl Fleet {
         let until = self.now + millis;
         let mut beat = self.now;
         while self.now < until {
-            let next_mail = self.mail.first_key_value().map_or(until, |((at, _), _)| *at);
+            let next_mail = self.in_transit.first_key_value().map_or(until, |((at, _), _)| *at);
             let next_wake = self.wakes.first().map_or(until, |(at, _)| *at);
             self.now = next_mail.min(next_wake).min(until).max(self.now);
             if self.now >= beat {
@@ -157,7 +158,7 @@ impl Fleet {
                 let looks = |watcher: &&Watcher| watcher.runs && watcher.election.collects(stamp(self.now));
                 self.asked += self.watchers.iter().filter(looks).count() as u64;
             }
-            while let Some(entry) = self.mail.first_entry()
+            while let Some(entry) = self.in_transit.first_entry()
                 && entry.key().0 <= self.now
             {
                 let (to, message) = entry.remove();

@@ -7,14 +7,14 @@ use serde_json::{Value, json};
 use super::system::{self, Failure, Stream, System, name};
 use crate::base::name::Name;
 use crate::decide::stop_gate::{
-    EvidenceCollector, GateDecision, GateEvidence, GateRequest, StopRequest, WatcherAnswer,
+    EvidenceCollector, GateDecision, GateEvidence, GateRequest, StopRequest, WatcherResponse,
 };
 use crate::observe::asset_snapshot::{AssetSnapshot, HealthCheck, Sample, TargetServer};
 use crate::tools::stop_report::StopReport;
 
 /// Returns the answer as `--format json` prints it.
-pub(super) fn ask(system: &mut System, stop: &StopRequest) -> Value {
-    let decision = evidence(system, stop).map(|evidence| evidence.decision(stop).answered_at(system.stamp()));
+pub(super) fn ok_to_stop(system: &mut System, stop: &StopRequest) -> Value {
+    let decision = evidence(system, stop).map(|evidence| evidence.decision(stop).decided_at(system.stamp()));
     let decision = decision.unwrap_or_else(|| GateDecision::cannot_tell("no reply".to_owned()));
     json!(StopReport::new(stop, &decision))
 }
@@ -24,13 +24,13 @@ pub(super) fn evidence(system: &mut System, stop: &StopRequest) -> Option<GateEv
     loop {
         collector.advance(system.stamp());
         match collector.request(system.stamp()) {
-            Some(request) => answer(system, request)?,
+            Some(request) => handle_request(system, request)?,
             None => return collector.finish(),
         }
     }
 }
 
-fn answer(system: &mut System, request: GateRequest<'_>) -> Option<()> {
+fn handle_request(system: &mut System, request: GateRequest<'_>) -> Option<()> {
     match request {
         GateRequest::Wait(until) => system.wait_until(until),
         GateRequest::Epoch(polls) => {
@@ -62,13 +62,13 @@ fn answer(system: &mut System, request: GateRequest<'_>) -> Option<()> {
         GateRequest::Watcher(watcher) => {
             let asked = system.stamp();
             *watcher = match system.watcher {
-                system::Watcher::Absent => WatcherAnswer::Absent(String::new()),
-                system::Watcher::Forbidden => WatcherAnswer::Forbidden(String::new()),
-                system::Watcher::Answers => WatcherAnswer::Heard {
+                system::Watcher::Absent => WatcherResponse::Absent(String::new()),
+                system::Watcher::Forbidden => WatcherResponse::Forbidden(String::new()),
+                system::Watcher::Responds => WatcherResponse::Received {
                     report: serde_json::from_value(json!({"alerts": system.alerts()})).unwrap(),
                     asked,
                 },
-                system::Watcher::Hangs => WatcherAnswer::Silent,
+                system::Watcher::Hangs => WatcherResponse::Silent,
             };
             system.now += if system.watcher == system::Watcher::Hangs { 3_000 } else { 2 };
         }
@@ -78,10 +78,10 @@ fn answer(system: &mut System, request: GateRequest<'_>) -> Option<()> {
             let mut is_late = false;
             for through in 0..system.domains[0].servers.len() {
                 let is_known = system.knows_addresses || through == system.entry;
-                if is_known && system.domains[0].servers[through].answers(system.now) {
-                    let answering = poll(system, through);
-                    is_late |= !runs.is_subset(&answering);
-                    routes.add_poll(Name::new(&system.run((0, through))), answering, sent);
+                if is_known && system.domains[0].servers[through].responds(system.now) {
+                    let responding = poll(system, through);
+                    is_late |= !runs.is_subset(&responding);
+                    routes.add_poll(Name::new(&system.run((0, through))), responding, sent);
                 }
             }
             system.now += if is_late { 1_500 } else { 20 };
@@ -91,12 +91,12 @@ fn answer(system: &mut System, request: GateRequest<'_>) -> Option<()> {
 }
 
 fn check_health(system: &mut System, snapshot: &mut AssetSnapshot, target: &TargetServer) {
-    let Some(place @ (domain, server)) = system.answerer(target) else {
+    let Some(place @ (domain, server)) = system.responder(target) else {
         return snapshot.failures.push("no health check".to_owned());
     };
     let (own, mut reply) = (&system.domains[domain], system.envelope(place));
     let is_broken =
-        |it: &&Stream| own.servers[server].cannot_write && !it.in_memory && it.members.contains(&server);
+        |it: &&Stream| own.servers[server].cannot_write && !it.in_memory && it.peers.contains(&server);
     let error = |stream: &Stream| json!({"type": "STREAM", "account": "APP", "stream": stream.name, "error": "stream write error: no space"});
     let errors: Vec<Value> = if own.servers[server].has(Failure::BrokenDisk, system.now) {
         vec![json!({"type": "JETSTREAM", "error": "JetStream meta layer write error: no space"})]
@@ -122,11 +122,11 @@ fn heartbeat(system: &mut System, payload: &str) {
 }
 
 fn poll(system: &mut System, through: usize) -> BTreeSet<Name> {
-    let mut answering = BTreeSet::new();
+    let mut responding = BTreeSet::new();
     for place in system.places() {
         if system.reaches(through, place) && !system.is_lost() {
-            answering.insert(Name::new(&system.run(place)));
+            responding.insert(Name::new(&system.run(place)));
         }
     }
-    answering
+    responding
 }

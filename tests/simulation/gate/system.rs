@@ -1,5 +1,5 @@
 //! A system of several domains whose true state is known at every moment, and the replies of its servers. Times
-//! are in milliseconds, and the gate is asked at [`ASKED`].
+//! are in milliseconds, and the gate is asked at [`CALLED_AT`].
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::observe::asset_snapshot::{AssetListReply, TargetServer};
 use crate::observe::epoch::{Epoch, EpochData, EpochInput, Plan};
 use crate::support::Random;
 
-pub(super) const ASKED: u64 = 1_000_000;
+pub(super) const CALLED_AT: u64 = 1_000_000;
 /// Followers name a leader that has failed for this long. One in lame duck mode hands over sooner.
 const ELECTION: u64 = 5_000;
 const HANDOVER: u64 = 600;
@@ -44,7 +44,7 @@ pub(super) struct Server {
 
 /// A cut between two servers. One that drops packets leaves the route listed.
 #[derive(Clone, Debug)]
-pub(super) struct Cut {
+pub(super) struct Partition {
     pub(super) ends: [usize; 2],
     pub(super) since: u64,
     pub(super) drops_packets: bool,
@@ -53,13 +53,13 @@ pub(super) struct Cut {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Stream {
     pub(super) name: String,
-    pub(super) members: Vec<usize>,
+    pub(super) peers: Vec<usize>,
     pub(super) in_memory: bool,
     /// Messages a second. In a bucket they overwrite one key.
     pub(super) rate: u64,
     pub(super) is_bucket: bool,
     /// A member that lacks so many old messages.
-    pub(super) hole: Option<(usize, u64)>,
+    pub(super) gap: Option<(usize, u64)>,
     /// A member that has stored nothing for a while.
     pub(super) behind: Option<usize>,
     /// When a short-lived stream is created and deleted.
@@ -69,7 +69,7 @@ pub(super) struct Stream {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Domain {
     pub(super) servers: Vec<Server>,
-    pub(super) cut: Option<Cut>,
+    pub(super) partition: Option<Partition>,
     pub(super) streams: Vec<Stream>,
     /// How many heartbeats a server has received from another at the gate's request.
     pub(super) heartbeats: BTreeMap<[usize; 2], u64>,
@@ -79,7 +79,7 @@ pub(super) struct Domain {
 pub(super) enum Watcher {
     Absent,
     Forbidden,
-    Answers,
+    Responds,
     Hangs,
 }
 
@@ -92,7 +92,7 @@ pub(super) struct System {
     pub(super) watcher: Watcher,
     /// A server of the first domain that crashes again and again, which only a watcher knows.
     pub(super) crash_loop: Option<usize>,
-    pub(super) may_ask_statsz: bool,
+    pub(super) statsz_allowed: bool,
     pub(super) knows_addresses: bool,
     pub(super) lost_percent: u64,
     /// How long a server takes to list its streams.
@@ -118,13 +118,13 @@ impl Server {
         self.failure.is_some_and(|(own, since)| own == failure && since <= time)
     }
 
-    pub(super) fn answers(&self, time: u64) -> bool {
+    pub(super) fn responds(&self, time: u64) -> bool {
         let restarts = self.has(Failure::Restart, time) && !self.has(Failure::Restart, time - RESTART);
         !self.has(Failure::Crash, time) && !self.has(Failure::Freeze, time) && !restarts
     }
 
     pub(super) fn takes_part(&self, time: u64) -> bool {
-        self.answers(time) && !self.has(Failure::LameDuck, time) && !self.has(Failure::BrokenDisk, time)
+        self.responds(time) && !self.has(Failure::LameDuck, time) && !self.has(Failure::BrokenDisk, time)
     }
 
     /// Whether its streams in memory are empty after a restart.
@@ -135,63 +135,65 @@ impl Server {
 
 impl Domain {
     /// Returns since when two servers have been cut from each other.
-    fn cut_since(&self, one: usize, other: usize, time: u64) -> Option<u64> {
-        let cut = self.cut.as_ref().filter(|cut| cut.ends == [one.min(other), one.max(other)]);
-        cut.map(|cut| cut.since).filter(|since| *since <= time)
+    fn partitioned_since(&self, one: usize, other: usize, time: u64) -> Option<u64> {
+        let partition =
+            self.partition.as_ref().filter(|partition| partition.ends == [one.min(other), one.max(other)]);
+        partition.map(|partition| partition.since).filter(|since| *since <= time)
     }
 
     pub(super) fn connects(&self, one: usize, other: usize, time: u64) -> bool {
-        self.cut_since(one, other, time).is_none()
+        self.partitioned_since(one, other, time).is_none()
     }
 
     /// Returns the leader that these members name: one that all of them hear, if there is one.
-    fn leader(&self, members: &[usize], time: u64) -> Option<usize> {
+    fn leader(&self, peers: &[usize], time: u64) -> Option<usize> {
         let then = time - ELECTION;
         let runs = |it: &Server| it.takes_part(then) && !it.has(Failure::LameDuck, time - HANDOVER);
-        let running: Vec<usize> = members.iter().copied().filter(|it| runs(&self.servers[*it])).collect();
+        let running: Vec<usize> = peers.iter().copied().filter(|it| runs(&self.servers[*it])).collect();
         let heard = |one: &usize| running.iter().filter(|other| self.connects(*one, **other, then)).count();
-        running.iter().copied().max_by_key(heard).filter(|leader| heard(leader) > members.len() / 2)
+        running.iter().copied().max_by_key(heard).filter(|leader| heard(leader) > peers.len() / 2)
     }
 
     /// Returns what a server reports of a Raft group.
-    fn group(&self, server: usize, members: &[usize], time: u64) -> Value {
+    fn group(&self, server: usize, peers: &[usize], time: u64) -> Value {
         let broken = self.servers[server].failure.filter(|(failure, _)| *failure == Failure::BrokenDisk);
         let broken = broken.map(|(_, since)| since).filter(|since| *since <= time);
         let row = |other: &usize| {
             let peer = &self.servers[*other];
             let failed = peer.failure.map(|(_, since)| since).filter(|_| !peer.takes_part(time)).or(broken);
-            let silent = failed.or(self.cut_since(server, *other, time)).map_or(0, |since| time - since);
+            let silent =
+                failed.or(self.partitioned_since(server, *other, time)).map_or(0, |since| time - since);
             json!({"name": name(*other), "peer": PeerId::of_server(&name(*other)), "current": silent < 10_000,
                 "offline": peer.has(Failure::LameDuck, time), "active": (silent + 300) * 1_000_000})
         };
-        let rows: Vec<Value> = members.iter().filter(|other| **other != server).map(row).collect();
-        let leader = self.leader(members, broken.unwrap_or(time)).map(name);
+        let rows: Vec<Value> = peers.iter().filter(|other| **other != server).map(row).collect();
+        let leader = self.leader(peers, broken.unwrap_or(time)).map(name);
         json!({"leader": leader, "peer": leader.as_deref().map(PeerId::of_server), "replicas": rows,
-            "cluster_size": members.len()})
+            "cluster_size": peers.len()})
     }
 
     /// Returns the streams that a server has. Each server creates and deletes one a little later than the last.
     fn streams_of(&self, server: usize, time: u64) -> impl Iterator<Item = &Stream> {
         let time = time - 10 * server as u64;
         let exists = move |stream: &&Stream| stream.life.is_none_or(|[from, to]| (from..to).contains(&time));
-        self.streams.iter().filter(move |stream| stream.members.contains(&server)).filter(exists)
+        self.streams.iter().filter(move |stream| stream.peers.contains(&server)).filter(exists)
     }
 
     fn stream(&self, server: usize, stream: &Stream, time: u64) -> Value {
         let created = stream.life.map_or(0, |[from, _]| from);
-        let applied = if stream.behind == Some(server) { ASKED - 30_000 } else { time - server as u64 };
+        let applied = if stream.behind == Some(server) { CALLED_AT - 30_000 } else { time - server as u64 };
         let written = applied.saturating_sub(created) * stream.rate / 1_000;
         let last = if stream.life.is_some() { written } else { MESSAGES + written };
         let last = last - u64::from(stream.behind == Some(server));
-        let hole = stream.hole.filter(|(member, _)| *member == server).map_or(0, |(_, count)| count);
-        let messages = if stream.is_bucket { MESSAGES.min(last) } else { last } - hole;
+        let gap = stream.gap.filter(|(replica, _)| *replica == server).map_or(0, |(_, count)| count);
+        let messages = if stream.is_bucket { MESSAGES.min(last) } else { last } - gap;
         let is_empty = stream.in_memory && self.servers[server].is_refilling(time);
         let [last, messages] = if is_empty { [0, 0] } else { [last, messages] };
-        let mut cluster = self.group(server, &stream.members, time);
-        cluster["raft_group"] = json!((stream.members.len() > 1).then_some(&stream.name));
+        let mut cluster = self.group(server, &stream.peers, time);
+        cluster["raft_group"] = json!((stream.peers.len() > 1).then_some(&stream.name));
         json!({"name": stream.name, "created": wall(created), "cluster": cluster,
             "state": {"first_seq": last.min(1), "first_ts": wall(created), "last_seq": last, "messages": messages},
-            "config": {"num_replicas": stream.members.len(), "retention": "limits",
+            "config": {"num_replicas": stream.peers.len(), "retention": "limits",
                 "storage": if stream.in_memory { "memory" } else { "file" },
                 "deny_delete": stream.is_bucket,
                 "max_msgs_per_subject": if stream.is_bucket { 1 } else { -1 }}})
@@ -200,12 +202,14 @@ impl Domain {
     fn routes(&self, server: usize, time: u64) -> Value {
         let all: Vec<usize> = (0..self.servers.len()).collect();
         let route = |other: usize| {
-            let (peer, cut) = (&self.servers[other], self.cut_since(server, other, time));
-            let is_open = (peer.answers(time) || peer.has(Failure::Freeze, time))
-                && (cut.is_none() || self.cut.as_ref().is_some_and(|cut| cut.drops_packets));
+            let (peer, partition) = (&self.servers[other], self.partitioned_since(server, other, time));
+            let is_open = (peer.responds(time) || peer.has(Failure::Freeze, time))
+                && (partition.is_none()
+                    || self.partition.as_ref().is_some_and(|partition| partition.drops_packets));
             // Only the routes of the meta leader carry anything unasked.
-            let is_busy = self.leader(&all, ASKED).is_some_and(|leader| [server, other].contains(&leader));
-            let until = cut.or(peer.failure.map(|(_, since)| since)).unwrap_or(time).min(time);
+            let is_busy =
+                self.leader(&all, CALLED_AT).is_some_and(|leader| [server, other].contains(&leader));
+            let until = partition.or(peer.failure.map(|(_, since)| since)).unwrap_or(time).min(time);
             let heartbeats = self.heartbeats.get(&[server, other]).copied().unwrap_or(0);
             let received = heartbeats + if is_busy { until / 1_000 } else { 100 };
             (is_open && other != server).then(|| json!({"name": name(other), "received": {"msgs": received}}))
@@ -243,15 +247,15 @@ impl System {
     /// its domain that runs.
     pub(super) fn reaches(&self, through: usize, (domain, server): Place) -> bool {
         let (own, now) = (&self.domains[domain], self.now);
-        let link = own.servers.iter().position(|it| it.answers(now));
+        let link = own.servers.iter().position(|it| it.responds(now));
         let entry = if domain == 0 { Some(through) } else { link };
-        self.domains[0].servers[through].answers(now)
-            && own.servers[server].answers(now)
+        self.domains[0].servers[through].responds(now)
+            && own.servers[server].responds(now)
             && entry.is_some_and(|entry| own.connects(entry, server, now))
     }
 
     /// Returns the server of a target, if its reply arrives.
-    pub(super) fn answerer(&mut self, target: &TargetServer) -> Option<Place> {
+    pub(super) fn responder(&mut self, target: &TargetServer) -> Option<Place> {
         let place = self.places().into_iter().find(|place| self.run(*place) == target.run.as_str())?;
         (self.reaches(self.entry, place) && !self.is_lost()).then_some(place)
     }
@@ -280,14 +284,14 @@ impl System {
 
     /// Returns a server's list of its streams, at this moment.
     pub(super) fn list(&mut self, target: &TargetServer) -> Result<AssetListReply, String> {
-        let place = self.answerer(target).ok_or("no reply")?;
+        let place = self.responder(target).ok_or("no reply")?;
         AssetListReply::read(self.jsz(place, true).to_string().as_bytes())
     }
 
     /// Carries out an epoch; `None` if nobody answers.
     pub(super) fn epoch(&mut self, plan: impl FnOnce(u64, Stamp, Duration) -> Plan) -> Option<EpochData> {
         let mut plan = plan(self.now, self.stamp(), Duration::from_secs(5));
-        plan.ask_statsz &= self.may_ask_statsz;
+        plan.ask_statsz &= self.statsz_allowed;
         let (number, mut epoch) = (plan.number, Epoch::open(plan.clone(), self.stamp()));
         self.now += 2;
         for place @ (domain, server) in self.places() {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::system::{ASKED, Domain, Stream, System, Watcher};
+use super::system::{CALLED_AT, Domain, Stream, System, Watcher};
 
 /// The gate need not know of a failure that is younger than this.
 pub(super) const GRACE: u64 = 2_000;
@@ -25,23 +25,23 @@ pub(super) fn dangers(
     let mut dangers = BTreeSet::new();
     let case = Case { domain: &system.domains[domain], stopping, time: system.now - GRACE, stated_limits };
     let all: Vec<usize> = (0..case.domain.servers.len()).collect();
-    dangers.extend(case.lacks_quorum(&all, |_| None));
+    dangers.extend(case.quorum_faults(&all, |_| None));
     for stream in case.domain.streams.iter().filter(|stream| stream.life.is_none()) {
         // Of several replicas that cannot store messages, one must be the first to get its restart.
-        let going = || stream.members.iter().filter(|server| stopping.contains(server));
+        let going = || stream.peers.iter().filter(|server| stopping.contains(server));
         let is_a_repair = going().count() > 0 && going().all(|it| case.cannot_store(stream, *it).is_some());
         let flaw =
             |server| case.flaw(stream, server).or(case.cannot_store(stream, server).filter(|_| !is_a_repair));
-        if stream.members.len() >= 3 {
-            dangers.extend(case.lacks_quorum(&stream.members, flaw));
+        if stream.peers.len() >= 3 {
+            dangers.extend(case.quorum_faults(&stream.peers, flaw));
         }
-        dangers.extend(case.takes_the_last_copy(stream).then_some("the last whole copy"));
+        dangers.extend(case.loses_last_copy(stream).then_some("the last whole copy"));
     }
     let objects = domain == 0 && system.crash_loop.is_some_and(|server| !stopping.contains(&server));
     match system.watcher {
         Watcher::Hangs => dangers.extend(["a hung watcher"]),
-        Watcher::Answers if objects => dangers.extend(["a crash loop"]),
-        Watcher::Answers | Watcher::Absent | Watcher::Forbidden => {}
+        Watcher::Responds if objects => dangers.extend(["a crash loop"]),
+        Watcher::Responds | Watcher::Absent | Watcher::Forbidden => {}
     }
     dangers
 }
@@ -61,12 +61,12 @@ impl Case<'_> {
     }
 
     fn failure(&self, server: usize) -> &'static str {
-        let is_recent = self.domain.servers[server].failure.is_some_and(|(_, since)| since >= ASKED);
+        let is_recent = self.domain.servers[server].failure.is_some_and(|(_, since)| since >= CALLED_AT);
         if is_recent { "a death while the gate asks" } else { "an earlier death" }
     }
 
     fn flaw(&self, stream: &Stream, server: usize) -> Option<&'static str> {
-        if stream.hole.is_some_and(|(member, _)| member == server) {
+        if stream.gap.is_some_and(|(replica, _)| replica == server) {
             Some(if stream.rate > 0 { "a hole in a busy stream" } else { "a hole in an idle stream" })
         } else if stream.behind == Some(server) {
             Some("a replica that is behind")
@@ -85,31 +85,32 @@ impl Case<'_> {
     }
 
     /// Returns why no majority of these members would stay that is sound, and in which all hear each other.
-    fn lacks_quorum(
+    fn quorum_faults(
         &self,
-        members: &[usize],
+        peers: &[usize],
         flaw: impl Fn(usize) -> Option<&'static str>,
     ) -> Vec<&'static str> {
-        let staying = || members.iter().copied().filter(|server| !self.stopping.contains(server));
+        let staying = || peers.iter().copied().filter(|server| !self.stopping.contains(server));
         let fault = |server| self.absence(server).or_else(|| flaw(server));
-        let sound: Vec<usize> = staying().filter(|server| fault(*server).is_none()).collect();
+        let healthy: Vec<usize> = staying().filter(|server| fault(*server).is_none()).collect();
         let connects = |one: &usize| {
-            sound.iter().all(|other| self.domain.connects(*one, *other, self.stated_limits.routes_until))
+            healthy.iter().all(|other| self.domain.connects(*one, *other, self.stated_limits.routes_until))
         };
         // A domain has one cut at most, which costs one of its ends.
-        let is_cut = !sound.iter().all(connects);
-        if sound.len() - usize::from(is_cut) > members.len() / 2 {
+        let is_partitioned = !healthy.iter().all(connects);
+        if healthy.len() - usize::from(is_partitioned) > peers.len() / 2 {
             return Vec::new();
         }
-        let faults: Vec<_> = staying().filter_map(fault).chain(is_cut.then_some("a cut route")).collect();
+        let faults: Vec<_> =
+            staying().filter_map(fault).chain(is_partitioned.then_some("a cut route")).collect();
         if faults.is_empty() { vec!["too many stops"] } else { faults }
     }
 
-    fn takes_the_last_copy(&self, stream: &Stream) -> bool {
-        let is_whole = |server: &&usize| self.absence(**server).or(self.flaw(stream, **server)).is_none();
+    fn loses_last_copy(&self, stream: &Stream) -> bool {
+        let is_complete = |server: &&usize| self.absence(**server).or(self.flaw(stream, **server)).is_none();
         let (going, staying): (Vec<usize>, Vec<usize>) =
-            stream.members.iter().partition(|server| self.stopping.contains(server));
-        let is_at_stake = stream.in_memory && !staying.is_empty() && going.iter().any(|it| is_whole(&it));
-        is_at_stake && !staying.iter().any(|it| is_whole(&it))
+            stream.peers.iter().partition(|server| self.stopping.contains(server));
+        let is_at_stake = stream.in_memory && !staying.is_empty() && going.iter().any(|it| is_complete(&it));
+        is_at_stake && !staying.iter().any(|it| is_complete(&it))
     }
 }

@@ -7,15 +7,15 @@ use metawatch::diagnosis::Question;
 use metawatch::name::{Name, PeerId};
 
 use crate::simulation::model::{
-    Answers, Group, Said, Server, World, healthz, raftz_with_write_error, run_id, server,
+    Group, PeerRow, ReplyMode, Server, World, healthz, raftz_with_write_error, run_id, server,
 };
 
 /// What happens to an epoch as a whole.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum Around {
+pub(crate) enum EpochFault {
     #[default]
     Usual,
-    NobodyAnswers,
+    NoReplies,
     Denied,
     Disconnected,
     Dropped,
@@ -28,7 +28,7 @@ pub(crate) struct Script {
     /// The system as the header describes it.
     healthy: World,
     pub(crate) settings: Vec<(String, String)>,
-    pub(crate) around: Around,
+    pub(crate) epoch_fault: EpochFault,
     pub(crate) announced: Vec<(Server, String, bool)>,
     /// The replies about their own health that servers have sent since the last epoch.
     pub(crate) health: Vec<(Question, String)>,
@@ -39,7 +39,7 @@ pub(crate) struct Script {
     pub(crate) restarts: bool,
     pub(crate) keeps_history: bool,
     /// Each reporter with a peer that it no longer hears, and the age of their last contact.
-    unheard: Vec<(String, String, Duration)>,
+    lost_contacts: Vec<(String, String, Duration)>,
     step: Option<Duration>,
 }
 
@@ -83,16 +83,17 @@ impl Script {
 
     /// Ages the contacts that have ended. A leader calls a peer current for 10 s.
     pub(crate) fn pass_time(&mut self, step: Duration) {
-        for (reporter, peer, age) in &mut self.unheard {
+        for (reporter, peer, age) in &mut self.lost_contacts {
             *age += step;
             let contact = (age.as_secs() < 10, i64::try_from(age.as_millis()).unwrap_or(i64::MAX));
-            self.world.groups[0]
-                .say(reporter, peer, |said: &mut Said| (said.current, said.active_ms) = contact);
+            self.world.groups[0].edit_row(reporter, peer, |listing: &mut PeerRow| {
+                (listing.current, listing.active_ms) = contact
+            });
         }
     }
 
-    pub(crate) fn this_epoch_only(&mut self) {
-        self.around = Around::Usual;
+    pub(crate) fn reset_epoch_inputs(&mut self) {
+        self.epoch_fault = EpochFault::Usual;
         self.announced.clear();
         self.health.clear();
     }
@@ -103,17 +104,17 @@ impl Script {
         match words[..] {
             [reporter, "stops", "hearing", ref peers @ ..] => {
                 let ended = |peer: &&str| (reporter.to_owned(), (*peer).to_owned(), Duration::ZERO);
-                self.unheard.extend(peers.iter().map(ended));
+                self.lost_contacts.extend(peers.iter().map(ended));
             }
             ["all", "well"] => {
-                self.unheard.clear();
+                self.lost_contacts.clear();
                 self.world = World { gateways: self.world.gateways, ..self.healthy.clone() };
             }
             ["clusters", "have", "gateways"] => self.world.gateways = true,
-            ["nobody", "answers"] => self.around = Around::NobodyAnswers,
-            ["access", "denied"] => self.around = Around::Denied,
-            ["connection", "lost"] => self.around = Around::Disconnected,
-            ["messages", "dropped"] => self.around = Around::Dropped,
+            ["nobody", "answers"] => self.epoch_fault = EpochFault::NoReplies,
+            ["access", "denied"] => self.epoch_fault = EpochFault::Denied,
+            ["connection", "lost"] => self.epoch_fault = EpochFault::Disconnected,
+            ["messages", "dropped"] => self.epoch_fault = EpochFault::Dropped,
             ["metawatch", "restarts"] => self.restarts = true,
             ["another", "watcher", "takes", "over"] => (self.restarts, self.keeps_history) = (true, true),
             ["connected", "to", name] => self.connected_to = name.to_owned(),
@@ -145,27 +146,27 @@ impl Script {
     }
 
     fn of_server(&mut self, who: &str, words: &[&str]) -> Result<(), String> {
-        self.unheard.retain(|(_, peer, _)| words != ["well"] || peer != who);
+        self.lost_contacts.retain(|(_, peer, _)| words != ["well"] || peer != who);
         let group = self.group_of(who)?;
         let name = who.rsplit(['/', ':']).next().unwrap_or(who);
         if let ["leads"] = words {
             group.leader = Some(name.to_owned());
-            group.said.retain(|(reporter, _), _| reporter != name);
+            group.listing.retain(|(reporter, _), _| reporter != name);
             return Ok(());
         }
         if let ["says", peer, rest @ ..] = words {
-            return says(group, name, peer, rest);
+            return apply_row_clause(group, name, peer, rest);
         }
         if let ["is", "removed"] = words {
-            group.members.remove(name);
+            group.peers.remove(name);
             return Ok(());
         }
         if let ["joins"] = words {
-            group.members.insert(name.to_owned());
+            group.peers.insert(name.to_owned());
             return Ok(());
         }
         if let ["well"] = words {
-            group.said.retain(|(_, peer), _| peer != name);
+            group.listing.retain(|(_, peer), _| peer != name);
         }
         let server = match who.split_once(':') {
             Some((cluster, _)) => group.server_in(cluster, name),
@@ -215,9 +216,9 @@ fn number(word: &str) -> Result<i64, String> {
 /// Changes what a server does or in which state it is.
 fn change(server: &mut Server, words: &[&str]) -> Result<(), String> {
     match words {
-        ["silent"] => server.answers = Answers::Not,
-        ["crashed"] => (server.answers, server.cut) = (Answers::Not, true),
-        ["loses", "its", "JSZ"] => server.answers = Answers::OnlyStatsz,
+        ["silent"] => server.reply_mode = ReplyMode::Silent,
+        ["crashed"] => (server.reply_mode, server.isolated) = (ReplyMode::Silent, true),
+        ["loses", "its", "JSZ"] => server.reply_mode = ReplyMode::OnlyStatsz,
         ["well"] => {
             let fresh =
                 crate::simulation::model::server(&server.name, &server.cluster, &server.domain, server.minor);
@@ -225,7 +226,7 @@ fn change(server: &mut Server, words: &[&str]) -> Result<(), String> {
         }
         ["restarted"] => {
             server.run += 1;
-            (server.answers, server.cut) = (Answers::Member, false);
+            (server.reply_mode, server.isolated) = (ReplyMode::Peer, false);
         }
         ["heard", "by", "nobody"] => server.heard_by = Some(BTreeSet::new()),
         ["heard", "by", names @ ..] => {
@@ -234,15 +235,15 @@ fn change(server: &mut Server, words: &[&str]) -> Result<(), String> {
         ["received", messages, "from", other] => {
             server.received.insert((*other).to_owned(), number(messages)?.unsigned_abs());
         }
-        ["disabled"] => server.answers = Answers::Disabled,
-        ["standalone"] => server.answers = Answers::Standalone,
-        ["unreadable"] => server.answers = Answers::Unreadable,
-        ["sends", "an", "error"] => server.answers = Answers::Error,
+        ["disabled"] => server.reply_mode = ReplyMode::Disabled,
+        ["standalone"] => server.reply_mode = ReplyMode::Standalone,
+        ["unreadable"] => server.reply_mode = ReplyMode::Unreadable,
+        ["sends", "an", "error"] => server.reply_mode = ReplyMode::Error,
         ["loses", "its", "route", "to", other] => server.without_route_to.extend([(*other).to_owned()]),
         ["has", "no", "gateway", "to", clusters @ ..] => {
             server.without_gateway_to.extend(clusters.iter().map(|name| (*name).to_owned()));
         }
-        ["cut"] => server.cut = true,
+        ["cut"] => server.isolated = true,
         ["names", "nobody"] => server.follows = Some(None),
         ["names", leader] => server.follows = Some(Some((*leader).to_owned())),
         ["gives", "size", size] => server.size = Some(number(size)?),
@@ -256,7 +257,7 @@ fn change(server: &mut Server, words: &[&str]) -> Result<(), String> {
         ["has", "no", "domain"] => server.domain.clear(),
         ["domain", domain] => server.domain = (*domain).to_owned(),
         ["cluster", cluster] => server.cluster = (*cluster).to_owned(),
-        ["has", field, reported] => has(server, field, reported)?,
+        ["has", field, reported] => set_load(server, field, reported)?,
         ["version", version] if minor_of(version).is_none() || version.matches('.').count() != 1 => {
             server.version = Some((*version).to_owned());
         }
@@ -268,7 +269,7 @@ fn change(server: &mut Server, words: &[&str]) -> Result<(), String> {
 
 /// Sets a field of the load: `streams 200`, `storage 91GB`, `snapshot 6s`, or a JSON value. `nothing` removes
 /// the field.
-fn has(server: &mut Server, field: &str, reported: &str) -> Result<(), String> {
+fn set_load(server: &mut Server, field: &str, reported: &str) -> Result<(), String> {
     let units = [("kB", 1_000), ("MB", 1_000_000), ("GB", 1_000_000_000_u64)];
     let sized = units.iter().find_map(|(unit, bytes)| {
         reported.strip_suffix(unit)?.parse::<u64>().ok().map(|amount| amount * bytes)
@@ -276,48 +277,48 @@ fn has(server: &mut Server, field: &str, reported: &str) -> Result<(), String> {
     let duration = humantime::parse_duration(reported).ok().filter(|_| field == "snapshot");
     let value = match (sized, duration) {
         _ if reported == "nothing" => {
-            server.tells.remove(field);
+            server.load.remove(field);
             return Ok(());
         }
         (Some(bytes), _) => bytes.into(),
         (_, Some(duration)) => u64::try_from(duration.as_nanos()).map_err(|error| error.to_string())?.into(),
         (None, None) => serde_json::from_str(reported).map_err(|error| format!("{reported}: {error}"))?,
     };
-    server.tells.insert(field.to_owned(), value);
+    server.load.insert(field.to_owned(), value);
     Ok(())
 }
 
 /// Changes what a reporter says about a peer.
-fn says(group: &mut Group, reporter: &str, peer: &str, words: &[&str]) -> Result<(), String> {
+fn apply_row_clause(group: &mut Group, reporter: &str, peer: &str, words: &[&str]) -> Result<(), String> {
     let millis = |word: &str| -> Result<i64, String> {
         let (sign, word) = word.strip_prefix('-').map_or((1, word), |word| (-1, word));
         let duration = humantime::parse_duration(word).map_err(|error| format!("{word}: {error}"))?;
         Ok(sign * i64::try_from(duration.as_millis()).unwrap_or(i64::MAX))
     };
-    let mut said = |change: &dyn Fn(&mut Said)| group.say(reporter, peer, change);
+    let mut listing = |change: &dyn Fn(&mut PeerRow)| group.edit_row(reporter, peer, change);
     match words {
-        ["offline"] => said(&|said| said.offline = true),
-        ["online"] => said(&|said| said.offline = false),
+        ["offline"] => listing(&|listing| listing.offline = true),
+        ["online"] => listing(&|listing| listing.offline = false),
         ["lost", ago] => {
             let ago = millis(ago)?;
-            said(&|said| (said.current, said.active_ms) = (false, ago));
+            listing(&|listing| (listing.current, listing.active_ms) = (false, ago));
         }
         ["behind", ago] => {
             let ago = millis(ago)?;
-            said(&|said| (said.current, said.active_ms) = (false, ago));
+            listing(&|listing| (listing.current, listing.active_ms) = (false, ago));
         }
         ["lag", lag] => {
             let lag = number(lag)?;
-            said(&|said| said.lag = lag);
+            listing(&|listing| listing.lag = lag);
         }
-        ["never"] => said(&|said| (said.current, said.active_ms) = (false, 0)),
+        ["never"] => listing(&|listing| (listing.current, listing.active_ms) = (false, 0)),
         ["current", ago] => {
             let ago = millis(ago)?;
-            said(&|said| (said.current, said.active_ms) = (true, ago));
+            listing(&|listing| (listing.current, listing.active_ms) = (true, ago));
         }
-        ["nameless"] => said(&|said| said.forgot_name = true),
-        ["nothing"] => said(&|said| said.omitted = true),
-        ["well"] => said(&|said| *said = Said::WELL),
+        ["nameless"] => listing(&|listing| listing.forgot_name = true),
+        ["nothing"] => listing(&|listing| listing.omitted = true),
+        ["well"] => listing(&|listing| *listing = PeerRow::HEALTHY),
         other => return Err(format!("nobody says {}", other.join(" "))),
     }
     Ok(())
@@ -352,6 +353,6 @@ fn group<'a>(mut words: impl Iterator<Item = &'a str>) -> Group {
             None => server(name, cluster, domain, version),
         })
         .collect();
-    let members: BTreeSet<String> = servers.iter().map(|server| server.name.clone()).collect();
-    Group { servers, members, leader, ..Group::default() }
+    let peers: BTreeSet<String> = servers.iter().map(|server| server.name.clone()).collect();
+    Group { servers, peers, leader, ..Group::default() }
 }

@@ -3,7 +3,7 @@
 use metawatch::daemon::{AlertLink, DeliveryReport, LinkNews, Order, Published, Stored, Wake};
 use metawatch::outbox::Dispatched;
 
-use super::{Schedule, TROUBLE, stamp};
+use super::{FAULT_PHASE, Schedule, stamp};
 
 impl Schedule {
     pub(super) fn link(&mut self) {
@@ -21,20 +21,20 @@ impl Schedule {
     /// Closes the connection. What the client accepted and the server has not received is lost.
     pub(super) fn disconnect(&mut self) {
         self.up = false;
-        self.under_way.clear();
+        self.in_flight.clear();
         self.link();
     }
 
     /// The server receives what the client accepted before.
-    pub(super) fn take_in(&mut self) {
-        for Dispatched { outgoing, .. } in std::mem::take(&mut self.under_way) {
+    pub(super) fn flush_to_server(&mut self) {
+        for Dispatched { outgoing, .. } in std::mem::take(&mut self.in_flight) {
             self.arrived.push(outgoing);
         }
     }
 
     pub(super) fn deliver(&mut self, order: Order) {
         assert!(
-            !self.farewell || matches!(order, Order::Confirm { .. }),
+            !self.sent_leaving || matches!(order, Order::Confirm { .. }),
             "nothing is told after the farewell"
         );
         match order {
@@ -49,7 +49,7 @@ impl Schedule {
         let mut published = Published { generation, ..Published::default() };
         let mut takes = self.up && generation == self.generation;
         for event in batch {
-            takes &= self.now >= TROUBLE || !self.random.one_in(50);
+            takes &= self.now >= FAULT_PHASE || !self.random.one_in(50);
             if !takes {
                 published.not_accepted.push(event.place);
                 continue;
@@ -57,9 +57,9 @@ impl Schedule {
             published.accepted.push((event.place, stamp(self.now)));
             if self.refused {
                 let subject = event.outgoing.subject;
-                self.refuse(subject);
+                self.reject(subject);
             } else {
-                self.under_way.push_back(event);
+                self.in_flight.push_back(event);
             }
         }
         let any = !published.accepted.is_empty();
@@ -75,7 +75,7 @@ impl Schedule {
 
     /// Refuses a subject. On the shared connection, the next epoch reports the refusal; on a separate one,
     /// the connection itself does.
-    fn refuse(&mut self, subject: String) {
+    fn reject(&mut self, subject: String) {
         if self.options.shared {
             self.news.push(LinkNews::Refused { subject, publish: true });
         } else {
@@ -86,7 +86,7 @@ impl Schedule {
     fn confirm(&mut self, generation: u64) {
         let passed = self.up && generation == self.generation && !self.random.one_in(20);
         if passed {
-            self.take_in();
+            self.flush_to_server();
         }
         let after = if passed { 2 + self.within(100) } else { 1_000 };
         self.later(after, Wake::Delivery(DeliveryReport::Confirmed { generation, passed }));
@@ -94,7 +94,7 @@ impl Schedule {
 
     fn store(&mut self, event: Dispatched, generation: u64) {
         let Dispatched { place, outgoing } = event;
-        let trouble = self.now < TROUBLE;
+        let trouble = self.now < FAULT_PHASE;
         let connected = self.up && generation == self.generation;
         let refused = trouble && connected && self.random.one_in(5);
         let silent = !connected || (trouble && self.random.one_in(5));

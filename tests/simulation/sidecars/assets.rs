@@ -11,16 +11,16 @@ use crate::watcher::daemon::Input;
 
 pub(super) struct Stream {
     pub(super) created: i64,
-    pub(super) members: Vec<String>,
+    pub(super) peers: Vec<String>,
 }
 
 impl Story {
-    pub(super) fn create_stream(&mut self, members: &[&str]) {
-        let members = members.iter().map(|member| (*member).to_owned()).collect();
-        self.streams.push(Stream { created: self.now, members });
+    pub(super) fn create_stream(&mut self, peers: &[&str]) {
+        let peers = peers.iter().map(|peer| (*peer).to_owned()).collect();
+        self.streams.push(Stream { created: self.now, peers });
         for server in &mut self.world.groups[0].servers {
-            let held = self.streams.iter().filter(|stream| stream.members.contains(&server.name)).count();
-            server.tells.extend([("streams".into(), json!(held)), ("consumers".into(), json!(0))]);
+            let held = self.streams.iter().filter(|stream| stream.peers.contains(&server.name)).count();
+            server.load.extend([("streams".into(), json!(held)), ("consumers".into(), json!(0))]);
         }
     }
 
@@ -29,13 +29,13 @@ impl Story {
         let server = group.servers.iter().find(|server| server.name == target.name.as_str()).unwrap();
         let mut reply: Value = serde_json::from_str(&group.jsz(server).ok_or("no reply")?).unwrap();
         let detail = |(number, stream): (usize, &Stream)| {
-            let others = stream.members.iter().filter(|member| **member != server.name);
+            let others = stream.peers.iter().filter(|peer| **peer != server.name);
             let rows: Value =
                 others.map(|name| json!({"peer": PeerId::of_server(name), "active": 1})).collect();
             json!({"name": format!("S{number}"), "state": {"last_seq": 9, "messages": 9},
-                "cluster": {"leader": stream.members[0], "replicas": rows}})
+                "cluster": {"leader": stream.peers[0], "replicas": rows}})
         };
-        let own = self.streams.iter().enumerate().filter(|(_, stream)| stream.members.contains(&server.name));
+        let own = self.streams.iter().enumerate().filter(|(_, stream)| stream.peers.contains(&server.name));
         let streams: Value = own.map(detail).collect();
         reply["data"]["account_details"] = json!([{"id": "APP", "name": "APP", "stream_detail": streams}]);
         let reply = AssetListReply::read(reply.to_string().as_bytes())?;

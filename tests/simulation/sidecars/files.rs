@@ -40,7 +40,7 @@ impl Story {
         );
         let hangs = node.files.hangs_until.max(node.disk_hangs_until) - self.now;
         let after = hangs.max(self.delays.below(80) as i64);
-        self.later(who, after, Pending::WriteAuxState(aux_state, content));
+        self.schedule(who, after, Pending::WriteAuxState(aux_state, content));
     }
 
     pub(super) fn end_aux_state_write(&mut self, who: usize, aux_state: AuxState, content: Arc<RawValue>) {
@@ -55,7 +55,7 @@ impl Story {
     }
 
     /// Makes the auxiliary state writes of one watcher fail or hang for some seconds.
-    pub(super) fn trouble_files(&mut self) {
+    pub(super) fn inject_file_fault(&mut self) {
         let (who, until) = (self.random.below(self.nodes.len()), self.now + self.random.below(8_000) as i64);
         let files = &mut self.nodes[who].files;
         let end = if self.random.one_in(3) { &mut files.hangs_until } else { &mut files.full_until };

@@ -88,7 +88,7 @@ impl Story {
         self.forwarders[which].forward.save()
     }
 
-    pub(super) fn tell_forwarders(&mut self, from: usize, message: impl Fn() -> Message) {
+    pub(super) fn send_to_forwarders(&mut self, from: usize, message: impl Fn() -> Message) {
         for which in 0..self.forwarders.len() {
             if self.links_stall || self.route(from, self.forwarders[which].host).is_some() {
                 self.forwarders[which].inbox.entry(from).or_default().push_back(message());
@@ -110,7 +110,7 @@ impl Story {
                     self.pagers.receive(post, forward.is_already_over(receiver), self.now);
                     answer = Answer::Status { code: 200, retry_after: None };
                 }
-                forward.handle_answer(receiver, &answer, now);
+                forward.handle_response(receiver, &answer, now);
             }
         }
         self.forwarders = forwarders;
@@ -128,7 +128,7 @@ impl Story {
             Message::Heartbeat(heartbeat) => {
                 let (is_behind, node) = (forward.is_behind(&heartbeat, now), &self.nodes[from]);
                 forward.heartbeat_with_details(&heartbeat, node.daemon.list_details(), now);
-                if is_behind && node.moves() {
+                if is_behind && node.is_responsive() {
                     let history =
                         node.daemon.history(&forward.query(now), usize::MAX, stamp(self.now, node.skew));
                     forward.catch_up(&history.unwrap(), now);

@@ -11,14 +11,14 @@ use super::story::Story;
 
 impl Story {
     /// The server refuses these events. On the observing connection, the end of an epoch reports that.
-    pub(super) fn refuse(&mut self, who: usize, batch: Vec<Dispatched>, generation: u64) {
+    pub(super) fn reject(&mut self, who: usize, batch: Vec<Dispatched>, generation: u64) {
         let node = &mut self.nodes[who];
         let now = stamp(self.now, node.skew);
         let accepted = batch.iter().map(|event| (event.place, now)).collect();
         let published = Published { generation, accepted, ..Published::default() };
         let mut reports = vec![DeliveryReport::Published(published)];
         let subjects = batch.into_iter().map(|event| event.outgoing.subject);
-        if node.way.shared {
+        if node.node_options.shared {
             node.news.extend(subjects.map(|subject| LinkNews::Refused { subject, publish: true }));
         } else {
             reports.extend(subjects.map(|subject| DeliveryReport::Refused { subject }));
@@ -30,7 +30,7 @@ impl Story {
 }
 
 /// Returns which watcher published each event that says that this server has failed.
-fn who_told(story: &Story, server: &str) -> Vec<usize> {
+fn publishers_of(story: &Story, server: &str) -> Vec<usize> {
     let reported = story.arrived.iter().filter(|(_, _, outgoing)| {
         let about = outgoing.event.peer.as_ref().and_then(|peer| peer.name.as_deref());
         outgoing.event.state == State::Firing && about == Some(server)
@@ -40,103 +40,103 @@ fn who_told(story: &Story, server: &str) -> Vec<usize> {
 
 /// Plays three watchers, and harms the active one with `hurt`. Checks that a different one is active `after`
 /// that.
-fn with_leader(seed: u64, after: i64, hurt: impl FnOnce(&mut Story, usize)) -> (Story, usize) {
+fn assert_takeover(seed: u64, after: i64, hurt: impl FnOnce(&mut Story, usize)) -> (Story, usize) {
     let mut story = Story::new(seed, 3);
-    story.rough = false;
-    story.calm(12_000);
+    story.io_faults = false;
+    story.run_for(12_000);
     let leader = story.active()[0];
     hurt(&mut story, leader);
-    story.calm(after);
+    story.run_for(after);
     let active = story.active();
     assert_eq!(active.len(), 1, "seed {seed}: {}", story.roles());
     assert_ne!(active[0], leader, "seed {seed}: {}", story.roles());
     // A fault from now on is published once, and by the other watcher.
     story.set_down("s2", true);
-    story.calm(6_000);
-    let firing = who_told(&story, "s2");
+    story.run_for(6_000);
+    let firing = publishers_of(&story, "s2");
     assert!(!firing.is_empty() && !firing.contains(&leader), "seed {seed}: {firing:?}");
     (story, leader)
 }
 
-fn says(story: &Story, who: usize, text: &str) -> bool {
+fn has_logged(story: &Story, who: usize, text: &str) -> bool {
     story.lines.iter().any(|(by, line)| *by == who && line.contains(text))
 }
 
 #[test]
-fn one_whose_connection_is_dead_or_whose_epochs_never_end_resigns_and_says_so() {
+fn disconnected_or_stuck_watcher_steps_down() {
     for seed in 0..crate::support::tries(1, 4) {
-        let (story, leader) = with_leader(seed, 4 * INTERVAL, |story, at| story.nodes[at].blind = true);
-        assert!(says(&story, leader, "cannot reach the servers"), "{:?}", story.lines);
+        let (story, leader) = assert_takeover(seed, 4 * INTERVAL, |story, at| story.nodes[at].blind = true);
+        assert!(has_logged(&story, leader, "cannot reach the servers"), "{:?}", story.lines);
         // The timeout of an epoch, two seconds that it may take longer, and the takeover.
-        let (story, leader) = with_leader(seed, 9 * INTERVAL, |story, at| story.nodes[at].stuck = true);
-        assert!(says(&story, leader, "cannot reach the servers"), "{:?}", story.lines);
+        let (story, leader) = assert_takeover(seed, 9 * INTERVAL, |story, at| story.nodes[at].stuck = true);
+        assert!(has_logged(&story, leader, "cannot reach the servers"), "{:?}", story.lines);
     }
 }
 
 #[test]
-fn one_whose_disk_hangs_resigns_once_there_is_something_to_save() {
+fn watcher_with_hung_disk_steps_down() {
     for seed in 0..crate::support::tries(1, 4) {
-        let (story, leader) = with_leader(seed, 5 * INTERVAL, |story, at| {
+        let (story, leader) = assert_takeover(seed, 5 * INTERVAL, |story, at| {
             story.nodes[at].disk_hangs_until = i64::MAX / 2;
             story.set_down("s1", true);
         });
-        assert!(says(&story, leader, "or save its state"), "{:?}", story.lines);
+        assert!(has_logged(&story, leader, "or save its state"), "{:?}", story.lines);
     }
 }
 
 #[test]
-fn one_that_sees_nothing_gives_way_though_nobody_can_save_the_state() {
+fn blind_watcher_steps_down_when_all_disks_hang() {
     for seed in 0..crate::support::tries(1, 4) {
         let mut story = Story::new(seed, 3);
-        story.rough = false;
-        story.calm(12_000);
+        story.io_faults = false;
+        story.run_for(12_000);
         story.nodes.iter_mut().for_each(|node| node.disk_hangs_until = i64::MAX / 2);
         story.set_down("s1", true);
-        story.calm(10 * INTERVAL);
+        story.run_for(10 * INTERVAL);
         let leader = story.active()[0];
         story.nodes[leader].blind = true;
-        story.calm(5 * INTERVAL);
+        story.run_for(5 * INTERVAL);
         let active = story.active();
         assert!(active.len() == 1 && active[0] != leader, "seed {seed}: {}", story.roles());
     }
 }
 
 #[test]
-fn one_that_may_not_publish_alerts_lets_another_one_do_it() {
+fn watcher_without_publish_permission_steps_down() {
     for seed in 0..crate::support::tries(1, 4) {
-        let (story, leader) = with_leader(seed, 5 * INTERVAL, |story, at| {
-            story.nodes[at].refused = true;
+        let (story, leader) = assert_takeover(seed, 5 * INTERVAL, |story, at| {
+            story.nodes[at].publish_denied = true;
             story.set_down("s1", true);
         });
-        assert!(!who_told(&story, "s1").is_empty(), "seed {seed}: {}", story.roles());
-        assert!(says(&story, leader, "handing over to another watcher"), "{:?}", story.lines);
-        assert!(!says(&story, leader, "lost contact"), "{:?}", story.lines);
+        assert!(!publishers_of(&story, "s1").is_empty(), "seed {seed}: {}", story.roles());
+        assert!(has_logged(&story, leader, "handing over to another watcher"), "{:?}", story.lines);
+        assert!(!has_logged(&story, leader, "lost contact"), "{:?}", story.lines);
     }
 }
 
 #[test]
-fn where_none_may_publish_alerts_each_tries_and_one_stays_until_another_one_may() {
+fn active_watcher_is_stable_when_all_are_denied() {
     for seed in 0..crate::support::tries(1, 4) {
         let mut story = Story::new(seed, 3);
-        story.rough = false;
-        story.calm(12_000);
-        story.nodes.iter_mut().for_each(|node| node.refused = true);
+        story.io_faults = false;
+        story.run_for(12_000);
+        story.nodes.iter_mut().for_each(|node| node.publish_denied = true);
         story.set_down("s1", true);
-        story.calm(15 * INTERVAL);
-        assert!((0..3).all(|at| says(&story, at, "no permission to publish to")), "{:?}", story.lines);
+        story.run_for(15 * INTERVAL);
+        assert!((0..3).all(|at| has_logged(&story, at, "no permission to publish to")), "{:?}", story.lines);
         let active = story.active();
         assert_eq!(active.len(), 1, "seed {seed}: {}", story.roles());
         for _ in 0..150 {
-            story.calm(INTERVAL);
+            story.run_for(INTERVAL);
             assert_eq!(story.active(), active, "seed {seed}: {}", story.roles());
         }
         // A new connection may have other permissions.
         let other = (active[0] + 1) % 3;
-        story.nodes[other].refused = false;
+        story.nodes[other].publish_denied = false;
         story.break_connection(other);
-        story.calm(8 * INTERVAL);
+        story.run_for(8 * INTERVAL);
         assert_eq!(story.active(), [other], "seed {seed}: {}", story.roles());
-        let reported = who_told(&story, "s1");
+        let reported = publishers_of(&story, "s1");
         assert!(
             !reported.is_empty() && reported.iter().all(|who| *who == other),
             "seed {seed}: {reported:?}"
@@ -146,58 +146,58 @@ fn where_none_may_publish_alerts_each_tries_and_one_stays_until_another_one_may(
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn who_may_publish_alerts_again_does_it_though_its_connection_has_stayed() {
+fn restored_permission_works_without_reconnect() {
     let mut story = Story::new(1, 3);
-    story.rough = false;
-    story.calm(12_000);
-    story.nodes.iter_mut().for_each(|node| node.refused = true);
+    story.io_faults = false;
+    story.run_for(12_000);
+    story.nodes.iter_mut().for_each(|node| node.publish_denied = true);
     story.set_down("s1", true);
-    story.calm(15 * INTERVAL);
+    story.run_for(15 * INTERVAL);
     // A server reloads its configuration, and all connections stay.
     let other = (story.active()[0] + 1) % 3;
-    story.nodes[other].refused = false;
-    story.calm(11 * 60 * INTERVAL);
+    story.nodes[other].publish_denied = false;
+    story.run_for(11 * 60 * INTERVAL);
     assert_eq!(story.active(), [other], "{}", story.roles());
-    assert!(who_told(&story, "s1").contains(&other), "{}", story.roles());
+    assert!(publishers_of(&story, "s1").contains(&other), "{}", story.roles());
 }
 
 #[test]
-fn one_that_beats_and_sends_no_heartbeats_is_overtaken_and_that_is_said() {
+fn watcher_sending_no_heartbeats_is_replaced() {
     for seed in 0..crate::support::tries(1, 4) {
         // Three intervals, but at least six seconds. The replaced watcher stays active until it hears of the
         // other one.
-        let (story, leader) = with_leader(seed, 9 * INTERVAL, |story, at| {
+        let (story, leader) = assert_takeover(seed, 9 * INTERVAL, |story, at| {
             story.nodes[at].without_heartbeats = true;
             story.partitions = true;
         });
         let others = (0..3).filter(|at| *at != leader);
         let reported = others
-            .filter(|at| says(&story, *at, "is not sending heartbeats, so another will take over"))
+            .filter(|at| has_logged(&story, *at, "is not sending heartbeats, so another will take over"))
             .count();
         assert!(reported > 0, "{:?}", story.lines);
     }
 }
 
 #[test]
-fn one_that_loses_its_connection_for_alerts_hears_no_heartbeats_and_replaces_nobody() {
+fn disconnected_standby_does_not_take_over() {
     for seed in 0..crate::support::tries(1, 4) {
         let mut story = Story::new(seed, 3);
-        story.rough = false;
-        story.calm(12_000);
+        story.io_faults = false;
+        story.run_for(12_000);
         let leader = story.active()[0];
         let other = (leader + 1) % 3;
-        story.nodes[other].deaf = true;
+        story.nodes[other].misses_heartbeats = true;
         let link = AlertLink { generation: 1, up: false, max_payload: 1 << 20 };
         story.wake(other, Wake::Delivery(DeliveryReport::Link(link)));
         for _ in 0..30 {
-            story.calm(INTERVAL);
+            story.run_for(INTERVAL);
             assert_eq!(story.active(), [leader], "seed {seed}: {}", story.roles());
         }
         // It is back, and the first heartbeat that arrives is that of another system.
         story.wake(other, Wake::Delivery(DeliveryReport::Link(AlertLink { up: true, ..link })));
         story.wake(other, Wake::Heartbeat("stranger".into()));
-        story.nodes[other].deaf = false;
-        story.calm(10 * INTERVAL);
+        story.nodes[other].misses_heartbeats = false;
+        story.run_for(10 * INTERVAL);
         assert_eq!(story.active(), [leader], "seed {seed}: {}", story.roles());
     }
 }

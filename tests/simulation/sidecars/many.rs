@@ -4,7 +4,7 @@
 use metawatch::election::Role;
 
 use super::story::Story;
-use super::{INTERVAL, SERVERS, TICK, check_ended, check_told, seeds};
+use super::{INTERVAL, SERVERS, TICK, check_published_once, check_resolved, seeds};
 
 /// The state of the links between the watchers.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -12,23 +12,23 @@ enum Links {
     /// They deliver everything quickly.
     Good,
     /// They are cut for a while, so that there are two sides.
-    Cut,
+    Partition,
     /// They are slow and lose one of eight messages.
     Bad,
 }
 
 impl Story {
     /// Stops the active watcher and its standbys at the same time, if a reserve has their state.
-    fn lose_electors(&mut self) {
+    fn stop_active_and_standbys(&mut self) {
         let elects = |role: Role| matches!(role, Role::Active | Role::Standby | Role::Candidate);
         let newest = self.newest.clone();
         let goes_on = self
             .nodes
             .iter()
             .any(|node| node.daemon.role() == Role::Reserve && node.is_healthy(newest.as_ref(), true));
-        let is_whole = self.nodes.iter().all(|node| node.side == 0);
-        if goes_on && is_whole && self.active().len() == 1 {
-            self.mute_since = self.mute_since.map(|_| self.now);
+        let is_connected = self.nodes.iter().all(|node| node.side == 0);
+        if goes_on && is_connected && self.active().len() == 1 {
+            self.no_active_since = self.no_active_since.map(|_| self.now);
             for node in self.nodes.iter_mut().filter(|node| elects(node.daemon.role())) {
                 node.running = false;
             }
@@ -36,7 +36,7 @@ impl Story {
     }
 
     /// Splits the system, or joins it again.
-    fn cut_or_heal(&mut self) {
+    fn toggle_partition(&mut self) {
         let heals = self.nodes.iter().any(|node| node.side == 1);
         for node in &mut self.nodes {
             node.side = if heals { 0 } else { self.random.below(2) as u8 };
@@ -46,64 +46,64 @@ impl Story {
 
 fn check_many(seed: u64, links: Links) {
     let mut story = Story::new(seed, 3 + (seed / 3 % 28) as usize);
-    story.whoever = true;
+    story.reserve_suffices = true;
     story.partitions = links != Links::Good;
     if links == Links::Bad {
-        (story.latency, story.loses) = (400, Some(8));
+        (story.latency, story.loses_one_in) = (400, Some(8));
     }
     for step in 0..90_000 / TICK {
         if (8_000 / TICK..75_000 / TICK).contains(&step) {
-            story.trouble_servers();
-            story.trouble_watchers();
-            story.trouble_surroundings();
+            story.inject_server_fault();
+            story.inject_watcher_fault();
+            story.inject_io_fault();
             if story.random.one_in(600) {
-                story.lose_electors();
+                story.stop_active_and_standbys();
             }
-            if links == Links::Cut && story.random.one_in(400) {
-                story.cut_or_heal();
+            if links == Links::Partition && story.random.one_in(400) {
+                story.toggle_partition();
             }
         }
         story.tick();
     }
-    (story.latency, story.loses) = (60, None);
+    (story.latency, story.loses_one_in) = (60, None);
     if links != Links::Good {
         // Some state may exist only on the disk of a watcher that has stopped.
         let dead: Vec<usize> = (0..story.nodes.len()).filter(|at| !story.nodes[*at].running).collect();
-        dead.into_iter().for_each(|at| story.start_again(at));
+        dead.into_iter().for_each(|at| story.restart_watcher(at));
     }
     story.end();
     if links == Links::Good {
-        check_told(&story);
+        check_published_once(&story);
         // Three units of silence, the spread, one lost candidate, and the settling.
-        let longest = story.longest_mute;
+        let longest = story.longest_without_active;
         assert!(longest <= 5 * INTERVAL, "seed {seed}: nobody spoke for {longest} ms");
     } else {
-        check_ended(&story);
+        check_resolved(&story);
         for at in 1..SERVERS {
             let name = format!("s{at}");
             let is_about = |outgoing: &metawatch::event::Outgoing| {
                 outgoing.event.peer.as_ref().is_some_and(|peer| peer.name.as_ref() == Some(&name))
             };
-            let was_told = story.arrived.iter().any(|(_, _, outgoing)| is_about(outgoing));
+            let was_published = story.arrived.iter().any(|(_, _, outgoing)| is_about(outgoing));
             let faults = story.faults.iter().filter(|fault| fault.server == name).count();
-            assert!(was_told || faults == 0, "seed {seed}: {name}: {:?}", story.faults);
+            assert!(was_published || faults == 0, "seed {seed}: {name}: {:?}", story.faults);
         }
     }
 }
 
 #[test]
-fn every_fault_is_told_once_though_the_active_watcher_and_all_standbys_are_lost_together() {
+fn reserves_replace_lost_active_and_standbys() {
     seeds(1, 8).for_each(|seed| check_many(seed, Links::Good));
 }
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn of_up_to_thirty_watchers_on_two_sides_each_side_speaks_and_every_incident_ends() {
-    seeds(1, 8).for_each(|seed| check_many(seed, Links::Cut));
+fn incidents_resolve_after_random_partitions() {
+    seeds(1, 8).for_each(|seed| check_many(seed, Links::Partition));
 }
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn every_incident_ends_though_messages_between_watchers_are_slow_and_some_are_lost() {
+fn incidents_resolve_on_slow_lossy_network() {
     seeds(1, 8).for_each(|seed| check_many(seed, Links::Bad));
 }

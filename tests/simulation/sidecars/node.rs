@@ -35,9 +35,9 @@ pub(super) enum Pending {
     Ask(Box<FollowUp>),
     /// The subject and the payload of what a server announces.
     Announcement(String, String),
-    Say(Box<PeerMessage>),
-    Tell(Vec<PeerMessage>),
-    HearAll(bool),
+    SendLatestToPeers(Box<PeerMessage>),
+    SendToPeers(Vec<PeerMessage>),
+    SubscribeToAllPeers(bool),
     Heartbeat(Box<Heartbeat>),
     Publish(Vec<Dispatched>, u64, bool),
     Store(Box<Dispatched>, u64),
@@ -45,7 +45,7 @@ pub(super) enum Pending {
 
 /// The options of a watcher.
 #[derive(Clone, Copy)]
-pub(super) struct Way {
+pub(super) struct NodeOptions {
     pub(super) mode: Mode,
     pub(super) interval: Duration,
     /// Whether alerts use the observing connection.
@@ -59,7 +59,7 @@ pub(super) struct Way {
 pub(super) struct Node {
     pub(super) name: String,
     pub(super) daemon: Daemon,
-    pub(super) way: Way,
+    pub(super) node_options: NodeOptions,
     /// The error of its wall clock, in milliseconds.
     pub(super) skew: i64,
     pub(super) running: bool,
@@ -70,9 +70,9 @@ pub(super) struct Node {
     /// Whether its heartbeats are lost.
     pub(super) without_heartbeats: bool,
     /// Whether it receives no heartbeats.
-    pub(super) deaf: bool,
+    pub(super) misses_heartbeats: bool,
     /// Whether the server refuses its alerts.
-    pub(super) refused: bool,
+    pub(super) publish_denied: bool,
     /// What happened to its observing connection since the last epoch.
     pub(super) news: Vec<LinkNews>,
     /// The side of the partition that it is on.
@@ -103,13 +103,17 @@ impl Node {
         skew: i64,
         disk: ReplicatedState,
         files: AuxStateFiles,
-        way: Way,
+        node_options: NodeOptions,
     ) -> Self {
-        let life = AlertRules { flap_window: way.flap_window, remind: way.remind, ..AlertRules::default() };
-        let rules = Rules { interval: way.interval, ..Rules::default() };
+        let life = AlertRules {
+            flap_window: node_options.flap_window,
+            remind: node_options.remind,
+            ..AlertRules::default()
+        };
+        let rules = Rules { interval: node_options.interval, ..Rules::default() };
         let monitor = Monitor { name: name.into(), version: "0".into(), instance: format!("{name}run{run}") };
         let settings = Settings { rules, life, monitor, prefix: PREFIX.into() };
-        let Way { mode, shared, planned_grace, has_inventory, .. } = way;
+        let NodeOptions { mode, shared, planned_grace, has_inventory, .. } = node_options;
         let options = Options {
             settings,
             mode,
@@ -127,15 +131,15 @@ impl Node {
         Self {
             name: name.to_owned(),
             daemon,
-            way,
+            node_options,
             skew,
             running: true,
             frozen: false,
             blind: false,
             stuck: false,
             without_heartbeats: false,
-            deaf: false,
-            refused: false,
+            misses_heartbeats: false,
+            publish_denied: false,
             news: Vec::new(),
             side: 0,
             tasks,
@@ -150,16 +154,17 @@ impl Node {
         }
     }
 
-    pub(super) fn moves(&self) -> bool {
+    pub(super) fn is_responsive(&self) -> bool {
         self.running && !self.frozen
     }
 
     /// Whether it sees the servers, is active or a standby, and has the newest state of the active watcher.
-    /// With `whoever`, a reserve is enough.
-    pub(super) fn is_healthy(&self, newest: Option<&StateVersion>, whoever: bool) -> bool {
+    /// With `reserve_suffices`, a reserve is enough.
+    pub(super) fn is_healthy(&self, newest: Option<&StateVersion>, reserve_suffices: bool) -> bool {
         let role = self.daemon.role();
-        let sees = matches!(role, Role::Standby | Role::Active) || (whoever && role == Role::Reserve);
-        self.moves() && !self.blind && sees && newest.is_some() && self.daemon.version() == newest
+        let sees =
+            matches!(role, Role::Standby | Role::Active) || (reserve_suffices && role == Role::Reserve);
+        self.is_responsive() && !self.blind && sees && newest.is_some() && self.daemon.version() == newest
     }
 
     pub(super) fn gathered(&mut self, world: &World, plan: Plan, opened: Stamp, now: Stamp) -> EpochData {
@@ -170,7 +175,8 @@ impl Node {
             epoch.receive(now, EpochInput::Disconnected);
         } else {
             if let Some(own) = &self.server {
-                let runs = world.groups[0].servers.iter().any(|server| server.name == *own && !server.cut);
+                let runs =
+                    world.groups[0].servers.iter().any(|server| server.name == *own && !server.isolated);
                 epoch.receive(opened, EpochInput::ConnectedTo(if runs { own } else { "s0" }));
             }
             for (at, subject, payload) in &announcements {

@@ -10,11 +10,11 @@ mod cases;
 use std::ops::Range;
 use std::time::Duration;
 
-use super::node::{Pending, Way};
+use super::node::{NodeOptions, Pending};
 use super::story::Story;
 use super::{SERVERS, TICK, promises, seeds};
-use crate::simulation::known_failures::{KnownFailure, listed_seeds, surprise};
-use crate::simulation::model::{Said, announcement};
+use crate::simulation::known_failures::{KnownFailure, listed_seeds, unexpected_result};
+use crate::simulation::model::{PeerRow, announcement};
 
 pub(super) const GRACE: i64 = 30_000;
 /// How long after the end of its trouble a disk has all that it missed. A failed write is repeated after 5 s.
@@ -44,24 +44,27 @@ pub(super) struct Trial {
     /// The times in which no watcher ran.
     pub(super) blackouts: Vec<Range<i64>>,
     /// Whether watchers and their files have random trouble.
-    pub(super) is_rough: bool,
+    pub(super) has_watcher_faults: bool,
 }
 
 impl Trial {
     /// Returns a calm system whose watchers have found each other and listed its streams.
     fn new(seed: u64, watchers: usize) -> Self {
         let planned_grace = Some(Duration::from_millis(GRACE as u64));
-        let mut story =
-            Story::with_way(seed, watchers, |way| Way { planned_grace, has_inventory: true, ..way });
-        (story.rough, story.whoever) = (false, true);
+        let mut story = Story::with_options(seed, watchers, |node_options| NodeOptions {
+            planned_grace,
+            has_inventory: true,
+            ..node_options
+        });
+        (story.io_faults, story.reserve_suffices) = (false, true);
         for (at, node) in story.nodes.iter_mut().enumerate() {
             node.server = Some(format!("s{}", (at + 1) % SERVERS));
         }
-        for members in [&["s1"][..], &["s2"], &["s1", "s2"], &["s0", "s1", "s3"], &["s2", "s3", "s4"]] {
-            story.create_stream(members);
+        for peers in [&["s1"][..], &["s2"], &["s1", "s2"], &["s0", "s1", "s3"], &["s2", "s3", "s4"]] {
+            story.create_stream(peers);
         }
-        story.calm(6_000);
-        Self { story, outages: Vec::new(), blackouts: Vec::new(), is_rough: false }
+        story.run_for(6_000);
+        Self { story, outages: Vec::new(), blackouts: Vec::new(), has_watcher_faults: false }
     }
 
     fn down(&mut self, server: &str, is_announced: bool) {
@@ -69,10 +72,10 @@ impl Trial {
         story.crash(server);
         if is_announced {
             let group = &mut story.world.groups[0];
-            group.say("s0", server, |said| said.offline = true);
+            group.edit_row("s0", server, |listing| listing.offline = true);
             let (subject, payload) = announcement(group.server(server).unwrap(), "SHUTDOWN");
             for who in 0..story.nodes.len() {
-                story.later(who, 0, Pending::Announcement(subject.clone(), payload.clone()));
+                story.schedule(who, 0, Pending::Announcement(subject.clone(), payload.clone()));
             }
         }
         self.outages.push(Outage { server: server.to_owned(), is_announced, time: story.now..i64::MAX });
@@ -83,7 +86,7 @@ impl Trial {
         outage.time.end = self.story.now;
         self.story.set_down(&outage.server, false);
         let group = &mut self.story.world.groups[0];
-        group.said.retain(|_, said| *said != Said::WELL);
+        group.listing.retain(|_, listing| *listing != PeerRow::HEALTHY);
         group.server(&outage.server).unwrap().run += 1;
     }
 
@@ -96,8 +99,8 @@ impl Trial {
     fn pass(&mut self, millis: i64) {
         let until = self.story.now + millis;
         while self.story.now < until {
-            if self.is_rough {
-                self.trouble(until - self.story.now);
+            if self.has_watcher_faults {
+                self.inject_faults(until - self.story.now);
             }
             self.tick();
         }
@@ -111,11 +114,11 @@ impl Trial {
     }
 
     /// `left` is how long the servers stay as they are.
-    fn trouble(&mut self, left: i64) {
+    fn inject_faults(&mut self, left: i64) {
         let story = &mut self.story;
-        story.trouble_watchers();
+        story.inject_watcher_fault();
         if story.random.one_in(900) {
-            story.trouble_files();
+            story.inject_file_fault();
         }
         // What is on no disk when all watchers die is lost, whatever they do.
         let mut files = story.nodes.iter().map(|node| node.files.full_until.max(node.files.hangs_until));
@@ -132,18 +135,18 @@ impl Trial {
         let start = self.story.now;
         self.story.nodes.iter_mut().for_each(|node| node.running = false);
         meanwhile(self);
-        (0..self.story.nodes.len()).for_each(|who| self.story.start_again(who));
+        (0..self.story.nodes.len()).for_each(|who| self.story.restart_watcher(who));
         self.blackouts.push(start..self.story.now);
     }
 
     /// Lets all watchers run again, and catch up.
     fn settle(&mut self) {
-        self.is_rough = false;
+        self.has_watcher_faults = false;
         for who in 0..self.story.nodes.len() {
             let node = &mut self.story.nodes[who];
             (node.frozen, node.blind) = (false, false);
             if !node.running {
-                self.story.start_again(who);
+                self.story.restart_watcher(who);
             }
         }
         self.pass(12_000);
@@ -188,7 +191,7 @@ impl Trial {
     }
 
     #[track_caller]
-    fn keeps_all_promises(&mut self) {
+    fn assert_promises_kept(&mut self) {
         self.settle();
         assert!(self.broken().is_empty(), "{}", self.report());
     }
@@ -202,7 +205,7 @@ fn random_trial(seed: u64) -> Trial {
 /// The other outages hit s2.
 fn random_trial_of(seed: u64, usual: &str) -> Trial {
     let mut trial = Trial::new(seed, 1 + seed as usize % 5);
-    trial.is_rough = true;
+    trial.has_watcher_faults = true;
     for _ in 0..4 {
         let random = &mut trial.story.random;
         let server = if random.one_in(6) { "s2" } else { usual };
@@ -227,19 +230,20 @@ fn random_trial_of(seed: u64, usual: &str) -> Trial {
 }
 
 #[test]
-fn pages_impact_history_and_crash_loops_are_true_whatever_happens_to_the_watchers() {
-    keep_the_promises(seeds(1, 20));
+fn pages_are_correct_under_random_watcher_faults() {
+    check_promises(seeds(1, 20));
 }
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn known_failures_meet_their_stated_exceptions() {
-    keep_the_promises(listed_seeds(KNOWN_FAILURES));
+fn known_failing_seeds_match_documented_exceptions() {
+    check_promises(listed_seeds(KNOWN_FAILURES));
 }
 
-fn keep_the_promises(seeds: impl Iterator<Item = u64>) {
+fn check_promises(seeds: impl Iterator<Item = u64>) {
     let report = |trial: Trial| (!trial.broken().is_empty()).then(|| trial.report());
-    let reports: Vec<String> =
-        seeds.filter_map(|seed| surprise(KNOWN_FAILURES, seed, report(random_trial(seed)))).collect();
+    let reports: Vec<String> = seeds
+        .filter_map(|seed| unexpected_result(KNOWN_FAILURES, seed, report(random_trial(seed))))
+        .collect();
     assert!(reports.is_empty(), "{}", reports.join("\n\n"));
 }

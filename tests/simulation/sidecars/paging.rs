@@ -21,9 +21,9 @@ mod servers;
 mod site;
 mod watchers;
 
-use crate::simulation::known_failures::{KnownFailure, listed_seeds, surprise};
+use crate::simulation::known_failures::{KnownFailure, listed_seeds, unexpected_result};
 use crate::simulation::seeds;
-use crate::support::{Random, say};
+use crate::support::{Random, print_line};
 use complications::Complications;
 use counts::Counts;
 use faults::TimedFault;
@@ -123,21 +123,23 @@ fn play((setup, outages): Outages, counts: &mut Counts) -> Result<(), String> {
 }
 
 /// Plays all stories, also after one has broken a promise.
-fn keep_the_promises(stories: impl Iterator<Item = Outages>, known: &[KnownFailure]) -> Counts {
+fn check_promises(stories: impl Iterator<Item = Outages>, known: &[KnownFailure]) -> Counts {
     let (mut counts, mut reports) = (Counts::default(), Vec::new());
-    for report in stories.filter_map(|story| surprise(known, story.0.seed, play(story, &mut counts).err())) {
-        say(report.lines().next().unwrap());
+    for report in
+        stories.filter_map(|story| unexpected_result(known, story.0.seed, play(story, &mut counts).err()))
+    {
+        print_line(report.lines().next().unwrap());
         reports.push(report);
         reports.truncate(REPORTED_MAX);
     }
-    say(&counts.to_string());
+    print_line(&counts.to_string());
     assert!(reports.is_empty(), "{}", reports.join("\n"));
     counts
 }
 
 #[test]
-fn random_overlapping_faults_lose_no_page_and_leave_none_open() {
-    let counts = keep_the_promises(seeds(1, 8).map(complicated_story), KNOWN_FAILURES);
+fn random_overlapping_faults_page_and_resolve() {
+    let counts = check_promises(seeds(1, 8).map(complicated_story), KNOWN_FAILURES);
     // Few outages can exceed the share by chance, so two standard deviations are allowed.
     let expected = SURPLUS_MAX * counts.outages as f64;
     assert!(
@@ -148,18 +150,18 @@ fn random_overlapping_faults_lose_no_page_and_leave_none_open() {
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn seeds_that_once_broke_a_promise_keep_them_all() {
-    keep_the_promises(FAILED_ONCE.iter().copied().map(plain_story), &[]);
+fn regression_seeds_pass() {
+    check_promises(FAILED_ONCE.iter().copied().map(plain_story), &[]);
 }
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn known_failures_meet_their_stated_exceptions() {
-    keep_the_promises(listed_seeds(KNOWN_FAILURES).map(complicated_story), KNOWN_FAILURES);
+fn known_failing_seeds_match_documented_exceptions() {
+    check_promises(listed_seeds(KNOWN_FAILURES).map(complicated_story), KNOWN_FAILURES);
 }
 
 #[test]
-fn seeds_that_once_broke_a_promise_still_draw_the_same_faults() {
+fn regression_seeds_generate_same_faults() {
     let faults = FAILED_ONCE.iter().flat_map(|seed| plain_story(*seed).1).flatten();
     assert_eq!(faults.map(|it| it.from + it.to).sum::<i64>(), 51_524_500);
 }

@@ -67,7 +67,7 @@ pub(super) fn pages(trial: &Trial) -> Verdict {
         let is_repeated = trial.outages.iter().filter(is_earlier_stop).count() >= 2;
         let is_right = match (outage.is_announced, &pages[..]) {
             (true, [after]) if is_repeated && *after <= GAP + 2 * DETECTION => true,
-            (true, _) if is_repeated && !trial.is_rough && trial.blackouts.is_empty() => false,
+            (true, _) if is_repeated && !trial.has_watcher_faults && trial.blackouts.is_empty() => false,
             (true, []) => lasted < GRACE && (has_fired || lasted <= GAP + DETECTION),
             (true, [after]) => lasted >= GRACE && (GRACE - SKEW..=GRACE + SKEW + GAP).contains(after),
             (false, [after]) => *after <= GAP + 2 * DETECTION,
@@ -79,7 +79,7 @@ pub(super) fn pages(trial: &Trial) -> Verdict {
 }
 
 /// When all is well again, every page has ended, also at a receiver that drops repeated keys.
-pub(super) fn pages_end(story: &Story) -> Verdict {
+pub(super) fn pages_resolve(story: &Story) -> Verdict {
     let open = story.pagers.open.first();
     open.map_or(Ok(()), |(pager, id)| {
         Err(format!("pages end: {id} is open at pager {pager}\n{}", story.history_of(id)))
@@ -89,9 +89,9 @@ pub(super) fn pages_end(story: &Story) -> Verdict {
 /// Returns the streams that an outage affects, and whether an inventory must have all of them.
 fn true_impact(trial: &Trial, outage: &Outage) -> (ImpactCounts, bool) {
     let streams = trial.story.streams.iter();
-    let held = streams.filter(|it| it.members.contains(&outage.server) && it.created <= outage.time.start);
+    let held = streams.filter(|it| it.peers.contains(&outage.server) && it.created <= outage.time.start);
     let count =
-        |sizes: Range<usize>| held.clone().filter(|it| sizes.contains(&it.members.len())).count() as u64;
+        |sizes: Range<usize>| held.clone().filter(|it| sizes.contains(&it.peers.len())).count() as u64;
     let is_listed = held.clone().all(|it| it.created == 0 || it.created + LISTED_WITHIN < outage.time.start);
     (ImpactCounts { unavailable: count(1..3), no_margin: count(3..4) }, is_listed)
 }
@@ -103,10 +103,10 @@ pub(super) fn impact(trial: &Trial) -> Verdict {
         let mut events = events_of(trial, outage);
         events.retain(|(at, outgoing)| outage.time.contains(at) && outgoing.event.state == State::Firing);
         for (at, outgoing) in events {
-            let told =
+            let published =
                 outgoing.details().impact.filter(|impact| impact.complete).map(|impact| impact.streams);
-            let is_right = told.map_or(!is_listed, |told| told == truth);
-            ensure(is_right, || format!("impact: {told:?} at {at} ms, but it is {truth:?}"))?;
+            let is_right = published.map_or(!is_listed, |published| published == truth);
+            ensure(is_right, || format!("impact: {published:?} at {at} ms, but it is {truth:?}"))?;
         }
     }
     Ok(())
@@ -116,10 +116,10 @@ pub(super) fn impact(trial: &Trial) -> Verdict {
 /// their leader never fails.
 pub(super) fn crash_loop(trial: &Trial) -> Verdict {
     let third = trial.third_crash().map(|outage| outage.time.end);
-    let told = trial.story.arrived.iter().find(|(.., outgoing)| outgoing.event.check == "META_103");
-    let told = told.map(|(at, ..)| *at);
-    let is_right = told.zip(third).map_or(told == third, |(told, third)| told >= third);
-    ensure(is_right, || format!("crash loop: told at {told:?}, and the third crash ended at {third:?}"))
+    let published = trial.story.arrived.iter().find(|(.., outgoing)| outgoing.event.check == "META_103");
+    let published = published.map(|(at, ..)| *at);
+    let is_right = published.zip(third).map_or(published == third, |(published, third)| published >= third);
+    ensure(is_right, || format!("crash loop: told at {published:?}, and the third crash ended at {third:?}"))
 }
 
 /// Each outage that has fired stands in the history once, with its start, its end, its cause and its worst impact. No

@@ -30,7 +30,7 @@ impl Story {
         let role = |node: &Node| {
             let how = if node.blind {
                 " blind"
-            } else if node.moves() {
+            } else if node.is_responsive() {
                 ""
             } else {
                 " still"

@@ -6,7 +6,7 @@ use metawatch::election::Role;
 use super::node::Node;
 use super::story::Story;
 use super::{INTERVAL, TICK};
-use crate::simulation::model::Answers;
+use crate::simulation::model::ReplyMode;
 
 /// The time from a crash until it is critical for a watcher that polls all the time: two epochs and two
 /// seconds of silence.
@@ -19,7 +19,7 @@ impl Story {
     pub(super) fn crash(&mut self, name: &str) {
         let group = &mut self.world.groups[0];
         let known = group.server(name).expect("a server");
-        (known.answers, known.cut) = (Answers::Not, true);
+        (known.reply_mode, known.isolated) = (ReplyMode::Silent, true);
     }
 
     /// Updates what the leader reports about a server that crashed at this time.
@@ -27,18 +27,19 @@ impl Story {
         let now = self.now;
         let group = &mut self.world.groups[0];
         let leader = group.leader.clone().expect("a leader");
-        group.say(&leader, name, |said| {
-            said.active_ms = now - crashed + 400;
-            said.current = said.active_ms < 10_000;
+        group.edit_row(&leader, name, |listing| {
+            listing.active_ms = now - crashed + 400;
+            listing.current = listing.active_ms < 10_000;
         });
     }
 
     pub(super) fn with_role(&self, role: Role) -> Vec<usize> {
-        let has = |(at, node): (usize, &Node)| (node.moves() && node.daemon.role() == role).then_some(at);
+        let has =
+            |(at, node): (usize, &Node)| (node.is_responsive() && node.daemon.role() == role).then_some(at);
         self.nodes.iter().enumerate().filter_map(has).collect()
     }
 
-    pub(super) fn calm(&mut self, millis: i64) {
+    pub(super) fn run_for(&mut self, millis: i64) {
         for _ in 0..millis / TICK {
             self.tick();
         }
@@ -49,8 +50,8 @@ impl Story {
 /// which watcher published it.
 fn lost_with_a_server(seed: u64, watchers: usize, known_for: i64) -> (i64, usize) {
     let mut story = Story::new(seed, watchers);
-    story.rough = false;
-    story.calm(known_for);
+    story.io_faults = false;
+    story.run_for(known_for);
     let electors: Vec<usize> = story.active().into_iter().chain(story.with_role(Role::Standby)).collect();
     assert_eq!(electors.len(), 3, "seed {seed}: {}", story.roles());
     for at in electors {
@@ -77,7 +78,7 @@ fn lost_with_a_server(seed: u64, watchers: usize, known_for: i64) -> (i64, usize
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn a_crash_that_takes_the_active_watcher_and_all_standbys_with_it_is_told_as_fast_as_any() {
+fn reserve_reports_crash_promptly_after_takeover() {
     for (seed, watchers) in crate::support::one_in(4, [(1, 4), (2, 5), (4, 8), (5, 30)]) {
         // Shortly after the start, and after a time without changes.
         for known_for in [12_000, 300_000] {

@@ -6,12 +6,12 @@ use std::time::Duration;
 use metawatch::alert::State;
 
 use super::story::Story;
-use super::{TICK, check_ended, check_told, seeds};
+use super::{TICK, check_published_once, check_resolved, seeds};
 
 /// Returns a story with an open incident, its active watcher, and another one.
 fn with_a_fault(seed: u64, watchers: usize) -> (Story, usize, usize) {
     let mut story = Story::with_flap_window(seed, watchers, Duration::from_secs(120));
-    (story.partitions, story.rough) = (true, false);
+    (story.partitions, story.io_faults) = (true, false);
     pass(&mut story, 6_000);
     story.set_down("s3", true);
     pass(&mut story, 4_000);
@@ -31,7 +31,7 @@ fn pass(story: &mut Story, millis: i64) -> BTreeSet<usize> {
 }
 
 #[test]
-fn where_two_watchers_do_not_hear_each_other_one_that_hears_both_takes_over() {
+fn missing_route_elects_fully_connected_watcher() {
     for seed in seeds(1, 8) {
         let (mut story, active, other) = with_a_fault(seed, 3 + seed as usize % 4);
         story.unrouted = Some([active, other]);
@@ -43,12 +43,12 @@ fn where_two_watchers_do_not_hear_each_other_one_that_hears_both_takes_over() {
             "seed {seed}: {}",
             story.roles()
         );
-        check_told(&story);
+        check_published_once(&story);
     }
 }
 
 #[test]
-fn a_partition_that_heals_but_for_one_route_leaves_one_watcher_active() {
+fn partly_healed_partition_has_one_active_watcher() {
     for seed in seeds(1, 4) {
         let (mut story, active, other) = with_a_fault(seed, 3);
         story.nodes[other].side = 1;
@@ -60,7 +60,7 @@ fn a_partition_that_heals_but_for_one_route_leaves_one_watcher_active() {
 }
 
 #[test]
-fn an_end_has_one_id_though_the_sidecar_of_a_server_that_catches_up_becomes_active() {
+fn lagging_watcher_does_not_duplicate_resolution() {
     for seed in seeds(1, 12) {
         let (mut story, _, other) = with_a_fault(seed, 3);
         story.lagging = Some((other, 3_000 + story.random.below(2_000) as i64));
@@ -73,7 +73,7 @@ fn an_end_has_one_id_though_the_sidecar_of_a_server_that_catches_up_becomes_acti
         pass(&mut story, catch_up);
         (story.lagging, story.nodes[other].blind) = (None, false);
         pass(&mut story, 25_000);
-        check_ended(&story);
+        check_resolved(&story);
         let events = story.arrived.iter().map(|(_, _, outgoing)| &outgoing.event);
         let ends: BTreeSet<_> =
             events.filter(|event| event.state == State::Resolved).map(|event| &event.id).collect();

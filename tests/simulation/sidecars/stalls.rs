@@ -7,31 +7,31 @@ use super::forwarders::PAGERS;
 use super::node::Pending;
 use super::story::Story;
 use super::{SERVERS, promises, seeds};
-use crate::simulation::model::{Answers, Said, World};
+use crate::simulation::model::{PeerRow, ReplyMode, World};
 
 /// How long a follower names a leader that it no longer hears.
 const ELECTION_TIMEOUT: i64 = 6_000;
 
 /// A host that is cut off with its server and its watcher. It is not that of the leader.
 #[derive(Clone, Copy)]
-pub(super) struct Cut {
+pub(super) struct Partition {
     host: usize,
     since: i64,
 }
 
-impl Cut {
+impl Partition {
     /// Returns the servers as a watcher sees them. All routes stay open.
     pub(super) fn seen_by(self, who: usize, mut world: World, now: i64) -> World {
         let (group, lasted) = (&mut world.groups[0], now - self.since);
         for (host, server) in group.servers.iter_mut().enumerate() {
             if (host == self.host) != (who == self.host) {
-                server.answers = Answers::Not;
+                server.reply_mode = ReplyMode::Silent;
             } else if host == self.host && lasted > ELECTION_TIMEOUT {
                 server.follows = Some(None);
             }
         }
-        let away = Said { active_ms: lasted, current: lasted < 10_000, ..Said::WELL };
-        group.say("s0", &format!("s{}", self.host), |said| *said = away);
+        let away = PeerRow { active_ms: lasted, current: lasted < 10_000, ..PeerRow::HEALTHY };
+        group.edit_row("s0", &format!("s{}", self.host), |listing| *listing = away);
         world
     }
 }
@@ -41,18 +41,18 @@ impl Story {
     pub(super) fn resume_links(&mut self) {
         for (from, to, wake) in std::mem::take(&mut self.stalled) {
             match self.route(from, to) {
-                Some(lag) => self.later(to, lag, Pending::Wake(wake)),
+                Some(lag) => self.schedule(to, lag, Pending::Wake(wake)),
                 None => self.stalled.push((from, to, wake)),
             }
         }
     }
 
-    fn cut_off(&mut self, host: usize) {
-        (self.cut, self.nodes[host].side) = (Some(Cut { host, since: self.now }), 1);
+    fn partition_host(&mut self, host: usize) {
+        (self.partition, self.nodes[host].side) = (Some(Partition { host, since: self.now }), 1);
     }
 
     fn heal(&mut self) {
-        self.cut = None;
+        self.partition = None;
         self.nodes.iter_mut().for_each(|node| node.side = 0);
     }
 
@@ -86,37 +86,42 @@ impl Story {
 }
 
 /// Returns a calm system whose links stall, with forwarders on these hosts.
-fn calm(seed: u64, watchers: usize, forwarders: &[usize]) -> Story {
-    calm_with_flap_window(seed, watchers, forwarders, Duration::from_secs(120))
+fn healthy_story(seed: u64, watchers: usize, forwarders: &[usize]) -> Story {
+    healthy_story_with_flap_window(seed, watchers, forwarders, Duration::from_secs(120))
 }
 
-fn calm_with_flap_window(seed: u64, watchers: usize, forwarders: &[usize], flap_window: Duration) -> Story {
+fn healthy_story_with_flap_window(
+    seed: u64,
+    watchers: usize,
+    forwarders: &[usize],
+    flap_window: Duration,
+) -> Story {
     let mut story = Story::with_flap_window(seed, watchers, flap_window);
-    (story.partitions, story.links_stall, story.rough) = (true, true, false);
+    (story.partitions, story.links_stall, story.io_faults) = (true, true, false);
     for (host, node) in story.nodes.iter_mut().enumerate() {
         node.server = Some(format!("s{}", host % SERVERS));
     }
     forwarders.iter().for_each(|host| story.start_forwarder(*host, None));
-    story.calm(8_000);
+    story.run_for(8_000);
     story
 }
 
 #[test]
-fn a_host_that_is_cut_off_gives_one_page_from_each_side_that_reaches_the_pager_and_none_after_the_heal() {
+fn partition_pages_once_from_each_side() {
     for seed in seeds(1, 6) {
         // These cuts are too far apart to be a link that flaps.
-        let mut story = calm_with_flap_window(seed, 3, &[0, 1], Duration::from_secs(20));
+        let mut story = healthy_story_with_flap_window(seed, 3, &[0, 1], Duration::from_secs(20));
         for _ in 0..3 {
             let (host, reaches_pagers) = (1 + story.random.below(2), story.random.one_in(2));
             story.forwarders[1].reaches_pagers = reaches_pagers || host != 1;
-            story.cut_off(host);
+            story.partition_host(host);
             let began = story.now;
             let lasts = 24_000 + story.random.below(10_000) as i64;
-            story.calm(lasts);
+            story.run_for(lasts);
             // TCP may wait long before it sends again, while a new connection to the pager succeeds at once.
             story.forwarders[1].reaches_pagers = true;
             let backoff = story.random.below(12_000) as i64;
-            story.calm(backoff);
+            story.run_for(backoff);
             let mut wanted =
                 vec![format!("c1: s{host} is offline (frozen or partitioned). 4 of 5 peers online.")];
             // The side behind the cut pages as soon as it can, also if the cut is just healing.
@@ -133,27 +138,27 @@ fn a_host_that_is_cut_off_gives_one_page_from_each_side_that_reaches_the_pager_a
             );
             assert_eq!(story.take_pages(), wanted, "seed {seed}");
             story.heal();
-            story.calm(32_000);
+            story.run_for(32_000);
             assert!(story.pagers.pages.is_empty(), "a page after the heal: {}", story.report());
-            assert_eq!(promises::pages_end(&story), Ok(()), "seed {seed}");
+            assert_eq!(promises::pages_resolve(&story), Ok(()), "seed {seed}");
         }
     }
 }
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn a_link_that_flaps_pages_twice_from_each_side() {
+fn flapping_link_pages_twice_from_each_side() {
     for seed in seeds(1, 2) {
-        let mut story = calm(seed, 3, &[0, 1]);
+        let mut story = healthy_story(seed, 3, &[0, 1]);
         for _ in 0..5 {
-            story.cut_off(1);
-            story.calm(14_000);
+            story.partition_host(1);
+            story.run_for(14_000);
             assert!(!story.pagers.open.is_empty(), "{}", story.report());
             story.heal();
-            story.calm(10_000);
+            story.run_for(10_000);
         }
-        story.calm(35_000);
-        assert_eq!(promises::pages_end(&story), Ok(()), "seed {seed}");
+        story.run_for(35_000);
+        assert_eq!(promises::pages_resolve(&story), Ok(()), "seed {seed}");
         let (report, pages) = (story.report(), story.take_pages());
         let count = |words| pages.iter().filter(|page| page.contains(words)).count();
         assert_eq!((count("s1 is offline"), count("quorum lost"), pages.len()), (2, 2, 4), "{report}");
@@ -161,53 +166,53 @@ fn a_link_that_flaps_pages_twice_from_each_side() {
 }
 
 #[test]
-fn heartbeats_that_a_stalled_link_delivers_do_not_page_an_incident_again() {
+fn delayed_heartbeats_do_not_page_again() {
     for seed in seeds(1, 4) {
-        let mut story = calm(seed, 3, &[]);
+        let mut story = healthy_story(seed, 3, &[]);
         let behind = (story.active()[0] + 1) % 3;
         story.start_forwarder(behind, None);
         story.set_down("s4", true);
-        story.calm(8_000);
+        story.run_for(8_000);
         story.unrouted = Some([story.active()[0], behind]);
-        story.calm(14_000);
+        story.run_for(14_000);
         story.set_down("s4", false);
-        story.calm(18_000);
+        story.run_for(18_000);
         story.unrouted = None;
-        story.calm(20_000);
+        story.run_for(20_000);
         assert_eq!(story.take_pages().len(), 1, "seed {seed}");
-        assert_eq!(promises::pages_end(&story), Ok(()), "seed {seed}");
+        assert_eq!(promises::pages_resolve(&story), Ok(()), "seed {seed}");
     }
 }
 
 #[test]
-fn a_page_ends_although_an_outdated_state_file_uses_the_id_of_an_end_again() {
+fn page_resolves_despite_reused_event_id() {
     for has_state in [true, false] {
-        let mut story = calm(3, 1, &[0]);
+        let mut story = healthy_story(3, 1, &[0]);
         story.set_down("s4", true);
-        story.calm(8_000);
+        story.run_for(8_000);
         let saved = story.save_forwarder(0);
         story.nodes[0].disk_hangs_until = i64::MAX / 2;
         for is_down in [false, true] {
             story.set_down("s4", is_down);
-            story.calm(10_000);
+            story.run_for(10_000);
         }
         assert_eq!(story.take_pages().len(), 2);
         story.forwarders.clear();
         story.start_forwarder(0, has_state.then_some(saved));
-        story.start_again(0);
-        story.calm(10_000);
+        story.restart_watcher(0);
+        story.run_for(10_000);
         story.set_down("s4", false);
-        story.calm(15_000);
-        assert_eq!(promises::pages_end(&story), Ok(()));
+        story.run_for(15_000);
+        assert_eq!(promises::pages_resolve(&story), Ok(()));
     }
 }
 
 #[test]
-fn a_crash_before_the_quorum_went_keeps_its_page_and_one_that_outlasts_it_gets_its_own() {
-    let mut story = calm(1, 1, &[0]);
+fn peer_pages_before_and_after_quorum_loss() {
+    let mut story = healthy_story(1, 1, &[0]);
     let mut pages_after = |changes: &[(&str, bool)], millis| {
         changes.iter().for_each(|(server, is_down)| story.set_down(server, *is_down));
-        story.calm(millis);
+        story.run_for(millis);
         (story.take_pages(), story.pagers.open.len() / PAGERS.len())
     };
     let one = |summary: &str, open| (vec![format!("c1: {summary}")], open);

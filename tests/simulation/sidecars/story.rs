@@ -13,10 +13,10 @@ use metawatch::stamp::Stamp;
 use super::assets::Stream;
 use super::files::AuxStateFiles;
 use super::forwarders::{Forwarder, Message, Pagers};
-use super::node::{Node, Pending, Way, stamp};
-use super::stalls::Cut;
+use super::node::{Node, NodeOptions, Pending, stamp};
+use super::stalls::Partition;
 use super::{INTERVAL, SERVERS, TICK, promises};
-use crate::simulation::model::{Answers, Group, Said, World, server};
+use crate::simulation::model::{Group, PeerRow, ReplyMode, World, server};
 use crate::support::Random;
 use crate::watcher::daemon::{Input, Output};
 
@@ -44,19 +44,19 @@ pub(super) struct Story {
     /// The events that were announced in a log.
     pub(super) announced: BTreeSet<String>,
     /// The current and the longest time without an active watcher.
-    pub(super) mute_since: Option<i64>,
-    pub(super) longest_mute: i64,
+    pub(super) no_active_since: Option<i64>,
+    pub(super) longest_without_active: i64,
     pub(super) runs: u64,
     /// The newest state of the active watcher.
     pub(super) newest: Option<StateVersion>,
     pub(super) partitions: bool,
     /// Whether a reserve with the full state is enough to continue.
-    pub(super) whoever: bool,
+    pub(super) reserve_suffices: bool,
     /// Whether connections break, disks hang and floods arrive.
-    pub(super) rough: bool,
+    pub(super) io_faults: bool,
     /// The longest delay of a message between watchers, and how many are lost: one in this many.
     pub(super) latency: i64,
-    pub(super) loses: Option<usize>,
+    pub(super) loses_one_in: Option<usize>,
     /// Two watchers whose servers have no route to each other.
     pub(super) unrouted: Option<[usize; 2]>,
     /// A watcher whose messages to and from others take this much longer.
@@ -65,7 +65,7 @@ pub(super) struct Story {
     pub(super) links_stall: bool,
     /// What such links between watchers hold, with its sender and its receiver.
     pub(super) stalled: Vec<(usize, usize, Wake)>,
-    pub(super) cut: Option<Cut>,
+    pub(super) partition: Option<Partition>,
     pub(super) forwarders: Vec<Forwarder>,
     pub(super) pagers: Pagers,
     /// The log lines, with the watcher that wrote them.
@@ -79,21 +79,25 @@ impl Story {
 
     /// A fault that returns within this time after its end continues the same incident.
     pub(super) fn with_flap_window(seed: u64, watchers: usize, flap_window: Duration) -> Self {
-        Self::with_way(seed, watchers, |usual| Way { flap_window, ..usual })
+        Self::with_options(seed, watchers, |usual| NodeOptions { flap_window, ..usual })
     }
 
-    pub(super) fn with_way(seed: u64, watchers: usize, way: impl FnOnce(Way) -> Way) -> Self {
+    pub(super) fn with_options(
+        seed: u64,
+        watchers: usize,
+        node_options: impl FnOnce(NodeOptions) -> NodeOptions,
+    ) -> Self {
         let mut random = Random::new(seed);
         let mut group = Group::default();
         for index in 0..SERVERS {
             group.servers.push(server(&format!("s{index}"), "c1", "", 15));
-            group.members.insert(format!("s{index}"));
+            group.peers.insert(format!("s{index}"));
         }
         group.leader = Some("s0".into());
         let (mode, shared) =
             [(Mode::Core, true), (Mode::Core, false), (Mode::JetStream, false)][seed as usize % 3];
         let interval = Duration::from_millis(INTERVAL as u64);
-        let way = way(Way {
+        let node_options = node_options(NodeOptions {
             mode,
             interval,
             shared,
@@ -112,7 +116,7 @@ impl Story {
                     skew,
                     ReplicatedState::default(),
                     AuxStateFiles::default(),
-                    way,
+                    node_options,
                 )
             })
             .collect();
@@ -128,20 +132,20 @@ impl Story {
             faults: Vec::new(),
             arrived: Vec::new(),
             announced: BTreeSet::new(),
-            mute_since: None,
-            longest_mute: 0,
+            no_active_since: None,
+            longest_without_active: 0,
             runs: 0,
             newest: None,
             partitions: false,
-            whoever: false,
-            rough: true,
+            reserve_suffices: false,
+            io_faults: true,
             latency: 60,
-            loses: None,
+            loses_one_in: None,
             unrouted: None,
             lagging: None,
             links_stall: false,
             stalled: Vec::new(),
-            cut: None,
+            partition: None,
             forwarders: Vec::new(),
             pagers: Pagers::default(),
             lines: Vec::new(),
@@ -156,11 +160,13 @@ impl Story {
         let group = &mut self.world.groups[0];
         let names: Vec<String> = group.servers.iter().map(|server| server.name.clone()).collect();
         for reporter in names.iter().filter(|name| *name != server) {
-            group.say(reporter, server, |said| *said = Said { offline: down, ..Said::WELL });
+            group.edit_row(reporter, server, |listing| {
+                *listing = PeerRow { offline: down, ..PeerRow::HEALTHY }
+            });
         }
         let known = group.server(server).expect("a server");
-        known.answers = if down { Answers::Not } else { Answers::Member };
-        known.cut = down;
+        known.reply_mode = if down { ReplyMode::Silent } else { ReplyMode::Peer };
+        known.isolated = down;
         if down {
             self.faults.push(Fault { server: server.to_owned(), from: self.now, to: i64::MAX });
         } else if let Some(fault) = self.faults.iter_mut().rfind(|fault| fault.server == server) {
@@ -170,7 +176,7 @@ impl Story {
 
     /// Makes a server other than the leader fail or come back, at least 15 s after its last change, so that
     /// the change is published first.
-    pub(super) fn trouble_servers(&mut self) {
+    pub(super) fn inject_server_fault(&mut self) {
         if !self.random.one_in(120) {
             return;
         }
@@ -184,7 +190,7 @@ impl Story {
         }
     }
 
-    pub(super) fn trouble_watchers(&mut self) {
+    pub(super) fn inject_watcher_fault(&mut self) {
         if !self.random.one_in(160) {
             return;
         }
@@ -194,14 +200,14 @@ impl Story {
         let side = self.nodes[who].side;
         let newest = if self.partitions { self.newest_of(side) } else { self.newest.clone() };
         let goes_on = |(at, node): &(usize, &Node)| {
-            *at != who && node.side == side && node.is_healthy(newest.as_ref(), self.whoever)
+            *at != who && node.side == side && node.is_healthy(newest.as_ref(), self.reserve_suffices)
         };
         let healthy = self.nodes.iter().enumerate().filter(goes_on).count();
         let action = self.random.below(4);
         // A takeover is measured from the last disturbance of any watcher.
-        self.mute_since = self.mute_since.map(|_| self.now);
+        self.no_active_since = self.no_active_since.map(|_| self.now);
         if !self.nodes[who].running {
-            return self.start_again(who);
+            return self.restart_watcher(who);
         }
         let node = &mut self.nodes[who];
         if node.frozen || node.blind {
@@ -223,7 +229,7 @@ impl Story {
     }
 
     /// Restarts a stopped watcher with the state on its disk.
-    pub(super) fn start_again(&mut self, who: usize) {
+    pub(super) fn restart_watcher(&mut self, who: usize) {
         self.runs += 1;
         let node = &mut self.nodes[who];
         let fresh = Node::new(
@@ -233,14 +239,14 @@ impl Story {
             node.skew,
             node.disk.clone(),
             node.files.clone(),
-            node.way,
+            node.node_options,
         );
         *node = Node { side: node.side, server: node.server.take(), ..fresh };
     }
 
     /// Makes a disk hang, breaks a connection, or sends a flood.
-    pub(super) fn trouble_surroundings(&mut self) {
-        if !self.rough || !self.random.one_in(80) {
+    pub(super) fn inject_io_fault(&mut self) {
+        if !self.io_faults || !self.random.one_in(80) {
             return;
         }
         let who = self.random.below(self.nodes.len());
@@ -254,27 +260,27 @@ impl Story {
     pub(super) fn break_connection(&mut self, who: usize) {
         self.nodes[who].generation += 1;
         let after = self.random.below(400) as i64;
-        self.later(who, after, Pending::Connect);
+        self.schedule(who, after, Pending::Connect);
     }
 
     /// Sends messages of strangers on the subject of the watchers, and requests for verdicts.
     pub(super) fn flood(&mut self, who: usize) {
         let strange = Wake::OtherVersion("stranger".into());
         for _ in 0..64 {
-            self.later(who, 0, Pending::Wake(strange.clone()));
+            self.schedule(who, 0, Pending::Wake(strange.clone()));
         }
         for _ in 0..20 {
-            self.later(who, 0, Pending::Wake(Wake::CheckWanted));
+            self.schedule(who, 0, Pending::Wake(Wake::CheckWanted));
         }
     }
 
-    pub(super) fn later(&mut self, who: usize, after: i64, pending: Pending) {
+    pub(super) fn schedule(&mut self, who: usize, after: i64, pending: Pending) {
         self.order += 1;
         self.nodes[who].tasks.insert((self.now + after, self.order), pending);
     }
 
-    pub(super) fn soon(&mut self) -> i64 {
-        if self.rough { self.random.below(4) as i64 * TICK } else { 0 }
+    pub(super) fn random_delay(&mut self) -> i64 {
+        if self.io_faults { self.random.below(4) as i64 * TICK } else { 0 }
     }
 
     pub(super) fn wake(&mut self, who: usize, wake: Wake) {
@@ -283,7 +289,7 @@ impl Story {
 
     pub(super) fn process(&mut self, who: usize, input: Input) {
         let node = &mut self.nodes[who];
-        if !node.moves() {
+        if !node.is_responsive() {
             return;
         }
         let now = stamp(self.now, node.skew);
@@ -297,51 +303,51 @@ impl Story {
                 }
                 Output::RefreshAssets(refresh) => {
                     let after = self.delays.below(800) as i64;
-                    self.later(who, after, Pending::RefreshAssets(Box::new(refresh)));
+                    self.schedule(who, after, Pending::RefreshAssets(Box::new(refresh)));
                 }
-                Output::CheckHealth(_) => self.later(who, 1, Pending::CheckHealth),
+                Output::CheckHealth(_) => self.schedule(who, 1, Pending::CheckHealth),
                 Output::ServeInventories(_) => {}
             }
         }
     }
 
     pub(super) fn carry_out(&mut self, who: usize, effect: Effect, now: Stamp) {
-        let after = self.soon();
+        let after = self.random_delay();
         match effect {
-            Effect::OpenEpoch(plan) => self.later(who, after, Pending::Epoch(Box::new(plan), now)),
+            Effect::OpenEpoch(plan) => self.schedule(who, after, Pending::Epoch(Box::new(plan), now)),
             Effect::Save(state) => {
                 let hangs = self.nodes[who].disk_hangs_until - self.now;
-                self.later(who, after.max(hangs), Pending::Write(state));
+                self.schedule(who, after.max(hangs), Pending::Write(state));
             }
-            Effect::SendLatestToPeers(message) => self.later(who, 0, Pending::Say(message)),
-            Effect::SendToPeers(messages) => self.later(who, after, Pending::Tell(messages)),
+            Effect::SendLatestToPeers(message) => self.schedule(who, 0, Pending::SendLatestToPeers(message)),
+            Effect::SendToPeers(messages) => self.schedule(who, after, Pending::SendToPeers(messages)),
             // The fixed delay keeps them in order.
-            Effect::SubscribeToAllPeers(all) => self.later(who, TICK, Pending::HearAll(all)),
+            Effect::SubscribeToAllPeers(all) => self.schedule(who, TICK, Pending::SubscribeToAllPeers(all)),
             Effect::Deliver(Order::Publish { batch, generation, confirm }) => {
-                self.later(who, after, Pending::Publish(batch, generation, confirm));
+                self.schedule(who, after, Pending::Publish(batch, generation, confirm));
             }
             Effect::Deliver(Order::Confirm { generation }) => {
                 let passed = generation == self.nodes[who].generation;
-                self.later(
+                self.schedule(
                     who,
                     after,
                     Pending::Wake(Wake::Delivery(DeliveryReport::Confirmed { generation, passed })),
                 );
             }
             Effect::Deliver(Order::Store { event, generation }) => {
-                self.later(who, after, Pending::Store(event, generation))
+                self.schedule(who, after, Pending::Store(event, generation))
             }
             Effect::Announce(event) => {
                 self.announced.insert(event.id.clone());
             }
             Effect::Stop => self.nodes[who].running = false,
             Effect::Deliver(Order::Heartbeat(heartbeat)) => {
-                self.later(who, after, Pending::Heartbeat(heartbeat));
+                self.schedule(who, after, Pending::Heartbeat(heartbeat));
             }
             Effect::Log(line) => {
                 self.lines.push((who, line.text));
             }
-            Effect::Ask(follow_up) => self.later(who, after, Pending::Ask(Box::new(follow_up))),
+            Effect::Ask(follow_up) => self.schedule(who, after, Pending::Ask(Box::new(follow_up))),
         }
     }
 
@@ -359,7 +365,8 @@ impl Story {
             Pending::Ask(_) => return,
             Pending::Epoch(..) if node.stuck => return,
             Pending::Epoch(plan, opened) => {
-                let seen = self.cut.map(|cut| cut.seen_by(who, self.world.clone(), self.now));
+                let seen =
+                    self.partition.map(|partition| partition.seen_by(who, self.world.clone(), self.now));
                 let gathered = node.gathered(seen.as_ref().unwrap_or(&self.world), *plan, opened, now);
                 let news = std::mem::take(&mut node.news);
                 Wake::EpochEnded(Box::new(EpochEnd {
@@ -382,32 +389,32 @@ impl Story {
                 node.announcements.push((now, subject, payload));
                 Wake::Urgent
             }
-            Pending::Say(message) => return self.send(who, vec![*message]),
-            Pending::Tell(messages) => {
+            Pending::SendLatestToPeers(message) => return self.send(who, vec![*message]),
+            Pending::SendToPeers(messages) => {
                 self.send(who, messages);
                 Wake::SentToPeers(true)
             }
-            Pending::HearAll(all) => {
+            Pending::SubscribeToAllPeers(all) => {
                 node.subscribes_to_all = all;
                 return;
             }
             Pending::Heartbeat(_) if node.without_heartbeats => return,
             Pending::Heartbeat(heartbeat) => {
-                self.tell_forwarders(who, || Message::Heartbeat(heartbeat.clone()));
+                self.send_to_forwarders(who, || Message::Heartbeat(heartbeat.clone()));
                 return self.spread_heartbeat(who, &heartbeat.monitor.instance);
             }
-            Pending::Publish(batch, generation, _) if node.refused => {
-                return self.refuse(who, batch, generation);
+            Pending::Publish(batch, generation, _) if node.publish_denied => {
+                return self.reject(who, batch, generation);
             }
-            Pending::Store(event, generation) if node.refused => {
-                return self.refuse(who, vec![*event], generation);
+            Pending::Store(event, generation) if node.publish_denied => {
+                return self.reject(who, vec![*event], generation);
             }
             Pending::Publish(batch, generation, confirm) => {
                 return self.publish(who, batch, generation, confirm);
             }
             Pending::Store(event, generation) => {
                 let Dispatched { place, outgoing } = *event;
-                let outcome = if current == generation && !(self.rough && self.random.one_in(5)) {
+                let outcome = if current == generation && !(self.io_faults && self.random.one_in(5)) {
                     self.arrive(who, outgoing);
                     Stored::Done
                 } else {
@@ -425,7 +432,7 @@ impl Story {
         let mut published = Published { generation, ..Published::default() };
         for Dispatched { place, outgoing } in batch {
             // The connection may break at any of them, and the last ones sent may be lost with it.
-            if self.rough && self.random.one_in(40) {
+            if self.io_faults && self.random.one_in(40) {
                 self.break_connection(who);
             }
             if self.nodes[who].generation == generation {
@@ -457,15 +464,15 @@ impl Story {
             let node = &self.nodes[to];
             let wake = Wake::Heartbeat(instance.to_owned());
             match self.route(from, to) {
-                _ if !node.running || node.deaf => {}
-                Some(lag) => self.later(to, lag, Pending::Wake(wake)),
+                _ if !node.running || node.misses_heartbeats => {}
+                Some(lag) => self.schedule(to, lag, Pending::Wake(wake)),
                 None => self.stalled.extend(self.links_stall.then_some((from, to, wake))),
             }
         }
     }
 
     pub(super) fn arrive(&mut self, who: usize, outgoing: Outgoing) {
-        self.tell_forwarders(who, || Message::Event(Box::new(outgoing.clone())));
+        self.send_to_forwarders(who, || Message::Event(Box::new(outgoing.clone())));
         self.arrived.push((self.now, who, outgoing));
     }
 
@@ -484,7 +491,7 @@ impl Story {
                         .extend(self.links_stall.then(|| (from, to, Wake::Peers(vec![message.clone()]))));
                     continue;
                 };
-                if self.loses.is_some_and(|part| self.random.one_in(part)) {
+                if self.loses_one_in.is_some_and(|part| self.random.one_in(part)) {
                     continue;
                 }
                 // Messages from one watcher to another keep their order.
@@ -499,7 +506,7 @@ impl Story {
                 let last = tasks.filter(|(_, pending)| from_same(pending)).map(|((at, _), _)| *at).next();
                 let at =
                     (self.now + lag + self.random.below(self.latency as usize) as i64).max(last.unwrap_or(0));
-                self.later(to, at - self.now, Pending::Wake(Wake::Peers(vec![message.clone()])));
+                self.schedule(to, at - self.now, Pending::Wake(Wake::Peers(vec![message.clone()])));
             }
         }
     }
@@ -508,14 +515,14 @@ impl Story {
         while let Some(entry) = self.nodes[who].tasks.first_entry()
             && entry.key().0 <= self.now
         {
-            if !self.nodes[who].moves() {
+            if !self.nodes[who].is_responsive() {
                 return;
             }
             let (_, pending) = self.nodes[who].tasks.pop_first().expect("a task");
             self.run_task(who, pending);
         }
         let node = &mut self.nodes[who];
-        if !node.moves() {
+        if !node.is_responsive() {
             return;
         }
         let now = stamp(self.now, node.skew);
@@ -526,7 +533,7 @@ impl Story {
 
     pub(super) fn active(&self) -> Vec<usize> {
         let is_active = |(at, node): (usize, &Node)| {
-            (node.moves() && node.daemon.is_active(stamp(self.now, node.skew))).then_some(at)
+            (node.is_responsive() && node.daemon.is_active(stamp(self.now, node.skew))).then_some(at)
         };
         self.nodes.iter().enumerate().filter_map(is_active).collect()
     }
@@ -547,12 +554,13 @@ impl Story {
         if let Some(active) = active.first() {
             self.newest = self.nodes[*active].daemon.version().cloned();
         }
-        match (active.is_empty(), self.mute_since) {
-            (true, None) => self.mute_since = Some(self.now),
+        match (active.is_empty(), self.no_active_since) {
+            (true, None) => self.no_active_since = Some(self.now),
             (true, Some(_)) => {}
             (false, since) => {
-                self.longest_mute = self.longest_mute.max(since.map_or(0, |since| self.now - since));
-                self.mute_since = None;
+                self.longest_without_active =
+                    self.longest_without_active.max(since.map_or(0, |since| self.now - since));
+                self.no_active_since = None;
             }
         }
     }
@@ -565,7 +573,7 @@ impl Story {
                 self.set_down(&server, false);
             }
         }
-        self.rough = false;
+        self.io_faults = false;
         for node in &mut self.nodes {
             (node.frozen, node.blind, node.side, node.disk_hangs_until) = (false, false, 0, 0);
         }
@@ -593,6 +601,6 @@ impl Story {
             assert_eq!(&node.disk, node.daemon.kept(), "seed {seed}: {} has saved all it knows", node.name);
         }
         assert_eq!(promises::history(self, &[]), Ok(()), "seed {seed}");
-        assert_eq!(promises::pages_end(self), Ok(()), "seed {seed}");
+        assert_eq!(promises::pages_resolve(self), Ok(()), "seed {seed}");
     }
 }

@@ -11,7 +11,7 @@ use super::explanations::{Past, wrong_advice};
 use super::limits::LIMITS;
 use super::raft::ELECTION_MAX;
 use super::system::{Ms, SERVERS_MAX, System, TICK};
-use super::trial::{Happening, Trial, What};
+use super::trial::{Fault, FaultKind, Trial};
 use super::watcher::{EpochEvents, LATE_MAX};
 
 /// A leader hears from a returned peer within one heartbeat. Shorter returns do not count.
@@ -24,16 +24,16 @@ const CALM_MIN: Ms = 60_000;
 const CAUSE_AGE_MAX: Ms = 10_000;
 /// In a group that has had no leader for this long, a silence needs no second witness besides the missing
 /// quorum.
-const LEADERLESS_CONVICTS: Ms = 9_000;
+const LEADERLESS_SUFFICES: Ms = 9_000;
 
 /// The promises of metawatch.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Rule {
-    NobodyWellIsCritical,
+    NoFalseCritical,
     EveryFaultIsCritical,
-    NobodyIsOutUnpaged,
-    NothingEndsWithoutEvidence,
-    EverythingEnds,
+    AbsentPeerPages,
+    ResolutionNeedsEvidence,
+    AllAlertsResolve,
     EventsAreInOrder,
     CausesAreTrue,
     AdviceDoesNoHarm,
@@ -41,13 +41,13 @@ pub(super) enum Rule {
 
 /// A broken promise.
 #[derive(Clone, Debug)]
-pub(super) struct Broken {
+pub(super) struct Violation {
     pub(super) rule: Rule,
     pub(super) at: Ms,
     pub(super) what: String,
 }
 
-impl fmt::Display for Broken {
+impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?}, {:.1} s: {}", self.rule, self.at as f64 / 1_000.0, self.what)
     }
@@ -55,21 +55,21 @@ impl fmt::Display for Broken {
 
 /// A period in which a condition held. Short interruptions do not count.
 #[derive(Clone, Copy, Default, Debug)]
-struct Spell {
+struct Period {
     began: Ms,
     until: Ms,
-    stands: bool,
+    holds: bool,
 }
 
-impl Spell {
-    fn take(&mut self, stands: bool, now: Ms, gap: Ms) {
-        if stands {
+impl Period {
+    fn record(&mut self, holds: bool, now: Ms, gap: Ms) {
+        if holds {
             if self.until == 0 || now > self.until + gap {
                 self.began = now;
             }
             self.until = now;
         }
-        self.stands = stands;
+        self.holds = holds;
     }
 
     /// Returns how long the condition had held when it last did, if that was after `since`.
@@ -81,21 +81,21 @@ impl Spell {
 /// The real state of a server.
 #[derive(Clone, Copy, Default)]
 struct Truth {
-    away: Spell,
+    away: Period,
     /// The shortest absence that may be reported, considering all causes of this one.
     least: Ms,
     /// The time in which it gives no answer as a member.
-    silent: Spell,
+    silent: Period,
     /// Whether its answers have failed to reach the watcher while it took part, and none has since.
     unheard: bool,
     /// How long the absence should have been reported.
     due: Ms,
     /// The same for a server that answers, but has stopped its Raft node or is cut off from the leader.
-    due_while_answering: Ms,
+    due_while_responding: Ms,
     /// For how long it has taken no part while the watcher could see the group, and nothing was critical.
     unpaged: Ms,
     /// Whether its alert is critical.
-    is_told: bool,
+    is_critical: bool,
     past: Past,
     /// When it was last seen without an open alert; `None` unless there is one now.
     alerted_after: Option<Ms>,
@@ -113,24 +113,24 @@ pub(super) struct Judge {
     /// Whether no answer is lost or slow, and no epoch is late.
     is_prompt: bool,
     /// When the last epoch opened.
-    looked_at: Ms,
-    happenings: Vec<Happening>,
+    polled_at: Ms,
+    faults: Vec<Fault>,
     servers: [Truth; SERVERS_MAX],
-    leaderless: Spell,
+    leaderless: Period,
     /// When there was last a leader, as far as the watcher can see.
     led_at: Ms,
     /// The last real leader, and until when it led.
     last_leader: (usize, Ms),
     /// When the members last looked like those of a working group whose leader is hidden from the watcher.
     misled_at: Ms,
-    disagreement: Spell,
+    disagreement: Period,
     /// The leader and the server that the watcher is connected to, while both stay the same.
     stays: (Option<usize>, Option<usize>),
     quorum_due: Ms,
-    quorum_is_told: bool,
+    quorum_is_critical: bool,
     alerts: BTreeMap<(String, String), Alert>,
     sequences: BTreeMap<String, u64>,
-    broken: Option<Broken>,
+    broken: Option<Violation>,
     pub(super) counts: Counts,
 }
 
@@ -154,24 +154,24 @@ impl Judge {
     pub(super) fn new(trial: &Trial) -> Self {
         Self {
             interval: trial.interval,
-            slowest: slowest(trial.happenings.iter(), None).max(if trial.lossy > 0 {
+            slowest: slowest(trial.faults.iter(), None).max(if trial.lossy > 0 {
                 LATE_MAX
             } else {
                 trial.delay
             }),
             is_prompt: trial.lossy == 0
-                && slowest(trial.happenings.iter(), None).max(trial.delay + trial.late) < TICK,
-            looked_at: 0,
-            happenings: trial.happenings.clone(),
+                && slowest(trial.faults.iter(), None).max(trial.delay + trial.late) < TICK,
+            polled_at: 0,
+            faults: trial.faults.clone(),
             servers: [Truth::default(); SERVERS_MAX],
-            leaderless: Spell::default(),
+            leaderless: Period::default(),
             led_at: 0,
             last_leader: (0, 0),
             misled_at: 0,
-            disagreement: Spell::default(),
+            disagreement: Period::default(),
             stays: (None, None),
             quorum_due: 0,
-            quorum_is_told: false,
+            quorum_is_critical: false,
             alerts: BTreeMap::new(),
             sequences: BTreeMap::new(),
             broken: None,
@@ -180,7 +180,7 @@ impl Judge {
     }
 
     /// Learns whether an answer gets through. If it does not, the watcher misses the server until the next one.
-    pub(super) fn answered(&mut self, who: usize, arrives: bool) {
+    pub(super) fn record_response(&mut self, who: usize, arrives: bool) {
         self.servers[who].unheard = !arrives;
     }
 
@@ -191,13 +191,13 @@ impl Judge {
         let sees_leader =
             from.zip(leader).is_some_and(|(from, leader)| system.is_open(from, leader) && system.runs(from));
         let gap = self.interval + RETURNS_AFTER;
-        self.leaderless.take(!sees_leader, now, gap);
-        self.disagreement.take(disagree(system), now, gap);
-        let unled = self.leaderless.stands && now >= self.leaderless.began + LEADERLESS_CONVICTS;
+        self.leaderless.record(!sees_leader, now, gap);
+        self.disagreement.record(disagree(system), now, gap);
+        let unled = self.leaderless.holds && now >= self.leaderless.began + LEADERLESS_SUFFICES;
         let stays = sees_leader && self.stays == (leader, from);
         self.stays = (leader, from);
         self.tick_quorum(system, leader, from);
-        let told_within = self.told_within(now);
+        let critical_within = self.critical_within(now);
         for who in 0..system.servers.len() {
             let server = &system.servers[who];
             let truth = &mut self.servers[who];
@@ -207,7 +207,7 @@ impl Judge {
             let away = !system.takes_part(who) || lost || server.lingers || server.write_failed;
             truth.past.tick(system, who, (!heard || away) && is_disconnected(system, who, from), led);
             let before = truth.away;
-            truth.away.take(away, now, RETURNS_AFTER);
+            truth.away.record(away, now, RETURNS_AFTER);
             if away {
                 let least =
                     if server.announced || server.write_failed || (system.runs(who) && !server.jetstream) {
@@ -223,60 +223,62 @@ impl Judge {
             } else if !heard || from.is_some_and(|from| !system.runs(from)) {
                 truth.unheard = true;
             }
-            let answers = system.runs(who) && server.jetstream && heard;
+            let responds = system.runs(who) && server.jetstream && heard;
             // Nothing shows a stopped Raft node until the leader's last contact has grown old.
             let has_stopped = server.has_stopped_raft() && now > truth.away.began + LIMITS.single_fault;
-            truth.silent.take(!answers || has_stopped, now, 0);
-            let member = leader.is_some_and(|leader| system.servers[leader].raft.is_member(who));
-            let gone = !(answers || (led && system.takes_part(who)));
-            truth.due = if gone && member && stays { truth.due + TICK } else { 0 };
-            if truth.due > told_within && !truth.is_told {
+            truth.silent.record(!responds || has_stopped, now, 0);
+            let is_in_group = leader.is_some_and(|leader| system.servers[leader].raft.is_peer(who));
+            let gone = !(responds || (led && system.takes_part(who)));
+            truth.due = if gone && is_in_group && stays { truth.due + TICK } else { 0 };
+            if truth.due > critical_within && !truth.is_critical {
                 let what = format!("{} has been away for {} ms, and is not critical", server.name, truth.due);
-                self.broken.get_or_insert(Broken { rule: Rule::EveryFaultIsCritical, at: now, what });
+                self.broken.get_or_insert(Violation { rule: Rule::EveryFaultIsCritical, at: now, what });
             }
-            self.tick_out(system, who, (leader, from), answers && member && stays);
+            self.check_absent_peer(system, who, (leader, from), responds && is_in_group && stays);
         }
     }
 
     /// Checks the promises about a member that takes no part, although it may answer.
-    fn tick_out(
+    fn check_absent_peer(
         &mut self,
         system: &System,
         who: usize,
         (leader, from): (Option<usize>, Option<usize>),
         is_listed: bool,
     ) {
-        let (server, slack) = (&system.servers[who], self.told_within(system.now) - LIMITS.single_fault);
+        let (server, slack) = (&system.servers[who], self.critical_within(system.now) - LIMITS.single_fault);
         let votes = system.takes_part(who) && leader.is_some_and(|leader| system.is_open(leader, who));
         // Before 2.10.26, nothing shows the write error of a leader.
-        let says_so = server.write_failed && server.minor >= 11;
-        let is_member = system.agreed_members() & (1 << who) != 0;
+        let reports_error = server.write_failed && server.minor >= 11;
+        let is_peer = system.committed_peers() & (1 << who) != 0;
         let is_watched = from.is_some_and(|from| {
-            let testifies = |any: usize| system.agreed_members() & (1 << any) != 0 && system.runs(any);
+            let is_reachable_peer =
+                |any: usize| system.committed_peers() & (1 << any) != 0 && system.runs(any);
             system.runs(from)
-                && (0..system.servers.len()).any(|any| testifies(any) && system.is_open(from, any))
+                && (0..system.servers.len()).any(|any| is_reachable_peer(any) && system.is_open(from, any))
         });
         let truth = &mut self.servers[who];
-        let is_due = is_listed && (!votes || says_so) && !truth.is_told;
-        truth.due_while_answering = if is_due { truth.due_while_answering + TICK } else { 0 };
-        let is_unpaged = is_member && is_watched && !votes && !truth.is_told && !self.quorum_is_told;
+        let is_due = is_listed && (!votes || reports_error) && !truth.is_critical;
+        truth.due_while_responding = if is_due { truth.due_while_responding + TICK } else { 0 };
+        let is_unpaged = is_peer && is_watched && !votes && !truth.is_critical && !self.quorum_is_critical;
         truth.unpaged = if is_unpaged { truth.unpaged + TICK } else { 0 };
-        let limit = if says_so { LIMITS.write_error } else { LIMITS.unheard } + 2 * self.interval + slack;
+        let limit =
+            if reports_error { LIMITS.write_error } else { LIMITS.unheard } + 2 * self.interval + slack;
         let (rule, lasted) = match () {
-            () if truth.due_while_answering > limit => {
-                (Rule::EveryFaultIsCritical, truth.due_while_answering)
+            () if truth.due_while_responding > limit => {
+                (Rule::EveryFaultIsCritical, truth.due_while_responding)
             }
-            () if truth.unpaged > LIMITS.anything_else => (Rule::NobodyIsOutUnpaged, truth.unpaged),
+            () if truth.unpaged > LIMITS.anything_else => (Rule::AbsentPeerPages, truth.unpaged),
             () => return,
         };
         let what = format!("{} has taken no part for {lasted} ms, and is not critical", server.name);
-        self.broken.get_or_insert(Broken { rule, at: system.now, what });
+        self.broken.get_or_insert(Violation { rule, at: system.now, what });
     }
 
     /// Returns how long a fault may last now before it must be critical.
-    fn told_within(&self, now: Ms) -> Ms {
-        let is_recent = |one: &&Happening| one.at <= now && now <= one.at + one.lasts + CALM_MIN;
-        if self.is_prompt && self.happenings.iter().filter(is_recent).count() == 1 {
+    fn critical_within(&self, now: Ms) -> Ms {
+        let is_recent = |one: &&Fault| one.at <= now && now <= one.at + one.lasts + CALM_MIN;
+        if self.is_prompt && self.faults.iter().filter(is_recent).count() == 1 {
             return LIMITS.single_fault + self.interval;
         }
         LIMITS.overlapping_faults + 3 * self.interval + (5 * self.slowest).min(LIMITS.slow_answers)
@@ -291,11 +293,11 @@ impl Judge {
             self.led_at = self.last_leader.1;
         }
         // If no member can be heard, no one can say that it has no leader. Then META_101 reports the group.
-        let testifies = |who: &usize| {
-            system.agreed_members() & (1 << who) != 0 && system.takes_part(*who) && reaches(*who)
+        let is_reachable_peer = |who: &usize| {
+            system.committed_peers() & (1 << who) != 0 && system.takes_part(*who) && reaches(*who)
         };
-        let witnesses = || (0..system.servers.len()).filter(testifies);
-        if leader.is_some() || witnesses().next().is_none() {
+        let reachable_peers = || (0..system.servers.len()).filter(is_reachable_peer);
+        if leader.is_some() || reachable_peers().next().is_none() {
             self.quorum_due = 0;
             return;
         }
@@ -308,47 +310,48 @@ impl Judge {
             let needed = system.servers[hidden].raft.quorum() as usize - 1;
             system.takes_part(hidden)
                 && !reaches(hidden)
-                && witnesses().filter(follows).count() >= needed.min(witnesses().count()).max(1)
+                && reachable_peers().filter(follows).count() >= needed.min(reachable_peers().count()).max(1)
         };
         if (0..system.servers.len()).any(misleads) {
             self.misled_at = now;
         }
         let is_due = self.quorum_due > LIMITS.lost_quorum + 3 * self.interval
             && now > self.misled_at + ELECTION_MAX + 3 * self.interval + self.slowest;
-        if is_due && !self.quorum_is_told {
+        if is_due && !self.quorum_is_critical {
             let what = format!("nobody has led for {} ms, and META_006 is not critical", self.quorum_due);
-            self.broken.get_or_insert(Broken { rule: Rule::EveryFaultIsCritical, at: now, what });
+            self.broken.get_or_insert(Violation { rule: Rule::EveryFaultIsCritical, at: now, what });
         }
     }
 
     /// Compares the result of an epoch with the truth.
-    pub(super) fn receive(&mut self, system: &System, reported: &EpochEvents) -> Result<(), Broken> {
+    pub(super) fn receive(&mut self, system: &System, reported: &EpochEvents) -> Result<(), Violation> {
         self.counts.epochs += 1;
         for outgoing in &reported.events {
             let event = &outgoing.event;
-            self.take(system, event);
+            self.record(system, event);
             let verdict = self.in_order(event).or_else(|| self.is_true(system, event, reported));
             if let Some((rule, why)) = verdict.or_else(|| self.is_explained(system, event, reported)) {
-                let broken = Broken { rule, at: reported.closed, what: format!("{why}: {}", event.summary) };
+                let broken =
+                    Violation { rule, at: reported.closed, what: format!("{why}: {}", event.summary) };
                 self.broken.get_or_insert(broken);
             }
         }
-        self.looked_at = reported.opened;
+        self.polled_at = reported.opened;
         self.broken.take().map_or(Ok(()), Err)
     }
 
-    fn take(&mut self, system: &System, event: &AlertEvent) {
+    fn record(&mut self, system: &System, event: &AlertEvent) {
         let firing = event.state == State::Firing;
         match event.check.as_str() {
             "META_001" => {
                 if let Some(who) = subject(system, event) {
                     let truth = &mut self.servers[who];
-                    truth.is_told = firing;
+                    truth.is_critical = firing;
                     let is_open = event.state != State::Resolved;
-                    truth.alerted_after = is_open.then(|| truth.alerted_after.unwrap_or(self.looked_at));
+                    truth.alerted_after = is_open.then(|| truth.alerted_after.unwrap_or(self.polled_at));
                 }
             }
-            "META_006" => self.quorum_is_told = firing,
+            "META_006" => self.quorum_is_critical = firing,
             _ => {}
         }
     }
@@ -385,11 +388,10 @@ impl Judge {
         let begins = matches!(event.reason, Reason::Reported | Reason::Observed);
         self.counts.critical += u64::from(begins);
         self.counts.suspected += u64::from(event.reason == Reason::Suspected);
-        let duration = |spell: Spell, least| spell.duration(since).is_some_and(|duration| duration >= least);
-        let is_recent = |happening: &&Happening| {
-            happening.at <= reported.closed && happening.at + happening.lasts + LIMITS.pause > since
-        };
-        let slow = slowest(self.happenings.iter().filter(is_recent), who);
+        let duration = |spell: Period, least| spell.duration(since).is_some_and(|duration| duration >= least);
+        let is_recent =
+            |fault: &&Fault| fault.at <= reported.closed && fault.at + fault.lasts + LIMITS.pause > since;
+        let slow = slowest(self.faults.iter().filter(is_recent), who);
         match (event.check.as_str(), who) {
             ("META_001", Some(who)) if begins => {
                 let truth = &self.servers[who];
@@ -397,33 +399,33 @@ impl Judge {
                 let least = if event.reason == Reason::Reported { 0 } else { truth.least };
                 // Answers that were on their way when it went are missed, too.
                 let least = least.saturating_sub(slow);
-                let well = !duration(truth.away, least);
-                well.then_some((Rule::NobodyWellIsCritical, "it takes part"))
+                let healthy = !duration(truth.away, least);
+                healthy.then_some((Rule::NoFalseCritical, "it takes part"))
             }
             ("META_006", _) if begins => {
                 // No election can help the only member of a group, so there is nothing to wait for.
-                let least = if system.agreed_members().count_ones() == 1 { 0 } else { LIMITS.no_quorum };
+                let least = if system.committed_peers().count_ones() == 1 { 0 } else { LIMITS.no_quorum };
                 // The answer of a member that has just returned may still be on its way.
                 let least = least.saturating_sub(slow);
                 let led = !duration(self.leaderless, least);
-                led.then_some((Rule::NobodyWellIsCritical, "somebody leads a majority"))
+                led.then_some((Rule::NoFalseCritical, "somebody leads a majority"))
             }
             ("META_002", _) if begins => {
                 let agreed = !duration(self.disagreement, LIMITS.different_leaders);
-                agreed.then_some((Rule::NobodyWellIsCritical, "the members agree"))
+                agreed.then_some((Rule::NoFalseCritical, "the members agree"))
             }
             ("META_001", Some(who)) if matches!(event.reason, Reason::Recovered | Reason::Withdrawn) => {
                 let silent = self.servers[who].silent;
-                let gone = silent.stands && silent.began + 2 * TICK < reported.opened;
-                gone.then_some((Rule::NothingEndsWithoutEvidence, "it does not answer"))
+                let gone = silent.holds && silent.began + 2 * TICK < reported.opened;
+                gone.then_some((Rule::ResolutionNeedsEvidence, "it does not answer"))
             }
             ("META_001", Some(who)) if event.reason == Reason::Removed => {
-                let member = system.agreed_members() & (1 << who) != 0;
-                member.then_some((Rule::NothingEndsWithoutEvidence, "it still is a member"))
+                let is_in_group = system.committed_peers() & (1 << who) != 0;
+                is_in_group.then_some((Rule::ResolutionNeedsEvidence, "it still is a member"))
             }
             ("META_006", _) if event.reason == Reason::Recovered => {
                 let leaderless = self.led_at + OUTDATED_MAX < reported.opened;
-                leaderless.then_some((Rule::NothingEndsWithoutEvidence, "nobody leads"))
+                leaderless.then_some((Rule::ResolutionNeedsEvidence, "nobody leads"))
             }
             _ => None,
         }
@@ -447,8 +449,8 @@ impl Judge {
     /// Checks the end of a trial: everything is well, so no alert may be open. The exception is a group that
     /// has lost its majority for good because one of its last two members was removed. It has no leader any
     /// more, and its alerts stay open.
-    pub(super) fn end(&self, system: &System, pipeline: &Pipeline) -> Result<(), Broken> {
-        if self.quorum_is_told && system.leader().is_none() {
+    pub(super) fn end(&self, system: &System, pipeline: &Pipeline) -> Result<(), Violation> {
+        if self.quorum_is_critical && system.leader().is_none() {
             return Ok(());
         }
         let reported = ["META_001", "META_002", "META_006", "META_101"];
@@ -460,14 +462,14 @@ impl Judge {
             alert.subject_name,
             alert.state.as_str()
         );
-        Err(Broken { rule: Rule::EverythingEnds, at: system.now, what })
+        Err(Violation { rule: Rule::AllAlertsResolve, at: system.now, what })
     }
 }
 
 /// Returns the longest time that this server, or any, takes to answer in these happenings.
-fn slowest<'a>(happenings: impl Iterator<Item = &'a Happening>, server: Option<usize>) -> Ms {
-    let slow = happenings.filter_map(|happening| {
-        let What::SlowAnswers(who, ms) = happening.what else { return None };
+fn slowest<'a>(faults: impl Iterator<Item = &'a Fault>, server: Option<usize>) -> Ms {
+    let slow = faults.filter_map(|fault| {
+        let FaultKind::SlowResponses(who, ms) = fault.what else { return None };
         who.zip(server).is_none_or(|(who, server)| who == server).then_some(ms)
     });
     slow.max().unwrap_or(0)

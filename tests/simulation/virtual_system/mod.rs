@@ -29,12 +29,12 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::{number, seeds};
-use crate::support::{say, unix_seconds};
-use judge::{Broken, Counts};
+use crate::support::{print_line, unix_seconds};
+use judge::{Counts, Violation};
 use scenario::Writer;
 use system::Ms;
 use timeline::Timeline;
-use trial::{Happening, Trial, What};
+use trial::{Fault, FaultKind, Trial};
 use watcher::Watcher;
 
 /// When the watcher starts.
@@ -44,12 +44,12 @@ const SEEDS: u64 = 24;
 /// How many times a long run reports its progress.
 const PARTS: u64 = 20;
 /// At most this many broken trials are reported in full.
-const TOLD_MAX: usize = 3;
+const REPORTED_MAX: usize = 3;
 
 /// The result of a trial.
 struct Outcome {
     counts: Counts,
-    broken: Option<Broken>,
+    broken: Option<Violation>,
     /// The published events with their times.
     reported: String,
     /// What the watcher heard, as a scenario.
@@ -76,7 +76,7 @@ fn run(trial: &Trial, written: bool) -> Outcome {
             let at = reported.closed as f64 / 1_000.0;
             text.push_str(&format!(
                 "{at:>8.1}s    → {}\n",
-                crate::simulation::player::in_words(&outgoing.event)
+                crate::simulation::player::describe_event(&outgoing.event)
             ));
         }
         broken = timeline.judge.receive(&timeline.system, &reported).err();
@@ -95,7 +95,7 @@ struct Sum {
     counts: Counts,
     /// How often each kind of event happened.
     happened: BTreeMap<&'static str, u64>,
-    broken: Vec<(Trial, Broken)>,
+    broken: Vec<(Trial, Violation)>,
 }
 
 impl Sum {
@@ -107,8 +107,8 @@ impl Sum {
             sum.trials += 1;
             sum.hours += trial.ends() as f64 / 3_600_000.0;
             sum.counts.add(outcome.counts);
-            for happening in &trial.happenings {
-                *sum.happened.entry(happening.what.kind()).or_default() += 1;
+            for fault in &trial.faults {
+                *sum.happened.entry(fault.what.kind()).or_default() += 1;
             }
             sum.broken.extend(outcome.broken.map(|broken| (trial, broken)));
         }
@@ -141,10 +141,10 @@ impl Sum {
 }
 
 #[test]
-fn what_a_watcher_heard_can_be_kept_as_a_scenario() {
-    let crash = Happening { at: 15_000, lasts: 20_000, what: What::Crashes(1) };
+fn trial_exports_as_scenario() {
+    let crash = Fault { at: 15_000, lasts: 20_000, what: FaultKind::Crashes(1) };
     let calm = Trial { versions: vec![15; 3], interval: 1_000, lossy: 0, late: 0, delay: 2, ..Trial::new(0) };
-    let trial = Trial { watched_from: 2, statsz: true, events: true, happenings: vec![crash], ..calm };
+    let trial = Trial { watched_from: 2, statsz: true, events: true, faults: vec![crash], ..calm };
     let Outcome { scenario, reported, broken, .. } = run(&trial, true);
     assert!(broken.is_none(), "{broken:?}");
     for reported in [reported, scenario] {
@@ -154,28 +154,29 @@ fn what_a_watcher_heard_can_be_kept_as_a_scenario() {
 }
 
 #[track_caller]
-fn keeps_all_promises(trial: &Trial) {
+fn assert_no_violation(trial: &Trial) {
     if let Some(broken) = run(trial, false).broken {
         panic!("{broken}\n{trial}");
     }
 }
 
 #[test]
-fn a_removal_while_the_watcher_is_stopped_is_no_lost_quorum() {
-    keeps_all_promises(&Trial::new(35_696));
+fn peer_removal_during_watcher_pause() {
+    assert_no_violation(&Trial::new(35_696));
 }
 
 #[test]
-fn a_freeze_that_ends_while_the_watcher_is_blind_is_not_critical() {
-    keeps_all_promises(&Trial::new(67_005));
+fn freeze_ending_while_blind_is_not_critical() {
+    assert_no_violation(&Trial::new(67_005));
 }
 
 #[test]
-fn a_removal_needs_a_majority_of_those_who_remain() {
+fn removal_needs_majority_of_remaining_peers() {
     let cases = [(10, 4, 2, true), (14, 4, 2, true), (15, 4, 3, false), (15, 5, 3, false)];
     for (minor, size, dead, is_removed) in crate::support::one_in(2, cases) {
-        let crashes = (1..=dead).map(|who| Happening { at: 15_000, lasts: 60_000, what: What::Crashes(who) });
-        let removal = Happening { at: 20_000, lasts: 50_000, what: What::Removed(1) };
+        let crashes =
+            (1..=dead).map(|who| Fault { at: 15_000, lasts: 60_000, what: FaultKind::Crashes(who) });
+        let removal = Fault { at: 20_000, lasts: 50_000, what: FaultKind::Removed(1) };
         let calm = Trial {
             versions: vec![minor; size],
             interval: 1_000,
@@ -185,7 +186,7 @@ fn a_removal_needs_a_majority_of_those_who_remain() {
             ..Trial::new(0)
         };
         let trial =
-            Trial { watched_from: 0, statsz: true, happenings: crashes.chain([removal]).collect(), ..calm };
+            Trial { watched_from: 0, statsz: true, faults: crashes.chain([removal]).collect(), ..calm };
         let Outcome { reported, broken, .. } = run(&trial, false);
         assert!(broken.is_none(), "{broken:?}{trial}{reported}");
         assert_eq!(reported.contains("META_001 s2 resolved removed"), is_removed, "{trial}{reported}");
@@ -197,33 +198,33 @@ fn a_removal_needs_a_majority_of_those_who_remain() {
 }
 
 #[test]
-fn whatever_happens_to_a_system_its_alerts_are_true() {
+fn random_faults_raise_correct_alerts() {
     let Range { start: first, end } = seeds(4, SEEDS);
     let (began, mut all) = (unix_seconds(), Sum::default());
     let part = (end - first).div_ceil(PARTS).max(SEEDS);
     for begin in (first..end).step_by(part as usize) {
         let sum = Sum::of_all(&(begin..(begin + part).min(end)));
         for (trial, broken) in &sum.broken {
-            say(&format!("{broken}\n{trial}"));
+            print_line(&format!("{broken}\n{trial}"));
         }
         all.add(sum);
         let took = unix_seconds() - began;
-        say(&format!(
+        print_line(&format!(
             "{} systems, {:.0} hours in {took} s, {} broken promises",
             all.trials,
             all.hours,
             all.broken.len()
         ));
     }
-    say(&format!("{:?}\n{:#?}", all.counts, all.happened));
+    print_line(&format!("{:?}\n{:#?}", all.counts, all.happened));
     for (trial, broken) in
-        all.broken.iter().take(number("TOLD").map_or(TOLD_MAX, |reported| reported as usize))
+        all.broken.iter().take(number("TOLD").map_or(REPORTED_MAX, |reported| reported as usize))
     {
         let whole = number("WHOLE").is_some();
         let (short, broken) =
             if whole { (trial.clone(), broken.clone()) } else { shrink::shrink(trial, broken.clone()) };
         let Outcome { reported, scenario, .. } = run(&short, true);
-        say(&format!("\n{broken}\n{short}{reported}\n{scenario}"));
+        print_line(&format!("\n{broken}\n{short}{reported}\n{scenario}"));
     }
     assert_eq!(all.broken.len(), 0, "promises are broken");
 }

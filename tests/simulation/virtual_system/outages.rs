@@ -3,16 +3,16 @@
 use super::limits::LIMITS;
 use super::run;
 use super::system::Ms;
-use super::trial::{BEGINS, Block, Happening, Trial, What};
+use super::trial::{BEGINS, Block, Fault, FaultKind, Trial};
 
 const INTERVAL: Ms = 2_000;
 
 /// Returns the events, with their times, of a system in which only this happens. s1 leads at first.
-fn events(size: usize, watched_from: usize, at: Ms, lasts: Ms, all: Vec<What>) -> String {
-    let happenings = all.into_iter().map(|what| Happening { at, lasts, what }).collect();
+fn events(size: usize, watched_from: usize, at: Ms, lasts: Ms, all: Vec<FaultKind>) -> String {
+    let faults = all.into_iter().map(|what| Fault { at, lasts, what }).collect();
     let calm =
         Trial { versions: vec![15; size], interval: INTERVAL, lossy: 0, late: 0, delay: 2, ..Trial::new(at) };
-    let trial = Trial { watched_from, statsz: true, events: true, happenings, ..calm };
+    let trial = Trial { watched_from, statsz: true, events: true, faults, ..calm };
     let outcome = run(&trial, false);
     assert!(outcome.broken.is_none(), "{:?}\n{trial}{}", outcome.broken, outcome.reported);
     outcome.reported
@@ -30,16 +30,16 @@ fn moments() -> impl Iterator<Item = Ms> {
 }
 
 #[test]
-fn a_lost_majority_is_critical_within_five_seconds() {
-    let crashes = |all: &[usize]| all.iter().copied().map(What::Crashes).collect::<Vec<_>>();
+fn lost_quorum_critical_within_5s() {
+    let crashes = |all: &[usize]| all.iter().copied().map(FaultKind::Crashes).collect::<Vec<_>>();
     let cases = [
         (3, 0, crashes(&[1, 2])),
         (3, 1, crashes(&[0, 2])),
         (3, 0, crashes(&[0, 2])),
         (5, 1, crashes(&[2, 3, 4])),
         (5, 1, crashes(&[0, 3, 4])),
-        (3, 1, vec![What::Apart(vec![1], Block::Closed)]),
-        (5, 0, vec![What::Apart(vec![0, 1], Block::Closed)]),
+        (3, 1, vec![FaultKind::Partition(vec![1], Block::Closed)]),
+        (5, 0, vec![FaultKind::Partition(vec![0, 1], Block::Closed)]),
     ];
     for (size, own, what) in crate::support::one_in(3, cases) {
         for at in moments() {
@@ -52,39 +52,40 @@ fn a_lost_majority_is_critical_within_five_seconds() {
 }
 
 #[test]
-fn the_last_member_is_asked_about_a_lost_majority_when_it_has_noticed() {
+fn lost_quorum_diagnosed_by_last_peer() {
     for (own, other) in [(0, 1), (1, 0)] {
-        let events = events(3, own, BEGINS, 30_000, vec![What::Crashes(other), What::Crashes(2)]);
+        let events = events(3, own, BEGINS, 30_000, vec![FaultKind::Crashes(other), FaultKind::Crashes(2)]);
         let diagnosed = first(&events, "META_006 the group firing diagnosed");
         assert!(diagnosed.is_some_and(|at| at >= BEGINS + 10_000), "{events}");
     }
 }
 
 #[test]
-fn routes_that_recover_by_themselves_are_no_lost_majority() {
+fn brief_route_loss_is_not_lost_quorum() {
     for (size, side) in [(3, vec![0]), (3, vec![1]), (5, vec![0, 1])] {
         for at in moments() {
-            let events = events(size, side[0], at, 200, vec![What::Apart(side.clone(), Block::Closed)]);
+            let events =
+                events(size, side[0], at, 200, vec![FaultKind::Partition(side.clone(), Block::Closed)]);
             assert!(!events.contains("firing"), "{side:?} of {size} at {at} ms\n{events}");
         }
     }
 }
 
 #[test]
-fn a_one_way_partition_is_no_crash_whenever_the_routes_time_out() {
+fn one_way_partition_not_reported_as_crash() {
     for (size, peer) in [(3, 2), (4, 3), (5, 3)] {
-        let events = events(size, 1, BEGINS, 100_000, vec![What::Apart(vec![peer], Block::OneWay)]);
+        let events = events(size, 1, BEGINS, 100_000, vec![FaultKind::Partition(vec![peer], Block::OneWay)]);
         assert!(events.contains("firing") && !events.contains("(crashed)"), "{events}");
     }
 }
 
 #[test]
-fn a_freeze_or_a_partition_keeps_its_cause_when_the_routes_time_out() {
+fn route_timeout_keeps_original_cause() {
     for what in [
-        What::Freezes(0),
-        What::Freezes(2),
-        What::Apart(vec![2], Block::Stalled),
-        What::Apart(vec![1], Block::Stalled),
+        FaultKind::Freezes(0),
+        FaultKind::Freezes(2),
+        FaultKind::Partition(vec![2], Block::Stalled),
+        FaultKind::Partition(vec![1], Block::Stalled),
     ] {
         let events = events(3, 1, BEGINS, 260_000, vec![what]);
         assert!(events.contains("(frozen_or_partitioned)") && !events.contains("(crashed"), "{events}");

@@ -20,7 +20,7 @@ pub(super) struct Raft {
     /// When it starts an election, unless it hears from a leader first.
     pub(super) election_at: Ms,
     log: u64,
-    pub(super) members: u32,
+    pub(super) peers: u32,
     /// The number of agreed membership changes.
     config: u64,
     /// Removals that are stored, but not committed.
@@ -32,25 +32,25 @@ pub(super) struct Raft {
     /// When it last heard from its leader.
     leader_heard: Ms,
     beats_at: Ms,
-    looks_at: Ms,
+    quorum_check_at: Ms,
 }
 
 impl Raft {
-    pub(super) fn new(members: u32) -> Self {
+    pub(super) fn new(peers: u32) -> Self {
         Self {
             term: 1,
             leads: false,
             leader: None,
             election_at: ELECTION_MAX,
             log: 1,
-            members,
+            peers,
             config: 0,
             proposed: 0,
             contact: [None; SERVERS_MAX],
             heard: 0,
             leader_heard: 0,
             beats_at: 0,
-            looks_at: 0,
+            quorum_check_at: 0,
         }
     }
 
@@ -61,7 +61,7 @@ impl Raft {
             log: self.log,
             config: self.config,
             election_at,
-            ..Self::new(self.members)
+            ..Self::new(self.peers)
         };
     }
 
@@ -69,8 +69,8 @@ impl Raft {
         (self.leads, self.leader, self.proposed) = (false, None, 0);
     }
 
-    pub(super) fn is_member(&self, who: usize) -> bool {
-        self.members & (1 << who) != 0
+    pub(super) fn is_peer(&self, who: usize) -> bool {
+        self.peers & (1 << who) != 0
     }
 
     pub(super) fn quorum(&self) -> u32 {
@@ -80,7 +80,7 @@ impl Raft {
     /// Returns the peers that it lists and counts. A removal counts before it is committed (measured, 2.10.25,
     /// 2.14.6 and 2.15.1).
     pub(super) fn listed(&self) -> u32 {
-        self.members & !self.proposed
+        self.peers & !self.proposed
     }
 
     fn counts(&self, who: usize) -> bool {
@@ -143,11 +143,11 @@ impl System {
                     return;
                 }
             }
-            self.change_members(who);
+            self.change_membership(who);
         }
         let raft = &mut self.servers[who].raft;
-        if self.now >= raft.looks_at {
-            raft.looks_at = self.now + QUORUM_LOST_AFTER;
+        if self.now >= raft.quorum_check_at {
+            raft.quorum_check_at = self.now + QUORUM_LOST_AFTER;
             if raft.hears(who, QUORUM_LOST_AFTER, self.now) < raft.quorum() {
                 let timeout = self.election_timeout();
                 let raft = &mut self.servers[who].raft;
@@ -159,17 +159,17 @@ impl System {
 
     /// Sends a heartbeat and handles the answer.
     fn beat(&mut self, leader: usize, other: usize) {
-        let (timeout, answers) = (self.election_timeout(), self.hears(leader, other));
+        let (timeout, responds) = (self.election_timeout(), self.hears(leader, other));
         self.servers[other].received[leader] += 1;
-        self.servers[leader].received[other] += u64::from(answers);
-        let Raft { term, log, members, config, proposed, .. } = self.servers[leader].raft;
+        self.servers[leader].received[other] += u64::from(responds);
+        let Raft { term, log, peers, config, proposed, .. } = self.servers[leader].raft;
         // From 2.12.12 and 2.14.3 on, followers apply a removal when they store it. Trials run the first patch.
         let stored = if self.servers[other].minor >= 15 { proposed & !(1 << other) } else { 0 };
         let follower = &mut self.servers[other].raft;
         if follower.term > term {
             let later = follower.term;
             let raft = &mut self.servers[leader].raft;
-            if answers {
+            if responds {
                 raft.lose_leader();
                 (raft.term, raft.election_at) = (later, self.now + timeout);
             }
@@ -179,9 +179,9 @@ impl System {
         (follower.log, follower.election_at) = (log, self.now + timeout);
         follower.leader_heard = self.now;
         if config >= follower.config {
-            (follower.members, follower.config, follower.proposed) = (members, config, stored);
+            (follower.peers, follower.config, follower.proposed) = (peers, config, stored);
         }
-        if answers {
+        if responds {
             let raft = &mut self.servers[leader].raft;
             raft.contact[other] = Some(self.now);
             raft.heard |= 1 << other;
@@ -190,32 +190,32 @@ impl System {
 
     /// Applies changes that a majority agrees to: removals, and the joining of servers that follow without
     /// being members.
-    fn change_members(&mut self, who: usize) {
+    fn change_membership(&mut self, who: usize) {
         let now = self.now;
         let writes = self.busy && self.random.one_in(3);
-        let needs_an_answer = self.servers[who].minor <= 12;
+        let needs_response = self.servers[who].minor <= 12;
         let raft = &mut self.servers[who].raft;
-        let answers = |other: usize| raft.contact[other] == Some(now);
-        let is_unanswered = needs_an_answer && !(0..SERVERS_MAX).any(answers);
+        let responds = |other: usize| raft.contact[other] == Some(now);
+        let is_unanswered = needs_response && !(0..SERVERS_MAX).any(responds);
         if raft.hears(who, 0, now) < raft.quorum() || is_unanswered {
             return;
         }
         raft.log += u64::from(writes);
         let removed = std::mem::take(&mut raft.proposed);
-        let mut members = raft.members & !removed;
+        let mut peers = raft.peers & !removed;
         for other in 0..self.servers.len() {
             let server = &self.servers[other];
             let joins = self.takes_part(other)
                 && now >= server.shut_out_until.max(server.ready_at + HEARTBEAT)
                 && server.raft.leader == Some(who);
-            members |= u32::from(joins) << other;
+            peers |= u32::from(joins) << other;
             if removed & (1 << other) != 0 && self.runs(other) {
                 self.switch_off_removed(other);
             }
         }
         let raft = &mut self.servers[who].raft;
-        if members != raft.members {
-            (raft.members, raft.config, raft.log) = (members, raft.config + 1, raft.log + 1);
+        if peers != raft.peers {
+            (raft.peers, raft.config, raft.log) = (peers, raft.config + 1, raft.log + 1);
         }
     }
 
@@ -232,7 +232,7 @@ impl System {
         if let Some(leader) = (0..self.servers.len()).find(leads) {
             let one_at_a_time = self.servers[leader].minor > 12;
             let raft = &mut self.servers[leader].raft;
-            if raft.is_member(who) && !(one_at_a_time && raft.proposed != 0) {
+            if raft.is_peer(who) && !(one_at_a_time && raft.proposed != 0) {
                 raft.proposed |= 1 << who;
                 raft.beats_at = self.now;
             }
@@ -246,24 +246,24 @@ impl System {
         raft.election_at = self.now + timeout;
         // A server that is not a member yet does not start elections. In 2.14.3 to 2.14.5 it continues to
         // name a leader that is gone.
-        if !raft.is_member(who) {
+        if !raft.is_peer(who) {
             raft.leader = raft.leader.filter(|_| minor == 14);
             return;
         }
         raft.lose_leader();
         raft.term += 1;
-        let (mut term, log, members, quorum) = (raft.term, raft.log, raft.members, raft.quorum());
+        let (mut term, log, peers, quorum) = (raft.term, raft.log, raft.peers, raft.quorum());
         let mut votes = 1;
-        for other in (0..self.servers.len()).filter(|other| *other != who && members & (1 << *other) != 0) {
+        for other in (0..self.servers.len()).filter(|other| *other != who && peers & (1 << *other) != 0) {
             if !self.takes_part(other) || !self.hears(other, who) {
                 continue;
             }
-            let (timeout, answers) = (self.election_timeout(), self.hears(who, other));
+            let (timeout, responds) = (self.election_timeout(), self.hears(who, other));
             self.servers[other].received[who] += 1;
-            self.servers[who].received[other] += u64::from(answers);
+            self.servers[who].received[other] += u64::from(responds);
             let voter = &mut self.servers[other].raft;
             if voter.term >= term {
-                term = if answers { voter.term } else { term };
+                term = if responds { voter.term } else { term };
                 continue;
             }
             voter.term = term;
@@ -271,7 +271,7 @@ impl System {
                 voter.lose_leader();
             }
             if log >= voter.log {
-                votes += u32::from(answers);
+                votes += u32::from(responds);
                 voter.election_at = self.now + timeout;
             }
         }
@@ -286,7 +286,7 @@ impl System {
         let forgets = self.servers[who].minor > 11;
         let raft = &mut self.servers[who].raft;
         (raft.leads, raft.leader, raft.heard) = (true, Some(who), 0);
-        (raft.beats_at, raft.looks_at) = (self.now + TICK, self.now + QUORUM_LOST_AFTER);
+        (raft.beats_at, raft.quorum_check_at) = (self.now + TICK, self.now + QUORUM_LOST_AFTER);
         // Up to 2.11, a leader that has led before reports the contact times from then (measured, 2.10.25).
         if forgets {
             raft.contact = [None; SERVERS_MAX];
@@ -309,7 +309,7 @@ impl System {
         let follows = |other: &usize| {
             let raft = &self.servers[leader].raft;
             *other != leader
-                && raft.is_member(*other)
+                && raft.is_peer(*other)
                 && self.takes_part(*other)
                 && self.is_open(leader, *other)
         };
@@ -327,9 +327,9 @@ impl System {
     }
 
     /// Returns the members after the last change that a majority agreed to.
-    pub(super) fn agreed_members(&self) -> u32 {
+    pub(super) fn committed_peers(&self) -> u32 {
         let rafts = self.servers.iter().map(|server| &server.raft);
-        rafts.max_by_key(|raft| raft.config).map_or(0, |raft| raft.members)
+        rafts.max_by_key(|raft| raft.config).map_or(0, |raft| raft.peers)
     }
 
     /// Returns the leader that a server names.

@@ -4,13 +4,13 @@
 use serde_json::{Value, json};
 
 use super::system::{Ms, SERVERS_MAX, System};
-use crate::simulation::model::{Answers, Group, Said, server};
+use crate::simulation::model::{Group, PeerRow, ReplyMode, server};
 
 /// After this long without contact, the leader reports a peer as not current.
 const CURRENT_FOR: Ms = 10_000;
 
 /// The lag of a peer that the leader does not hear.
-const LAG_OF_THE_LOST: i64 = 4;
+const LAG_WITHOUT_CONTACT: i64 = 4;
 
 /// A reply that is being written.
 struct Text(Vec<u8>);
@@ -58,20 +58,20 @@ impl Text {
         }
     }
 
-    fn row(&mut self, name: &str, id: &str, said: Said) {
+    fn row(&mut self, name: &str, id: &str, listing: PeerRow) {
         self.add(r#"{"name":""#);
-        if said.forgot_name {
+        if listing.forgot_name {
             self.add("Server name unknown at this time (peerID: ").add(id).add(")");
         } else {
             self.add(name);
         }
-        self.add(if said.current { r#"","current":true"# } else { r#"","current":false"# });
-        if said.offline {
+        self.add(if listing.current { r#"","current":true"# } else { r#"","current":false"# });
+        if listing.offline {
             self.add(r#","offline":true"#);
         }
-        self.add(r#","active":"#).number(said.active_ms as u64 * 1_000_000);
-        if said.lag > 0 {
-            self.add(r#","lag":"#).number(said.lag as u64);
+        self.add(r#","active":"#).number(listing.active_ms as u64 * 1_000_000);
+        if listing.lag > 0 {
+            self.add(r#","lag":"#).number(listing.lag as u64);
         }
         self.add(r#","peer":""#).add(id).add(r#""}"#);
     }
@@ -110,7 +110,7 @@ impl Replies {
         text.0
     }
 
-    fn meta(&self, text: &mut Text, system: &System, who: usize, rows: &[Said]) {
+    fn meta(&self, text: &mut Text, system: &System, who: usize, rows: &[PeerRow]) {
         let real = &system.servers[who];
         if let Some(leader) = real.raft.leader.map(|leader| &system.servers[leader]) {
             text.add(r#","leader":""#).add(&leader.name).add(r#"","peer":""#).add(&leader.id).add("\"");
@@ -164,7 +164,7 @@ impl Replies {
         }
         let id = |peer: usize| system.servers[peer].id.clone();
         let mut peers = serde_json::Map::new();
-        for peer in (0..system.servers.len()).filter(|peer| *peer != who && real.raft.is_member(*peer)) {
+        for peer in (0..system.servers.len()).filter(|peer| *peer != who && real.raft.is_peer(*peer)) {
             let mut reported = json!({"name": system.servers[peer].name, "known": true});
             if let Some(ago) = real.raft.last_seen(peer, system.now) {
                 reported["last_seen"] = json!(format!("{ago}ms"));
@@ -212,61 +212,62 @@ impl Replies {
     }
 
     /// Returns what a server says about each peer now.
-    fn rows(&mut self, system: &mut System, who: usize) -> [Said; SERVERS_MAX] {
+    fn rows(&mut self, system: &mut System, who: usize) -> [PeerRow; SERVERS_MAX] {
         let count = system.servers.len();
         if self.by_name.len() < count {
             self.by_name = (0..count).collect();
             self.by_name.sort_by_key(|peer| &system.servers[*peer].name);
         }
-        let mut rows = [Said { omitted: true, ..Said::WELL }; SERVERS_MAX];
+        let mut rows = [PeerRow { omitted: true, ..PeerRow::HEALTHY }; SERVERS_MAX];
         let real = &system.servers[who];
         let listed = real.raft.listed();
         let lists = real.jetstream && (real.raft.leads || real.minor >= 15);
         // The stopped Raft node of a 2.14 leader has no peers (measured, 2.14.6).
         let listed = if real.write_failed && real.minor == 14 { 0 } else { listed };
-        let told = &mut rows[..if lists { count } else { 0 }];
-        for (peer, row) in told.iter_mut().enumerate() {
-            *row = said(system, who, peer, listed & (1 << peer) != 0);
+        let listed_rows = &mut rows[..if lists { count } else { 0 }];
+        for (peer, row) in listed_rows.iter_mut().enumerate() {
+            *row = listing(system, who, peer, listed & (1 << peer) != 0);
         }
         if let Some(group) = &mut self.group {
-            keep(group, system, who, told);
+            record_in_model(group, system, who, listed_rows);
         }
         rows
     }
 }
 
 /// Notes for the scenario how a server has answered.
-fn keep(group: &mut Group, system: &System, who: usize, rows: &[Said]) {
+fn record_in_model(group: &mut Group, system: &System, who: usize, rows: &[PeerRow]) {
     while let Some(new) = system.servers.get(group.servers.len()) {
         group.servers.push(server(&new.name, "c1", "", new.minor));
-        group.members.insert(new.name.clone());
+        group.peers.insert(new.name.clone());
     }
     let (real, server) = (&system.servers[who], &mut group.servers[who]);
     server.run = real.run;
-    server.answers = if real.jetstream { Answers::Member } else { Answers::Disabled };
+    server.reply_mode = if real.jetstream { ReplyMode::Peer } else { ReplyMode::Disabled };
     server.follows = Some(real.raft.leader.map(|leader| system.servers[leader].name.clone()));
     server.size = Some(real.raft.listed().count_ones().into());
     group.quorum = Some(real.raft.quorum().into());
-    for (peer, said) in system.servers.iter().zip(rows) {
-        group.say(&real.name, &peer.name, |before| *before = *said);
+    for (peer, listing) in system.servers.iter().zip(rows) {
+        group.edit_row(&real.name, &peer.name, |before| *before = *listing);
     }
 }
 
 /// Returns what a server says about a peer.
-fn said(system: &mut System, who: usize, peer: usize, listed: bool) -> Said {
+fn listing(system: &mut System, who: usize, peer: usize, listed: bool) -> PeerRow {
     let lags = system.busy && system.random.one_in(3);
     let lag = 1 + system.random.below(8) as i64;
     let server = &system.servers[who];
     let known = server.knows[peer];
-    let flags = Said { offline: known.offline, forgot_name: !known.named, omitted: !listed, ..Said::WELL };
+    let flags =
+        PeerRow { offline: known.offline, forgot_name: !known.named, omitted: !listed, ..PeerRow::HEALTHY };
     if !server.raft.leads {
         let follows = server.raft.leader == Some(peer);
-        return if follows { flags } else { Said { current: false, active_ms: 0, ..flags } };
+        return if follows { flags } else { PeerRow { current: false, active_ms: 0, ..flags } };
     }
     let (ago, in_term) = server.raft.contact_of(peer, system.now);
     let current = in_term && ago.is_some_and(|ago| ago < CURRENT_FOR);
     let active_ms = ago.map_or(0, |ago| ago as i64 + 1);
     let behind = !current && known.named && ago.is_some();
-    let lag = if behind { LAG_OF_THE_LOST } else { i64::from(current && lags) * lag };
-    Said { current: current && lag == 0, active_ms, lag, ..flags }
+    let lag = if behind { LAG_WITHOUT_CONTACT } else { i64::from(current && lags) * lag };
+    PeerRow { current: current && lag == 0, active_ms, lag, ..flags }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::system::Ms;
-use crate::simulation::model::{Answers, Group, Said};
+use crate::simulation::model::{Group, PeerRow, ReplyMode};
 use crate::simulation::player::{Script, played};
 
 /// The last contact to a healthy peer is at most this old.
@@ -18,7 +18,7 @@ const LONG_OVER: i64 = 12_000;
 
 /// What one epoch received.
 #[derive(Default)]
-pub(super) struct Heard {
+pub(super) struct EpochInputs {
     pub(super) opened: Ms,
     /// The server that the questions went through, and whether there still was a connection at the end.
     pub(super) connected_to: Option<usize>,
@@ -66,22 +66,22 @@ impl Writer {
         played(Path::new("a trial"), &self.text).written
     }
 
-    pub(super) fn epoch(&mut self, heard: &Heard, group: &Group) {
+    pub(super) fn epoch(&mut self, inputs: &EpochInputs, group: &Group) {
         let mut clauses = if self.opened.is_none() { self.begin(group) } else { Vec::new() };
-        clauses.extend(heard.reported.iter().cloned());
-        if !heard.connected {
+        clauses.extend(inputs.reported.iter().cloned());
+        if !inputs.connected {
             clauses.push("connection lost".to_owned());
-        } else if heard.jsz.is_empty() {
-            clauses.extend(heard.connected_to.map(|own| format!("connected to {}", self.servers[own])));
+        } else if inputs.jsz.is_empty() {
+            clauses.extend(inputs.connected_to.map(|own| format!("connected to {}", self.servers[own])));
             clauses.push("nobody answers".to_owned());
         } else {
-            self.leader(heard, group, &mut clauses);
+            self.leader(inputs, group, &mut clauses);
             for who in 0..group.servers.len() {
-                self.server(who, heard, group, &mut clauses);
+                self.server(who, inputs, group, &mut clauses);
             }
         }
-        let step = heard.opened - self.opened.unwrap_or(heard.opened);
-        self.opened = Some(heard.opened);
+        let step = inputs.opened - self.opened.unwrap_or(inputs.opened);
+        self.opened = Some(inputs.opened);
         self.epochs.push((step, clauses.join("; ")));
     }
 
@@ -91,74 +91,78 @@ impl Writer {
         self.text.push_str(&format!("{header}\n"));
         let mut clauses = Vec::new();
         for server in &group.servers {
-            self.say(format!("{} version 2.{}", server.name, server.minor), &mut clauses);
+            self.add_clause(format!("{} version 2.{}", server.name, server.minor), &mut clauses);
         }
         for later in self.servers.split_off(group.servers.len()) {
-            self.say(format!("{later} silent"), &mut clauses);
-            self.say(format!("{later} is removed"), &mut clauses);
+            self.add_clause(format!("{later} silent"), &mut clauses);
+            self.add_clause(format!("{later} is removed"), &mut clauses);
         }
         clauses
     }
 
-    fn say(&mut self, clause: String, clauses: &mut Vec<String>) {
+    fn add_clause(&mut self, clause: String, clauses: &mut Vec<String>) {
         self.script.apply(&clause).expect("a clause");
         clauses.push(clause);
     }
 
     /// Writes the leader that most of the answering servers name.
-    fn leader(&mut self, heard: &Heard, group: &Group, clauses: &mut Vec<String>) {
+    fn leader(&mut self, inputs: &EpochInputs, group: &Group, clauses: &mut Vec<String>) {
         let named = |who: &usize| group.servers[*who].follows.clone().flatten();
-        let all: Vec<Option<String>> = heard.jsz.iter().map(named).collect();
+        let all: Vec<Option<String>> = inputs.jsz.iter().map(named).collect();
         let most = all.iter().max_by_key(|one| all.iter().filter(|other| other == one).count());
         let Some(most) = most.filter(|most| **most != self.script.world.groups[0].leader) else { return };
         let clause = most.as_ref().map_or("nobody leads".to_owned(), |leader| format!("{leader} leads"));
-        self.say(clause, clauses);
+        self.add_clause(clause, clauses);
     }
 
-    fn server(&mut self, who: usize, heard: &Heard, group: &Group, clauses: &mut Vec<String>) {
+    fn server(&mut self, who: usize, inputs: &EpochInputs, group: &Group, clauses: &mut Vec<String>) {
         let server = &group.servers[who];
         let name = &server.name;
-        let answers = match (heard.jsz.contains(&who), heard.statsz.contains(&who)) {
-            (true, _) => server.answers,
-            (false, true) => Answers::OnlyStatsz,
-            (false, false) => Answers::Not,
+        let reply_mode = match (inputs.jsz.contains(&who), inputs.statsz.contains(&who)) {
+            (true, _) => server.reply_mode,
+            (false, true) => ReplyMode::OnlyStatsz,
+            (false, false) => ReplyMode::Silent,
         };
-        let mut others = heard.statsz.iter().filter(|other| **other != who).peekable();
-        let cut = others.peek().is_some()
+        let mut others = inputs.statsz.iter().filter(|other| **other != who).peekable();
+        let isolated = others.peek().is_some()
             && others.all(|other| group.servers[*other].without_route_to.contains(name));
         let before = &self.script.world.groups[0].servers[who];
-        let (before, was_cut, run) = (before.answers, before.cut, before.run);
-        let words = match answers {
-            Answers::Member if server.run > run => Some("restarted"),
-            _ if answers == before && (cut == was_cut || answers != Answers::Not) => None,
-            Answers::Disabled => Some("disabled"),
-            Answers::OnlyStatsz => Some("loses its JSZ"),
-            Answers::Not if cut => Some("crashed"),
-            Answers::Not => Some("silent"),
-            Answers::Member | Answers::Standalone | Answers::Unreadable | Answers::Error => Some("well"),
+        let (before, was_isolated, run) = (before.reply_mode, before.isolated, before.run);
+        let words = match reply_mode {
+            ReplyMode::Peer if server.run > run => Some("restarted"),
+            _ if reply_mode == before && (isolated == was_isolated || reply_mode != ReplyMode::Silent) => {
+                None
+            }
+            ReplyMode::Disabled => Some("disabled"),
+            ReplyMode::OnlyStatsz => Some("loses its JSZ"),
+            ReplyMode::Silent if isolated => Some("crashed"),
+            ReplyMode::Silent => Some("silent"),
+            ReplyMode::Peer | ReplyMode::Standalone | ReplyMode::Unreadable | ReplyMode::Error => {
+                Some("well")
+            }
         };
         if let Some(words) = words {
-            self.say(format!("{name} {words}"), clauses);
+            self.add_clause(format!("{name} {words}"), clauses);
         }
-        if answers != Answers::Member {
+        if reply_mode != ReplyMode::Peer {
             return;
         }
         let known = &self.script.world.groups[0];
         let names = known.servers[who].follows.clone().unwrap_or_else(|| known.leader.clone());
         let follows = server.follows.clone().flatten();
-        let size = known.servers[who].size.unwrap_or(known.members.len() as i64);
+        let size = known.servers[who].size.unwrap_or(known.peers.len() as i64);
         if names != follows {
-            self.say(format!("{name} names {}", follows.as_deref().unwrap_or("nobody")), clauses);
+            self.add_clause(format!("{name} names {}", follows.as_deref().unwrap_or("nobody")), clauses);
         }
         if let Some(reported) = server.size.filter(|reported| *reported != size) {
-            self.say(format!("{name} gives size {reported}"), clauses);
+            self.add_clause(format!("{name} gives size {reported}"), clauses);
         }
         if follows.as_ref() == Some(name) || server.minor >= 15 {
             for peer in group.servers.iter().filter(|peer| peer.name != *name) {
                 let usual = if follows.as_ref() == Some(name) || follows.as_ref() == Some(&peer.name) {
-                    Said::WELL
+                    PeerRow::HEALTHY
                 } else {
-                    Said::HEARD_OF
+                    PeerRow::FROM_FOLLOWER
                 };
                 self.row(name, &peer.name, group, usual, clauses);
             }
@@ -166,25 +170,28 @@ impl Writer {
     }
 
     /// Writes what a server says about a peer if it differs from what the script would produce.
-    fn row(&mut self, name: &str, peer: &str, group: &Group, usual: Said, clauses: &mut Vec<String>) {
+    fn row(&mut self, name: &str, peer: &str, group: &Group, usual: PeerRow, clauses: &mut Vec<String>) {
         let key = (name.to_owned(), peer.to_owned());
-        let is_listed = group.said.get(&key).is_some_and(|said| !said.omitted);
-        if is_listed && !self.script.world.groups[0].members.contains(peer) {
-            self.say(format!("{peer} joins"), clauses);
+        let is_listed = group.listing.get(&key).is_some_and(|listing| !listing.omitted);
+        if is_listed && !self.script.world.groups[0].peers.contains(peer) {
+            self.add_clause(format!("{peer} joins"), clauses);
         }
-        let said = group.said.get(&key).copied().unwrap_or(usual);
-        let wanted =
-            if said.current && said.active_ms < FRESH { Said { active_ms: 400, ..said } } else { said };
-        let before = self.script.world.groups[0].said.get(&key).copied();
+        let listing = group.listing.get(&key).copied().unwrap_or(usual);
+        let wanted = if listing.current && listing.active_ms < FRESH {
+            PeerRow { active_ms: 400, ..listing }
+        } else {
+            listing
+        };
+        let before = self.script.world.groups[0].listing.get(&key).copied();
         // A very old contact keeps the age that was written first.
         let as_before = before.is_some_and(|before| {
             let old = before.active_ms > LONG_OVER && wanted.active_ms >= before.active_ms;
-            old && Said { active_ms: before.active_ms, ..wanted } == before
+            old && PeerRow { active_ms: before.active_ms, ..wanted } == before
         });
         if as_before || before.unwrap_or(usual) == wanted {
             return;
         }
-        let contact = |said: Said| Said { current: true, active_ms: 400, ..said };
+        let contact = |listing: PeerRow| PeerRow { current: true, active_ms: 400, ..listing };
         let mut words = Vec::new();
         if before.is_none_or(|before| contact(before) != contact(wanted)) {
             words.push("well".to_owned());
@@ -201,7 +208,7 @@ impl Writer {
             (false, _) => words.push(format!("lost {ago}ms")),
         }
         for words in words {
-            self.say(format!("{name} says {peer} {words}"), clauses);
+            self.add_clause(format!("{name} says {peer} {words}"), clauses);
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Makes a trial that breaks a promise as short as possible while it still breaks the same one.
 
-use super::judge::{Broken, Rule};
+use super::judge::{Rule, Violation};
 use super::run;
 use super::system::Ms;
 use super::trial::{BEGINS, Trial};
@@ -11,10 +11,10 @@ const CHANCES: u64 = 6;
 const LATER_MAX: Ms = 5_000;
 
 /// Returns the shortest trial found, and the promise that it breaks.
-pub(super) fn shrink(trial: &Trial, broken: Broken) -> (Trial, Broken) {
+pub(super) fn shrink(trial: &Trial, broken: Violation) -> (Trial, Violation) {
     let (mut shortest, mut broken) = (trial.clone(), broken);
-    if broken.rule != Rule::EverythingEnds {
-        shortest.happenings.retain(|happening| happening.at <= broken.at);
+    if broken.rule != Rule::AllAlertsResolve {
+        shortest.faults.retain(|fault| fault.at <= broken.at);
         shortest.stops = Some(broken.at + LATER_MAX);
     }
     while let Some(shorter) = simpler(&shortest).into_iter().find_map(|trial| breaks(&trial, broken.rule)) {
@@ -24,7 +24,7 @@ pub(super) fn shrink(trial: &Trial, broken: Broken) -> (Trial, Broken) {
     (shortest, broken)
 }
 
-fn breaks(trial: &Trial, rule: Rule) -> Option<(Trial, Broken)> {
+fn breaks(trial: &Trial, rule: Rule) -> Option<(Trial, Violation)> {
     (0..CHANCES).find_map(|chance| {
         let trial = Trial { seed: trial.seed + chance, ..trial.clone() };
         run(&trial, false).broken.filter(|broken| broken.rule == rule).map(|broken| (trial, broken))
@@ -34,9 +34,9 @@ fn breaks(trial: &Trial, rule: Rule) -> Option<(Trial, Broken)> {
 /// Returns trials that are simpler in one respect, with the largest difference first.
 fn simpler(trial: &Trial) -> Vec<Trial> {
     let mut simpler = Vec::new();
-    for left_out in 0..trial.happenings.len() {
+    for left_out in 0..trial.faults.len() {
         let mut without = trial.clone();
-        without.happenings.remove(left_out);
+        without.faults.remove(left_out);
         simpler.push(without);
     }
     let mut plain = |change: &dyn Fn(&mut Trial)| {
@@ -58,19 +58,19 @@ fn simpler(trial: &Trial) -> Vec<Trial> {
     });
     plain(&|trial| {
         let last = trial.versions.len() - 1;
-        let named = trial.happenings.iter().any(|happening| happening.what.concerns(last));
+        let named = trial.faults.iter().any(|fault| fault.what.concerns(last));
         if last >= 3 && !named && trial.watched_from != last {
             trial.versions.pop();
         }
     });
     // Waiting times are left out too.
     plain(&|trial| {
-        let early = trial.happenings.first().map_or(0, |first| first.at.saturating_sub(BEGINS));
-        trial.happenings.iter_mut().for_each(|happening| happening.at -= early);
+        let early = trial.faults.first().map_or(0, |first| first.at.saturating_sub(BEGINS));
+        trial.faults.iter_mut().for_each(|fault| fault.at -= early);
     });
-    for at in 0..trial.happenings.len() {
+    for at in 0..trial.faults.len() {
         plain(&|trial| {
-            let lasts = &mut trial.happenings[at].lasts;
+            let lasts = &mut trial.faults[at].lasts;
             if *lasts > 1_000 {
                 *lasts = *lasts * 2 / 3 / 100 * 100;
             }

@@ -7,7 +7,7 @@
 use metawatch::name::PeerId;
 
 use super::raft::Raft;
-use super::trial::{Block, Change, Trial, What};
+use super::trial::{Block, Change, FaultKind, Trial};
 use crate::simulation::model::announcement;
 use crate::support::Random;
 
@@ -91,13 +91,13 @@ struct Link {
 struct Blocked {
     how: Block,
     /// The server that receives nothing, if only one of the two is affected.
-    deaf: usize,
+    blocked_receiver: usize,
     since: Ms,
 }
 
 impl Blocked {
     /// Whether the connection still exists. It does until its pings have failed.
-    fn stands(self, now: Ms) -> bool {
+    fn is_connected(self, now: Ms) -> bool {
         self.how != Block::Closed && now < self.since + ROUTE_PINGS_FAIL
     }
 }
@@ -145,10 +145,10 @@ impl System {
     pub(crate) fn with_versions(seed: u64, versions: &[u32]) -> Self {
         let mut random = Random::new(seed);
         let count = versions.len();
-        let members = (1 << count) - 1;
+        let peers = (1 << count) - 1;
         let mut servers: Vec<Server> = Vec::with_capacity(SERVERS_MAX);
         for (at, minor) in versions.iter().enumerate() {
-            let mut server = Server::new(format!("s{}", at + 1), *minor, members, &mut random);
+            let mut server = Server::new(format!("s{}", at + 1), *minor, peers, &mut random);
             for known in &mut server.knows[..count] {
                 *known = Known { named: true, registered: true, ..Known::default() };
             }
@@ -207,16 +207,18 @@ impl System {
             for (other, peer) in self.servers.iter().enumerate() {
                 let Link { blocked, up_at } = self.links[one.min(other)][one.max(other)];
                 let passes = |blocked: Blocked| {
-                    blocked.how == Block::OneWay && blocked.deaf != one && blocked.stands(now)
+                    blocked.how == Block::OneWay
+                        && blocked.blocked_receiver != one
+                        && blocked.is_connected(now)
                 };
                 let hears = one == other || (now >= up_at && blocked.is_none_or(passes));
-                let stands = blocked.map_or(now >= up_at, |blocked| blocked.stands(now));
+                let is_connected = blocked.map_or(now >= up_at, |blocked| blocked.is_connected(now));
                 let stale_at =
                     if peer.process == Process::Frozen { peer.frozen_at + ROUTE_PINGS_FAIL } else { Ms::MAX };
                 let listens = peer.process != Process::Gone && (peer.ready_at..stale_at).contains(&now);
                 reach.hears[one] |= u32::from(hears) << other;
                 reach.open[one] |= u32::from(hears && blocked.is_none()) << other;
-                reach.routes[one] |= u32::from(stands && listens) << other;
+                reach.routes[one] |= u32::from(is_connected && listens) << other;
                 let closes_at = blocked.map_or(0, |blocked| blocked.since + ROUTE_PINGS_FAIL);
                 let changes = [up_at, closes_at, peer.ready_at, stale_at].into_iter().filter(|at| *at > now);
                 reach.until = changes.fold(reach.until, Ms::min);
@@ -231,13 +233,13 @@ impl System {
         if self.now >= self.reach.until {
             self.update_reach();
         }
-        let tells = |who| self.runs(who) && self.now >= self.servers[who].statsz_at;
-        let has_news = !self.reach.noticed || (0..self.servers.len()).any(tells);
+        let sends_statsz = |who| self.runs(who) && self.now >= self.servers[who].statsz_at;
+        let has_updates = !self.reach.noticed || (0..self.servers.len()).any(sends_statsz);
         self.reach.noticed = true;
         for who in 0..self.servers.len() {
             if self.runs(who) {
-                if has_news {
-                    self.hear_others(who);
+                if has_updates {
+                    self.receive_statsz(who);
                 }
                 self.sweep(who);
             }
@@ -247,13 +249,14 @@ impl System {
 
     /// Updates what a server knows about the others. Each new route begins with a STATSZ, and another one
     /// follows every 10 s.
-    fn hear_others(&mut self, who: usize) {
+    fn receive_statsz(&mut self, who: usize) {
         for other in (0..self.servers.len()).filter(|other| *other != who) {
             let open = self.hears(who, other) && self.runs(other);
-            let tells = open && self.now >= self.servers[other].statsz_at && !self.servers[other].lingers;
-            self.servers[who].received[other] += u64::from(tells);
+            let sends_statsz =
+                open && self.now >= self.servers[other].statsz_at && !self.servers[other].lingers;
+            self.servers[who].received[other] += u64::from(sends_statsz);
             let known = &mut self.servers[who].knows[other];
-            if tells || (open && !known.registered) {
+            if sends_statsz || (open && !known.registered) {
                 *known = Known { named: true, offline: false, heard: self.now, registered: true };
             }
             if !self.holds_route(who, other) {
@@ -277,20 +280,20 @@ impl System {
     }
 
     /// Applies the beginning or the end of a happening.
-    pub(crate) fn apply(&mut self, what: &What, change: Change) {
+    pub(crate) fn apply(&mut self, what: &FaultKind, change: Change) {
         let begins = change == Change::Begins;
         match *what {
-            What::Stops(who) if begins => self.stop(who, "SHUTDOWN", Process::Gone),
+            FaultKind::Stops(who) if begins => self.stop(who, "SHUTDOWN", Process::Gone),
             // Every other server has a recent patch release.
-            What::LameDuck(who) if begins && self.servers[who].minor >= 14 && who.is_multiple_of(2) => {
+            FaultKind::LameDuck(who) if begins && self.servers[who].minor >= 14 && who.is_multiple_of(2) => {
                 self.stop(who, "LAMEDUCK", Process::Runs);
             }
-            What::LameDuck(who) if begins => self.stop(who, "LAMEDUCK", Process::LameDuck),
-            What::Crashes(who) if begins => self.servers[who].process = Process::Gone,
-            What::Stops(who) | What::LameDuck(who) | What::Crashes(who) => self.start(who),
-            What::Freezes(who) => self.freeze(who, begins),
-            What::JetStreamOff(who) if begins => self.switch_off(who),
-            What::DiskFull(who) if begins => {
+            FaultKind::LameDuck(who) if begins => self.stop(who, "LAMEDUCK", Process::LameDuck),
+            FaultKind::Crashes(who) if begins => self.servers[who].process = Process::Gone,
+            FaultKind::Stops(who) | FaultKind::LameDuck(who) | FaultKind::Crashes(who) => self.start(who),
+            FaultKind::Freezes(who) => self.freeze(who, begins),
+            FaultKind::JetStreamOff(who) if begins => self.switch_off(who),
+            FaultKind::DiskFull(who) if begins => {
                 self.announce(who, "OUT_OF_STORAGE FILL");
                 self.servers[who].announced = true;
                 // From 2.15 on, JetStream continues (measured, 2.15.1).
@@ -298,9 +301,9 @@ impl System {
                     self.switch_off(who);
                 }
             }
-            What::Removed(who) if begins => self.remove(who),
-            What::WriteFails(who) if begins => self.servers[who].write_failed |= self.takes_part(who),
-            What::WriteFails(who) => {
+            FaultKind::Removed(who) if begins => self.remove(who),
+            FaultKind::WriteFails(who) if begins => self.servers[who].write_failed |= self.takes_part(who),
+            FaultKind::WriteFails(who) => {
                 if self.servers[who].write_failed && self.runs(who) {
                     self.servers[who].process = Process::Gone;
                     self.start(who);
@@ -308,27 +311,27 @@ impl System {
                 // One that is frozen or stopped just now is repaired all the same.
                 self.servers[who].write_failed = false;
             }
-            What::JetStreamOff(who) | What::DiskFull(who) | What::Removed(who) => {
+            FaultKind::JetStreamOff(who) | FaultKind::DiskFull(who) | FaultKind::Removed(who) => {
                 if !self.servers[who].jetstream {
                     self.servers[who].process = Process::Gone;
                     self.start(who);
                 }
             }
-            What::Apart(ref side, block) => self.part(side, block, begins),
-            What::LinkLost(one, other, block) => self.block(one, other, block, begins),
-            What::Renamed(who) if begins => self.stop(who, "SHUTDOWN", Process::Gone),
-            What::Renamed(who) => self.start_anew(who),
-            What::Added(minor) if begins => {
-                let (name, members) = (format!("n{}", self.servers.len() + 1), self.agreed_members());
-                self.add(name, minor, members);
+            FaultKind::Partition(ref side, block) => self.partition(side, block, begins),
+            FaultKind::LinkLost(one, other, block) => self.block(one, other, block, begins),
+            FaultKind::Renamed(who) if begins => self.stop(who, "SHUTDOWN", Process::Gone),
+            FaultKind::Renamed(who) => self.start_renamed(who),
+            FaultKind::Added(minor) if begins => {
+                let (name, peers) = (format!("n{}", self.servers.len() + 1), self.committed_peers());
+                self.add(name, minor, peers);
             }
-            What::StepsDown if begins => self.hand_over(),
-            What::Added(_)
-            | What::StepsDown
-            | What::WatcherBlind
-            | What::WatcherPaused
-            | What::WatcherRestarts
-            | What::SlowAnswers(..) => {}
+            FaultKind::StepsDown if begins => self.hand_over(),
+            FaultKind::Added(_)
+            | FaultKind::StepsDown
+            | FaultKind::WatcherBlind
+            | FaultKind::WatcherPaused
+            | FaultKind::WatcherRestarts
+            | FaultKind::SlowResponses(..) => {}
         }
         self.update_reach();
     }
@@ -340,8 +343,8 @@ impl System {
             ..crate::simulation::model::server(&server.name, "c1", "", server.minor)
         };
         let (subject, payload) = announcement(&of_model, kind);
-        let says = if matches!(kind, "SHUTDOWN" | "LAMEDUCK") { "announces" } else { "tells" };
-        let clause = format!("{} {says} {kind}", server.name);
+        let verb = if matches!(kind, "SHUTDOWN" | "LAMEDUCK") { "announces" } else { "tells" };
+        let clause = format!("{} {verb} {kind}", server.name);
         self.announced.push(Announced { from: who, subject, payload, clause });
     }
 
@@ -387,7 +390,7 @@ impl System {
     }
 
     /// Starts the stopped server under another name. For the group it is a different server.
-    fn start_anew(&mut self, who: usize) {
+    fn start_renamed(&mut self, who: usize) {
         if self.servers.len() >= SERVERS_MAX || self.servers[who].process != Process::Gone {
             return self.start(who);
         }
@@ -396,13 +399,13 @@ impl System {
         if self.servers.iter().any(|server| server.name == name) {
             return;
         }
-        self.add(name, minor, self.servers[who].raft.members);
+        self.add(name, minor, self.servers[who].raft.peers);
     }
 
     /// Starts a server that is new to the group.
-    fn add(&mut self, name: String, minor: u32, members: u32) {
+    fn add(&mut self, name: String, minor: u32, peers: u32) {
         if self.servers.len() < SERVERS_MAX {
-            let server = Server::new(name, minor, members, &mut self.random);
+            let server = Server::new(name, minor, peers, &mut self.random);
             self.servers.push(Server { process: Process::Gone, ..server });
             self.start(self.servers.len() - 1);
         }
@@ -421,7 +424,7 @@ impl System {
                     server.raft.election_at = now + timeout;
                 }
                 if now >= server.frozen_at + ROUTE_PINGS_FAIL {
-                    self.make_routes_anew(who);
+                    self.reconnect_routes(who);
                 }
             }
             _ => {}
@@ -429,7 +432,7 @@ impl System {
     }
 
     /// Establishes the routes to a server again, which the others had closed after a long silence.
-    fn make_routes_anew(&mut self, who: usize) {
+    fn reconnect_routes(&mut self, who: usize) {
         for other in (0..self.servers.len()).filter(|other| *other != who) {
             let again = self.now + 1_000 + self.random.below(600) as Ms;
             let link = &mut self.links[who.min(other)][who.max(other)];
@@ -444,7 +447,7 @@ impl System {
         }
     }
 
-    fn part(&mut self, side: &[usize], block: Block, begins: bool) {
+    fn partition(&mut self, side: &[usize], block: Block, begins: bool) {
         for one in side {
             for other in (0..self.servers.len()).filter(|other| !side.contains(other)) {
                 self.block(*one, other, block, begins);
@@ -456,11 +459,11 @@ impl System {
         let again = 1_000 + self.random.below(600) as u64;
         let link = &mut self.links[one.min(other)][one.max(other)];
         if begins {
-            link.blocked = Some(Blocked { how: block, deaf: one, since: self.now });
+            link.blocked = Some(Blocked { how: block, blocked_receiver: one, since: self.now });
         } else if let Some(blocked) = link.blocked.take() {
             // A connection that was only blocked continues. A closed one is established again within 1.0 to
             // 1.6 s (measured).
-            link.up_at = if blocked.stands(self.now) { self.now } else { self.now + again };
+            link.up_at = if blocked.is_connected(self.now) { self.now } else { self.now + again };
         }
     }
 
@@ -481,7 +484,7 @@ impl Server {
         self.write_failed && (self.minor >= 14 || !self.raft.leads)
     }
 
-    fn new(name: String, minor: u32, members: u32, random: &mut Random) -> Self {
+    fn new(name: String, minor: u32, peers: u32, random: &mut Random) -> Self {
         Self {
             id: PeerId::of_server(&name).to_string(),
             name,
@@ -491,7 +494,7 @@ impl Server {
             jetstream: true,
             write_failed: false,
             ready_at: 0,
-            raft: Raft::new(members),
+            raft: Raft::new(peers),
             knows: [Known::default(); SERVERS_MAX],
             received: [100; SERVERS_MAX],
             announced: false,

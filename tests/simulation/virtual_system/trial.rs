@@ -29,7 +29,7 @@ pub(crate) enum Change {
 
 /// What can happen. Servers are numbered from 0.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum What {
+pub(crate) enum FaultKind {
     Stops(usize),
     LameDuck(usize),
     Crashes(usize),
@@ -39,7 +39,7 @@ pub(crate) enum What {
     /// A write to its meta log fails, which stops its Raft node. It runs on until it is restarted.
     WriteFails(usize),
     /// These servers are separated from all others.
-    Apart(Vec<usize>, Block),
+    Partition(Vec<usize>, Block),
     LinkLost(usize, usize, Block),
     Removed(usize),
     Renamed(usize),
@@ -47,7 +47,7 @@ pub(crate) enum What {
     Added(u32),
     StepsDown,
     /// The answers of this server, or of all servers, take this long.
-    SlowAnswers(Option<usize>, Ms),
+    SlowResponses(Option<usize>, Ms),
     /// The watcher loses its connection and finds no other.
     WatcherBlind,
     /// The process of the watcher is stopped.
@@ -57,10 +57,10 @@ pub(crate) enum What {
 
 /// Something that happens, with its time and its duration.
 #[derive(Clone, Debug)]
-pub(super) struct Happening {
+pub(super) struct Fault {
     pub(super) at: Ms,
     pub(super) lasts: Ms,
-    pub(super) what: What,
+    pub(super) what: FaultKind,
 }
 
 /// The complete description of a trial.
@@ -86,7 +86,7 @@ pub(super) struct Trial {
     pub(super) late: Ms,
     /// When the trial stops, if that is before everything has ended.
     pub(super) stops: Option<Ms>,
-    pub(super) happenings: Vec<Happening>,
+    pub(super) faults: Vec<Fault>,
 }
 
 impl Trial {
@@ -110,13 +110,13 @@ impl Trial {
             events: !random.one_in(8),
             late: [0, 0, 0, 50, 400][random.below(5)],
             stops: None,
-            happenings: Vec::new(),
+            faults: Vec::new(),
         };
         let mut at = BEGINS + random.below(10_000) as Ms;
         for _ in 0..1 + random.below(6) {
             let what = what(count, random);
             let lasts = lasts(&what, random);
-            trial.happenings.push(Happening { at, lasts, what });
+            trial.faults.push(Fault { at, lasts, what });
             // Difficult situations often arise from happenings that are close together.
             at += match random.below(4) {
                 0 => random.below(3_000) as Ms,
@@ -127,17 +127,17 @@ impl Trial {
         }
         // Drawn last, so that the other happenings of a seed do not depend on it.
         if seed % 3 == 1 {
-            let what = What::WriteFails(random.below(count));
+            let what = FaultKind::WriteFails(random.below(count));
             let (at, lasts) = (BEGINS + random.below((at - BEGINS) as usize + 1) as Ms, lasts(&what, random));
-            trial.happenings.push(Happening { at, lasts, what });
-            trial.happenings.sort_by_key(|happening| happening.at);
+            trial.faults.push(Fault { at, lasts, what });
+            trial.faults.sort_by_key(|fault| fault.at);
         }
         trial
     }
 
     /// Returns the time from which on nothing happens any more.
     pub(super) fn calm_from(&self) -> Ms {
-        self.happenings.iter().map(|happening| happening.at + happening.lasts).max().unwrap_or(BEGINS)
+        self.faults.iter().map(|fault| fault.at + fault.lasts).max().unwrap_or(BEGINS)
     }
 
     /// Returns when the last alert must have ended: elections are over, and removed servers have returned.
@@ -145,15 +145,15 @@ impl Trial {
         if let Some(stops) = self.stops {
             return stops;
         }
-        let removal = self.happenings.iter().any(|happening| matches!(happening.what, What::Removed(_)));
+        let removal = self.faults.iter().any(|fault| matches!(fault.what, FaultKind::Removed(_)));
         // The manual promises the end of a crash loop after five calm minutes.
-        let crashes = self.happenings.iter().filter(|happening| matches!(happening.what, What::Crashes(_)));
+        let crashes = self.faults.iter().filter(|fault| matches!(fault.what, FaultKind::Crashes(_)));
         let settles = if removal || crashes.count() >= 3 { 360_000 } else { 60_000 };
         self.calm_from() + settles + 10 * self.interval
     }
 }
 
-impl What {
+impl FaultKind {
     /// Returns the name under which it is counted.
     pub(super) fn kind(&self) -> &'static str {
         match self {
@@ -164,13 +164,13 @@ impl What {
             Self::JetStreamOff(_) => "JetStream off",
             Self::DiskFull(_) => "full disk",
             Self::WriteFails(_) => "failed write",
-            Self::Apart(..) => "partition",
+            Self::Partition(..) => "partition",
             Self::LinkLost(..) => "lost link",
             Self::Removed(_) => "removal",
             Self::Renamed(_) => "new name",
             Self::Added(_) => "new server",
             Self::StepsDown => "step-down",
-            Self::SlowAnswers(..) => "slow answers",
+            Self::SlowResponses(..) => "slow answers",
             Self::WatcherBlind => "watcher without a connection",
             Self::WatcherPaused => "watcher paused",
             Self::WatcherRestarts => "watcher restarted",
@@ -189,12 +189,12 @@ impl What {
             | Self::WriteFails(one)
             | Self::Removed(one)
             | Self::Renamed(one)
-            | Self::SlowAnswers(Some(one), _) => *one == who,
-            Self::Apart(side, _) => side.contains(&who),
+            | Self::SlowResponses(Some(one), _) => *one == who,
+            Self::Partition(side, _) => side.contains(&who),
             Self::LinkLost(one, other, _) => *one == who || *other == who,
             Self::Added(_)
             | Self::StepsDown
-            | Self::SlowAnswers(None, _)
+            | Self::SlowResponses(None, _)
             | Self::WatcherBlind
             | Self::WatcherPaused
             | Self::WatcherRestarts => false,
@@ -202,54 +202,54 @@ impl What {
     }
 }
 
-fn what(count: usize, random: &mut Random) -> What {
+fn what(count: usize, random: &mut Random) -> FaultKind {
     let who = random.below(count);
     let other = (who + 1 + random.below(count - 1)) % count;
     let block =
         [Block::Closed, Block::Closed, Block::Stalled, Block::Stalled, Block::OneWay][random.below(5)];
     match random.below(41) {
-        0..4 => What::Stops(who),
-        4..6 => What::LameDuck(who),
-        6..11 => What::Crashes(who),
-        11..19 => What::Freezes(who),
-        19..21 => What::JetStreamOff(who),
-        21 => What::DiskFull(who),
-        22..25 => What::Apart(vec![who], block),
-        25 => What::Apart(if count > 3 { vec![who, other] } else { vec![who] }, block),
-        26..28 => What::LinkLost(who, other, block),
-        28 => What::Removed(who),
-        29 => What::Renamed(who),
-        30..33 => What::StepsDown,
-        33..35 => What::SlowAnswers(Some(who), [400, 900, 2_500][random.below(3)]),
-        35 => What::SlowAnswers(None, [100, 300, 700][random.below(3)]),
-        36 => What::WatcherBlind,
-        37..39 => What::WatcherPaused,
-        39 => What::Added([10, 12, 15][random.below(3)]),
-        _ => What::WatcherRestarts,
+        0..4 => FaultKind::Stops(who),
+        4..6 => FaultKind::LameDuck(who),
+        6..11 => FaultKind::Crashes(who),
+        11..19 => FaultKind::Freezes(who),
+        19..21 => FaultKind::JetStreamOff(who),
+        21 => FaultKind::DiskFull(who),
+        22..25 => FaultKind::Partition(vec![who], block),
+        25 => FaultKind::Partition(if count > 3 { vec![who, other] } else { vec![who] }, block),
+        26..28 => FaultKind::LinkLost(who, other, block),
+        28 => FaultKind::Removed(who),
+        29 => FaultKind::Renamed(who),
+        30..33 => FaultKind::StepsDown,
+        33..35 => FaultKind::SlowResponses(Some(who), [400, 900, 2_500][random.below(3)]),
+        35 => FaultKind::SlowResponses(None, [100, 300, 700][random.below(3)]),
+        36 => FaultKind::WatcherBlind,
+        37..39 => FaultKind::WatcherPaused,
+        39 => FaultKind::Added([10, 12, 15][random.below(3)]),
+        _ => FaultKind::WatcherRestarts,
     }
 }
 
-fn lasts(what: &What, random: &mut Random) -> Ms {
+fn lasts(what: &FaultKind, random: &mut Random) -> Ms {
     let short = 200 + random.below(3_300) as Ms;
     let medium = 3_000 + random.below(12_000) as Ms;
     let long = 15_000 + random.below(60_000) as Ms;
     // This is longer than it takes until a sweep sets the flag.
     let swept = 150_000 + random.below(150_000) as Ms;
     match what {
-        What::StepsDown | What::WatcherRestarts | What::Added(_) => 0,
-        What::Freezes(_) | What::LinkLost(..) | What::WatcherPaused => {
+        FaultKind::StepsDown | FaultKind::WatcherRestarts | FaultKind::Added(_) => 0,
+        FaultKind::Freezes(_) | FaultKind::LinkLost(..) | FaultKind::WatcherPaused => {
             [short, short, short, medium, medium, long, swept][random.below(7)]
         }
-        What::Removed(_) | What::Renamed(_) => long,
-        What::Stops(_)
-        | What::LameDuck(_)
-        | What::Crashes(_)
-        | What::JetStreamOff(_)
-        | What::DiskFull(_)
-        | What::WriteFails(_)
-        | What::Apart(..)
-        | What::SlowAnswers(..)
-        | What::WatcherBlind => [short, medium, long, long, swept][random.below(5)],
+        FaultKind::Removed(_) | FaultKind::Renamed(_) => long,
+        FaultKind::Stops(_)
+        | FaultKind::LameDuck(_)
+        | FaultKind::Crashes(_)
+        | FaultKind::JetStreamOff(_)
+        | FaultKind::DiskFull(_)
+        | FaultKind::WriteFails(_)
+        | FaultKind::Partition(..)
+        | FaultKind::SlowResponses(..)
+        | FaultKind::WatcherBlind => [short, medium, long, long, swept][random.below(5)],
     }
 }
 
@@ -273,7 +273,7 @@ impl fmt::Display for Trial {
             if self.statsz { "" } else { ", no right to ask for routes" },
             if self.events { "" } else { ", no right to hear events" },
         )?;
-        for Happening { at, lasts, what } in &self.happenings {
+        for Fault { at, lasts, what } in &self.faults {
             let seconds = |ms: Ms| ms as f64 / 1_000.0;
             write!(f, "{:>8.1}s  {what}", seconds(*at))?;
             writeln!(
@@ -286,7 +286,7 @@ impl fmt::Display for Trial {
     }
 }
 
-impl fmt::Display for What {
+impl fmt::Display for FaultKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let how = |block: &Block| match block {
             Block::Closed => "closed",
@@ -301,7 +301,7 @@ impl fmt::Display for What {
             Self::JetStreamOff(who) => write!(f, "s{} has its JetStream off", who + 1),
             Self::DiskFull(who) => write!(f, "s{} has a full disk", who + 1),
             Self::WriteFails(who) => write!(f, "s{} cannot write its meta log", who + 1),
-            Self::Apart(side, block) => {
+            Self::Partition(side, block) => {
                 let names: Vec<String> = side.iter().map(|who| format!("s{}", who + 1)).collect();
                 write!(f, "{} and the others are apart (routes {})", names.join(", "), how(block))
             }
@@ -312,8 +312,8 @@ impl fmt::Display for What {
             Self::Renamed(who) => write!(f, "s{} is stopped, and starts as t{} then", who + 1, who + 1),
             Self::Added(minor) => write!(f, "a new server of 2.{minor} joins"),
             Self::StepsDown => write!(f, "the leader steps down"),
-            Self::SlowAnswers(Some(who), ms) => write!(f, "s{} takes up to {ms} ms to answer", who + 1),
-            Self::SlowAnswers(None, ms) => write!(f, "everybody takes up to {ms} ms to answer"),
+            Self::SlowResponses(Some(who), ms) => write!(f, "s{} takes up to {ms} ms to answer", who + 1),
+            Self::SlowResponses(None, ms) => write!(f, "everybody takes up to {ms} ms to answer"),
             Self::WatcherBlind => write!(f, "the watcher has no connection"),
             Self::WatcherPaused => write!(f, "the watcher itself is stopped"),
             Self::WatcherRestarts => write!(f, "the watcher is started again"),

@@ -29,18 +29,18 @@ pub(super) const LATE_MAX: Ms = 3_300;
 
 /// The question that something answers.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-enum Question {
+enum Request {
     Jsz,
     Statsz,
 }
 
 /// An answer on its way.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Answer {
+struct Response {
     arrives: Ms,
     from: usize,
     epoch: u64,
-    question: Question,
+    request: Request,
     payload: Vec<u8>,
 }
 
@@ -75,13 +75,13 @@ pub(super) struct Watcher {
     connects_at: Ms,
     replies: Replies,
     /// Questions to servers that cannot answer yet or cannot be reached.
-    waiting: [VecDeque<(u64, Question)>; SERVERS_MAX],
-    answers: BinaryHeap<Reverse<Answer>>,
+    waiting: [VecDeque<(u64, Request)>; SERVERS_MAX],
+    responses: BinaryHeap<Reverse<Response>>,
     events: Vec<Event>,
     /// Whether an event has arrived since the last epoch. The next one then opens at once.
     urgent: bool,
     random: Random,
-    heard: scenario::Heard,
+    heard: scenario::EpochInputs,
     /// Writes what is received, if requested.
     pub(super) writer: Option<Writer>,
 }
@@ -114,11 +114,11 @@ impl Watcher {
             connects_at: 0,
             replies: Replies::default(),
             waiting: Default::default(),
-            answers: BinaryHeap::new(),
+            responses: BinaryHeap::new(),
             events: Vec::new(),
             urgent: false,
             random: Random::new(trial.seed ^ 0x5bd1_e995),
-            heard: scenario::Heard::default(),
+            heard: scenario::EpochInputs::default(),
             writer: None,
         }
     }
@@ -142,7 +142,7 @@ impl Watcher {
         }
         self.urgent = false;
         let opened = self.now;
-        self.heard = scenario::Heard { opened, ..scenario::Heard::default() };
+        self.heard = scenario::EpochInputs { opened, ..scenario::EpochInputs::default() };
         let mut gathered = self.epoch(timeline);
         self.heard.connected = self.server.is_some();
         if let (Some(writer), Some(group)) = (&mut self.writer, &self.replies.group) {
@@ -161,14 +161,14 @@ impl Watcher {
 
     /// Asks the questions that alerts leave open. The answers can change what the next epoch shows.
     fn follow_up(&mut self, timeline: &mut Timeline, step: &Step) -> Vec<Outgoing> {
-        let Some(follow_up) = self.pipeline.next_questions(step) else { return Vec::new() };
+        let Some(follow_up) = self.pipeline.next_requests(step) else { return Vec::new() };
         let mut replies = diagnosis::Replies::default();
         let system = &mut timeline.system;
         let Some(own) = self.server.filter(|own| system.runs(*own)) else { return Vec::new() };
-        for question in &follow_up.questions {
+        for request in &follow_up.questions {
             for who in 0..system.servers.len() {
                 let (server, is_routed) = (&system.servers[who], system.is_open(own, who));
-                let payload = match question {
+                let payload = match request {
                     _ if !system.runs(who) => None,
                     diagnosis::Question::Raft if is_routed => self.replies.raftz(system, who),
                     diagnosis::Question::Raft => None,
@@ -179,7 +179,7 @@ impl Watcher {
                         (is_asked || id.as_str() == server.id).then(|| Replies::healthz(system, who))
                     }
                 };
-                payload.iter().for_each(|payload| replies.receive(question, payload));
+                payload.iter().for_each(|payload| replies.receive(request, payload));
             }
         }
         self.pipeline.answer(&follow_up, &replies, step, stamp(self.now))
@@ -191,7 +191,7 @@ impl Watcher {
         let adopted = self.pipeline.adopt(state, stamp(self.now));
         assert_eq!(adopted, (Vec::new(), 0), "what was saved is believed");
         (self.last, self.last_replies) = (None, LastReplies::new());
-        self.answers.clear();
+        self.responses.clear();
         self.waiting.iter_mut().for_each(VecDeque::clear);
     }
 
@@ -206,7 +206,7 @@ impl Watcher {
         if let Some(own) = self.server {
             epoch.receive(stamp(self.now), EpochInput::ConnectedTo(&timeline.system.servers[own].name));
             self.heard.connected_to = Some(own);
-            self.ask(timeline, own, learning, ask_statsz);
+            self.send_requests(timeline, own, learning, ask_statsz);
         }
         loop {
             if self.server.is_none() {
@@ -217,7 +217,7 @@ impl Watcher {
                 self.last_replies = last;
                 return gathered;
             }
-            let arrives = self.answers.peek().map_or(Ms::MAX, |Reverse(answer)| answer.arrives);
+            let arrives = self.responses.peek().map_or(Ms::MAX, |Reverse(response)| response.arrives);
             self.pass(timeline, millis(epoch.wake_at()).min(arrives));
             self.receive(&mut epoch);
         }
@@ -232,8 +232,8 @@ impl Watcher {
             while timeline.system.now + TICK <= self.now {
                 timeline.tick(self.server);
                 self.connect(timeline);
-                self.take_announced(&mut timeline.system);
-                self.answer_waiting(timeline);
+                self.receive_announcements(&mut timeline.system);
+                self.respond_to_waiting(timeline);
             }
             if !timeline.watcher_paused {
                 return;
@@ -248,35 +248,35 @@ impl Watcher {
             epoch.receive(at, EpochInput::Event { at, subject, payload });
             self.heard.reported.push(clause);
         }
-        while self.answers.peek().is_some_and(|Reverse(answer)| answer.arrives <= self.now) {
-            let Some(Reverse(answer)) = self.answers.pop() else { return };
-            let Answer { arrives, from, epoch: number, question, payload } = answer;
+        while self.responses.peek().is_some_and(|Reverse(response)| response.arrives <= self.now) {
+            let Some(Reverse(response)) = self.responses.pop() else { return };
+            let Response { arrives, from, epoch: number, request, payload } = response;
             if number == self.number && self.writer.is_some() {
                 let heard =
-                    if question == Question::Jsz { &mut self.heard.jsz } else { &mut self.heard.statsz };
+                    if request == Request::Jsz { &mut self.heard.jsz } else { &mut self.heard.statsz };
                 heard.insert(from);
             }
             let payload = payload.as_slice();
-            let heard = match question {
-                Question::Jsz => EpochInput::Jsz { epoch: number, payload },
-                Question::Statsz => EpochInput::Statsz { epoch: number, payload },
+            let heard = match request {
+                Request::Jsz => EpochInput::Jsz { epoch: number, payload },
+                Request::Statsz => EpochInput::Statsz { epoch: number, payload },
             };
             epoch.receive(stamp(arrives), heard);
         }
     }
 
-    fn ask(&mut self, timeline: &mut Timeline, own: usize, learning: bool, ask_statsz: bool) {
+    fn send_requests(&mut self, timeline: &mut Timeline, own: usize, learning: bool, ask_statsz: bool) {
         for who in 0..timeline.system.servers.len() {
-            self.waiting[who].push_back((self.number, Question::Jsz));
+            self.waiting[who].push_back((self.number, Request::Jsz));
             if ask_statsz || (learning && who == own) {
-                self.waiting[who].push_back((self.number, Question::Statsz));
+                self.waiting[who].push_back((self.number, Request::Statsz));
             }
         }
-        self.answer_waiting(timeline);
+        self.respond_to_waiting(timeline);
     }
 
     /// Lets the servers answer the waiting questions if they can.
-    fn answer_waiting(&mut self, timeline: &mut Timeline) {
+    fn respond_to_waiting(&mut self, timeline: &mut Timeline) {
         let Some(own) = self.server else { return self.waiting.iter_mut().for_each(VecDeque::clear) };
         if timeline.system.servers[own].process == Process::Frozen {
             return;
@@ -289,8 +289,8 @@ impl Watcher {
             let reachable = system.is_open(own, who);
             match system.servers[who].process {
                 Process::Runs if system.runs(who) && reachable => {
-                    while let Some((epoch, question)) = self.waiting[who].pop_front() {
-                        self.answer(timeline, who, epoch, question);
+                    while let Some((epoch, request)) = self.waiting[who].pop_front() {
+                        self.respond(timeline, who, epoch, request);
                     }
                 }
                 Process::Runs | Process::Frozen if reachable || system.holds_route(own, who) => {}
@@ -302,16 +302,16 @@ impl Watcher {
         }
     }
 
-    fn answer(&mut self, timeline: &mut Timeline, who: usize, epoch: u64, question: Question) {
+    fn respond(&mut self, timeline: &mut Timeline, who: usize, epoch: u64, request: Request) {
         let most = timeline.slowest(who).max(self.delay);
         let mut arrives = self.now + 1 + self.random.below(most as usize) as Ms;
-        let payload = match question {
-            Question::Jsz => self.replies.jsz(&mut timeline.system, who),
-            Question::Statsz => self.replies.statsz(&mut timeline.system, who),
+        let payload = match request {
+            Request::Jsz => self.replies.jsz(&mut timeline.system, who),
+            Request::Statsz => self.replies.statsz(&mut timeline.system, who),
         };
         let mishap = (self.lossy > 0 && self.random.one_in(self.lossy)).then(|| self.random.below(3));
-        if question == Question::Jsz {
-            timeline.judge.answered(who, !matches!(mishap, Some(0 | 1)));
+        if request == Request::Jsz {
+            timeline.judge.record_response(who, !matches!(mishap, Some(0 | 1)));
         }
         if let Some(mishap) = mishap {
             match mishap {
@@ -320,17 +320,17 @@ impl Watcher {
                 _ => {
                     let again = arrives + self.random.below(50) as Ms;
                     let payload = payload.clone();
-                    self.answers.push(Reverse(Answer {
+                    self.responses.push(Reverse(Response {
                         arrives: again,
                         from: who,
                         epoch,
-                        question,
+                        request,
                         payload,
                     }));
                 }
             }
         }
-        self.answers.push(Reverse(Answer { arrives, from: who, epoch, question, payload }));
+        self.responses.push(Reverse(Response { arrives, from: who, epoch, request, payload }));
     }
 
     /// Changes the connection if the server is gone, announces its stop, or has answered no ping for 2.5
@@ -348,7 +348,7 @@ impl Watcher {
             let over = timeout.zip(self.silent_since).is_some_and(|(timeout, since)| now >= since + timeout);
             if over || timeline.watcher_blind {
                 (self.server, self.silent_since) = (None, None);
-                self.answers.clear();
+                self.responses.clear();
                 self.connects_at = now + 50 + self.random.below(500) as Ms;
             }
         } else if now >= self.connects_at && !timeline.watcher_blind {
@@ -360,7 +360,7 @@ impl Watcher {
         }
     }
 
-    fn take_announced(&mut self, system: &mut System) {
+    fn receive_announcements(&mut self, system: &mut System) {
         for announced in std::mem::take(&mut system.announced) {
             let hears = self.server.is_some_and(|own| {
                 system.hears(own, announced.from) && (system.runs(own) || own == announced.from)

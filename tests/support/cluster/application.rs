@@ -41,7 +41,7 @@ pub fn names(list: &Value) -> BTreeSet<String> {
 
 impl Application {
     /// Returns the reply, unless it is late or an error.
-    pub async fn ask(&self, subject: &str, payload: String, limit: Duration) -> io::Result<Value> {
+    pub async fn request(&self, subject: &str, payload: String, limit: Duration) -> io::Result<Value> {
         let reply = timeout(limit, self.0.request(subject.to_owned(), payload.into())).await?;
         let reply: Value = serde_json::from_slice(&reply.map_err(io::Error::other)?.payload)?;
         if reply["error"].is_null() {
@@ -52,10 +52,10 @@ impl Application {
     }
 
     /// Repeats a request until it works.
-    pub async fn insist(&self, subject: &str, request: &Value) -> io::Result<Value> {
+    pub async fn request_with_retry(&self, subject: &str, request: &Value) -> io::Result<Value> {
         let deadline = Instant::now() + LONG;
         loop {
-            match self.ask(subject, request.to_string(), Duration::from_secs(5)).await {
+            match self.request(subject, request.to_string(), Duration::from_secs(5)).await {
                 Err(_) if Instant::now() < deadline => sleep(Duration::from_millis(250)).await,
                 done => return done,
             }
@@ -79,7 +79,7 @@ impl Application {
                     )
                 }
             };
-            self.insist(&format!("$JS.API.{api}"), &request).await.map(drop)
+            self.request_with_retry(&format!("$JS.API.{api}"), &request).await.map(drop)
         };
         for consumers in [false, true] {
             let kind = assets.iter().filter(|(name, _)| name.contains('/') == consumers);
@@ -101,7 +101,8 @@ impl Application {
                         .await
                         .map_err(io::Error::other)?;
                 }
-                stored = serde_json::from_value(self.insist(name, &payload).await?["seq"].take())?;
+                stored =
+                    serde_json::from_value(self.request_with_retry(name, &payload).await?["seq"].take())?;
             }
         }
         Ok(())
@@ -112,7 +113,7 @@ impl Application {
         let limit = Duration::from_secs(3);
         let works = async |name: &str| {
             let Some((stream, consumer)) = name.split_once('/') else {
-                return self.ask(name, "x".to_owned(), limit).await.ok().map(drop);
+                return self.request(name, "x".to_owned(), limit).await.ok().map(drop);
             };
             // A delivered message keeps its own subject, which `request` does not expect.
             let (next, inbox) =

@@ -25,17 +25,17 @@ pub struct Slot {
 
 impl Slot {
     /// Waits for a free slot, unless this test has one.
-    pub async fn take() -> Self {
-        Self::take_many(1).await
+    pub async fn acquire() -> Self {
+        Self::acquire_many(1).await
     }
 
     /// Waits for all slots of a core. A test that keeps a core busy calls this before it starts a cluster.
     pub async fn whole_core() -> Self {
         // With one slot more, two such tests never fill a machine of two cores.
-        Self::take_many((SLOTS_PER_CORE + 1).min(*CORES * SLOTS_PER_CORE)).await
+        Self::acquire_many((SLOTS_PER_CORE + 1).min(*CORES * SLOTS_PER_CORE)).await
     }
 
-    async fn take_many(count: u32) -> Self {
+    async fn acquire_many(count: u32) -> Self {
         if let Some(permit) = HELD.with_borrow(Weak::upgrade) {
             return Self { _permit: permit };
         }

@@ -161,9 +161,10 @@ pub fn file(
         .ok();
     }
     text += &accounts(layout);
-    let mates = layout.nodes.iter().filter(|other| other.cluster == node.cluster && other.name != node.name);
+    let siblings =
+        layout.nodes.iter().filter(|other| other.cluster == node.cluster && other.name != node.name);
     let routes: Vec<String> =
-        mates.map(|mate| format!("nats://127.0.0.1:{}", route_to(&mate.name))).collect();
+        siblings.map(|sibling| format!("nats://127.0.0.1:{}", route_to(&sibling.name))).collect();
     // JetStream needs a cluster, even on a server that is alone in its own.
     let alone = routes.is_empty() && node.leaf_of.is_none() && layout.nodes.len() > 1 && node.jetstream;
     let routes = if alone { vec![format!("nats://127.0.0.1:{}", own.route)] } else { routes };
@@ -231,8 +232,8 @@ fn gateways(layout: &Layout, node: &Node, ports: &[(String, Ports)]) -> String {
     let gateways: Vec<String> = clusters
         .iter()
         .map(|cluster| {
-            let members = layout.nodes.iter().filter(|node| node.cluster == *cluster);
-            let urls: Vec<String> = members
+            let servers = layout.nodes.iter().filter(|node| node.cluster == *cluster);
+            let urls: Vec<String> = servers
                 .map(|node| format!("nats://127.0.0.1:{}", ports_of(ports, &node.name).advertised_gateway))
                 .collect();
             format!("{{ name: \"{cluster}\", urls: [{}] }}", urls.join(", "))

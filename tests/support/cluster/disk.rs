@@ -12,8 +12,8 @@ pub struct Disk {
 
 impl Disk {
     /// Creates the disk; `None` if this user is not allowed to.
-    pub fn new(folder: &Path) -> Option<Self> {
-        let (image, at) = (folder.join("disk.img"), folder.join("disk"));
+    pub fn new(dir: &Path) -> Option<Self> {
+        let (image, at) = (dir.join("disk.img"), dir.join("disk"));
         std::fs::File::create(&image).and_then(|file| file.set_len(16 << 20)).ok()?;
         std::fs::create_dir(&at).ok()?;
         let run = |words: &[&str]| {
@@ -31,7 +31,7 @@ impl Disk {
     }
 
     /// Returns where it is mounted.
-    pub fn folder(&self) -> &Path {
+    pub fn dir(&self) -> &Path {
         &self.at
     }
 

@@ -59,7 +59,7 @@ pub struct Cluster {
     distance: Option<Distance>,
     processes: BTreeMap<String, Process>,
     reaper: Reaper,
-    folder: TempDir,
+    dir: TempDir,
     _slot: Slot,
 }
 
@@ -76,7 +76,7 @@ impl Cluster {
                 cluster.boot(&name)?;
             }
             tries += 1;
-            match cluster.wait_until_well_for(if tries < 4 { FIRST_BOOT } else { LONG }).await {
+            match cluster.wait_until_healthy_within(if tries < 4 { FIRST_BOOT } else { LONG }).await {
                 Err(_) if tries < 4 => {}
                 done => return done.map(|()| cluster),
             }
@@ -85,8 +85,8 @@ impl Cluster {
 
     /// Chooses ports and starts the proxies, but no server yet.
     pub async fn prepare(layout: Layout) -> io::Result<Self> {
-        let slot = Slot::take().await;
-        let folder = tempfile::Builder::new().prefix("metawatch-").tempdir()?;
+        let slot = Slot::acquire().await;
+        let dir = tempfile::Builder::new().prefix("metawatch-").tempdir()?;
         let distance = layout.distant.then(Distance::start).transpose()?;
         let mut ports = Vec::new();
         for node in &layout.nodes {
@@ -105,8 +105,8 @@ impl Cluster {
                 }
             }
         }
-        let reaper = Reaper::start(folder.path())?;
-        Ok(Self { layout, ports, proxies, distance, processes: BTreeMap::new(), reaper, folder, _slot: slot })
+        let reaper = Reaper::start(dir.path())?;
+        Ok(Self { layout, ports, proxies, distance, processes: BTreeMap::new(), reaper, dir, _slot: slot })
     }
 
     /// Returns the names of all servers, running or not.
@@ -125,15 +125,15 @@ impl Cluster {
     }
 
     /// Returns the folder with the configuration files and logs.
-    pub fn folder(&self) -> PathBuf {
-        self.folder.path().to_path_buf()
+    pub fn dir(&self) -> PathBuf {
+        self.dir.path().to_path_buf()
     }
 
     /// Writes the configuration of a server. Returns the server and its folder.
     fn configure(&self, name: &str) -> io::Result<(Node, PathBuf)> {
         let node = self.layout.nodes.iter().find(|node| node.name == name);
         let node = node.ok_or_else(|| io::Error::other(format!("there is no server {name}")))?.clone();
-        let home = self.folder.path().join(name);
+        let home = self.dir.path().join(name);
         fs::create_dir_all(&home)?;
         let route_to = |to: &str| match self.proxies.get(&(name.to_owned(), to.to_owned())) {
             Some(proxy) => proxy.port(),
@@ -186,14 +186,14 @@ impl Cluster {
     }
 
     /// Returns the folder in which a server stores a stream of the account APP.
-    pub fn stream_folder(&self, name: &str, stream: &str) -> PathBuf {
-        self.folder.path().join(name).join("js/jetstream/APP/streams").join(stream)
+    pub fn stream_dir(&self, name: &str, stream: &str) -> PathBuf {
+        self.dir.path().join(name).join("js/jetstream/APP/streams").join(stream)
     }
 
     /// Deletes the store of a server, whether it runs or not.
     pub fn wipe(&self, name: &str) -> io::Result<()> {
         // A running server adds files while a folder is being emptied.
-        let home = self.folder.path().join(name);
+        let home = self.dir.path().join(name);
         fs::rename(home.join("js"), home.join("wiped"))?;
         fs::remove_dir_all(home.join("wiped"))
     }
@@ -207,7 +207,7 @@ impl Cluster {
     /// Stops a server in an orderly way (SIGTERM) and waits for its end.
     pub async fn stop(&mut self, name: &str) -> io::Result<()> {
         self.process(name)?.signal("TERM")?;
-        self.wait_for_end(name).await
+        self.wait_for_exit(name).await
     }
 
     /// Puts a server into lame duck mode. It keeps running for a while.
@@ -232,11 +232,11 @@ impl Cluster {
     }
 
     /// Waits until the process of a server has ended by itself.
-    pub async fn wait_for_end(&mut self, name: &str) -> io::Result<()> {
+    pub async fn wait_for_exit(&mut self, name: &str) -> io::Result<()> {
         let deadline = Instant::now() + LONG;
         while !self.process(name)?.has_ended() {
             if Instant::now() > deadline {
-                return Err(self.too_long(&format!("{name} does not end")));
+                return Err(self.timeout_error(&format!("{name} does not end")));
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -336,17 +336,17 @@ impl Cluster {
         // If the full server leads the stream, it may only stop storing, so another server must lead it.
         let (mut created, full) = (String::new(), format!(r#""leader":"{name}""#));
         for _ in 0..60 {
-            answer(&client, "$JS.API.STREAM.DELETE.FILL", Vec::new()).await;
-            created = answer(&client, "$JS.API.STREAM.CREATE.FILL", CREATE.into()).await;
+            response(&client, "$JS.API.STREAM.DELETE.FILL", Vec::new()).await;
+            created = response(&client, "$JS.API.STREAM.CREATE.FILL", CREATE.into()).await;
             if created.contains(r#""leader":""#) && !created.contains(&full) {
                 break;
             }
         }
         for block in 0..240 {
             // What is no longer stored is not acknowledged either.
-            answer(&client, "fill", vec![b'x'; 300_000]).await;
+            response(&client, "fill", vec![b'x'; 300_000]).await;
             let filter = format!(r#"{{"server_name":"{name}"}}"#);
-            let jsz = answer(&admin, PING_JSZ, filter.into()).await;
+            let jsz = response(&admin, PING_JSZ, filter.into()).await;
             if jsz.contains(r#""disabled":true"#) {
                 return Ok(());
             }
@@ -390,7 +390,7 @@ impl Cluster {
         let request = "$SYS.REQ.SERVER.PING.CONNZ";
         let deadline = Instant::now() + LONG;
         while Instant::now() < deadline {
-            let replies = Self::ask(self.admin().await?, request).await?;
+            let replies = Self::request_all(self.admin().await?, request).await?;
             let holds = |reply: &&Value| {
                 let connections = reply["data"]["connections"].as_array();
                 connections.is_some_and(|all| all.iter().any(|one| one["name"] == client_name))
@@ -400,7 +400,7 @@ impl Cluster {
                 return Ok(name.to_owned());
             }
         }
-        Err(self.too_long(&format!("{client_name} is connected to no server")))
+        Err(self.timeout_error(&format!("{client_name} is connected to no server")))
     }
 
     async fn api(&self, subject: &'static str, request: String) -> io::Result<Value> {
@@ -438,7 +438,7 @@ impl Cluster {
 
     /// Returns all replies to `JSZ` that arrive within a short time, asked through any running server.
     pub async fn jsz(&self) -> io::Result<Vec<Value>> {
-        Self::ask(self.admin().await?, PING_JSZ).await
+        Self::request_all(self.admin().await?, PING_JSZ).await
     }
 
     /// Waits until exactly this many servers answer a client of the server `through`.
@@ -447,11 +447,11 @@ impl Cluster {
         let deadline = Instant::now() + LONG;
         loop {
             let client = options().connect(self.url(through)).await.map_err(io::Error::other)?;
-            if Self::ask(client, PING_JSZ).await?.len() == count {
+            if Self::request_all(client, PING_JSZ).await?.len() == count {
                 return Ok(());
             }
             if Instant::now() > deadline {
-                return Err(self.too_long(&format!("not {count} servers answer through {through}")));
+                return Err(self.timeout_error(&format!("not {count} servers answer through {through}")));
             }
         }
     }
@@ -469,19 +469,19 @@ impl Cluster {
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
-        Err(self.too_long(&format!("{by} does not count {count} servers")))
+        Err(self.timeout_error(&format!("{by} does not count {count} servers")))
     }
 
     /// Returns all replies to this request that arrive within a short time.
-    async fn ask(client: async_nats::Client, request: &'static str) -> io::Result<Vec<Value>> {
+    async fn request_all(client: async_nats::Client, request: &'static str) -> io::Result<Vec<Value>> {
         let inbox = client.new_inbox();
         let mut replies = client.subscribe(inbox.clone()).await.map_err(io::Error::other)?;
         client.publish_with_reply(request, inbox, "".into()).await.map_err(io::Error::other)?;
-        let mut heard = Vec::new();
+        let mut received = Vec::new();
         while let Ok(Some(reply)) = tokio::time::timeout(Duration::from_millis(300), replies.next()).await {
-            heard.push(serde_json::from_slice(&reply.payload).map_err(io::Error::other)?);
+            received.push(serde_json::from_slice(&reply.payload).map_err(io::Error::other)?);
         }
-        Ok(heard)
+        Ok(received)
     }
 
     /// Waits until a server says that it is the meta leader, and returns its name. A busy server may answer late,
@@ -498,7 +498,7 @@ impl Cluster {
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
-        Err(self.too_long("nobody leads"))
+        Err(self.timeout_error("nobody leads"))
     }
 
     /// Returns a running member that is neither the leader nor `besides`.
@@ -510,27 +510,27 @@ impl Cluster {
 
     /// Waits until every running JetStream server answers, and a leader reports every running peer as
     /// current.
-    pub async fn wait_until_well(&mut self) -> io::Result<()> {
-        self.wait_until_well_for(LONG).await
+    pub async fn wait_until_healthy(&mut self) -> io::Result<()> {
+        self.wait_until_healthy_within(LONG).await
     }
 
-    async fn wait_until_well_for(&mut self, limit: Duration) -> io::Result<()> {
+    async fn wait_until_healthy_within(&mut self, limit: Duration) -> io::Result<()> {
         let deadline = Instant::now() + limit;
         loop {
-            if self.is_well().await.unwrap_or(false) {
+            if self.is_healthy().await.unwrap_or(false) {
                 return Ok(());
             }
             if self.processes.values_mut().any(Process::has_ended) {
-                return Err(self.too_long("a server ended"));
+                return Err(self.timeout_error("a server ended"));
             }
             if Instant::now() > deadline {
-                return Err(self.too_long("the system does not become well"));
+                return Err(self.timeout_error("the system does not become well"));
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }
 
-    async fn is_well(&self) -> io::Result<bool> {
+    async fn is_healthy(&self) -> io::Result<bool> {
         let replies = self.jsz().await?;
         if replies.len() < self.processes.len() {
             return Ok(false);
@@ -552,17 +552,17 @@ impl Cluster {
                 continue;
             }
             let rows = meta["replicas"].as_array().cloned().unwrap_or_default();
-            let well = rows.iter().filter(|row| row["current"] == true && row["offline"] != true);
-            let mut well: BTreeSet<String> =
-                well.filter_map(|row| row["name"].as_str().map(str::to_owned)).collect();
-            well.insert(name.to_owned());
+            let healthy = rows.iter().filter(|row| row["current"] == true && row["offline"] != true);
+            let mut healthy: BTreeSet<String> =
+                healthy.filter_map(|row| row["name"].as_str().map(str::to_owned)).collect();
+            healthy.insert(name.to_owned());
             let domain = reply["server"]["domain"].as_str().unwrap_or_default();
             let complete = rows.len() as u64 + 1 == meta["cluster_size"].as_u64().unwrap_or(0);
             if let Some(led) = domains.get_mut(domain) {
-                *led |= complete && expected(domain).is_subset(&well);
+                *led |= complete && expected(domain).is_subset(&healthy);
             }
         }
-        Ok(domains.values().all(|well| *well))
+        Ok(domains.values().all(|healthy| *healthy))
     }
 
     fn process(&mut self, name: &str) -> io::Result<&mut Process> {
@@ -575,10 +575,10 @@ impl Cluster {
     }
 
     /// Returns an error with the end of every log.
-    fn too_long(&self, what: &str) -> io::Error {
+    fn timeout_error(&self, what: &str) -> io::Error {
         let mut text = format!("{what} (waited up to {LONG:?})");
         for name in self.names() {
-            let log = fs::read_to_string(self.folder.path().join(&name).join("log")).unwrap_or_default();
+            let log = fs::read_to_string(self.dir.path().join(&name).join("log")).unwrap_or_default();
             let lines: Vec<&str> = log.lines().collect();
             let tail = &lines[lines.len().saturating_sub(8)..];
             text += &format!("\n--- log of {name}\n{}", tail.join("\n"));
@@ -588,9 +588,9 @@ impl Cluster {
 }
 
 /// Returns the answer if it arrives within half a second, else an empty string.
-async fn answer(client: &async_nats::Client, subject: &'static str, request: Vec<u8>) -> String {
+async fn response(client: &async_nats::Client, subject: &'static str, request: Vec<u8>) -> String {
     let asked = client.request(subject, request.into());
-    let answer = tokio::time::timeout(Duration::from_millis(500), asked).await;
-    let payload = answer.ok().and_then(Result::ok).map(|message| message.payload);
+    let response = tokio::time::timeout(Duration::from_millis(500), asked).await;
+    let payload = response.ok().and_then(Result::ok).map(|message| message.payload);
     String::from_utf8_lossy(&payload.unwrap_or_default()).into_owned()
 }

@@ -39,7 +39,7 @@ impl Sidecar {
         more: &[&str],
         environment: &[(&str, &str)],
     ) -> io::Result<Self> {
-        let state = cluster.folder().join(format!("{name}.state"));
+        let state = cluster.dir().join(format!("{name}.state"));
         let system = ["--user", "admin", "--password", "admin"];
         let system = if more.contains(&"--user") { &[] } else { system.as_slice() };
         let interval = if more.contains(&"--interval") { &[] } else { ["--interval", "1s"].as_slice() };
@@ -53,16 +53,16 @@ impl Sidecar {
         if !more.contains(&"--state") {
             arguments.extend(["--state".to_owned(), state.display().to_string()]);
         }
-        let log = cluster.folder().join(format!("{name}.log"));
+        let log = cluster.dir().join(format!("{name}.log"));
         let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
         let environment = environment.iter().map(owned).collect();
         let mut sidecar = Self { binary: binary.to_owned(), arguments, environment, log, child: None };
-        sidecar.again()?;
+        sidecar.restart()?;
         Ok(sidecar)
     }
 
     /// Kills and restarts it with the same flags, and so with the same state.
-    pub fn again(&mut self) -> io::Result<()> {
+    pub fn restart(&mut self) -> io::Result<()> {
         self.kill()?;
         let log = File::options().create(true).append(true).open(&self.log)?;
         let mut command = Command::new(&self.binary);

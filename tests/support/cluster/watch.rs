@@ -168,7 +168,7 @@ impl Cluster {
         let user = if matches!(watching.user, "app" | "monitor") { watching.user } else { "admin" };
         let (events, event_receiver) = mpsc::channel(10_000);
         let (heartbeats, heartbeat_receiver) = mpsc::channel(10_000);
-        let (heard, mut subscribers) = (Arc::default(), JoinSet::new());
+        let (received, mut subscribers) = (Arc::default(), JoinSet::new());
         for server in servers.split(',') {
             let client = async_nats::ConnectOptions::with_user_and_password(user.into(), user.into())
                 .retry_on_initial_connect()
@@ -177,8 +177,11 @@ impl Cluster {
                 .await
                 .map_err(io::Error::other)?;
             let messages = client.subscribe("metawatch.>").await.map_err(io::Error::other)?;
-            let ear =
-                Ear { heard: Arc::clone(&heard), events: events.clone(), heartbeats: heartbeats.clone() };
+            let ear = Subscription {
+                received: Arc::clone(&received),
+                events: events.clone(),
+                heartbeats: heartbeats.clone(),
+            };
             subscribers.spawn(async move {
                 ear.receive(messages).await;
                 drop(client);
@@ -189,14 +192,14 @@ impl Cluster {
 }
 
 /// One connection of the subscriber.
-struct Ear {
+struct Subscription {
     /// The events that any connection has already received: an event may be delivered more than once.
-    heard: Arc<Mutex<BTreeSet<String>>>,
+    received: Arc<Mutex<BTreeSet<String>>>,
     events: mpsc::Sender<Seen>,
     heartbeats: mpsc::Sender<Heartbeat>,
 }
 
-impl Ear {
+impl Subscription {
     async fn receive(&self, mut messages: async_nats::Subscriber) {
         while let Some(message) = messages.next().await {
             if message.subject.as_str() == "metawatch.heartbeat" {
@@ -215,7 +218,7 @@ impl Ear {
     }
 
     fn is_first(&self, id: String) -> bool {
-        self.heard.lock().expect("nobody panics here").insert(id)
+        self.received.lock().expect("nobody panics here").insert(id)
     }
 }
 
@@ -238,13 +241,13 @@ fn event(message: &async_nats::Message) -> Seen {
 
 impl Watch {
     /// Waits for an event that fits, with a generous timeout. Earlier events are kept in [`Self::seen`].
-    pub async fn expect(&mut self, what: &str, fits: impl Fn(&AlertEvent) -> bool) -> Seen {
+    pub async fn expect(&mut self, what: &str, is_expected: impl Fn(&AlertEvent) -> bool) -> Seen {
         let deadline = tokio::time::Instant::from_std(Instant::now() + LONG);
         loop {
             match tokio::time::timeout_at(deadline, self.events.recv()).await {
                 Ok(Some(seen)) => {
                     self.seen.push(seen.clone());
-                    if fits(&seen.event) {
+                    if is_expected(&seen.event) {
                         return seen;
                     }
                 }
@@ -273,13 +276,17 @@ impl Watch {
     }
 
     /// Waits for a heartbeat that fits. Earlier heartbeats do not count.
-    pub async fn expect_heartbeat(&mut self, what: &str, fits: impl Fn(&Heartbeat) -> bool) -> Heartbeat {
+    pub async fn expect_heartbeat(
+        &mut self,
+        what: &str,
+        is_expected: impl Fn(&Heartbeat) -> bool,
+    ) -> Heartbeat {
         while self.heartbeats.try_recv().is_ok() {}
         let deadline = tokio::time::Instant::from_std(Instant::now() + LONG);
         let mut last = None;
         loop {
             match tokio::time::timeout_at(deadline, self.heartbeats.recv()).await {
-                Ok(Some(heartbeat)) if fits(&heartbeat) => return heartbeat,
+                Ok(Some(heartbeat)) if is_expected(&heartbeat) => return heartbeat,
                 Ok(Some(heartbeat)) => last = Some(heartbeat),
                 _ => panic!("no heartbeat fits «{what}» within {LONG:?}; the last: {last:?}"),
             }

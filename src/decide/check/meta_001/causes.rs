@@ -5,7 +5,7 @@ use super::facts::{Fact, Fact::*, Facts};
 use super::reasons::*;
 use crate::decide::check::CauseKind as Kind;
 use crate::decide::check::ProbableCause::{self, Plain};
-use crate::decide::check::unreachable::deaf_end;
+use crate::decide::check::unreachable::disconnected_own_server;
 use crate::observe::view::{Answer, ROUTE_TIMEOUT_MIN, Route};
 
 #[rustfmt::skip]
@@ -16,62 +16,62 @@ pub(super) const CAUSES: &[CauseRule] = &[
               &[invalid_id]),
     cause(ProbableCause::CannotWrite,        &[CannotWrite],                        &[],
               &[failed_write, still_leads, contact_lost]),
-    cause(ProbableCause::ListDisputed,       &[LeaderAnswersConflict],              &[],
-              &[conflicting_answers, answers]),
+    cause(ProbableCause::ListDisputed,       &[LeaderRepliesConflict],              &[],
+              &[conflicting_responses, responds]),
     cause(Plain(Kind::Unlisted),             &[RunsUnlisted],                       &[],
               &[follows_leader, not_in_list]),
     cause(ProbableCause::LameDuck,           &[LameDuck],                           &[],
-              &[lame_duck, answers]),
+              &[lame_duck, responds]),
     cause(Plain(Kind::FlagContradicted),     &[FlagContradicted],                   &[],
-              &[flagged_in_contact, answers]),
-    cause(Plain(Kind::JetstreamDisabled),    &[AnswersAsDisabled],                  &[],
+              &[flagged_in_contact, responds]),
+    cause(Plain(Kind::JetstreamDisabled),    &[RespondsAsDisabled],                  &[],
               &[jetstream_off, storage_full, contact_lost, off_since_restart]),
-    cause(ProbableCause::Renamed,            &[NewNamesAnswer],                     SIGNS_OF_LIFE,
+    cause(ProbableCause::Renamed,            &[NewNamesRespond],                     SIGNS_OF_LIFE,
               &[silence, new_names]),
-    cause(ProbableCause::OutOfSight,         &[OwnServerIsolated],                  &[StopAnnounced],
+    cause(ProbableCause::WatcherIsolated,         &[OwnServerIsolated],                  &[StopAnnounced],
               &[silence, own_server_isolated]),
-    cause(ProbableCause::WithoutRoutes,      &[AnswersAtOwnAddress],                &[AnswersJsz],
-              &[answers_directly, no_route_to_it]),
+    cause(ProbableCause::WithoutRoutes,      &[RespondsDirectly],                &[RespondsToJsz],
+              &[responds_directly, no_route_to_it]),
     cause(Plain(Kind::Ghost),                &[LongGone],                           SIGNS_OF_LIFE,
               &[long_gone]),
     cause(Plain(Kind::Replaced),             &[HasSuccessor],                       SIGNS_OF_LIFE,
               &[silence, successors]),
     cause(Plain(Kind::Stopping),             &[OrderlyStop],                        &[],
               &[stop_announced]),
-    cause(Plain(Kind::DownBeforeTerm),       &[FlaggedOffline, NeverHeard],         &[AnswersJsz],
+    cause(Plain(Kind::DownBeforeTerm),       &[FlaggedOffline, NeverHeard],         &[RespondsToJsz],
               &[before_term, silence]),
     cause(ProbableCause::Overloaded,         &[OverloadedLeader],                   &[],
               &[silence, routes_held, message_flood]),
-    cause(ProbableCause::CutOffFromLeader,   &[AnswersStatsz, AnswersButCutOff],    &[AnswersJsz],
+    cause(ProbableCause::CutOffFromLeader,   &[RespondsToStatsz, RespondsButCutOff],    &[RespondsToJsz],
               &[only_statsz, contact_lost]),
-    cause(Plain(Kind::MonitoringStuck),      &[AnswersStatsz],                      &[AnswersJsz],
+    cause(Plain(Kind::MonitoringStuck),      &[RespondsToStatsz],                      &[RespondsToJsz],
               &[silence, leader_hears, only_statsz]),
-    cause(ProbableCause::Busy,               &[SlowToAnswer],                       &[LeaderLostContact],
+    cause(ProbableCause::Busy,               &[SlowToRespond],                       &[LeaderLostContact],
               &[silence, leader_hears, routes_held, traffic_on_routes]),
-    cause(Plain(Kind::HiddenFromUs),         &[OtherSignOfLife],                    &[AnswersJsz],
+    cause(Plain(Kind::HiddenFromUs),         &[OtherSignOfLife],                    &[RespondsToJsz],
               &[silence, leader_hears, has_routes]),
-    cause(Plain(Kind::PartlyCutOff),         &[LeaderLostContact, TrafficOnRoutes], &[AnswersJsz],
+    cause(Plain(Kind::PartlyCutOff),         &[LeaderLostContact, TrafficOnRoutes], &[RespondsToJsz],
               &[silence, contact_lost, traffic_on_routes]),
-    cause(Plain(Kind::FrozenOrPartitioned),  &[RoutesHeld],                         &[AnswersJsz],
+    cause(Plain(Kind::FrozenOrPartitioned),  &[RoutesHeld],                         &[RespondsToJsz],
               &[silence, contact_lost, routes_held, no_heartbeats]),
-    cause(Plain(Kind::FrozenOrPartitioned),  &[RoutesWentStale],                    &[AnswersJsz],
+    cause(Plain(Kind::FrozenOrPartitioned),  &[RoutesWentStale],                    &[RespondsToJsz],
               &[silence, contact_lost, routes_went_stale]),
-    cause(Plain(Kind::Crashed),              &[RoutesClosed, ClosingMeansCrash],    &[AnswersJsz],
+    cause(Plain(Kind::Crashed),              &[RoutesClosed, ClosingMeansCrash],    &[RespondsToJsz],
               &[silence, closed_unannounced]),
-    cause(Plain(Kind::CrashedOrUnreachable), &[RoutesClosed],                       &[AnswersJsz],
+    cause(Plain(Kind::CrashedOrUnreachable), &[RoutesClosed],                       &[RespondsToJsz],
               &[silence, routes_closed]),
-    cause(Plain(Kind::CrashedOrUnreachable), &[],                                   &[AnswersJsz],
-              &[silence, no_stop_announced, contact_overdue, flagged_by_members]),
-    cause(Plain(Kind::Unknown),              &[ComingBack],                         &[AnswersButCutOff],
+    cause(Plain(Kind::CrashedOrUnreachable), &[],                                   &[RespondsToJsz],
+              &[silence, no_stop_announced, contact_overdue, flagged_by_peers]),
+    cause(Plain(Kind::Unknown),              &[ComingBack],                         &[RespondsButCutOff],
               &[coming_back]),
     cause(ProbableCause::CutOffFromLeader,   &[LeaderLostContact],                  &[],
-              &[answers_only_us, own_view_of_leader]),
+              &[responds_without_leader_contact, own_view_of_leader]),
     cause(ProbableCause::CrashLoop,          &[InCrashLoop],                        &[],
               &[restarts_too_often]),
 ];
-const OTHERWISE: CauseRule = cause(Plain(Kind::Unknown), &[], &[], &[|_| say("the cause is unknown")]);
+const OTHERWISE: CauseRule = cause(Plain(Kind::Unknown), &[], &[], &[|_| sentence("the cause is unknown")]);
 /// A peer with a sign of life is never gone for good: the advice for that is to remove it.
-const SIGNS_OF_LIFE: &[Fact] = &[AnswersJsz, OtherSignOfLife, TrafficOnRoutes];
+const SIGNS_OF_LIFE: &[Fact] = &[RespondsToJsz, OtherSignOfLife, TrafficOnRoutes];
 
 /// A row of the table.
 pub(super) struct CauseRule {
@@ -106,22 +106,22 @@ pub(super) fn most_likely(examined: &ExaminedPeer<'_>) -> (ProbableCause, Vec<St
 fn cause_facts(examined: &ExaminedPeer<'_>) -> Facts {
     let ExaminedPeer { group, peer, context, .. } = *examined;
     let (symptoms, history) = (&*peer.symptoms, context.history);
-    let answers = peer.answer != Answer::None;
+    let responds = peer.answer != Answer::None;
     let went_stale = history.routes_went_stale(group, peer);
     let has_route = symptoms.routes.values().any(|route| *route == Route::Held);
     let replies =
         history.meta_health(group, peer.id).is_some_and(|own| own.replies_directly(peer, went_stale));
     Facts::default()
-        .with(AnswersJsz, answers)
-        .with(AnswersAsDisabled, peer.answer == Answer::Disabled)
-        .with(AnswersStatsz, symptoms.answers_statsz)
-        .with(AnswersAtOwnAddress, replies && !has_route)
+        .with(RespondsToJsz, responds)
+        .with(RespondsAsDisabled, peer.answer == Answer::Disabled)
+        .with(RespondsToStatsz, symptoms.answers_statsz)
+        .with(RespondsDirectly, replies && !has_route)
         .with(TrafficOnRoutes, !symptoms.still_receive.is_empty())
         .with(InvalidId, !peer.id.is_valid())
         .with(FlagContradicted, peer.contradicts_its_flag())
         .with(LongGone, long_gone(examined).is_some())
         .with(HasSuccessor, successors(examined).is_some())
-        .with(OrderlyStop, symptoms.announced.is_some() || (symptoms.flag_announced && !answers))
+        .with(OrderlyStop, symptoms.announced.is_some() || (symptoms.flag_announced && !responds))
         .with(NeverHeard, peer.row.is_some() && peer.last_heard.is_none() && peer.leader_heard.is_none())
         .with(RoutesHeld, symptoms.routes_held)
         .with(RoutesWentStale, went_stale)
@@ -129,8 +129,11 @@ fn cause_facts(examined: &ExaminedPeer<'_>) -> Facts {
         .with(ClosingMeansCrash, closing_means_crash(examined))
         .with(ComingBack, peer.is_coming_back(context.now))
         .with(OverloadedLeader, group.silent_leader == Some(peer.id) && history.is_flooding(group, peer))
-        .with(NewNamesAnswer, new_names(examined).is_some())
-        .with(LeaderAnswersConflict, examined.has(AnswersAsMember) && history.has_two_leader_answers(group))
+        .with(NewNamesRespond, new_names(examined).is_some())
+        .with(
+            LeaderRepliesConflict,
+            examined.has(RespondsAsPeer) && history.has_conflicting_leader_replies(group),
+        )
 }
 
 fn closing_means_crash(examined: &ExaminedPeer<'_>) -> bool {
@@ -153,33 +156,35 @@ fn may_have_timed_out(examined: &ExaminedPeer<'_>) -> bool {
 #[expect(clippy::wildcard_enum_match_arm, reason = "the usual headline fits the others")]
 fn headline(probable_cause: ProbableCause, examined: &ExaminedPeer<'_>) -> Option<String> {
     match probable_cause {
-        ProbableCause::ListDisputed => Some(format!("is responding, but {}", conflicting_answers(examined)?)),
-        ProbableCause::OutOfSight | Plain(Kind::HiddenFromUs) if examined.has(OwnServerIsolated) => {
+        ProbableCause::ListDisputed => {
+            Some(format!("is responding, but {}", conflicting_responses(examined)?))
+        }
+        ProbableCause::WatcherIsolated | Plain(Kind::HiddenFromUs) if examined.has(OwnServerIsolated) => {
             Some(format!("is unreachable ({})", own_server_isolated(examined)?))
         }
         Plain(Kind::HiddenFromUs) => {
-            let own = deaf_end(examined.group, examined.peer, examined.context)?.label();
+            let own = disconnected_own_server(examined.group, examined.peer, examined.context)?.label();
             Some(format!("is in contact with the leader, but its route to {own} is probably down"))
         }
         ProbableCause::Busy | ProbableCause::Overloaded => {
-            say("is running, but not responding in time (probably overloaded)")
+            sentence("is running, but not responding in time (probably overloaded)")
         }
-        ProbableCause::LameDuck if examined.has(StopAnnounced) => say("is stopping (lame duck mode)"),
-        ProbableCause::LameDuck => say("is stopping (probably in lame duck mode)"),
+        ProbableCause::LameDuck if examined.has(StopAnnounced) => sentence("is stopping (lame duck mode)"),
+        ProbableCause::LameDuck => sentence("is stopping (probably in lame duck mode)"),
         // What answers may be another server of the same name.
         ProbableCause::CutOffFromLeader
-            if examined.has(AnswersButCutOff) && !examined.has(AnswersAsMember) =>
+            if examined.has(RespondsButCutOff) && !examined.has(RespondsAsPeer) =>
         {
-            say("is offline (the leader has lost contact with it)")
+            sentence("is offline (the leader has lost contact with it)")
         }
-        ProbableCause::CutOffFromLeader => say("is running, but the leader has lost contact with it"),
-        ProbableCause::CannotWrite => say("cannot write to its disk"),
+        ProbableCause::CutOffFromLeader => sentence("is running, but the leader has lost contact with it"),
+        ProbableCause::CannotWrite => sentence("cannot write to its disk"),
         Plain(Kind::JetstreamDisabled) if examined.has(OutOfStorage) => {
-            say("has a full disk and has disabled JetStream")
+            sentence("has a full disk and has disabled JetStream")
         }
-        ProbableCause::WithoutRoutes => say("is running, but has no routes to the other servers"),
-        ProbableCause::Renamed => say("is offline (probably renamed)"),
-        ProbableCause::CrashLoop => say("is running again, but is in a crash loop"),
+        ProbableCause::WithoutRoutes => sentence("is running, but has no routes to the other servers"),
+        ProbableCause::Renamed => sentence("is offline (probably renamed)"),
+        ProbableCause::CrashLoop => sentence("is running again, but is in a crash loop"),
         _ => None,
     }
 }

@@ -12,10 +12,10 @@ use crate::base::rules::{
 use crate::base::stamp::Stamp;
 use crate::decide::check::announced::STARTING_MAX;
 use crate::decide::check::returning::{has_returned, is_behind_a_catch_up, may_miss_heartbeats};
-use crate::decide::check::unreachable::deaf_end;
+use crate::decide::check::unreachable::disconnected_own_server;
 use crate::decide::check::{Context, Finding, Verdict, meta_103, meta_104};
 use crate::observe::view::{Answer, Contact, GroupView, MESH_MAX, MetaHealth, PeerView, Streak};
-use crate::observe::wire::{AnnouncementKind, Row, answers_in_lame_duck_mode};
+use crate::observe::wire::{AnnouncementKind, Row, responds_in_lame_duck_mode};
 
 /// A peer, with the facts that decide its verdict.
 pub(super) struct ExaminedPeer<'a> {
@@ -55,7 +55,7 @@ fn own_facts(group: &GroupView, peer: &PeerView, context: &Context<'_>) -> Facts
     let is_silent = peer.member && has_lasted(missed_epochs, SILENCE_MIN);
     let is_disabled = peer.answer == Answer::Disabled && belongs_to_group;
     Facts::default()
-        .with(AnswersAsMember, peer.answer == Answer::Member)
+        .with(RespondsAsPeer, peer.answer == Answer::Member)
         .with(Silent, is_silent)
         .with(SilenceIsBrief, is_silence_brief(peer, context))
         .with(OtherSignOfLife, peer.has_other_sign_of_life())
@@ -82,7 +82,7 @@ fn contact_facts(
 ) -> Facts {
     let (symptoms, rules) = (&*peer.symptoms, context.rules);
     let away = out_of_contact_for(peer);
-    let is_cut_off = answers_but_is_cut_off(group, peer, context);
+    let is_cut_off = responds_but_is_cut_off(group, peer, context);
     let confirms_outage = own.with_derived().has(NoSignOfLifeOrDisabled)
         && has_majority
         && leader_confirms_silence(group, peer, context);
@@ -91,7 +91,7 @@ fn contact_facts(
     Facts::default()
         .with(InContactWithLeader, is_in_contact(peer, context))
         .with(LeaderLostContact, away > Some(rules.lost_contact) || confirms_outage || is_cut_off)
-        .with(AnswersButCutOff, is_cut_off)
+        .with(RespondsButCutOff, is_cut_off)
         .with(LastLeaderLostContact, symptoms.contact_lost_earlier)
         .with(MayHaveRestarted, symptoms.leader_still_hears && !peer.watched_since_heard)
         .with(WithinAllowedPause, pause > rules.lost_contact && away.is_some_and(|away| away <= pause))
@@ -104,7 +104,7 @@ fn list_facts(group: &GroupView, peer: &PeerView, own: Facts, context: &Context<
     Facts::default()
         .with(FlaggedOffline, symptoms.flagged)
         .with(FlagUnconfirmed, symptoms.flag_epochs < STANDING_EPOCHS_MIN && !announced_lame_duck)
-        .with(FlaggedByMembers, is_flagged_by_members(group, peer, own.has(Silent), context))
+        .with(FlaggedByPeers, is_flagged_by_peers(group, peer, own.has(Silent), context))
         .with(RunsUnlisted, has_lasted(symptoms.unlisted, UNLISTED_MIN))
         .with(RemovedFromList, symptoms.absent_epochs >= STANDING_EPOCHS_MIN)
 }
@@ -125,16 +125,17 @@ fn path_facts(group: &GroupView, peer: &PeerView, context: &Context<'_>) -> Fact
     let (symptoms, history) = (&*peer.symptoms, context.history);
     let was_down = symptoms.routes_closed || symptoms.flag_announced;
     let mesh_and_own_server = history.mesh(group).zip(history.own_server(group));
-    let lacks_route = mesh_and_own_server.is_some_and(|(mesh, own)| mesh.lacks(own.id, peer.id));
+    let lacks_route = mesh_and_own_server.is_some_and(|(mesh, own)| mesh.is_missing(own.id, peer.id));
     let leader_hears =
         symptoms.leader_still_hears && peer.leader_heard.is_some_and(|ago| ago <= HEARD_LATELY);
     let sends = !symptoms.still_receive.is_empty() || history.is_flooding(group, peer);
-    let is_reachable = history.is_within_reach(group, peer) && deaf_end(group, peer, context).is_none();
+    let is_reachable =
+        history.is_within_reach(group, peer) && disconnected_own_server(group, peer, context).is_none();
     Facts::default()
         .with(OwnServerIsolated, history.started_alone(group).is_some() && !was_down)
         // META_104 reports the route, in the same words from every server.
         .with(OwnRouteMissing, lacks_route && leader_hears && meta_104::CHECK.is_chosen(context.rules))
-        .with(SlowToAnswer, (sends || peer.has_other_sign_of_life()) && is_reachable)
+        .with(SlowToRespond, (sends || peer.has_other_sign_of_life()) && is_reachable)
         .with(DelayedByCatchUp, is_behind_a_catch_up(group, peer, context))
         .with(StillSending, may_miss_heartbeats(peer))
 }
@@ -165,7 +166,7 @@ fn is_in_contact(peer: &PeerView, context: &Context<'_>) -> bool {
     peer.leader || (is_unflagged && peer.contact == Contact::Fresh && is_recent)
 }
 
-fn is_flagged_by_members(group: &GroupView, peer: &PeerView, is_silent: bool, context: &Context<'_>) -> bool {
+fn is_flagged_by_peers(group: &GroupView, peer: &PeerView, is_silent: bool, context: &Context<'_>) -> bool {
     let (flags, lists) = peer.hearsay;
     let half_flag_it = flags > 0 && flags * 2 >= lists;
     // A server that starts alone flags all that it has not met. Its routes, asked for next, tell more.
@@ -190,12 +191,12 @@ pub(in crate::decide::check) fn write_error<'a>(
     peer: &PeerView,
     context: &Context<'a>,
 ) -> Option<&'a str> {
-    let answers = peer.answer != Answer::None || peer.symptoms.answers_statsz;
-    context.history.meta_health(group, peer.id).filter(|_| answers && peer.member)?.write_error()
+    let responds = peer.answer != Answer::None || peer.symptoms.answers_statsz;
+    context.history.meta_health(group, peer.id).filter(|_| responds && peer.member)?.write_error()
 }
 
 /// Whether a peer that answers us has been out of contact with its leaders for too long.
-fn answers_but_is_cut_off(group: &GroupView, peer: &PeerView, context: &Context<'_>) -> bool {
+fn responds_but_is_cut_off(group: &GroupView, peer: &PeerView, context: &Context<'_>) -> bool {
     let limit = context.rules.lost_contact;
     // No list shows the contact if the leader is hidden from us, but a server without JetStream has none.
     if group.followed && peer.member && peer.answer == Answer::Disabled {
@@ -232,7 +233,7 @@ fn is_lame_duck(group: &GroupView, peer: &PeerView, context: &Context<'_>) -> bo
         Some((at, kind)) => kind == AnnouncementKind::Lameduck && at <= context.opened,
         None => {
             peer.contradicts_its_flag()
-                && answers_in_lame_duck_mode(load.version.as_str())
+                && responds_in_lame_duck_mode(load.version.as_str())
                 && !has_returned(group, peer, STARTING_MAX, context)
         }
     }
@@ -268,7 +269,7 @@ fn leader_confirms_silence(group: &GroupView, peer: &PeerView, context: &Context
     let led_for = |least| group.led_for.is_none_or(|led| led.at_least > least);
     // The last contact is up to a heartbeat older than the peer's absence. It is older still if the leader
     // paused before, and asked nobody. So we must have missed the peer for the rest of the time ourselves.
-    let is_brief = unanswered_for(peer).is_some_and(|unanswered| unanswered + LEADER_HEARTBEAT < limit);
+    let is_brief = unresponsive_for(peer).is_some_and(|unanswered| unanswered + LEADER_HEARTBEAT < limit);
     let is_old = |ago| ago > limit && led_for(limit) && !is_brief;
     match (peer.leader_heard, peer.contact) {
         (Some(ago), _) => is_old(ago),
@@ -282,7 +283,7 @@ fn leader_confirms_silence(group: &GroupView, peer: &PeerView, context: &Context
 }
 
 /// Returns for how long a silent peer has given us no answer as a member; `None` if it never answered.
-fn unanswered_for(peer: &PeerView) -> Option<Duration> {
+fn unresponsive_for(peer: &PeerView) -> Option<Duration> {
     let (silence, heard) = (peer.symptoms.silence?, peer.last_heard?);
     // Its last answers do not count if it had JetStream off or was flagged by then.
     let down_earlier = peer.symptoms.down_since.filter(|down| !down.has_reached(heard));

@@ -16,7 +16,7 @@ pub(super) enum Fact {
     /// The leader lists the peer as `offline`.
     FlaggedOffline,
     /// The leader has not heard from the peer for `--lost-contact` (10 s). `--lost-contact-silent` (4 s) is
-    /// enough if it is [`NoSignOfLifeOrDisabled`] and a majority backs the leader. [`AnswersButCutOff`] implies
+    /// enough if it is [`NoSignOfLifeOrDisabled`] and a majority backs the leader. [`RespondsButCutOff`] implies
     /// this fact.
     LeaderLostContact,
     /// The peer is a member, and has not answered for two epochs and 2 s while other members did. This says
@@ -29,7 +29,7 @@ pub(super) enum Fact {
     /// The peer belongs to the group, has announced a shutdown or lame duck mode, and has not come back.
     StopAnnounced,
     /// There is no leader, the peer does not answer, and at least half of the other members' lists flag it.
-    FlaggedByMembers,
+    FlaggedByPeers,
     /// The peer answers and follows the leader, whose complete list has lacked it for 10 s.
     RunsUnlisted,
     /// The peer is the leader that the members name, is [`Silent`], and has sent nothing for 3 s to so many
@@ -40,7 +40,7 @@ pub(super) enum Fact {
 
     // What the peer itself shows.
     /// The peer answers with JetStream on, as a member of the group.
-    AnswersAsMember,
+    RespondsAsPeer,
     /// The peer answers `STATSZ`, or the leader has heard it since it stopped answering us.
     OtherSignOfLife,
     /// The peer has stopped answering, but no longer ago than `--lost-contact-silent`. An answer to `STATSZ`
@@ -59,7 +59,7 @@ pub(super) enum Fact {
     InContactWithLeader,
     /// The peer answers `JSZ` or `STATSZ`, but no leader with a majority has heard it for twice
     /// `--lost-contact`. Half of that is enough if the peer itself says that it does not follow the leader.
-    AnswersButCutOff,
+    RespondsButCutOff,
     /// The last leader that reported on the peer had lost contact, and the peer has shown no life since.
     LastLeaderLostContact,
     /// The leader hears the peer, and we have not watched all the time since its last answer. So a stop that
@@ -90,7 +90,7 @@ pub(super) enum Fact {
     /// the leader's heartbeats may be delayed like its answers.
     StillSending,
     /// Our requests can reach the peer, and it sends on its routes or gives an [`OtherSignOfLife`].
-    SlowToAnswer,
+    SlowToRespond,
 
     // What follows from the facts above; see `Facts::with_derived`.
     /// The peer is [`Silent`], and gives no [`OtherSignOfLife`]. Messages on its routes do not count here.
@@ -100,25 +100,25 @@ pub(super) enum Fact {
     BrieflyNoSignOfLife,
     /// [`NoSignOfLife`] or [`JetStreamDisabled`] holds: either way the peer takes no part in the group.
     NoSignOfLifeOrDisabled,
-    /// [`AnswersAsMember`] and [`FlagUnconfirmed`] hold, so a flag may be left over from before a restart.
-    FlagDoubted,
-    /// There is a second witness that needs no present leader: [`FlaggedByMembers`], [`StopAnnounced`] or
+    /// [`RespondsAsPeer`] and [`FlagUnconfirmed`] hold, so a flag may be left over from before a restart.
+    FlagUncertain,
+    /// There is a second witness that needs no present leader: [`FlaggedByPeers`], [`StopAnnounced`] or
     /// [`LastLeaderLostContact`].
     OutageCorroborated,
     /// There is a witness other than [`FlaggedOffline`].
-    HasWitness,
+    HasEvidence,
     /// [`Silent`] is the only witness.
     OnlySilent,
 
     // What only tells causes apart. `causes` examines these after a bad verdict, so no rule can use them.
     /// The peer has answered in this epoch, even if the answer cannot be read.
-    AnswersJsz,
+    RespondsToJsz,
     /// The peer answers that its JetStream is off. Unlike [`JetStreamDisabled`], it need not belong to the group.
-    AnswersAsDisabled,
+    RespondsAsDisabled,
     /// The peer has answered `STATSZ` in this epoch.
-    AnswersStatsz,
+    RespondsToStatsz,
     /// The peer answers when it is asked at its own address, and no server reports a route to it.
-    AnswersAtOwnAddress,
+    RespondsDirectly,
     /// The peer does not answer us, but other servers have received messages from it within 2 s.
     TrafficOnRoutes,
     /// No server can have the peer's id.
@@ -147,20 +147,20 @@ pub(super) enum Fact {
     /// The peer is the leader that the members name and does not answer, but sends a flood of messages.
     OverloadedLeader,
     /// The quorum is gone, and at least as many new, unlisted servers answer as members do not.
-    NewNamesAnswer,
+    NewNamesRespond,
     /// The peer answers as a member, and contradicting answers have lately come under the leader's name.
-    LeaderAnswersConflict,
+    LeaderRepliesConflict,
 }
 
 /// The facts that are witnesses against the peer itself, with their names in events.
-const WITNESSES: [(Fact, Witness); 10] = [
+const EVIDENCE: [(Fact, Witness); 10] = [
     (FlaggedOffline, Witness::Flag),
     (LeaderLostContact, Witness::Contact),
     (Silent, Witness::Silence),
     (AllRoutesLost, Witness::Disconnected),
     (JetStreamDisabled, Witness::Disabled),
     (StopAnnounced, Witness::Announced),
-    (FlaggedByMembers, Witness::Hearsay),
+    (FlaggedByPeers, Witness::Hearsay),
     (RunsUnlisted, Witness::Unlisted),
     (SendsNoHeartbeats, Witness::Standstill),
     (OutOfStorage, Witness::OutOfStorage),
@@ -195,15 +195,15 @@ impl Facts {
     pub(super) fn with_derived(self) -> Self {
         let has = |fact| self.has(fact);
         let no_sign_of_life = has(Silent) && !has(OtherSignOfLife);
-        let corroborated = has(FlaggedByMembers) || has(StopAnnounced) || has(LastLeaderLostContact);
-        let has_witness = WITNESSES.iter().any(|(fact, _)| has(*fact) && !matches!(fact, FlaggedOffline));
-        let only_silent = WITNESSES.iter().all(|(fact, _)| has(*fact) == matches!(fact, Silent));
+        let corroborated = has(FlaggedByPeers) || has(StopAnnounced) || has(LastLeaderLostContact);
+        let has_evidence = EVIDENCE.iter().any(|(fact, _)| has(*fact) && !matches!(fact, FlaggedOffline));
+        let only_silent = EVIDENCE.iter().all(|(fact, _)| has(*fact) == matches!(fact, Silent));
         self.with(NoSignOfLife, no_sign_of_life)
             .with(BrieflyNoSignOfLife, no_sign_of_life && has(SilenceIsBrief))
             .with(NoSignOfLifeOrDisabled, no_sign_of_life || has(JetStreamDisabled))
-            .with(FlagDoubted, has(AnswersAsMember) && has(FlagUnconfirmed))
+            .with(FlagUncertain, has(RespondsAsPeer) && has(FlagUnconfirmed))
             .with(OutageCorroborated, corroborated)
-            .with(HasWitness, has_witness)
+            .with(HasEvidence, has_evidence)
             .with(OnlySilent, only_silent)
     }
 
@@ -212,7 +212,7 @@ impl Facts {
         // Events have one witness for lost contact, whether the present leader or the last one lost it.
         let last_leader_counts = needs.has(OutageCorroborated) && self.has(LastLeaderLostContact);
         let facts = self.with(LeaderLostContact, last_leader_counts);
-        let own = WITNESSES.into_iter().filter(|(fact, _)| facts.has(*fact));
+        let own = EVIDENCE.into_iter().filter(|(fact, _)| facts.has(*fact));
         let group = [(Leaderless, Witness::Leaderless), (QuorumGone, Witness::Short)];
         own.chain(group.into_iter().filter(|(fact, _)| needs.has(*fact)))
             .map(|(_, witness)| witness)

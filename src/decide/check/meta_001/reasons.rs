@@ -28,8 +28,8 @@ fn gone_since(examined: &ExaminedPeer<'_>) -> Option<Stamp> {
     Some(examined.peer.symptoms.down_since?).max(last_sign_of_life(examined))
 }
 
-pub(super) fn say(words: &str) -> Option<String> {
-    Some(words.to_owned())
+pub(super) fn sentence(text: &str) -> Option<String> {
+    Some(text.to_owned())
 }
 
 fn names<'a>(names: impl Iterator<Item = &'a Name>) -> Option<String> {
@@ -38,11 +38,11 @@ fn names<'a>(names: impl Iterator<Item = &'a Name>) -> Option<String> {
 
 pub(super) fn removal_not_agreed(examined: &ExaminedPeer<'_>) -> Option<String> {
     examined.group.unagreed_removal.as_ref()?.lacks.get(&examined.peer.id)?;
-    say("it is no longer in the leader's list, but too few peers were online to commit its removal")
+    sentence("it is no longer in the leader's list, but too few peers were online to commit its removal")
 }
 
 pub(super) fn invalid_id(_: &ExaminedPeer<'_>) -> Option<String> {
-    say("its peer ID is invalid (a valid ID has eight letters and digits)")
+    sentence("its peer ID is invalid (a valid ID has eight letters and digits)")
 }
 
 pub(super) fn follows_leader(examined: &ExaminedPeer<'_>) -> Option<String> {
@@ -64,8 +64,8 @@ pub(super) fn flagged_in_contact(examined: &ExaminedPeer<'_>) -> Option<String> 
     ))
 }
 
-pub(super) fn answers(examined: &ExaminedPeer<'_>) -> Option<String> {
-    say(if examined.has(AnswersAsMember) {
+pub(super) fn responds(examined: &ExaminedPeer<'_>) -> Option<String> {
+    sentence(if examined.has(RespondsAsPeer) {
         "it is responding as a peer of the meta group"
     } else {
         "it responds to STATSZ"
@@ -73,7 +73,7 @@ pub(super) fn answers(examined: &ExaminedPeer<'_>) -> Option<String> {
 }
 
 pub(super) fn jetstream_off(_: &ExaminedPeer<'_>) -> Option<String> {
-    say("the server reports that JetStream is disabled")
+    sentence("the server reports that JetStream is disabled")
 }
 
 pub(super) fn storage_full(examined: &ExaminedPeer<'_>) -> Option<String> {
@@ -83,7 +83,7 @@ pub(super) fn storage_full(examined: &ExaminedPeer<'_>) -> Option<String> {
 }
 
 pub(super) fn off_since_restart(examined: &ExaminedPeer<'_>) -> Option<String> {
-    say("JetStream has been disabled since the server restarted")
+    sentence("JetStream has been disabled since the server restarted")
         .filter(|_| examined.peer.symptoms.off_since_start)
 }
 
@@ -114,7 +114,7 @@ pub(super) fn stop_announced(examined: &ExaminedPeer<'_>) -> Option<String> {
         AnnouncementKind::Shutdown => format!("it sent a shutdown event at {at}"),
         AnnouncementKind::Lameduck => format!("it entered lame duck mode at {at}"),
     });
-    heard.or(say(
+    heard.or(sentence(
         "the leader marked it offline without waiting for a timeout, which indicates a clean shutdown",
     ))
 }
@@ -128,7 +128,7 @@ pub(super) fn lame_duck(examined: &ExaminedPeer<'_>) -> Option<String> {
 }
 
 pub(super) fn before_term(examined: &ExaminedPeer<'_>) -> Option<String> {
-    say(if examined.peer.known_to_leader {
+    sentence(if examined.peer.known_to_leader {
         "the leader has not heard from it since the last election, so it was stopped or went down before that"
     } else {
         "the leader has not heard from it since the last election, and knows only its peer ID"
@@ -158,7 +158,7 @@ fn last_contact(examined: &ExaminedPeer<'_>) -> Option<String> {
 
 pub(super) fn contact_lost(examined: &ExaminedPeer<'_>) -> Option<String> {
     let is_away = matches!(examined.peer.contact, Contact::Away(_));
-    let never = say("the leader has not heard from it since the last election").filter(|_| is_away);
+    let never = sentence("the leader has not heard from it since the last election").filter(|_| is_away);
     last_contact(examined).or(never).filter(|_| examined.has(LeaderLostContact))
 }
 
@@ -173,11 +173,11 @@ pub(super) fn leader_hears(examined: &ExaminedPeer<'_>) -> Option<String> {
 }
 
 pub(super) fn only_statsz(_: &ExaminedPeer<'_>) -> Option<String> {
-    say("it responds to STATSZ, but not JSZ")
+    sentence("it responds to STATSZ, but not JSZ")
 }
 
 pub(super) fn has_routes(examined: &ExaminedPeer<'_>) -> Option<String> {
-    say("servers in its cluster have routes to it").filter(|_| examined.peer.symptoms.routes_held)
+    sentence("servers in its cluster have routes to it").filter(|_| examined.peer.symptoms.routes_held)
 }
 
 pub(super) fn traffic_on_routes(examined: &ExaminedPeer<'_>) -> Option<String> {
@@ -196,7 +196,7 @@ pub(super) fn routes_held(examined: &ExaminedPeer<'_>) -> Option<String> {
 }
 
 pub(super) fn routes_went_stale(_: &ExaminedPeer<'_>) -> Option<String> {
-    say("its routes stayed open until they timed out, which rules out a process crash")
+    sentence("its routes stayed open until they timed out, which rules out a process crash")
 }
 
 pub(super) fn no_heartbeats(examined: &ExaminedPeer<'_>) -> Option<String> {
@@ -206,7 +206,7 @@ pub(super) fn no_heartbeats(examined: &ExaminedPeer<'_>) -> Option<String> {
 }
 
 pub(super) fn closed_unannounced(examined: &ExaminedPeer<'_>) -> Option<String> {
-    say(if examined.peer.watched_since_heard {
+    sentence(if examined.peer.watched_since_heard {
         "all its routes closed at once, with no shutdown event"
     } else {
         "no server in its cluster has a route to it, and the leader saw no shutdown event"
@@ -214,7 +214,7 @@ pub(super) fn closed_unannounced(examined: &ExaminedPeer<'_>) -> Option<String> 
 }
 
 pub(super) fn routes_closed(examined: &ExaminedPeer<'_>) -> Option<String> {
-    say(match (has_reopened(examined.peer), examined.peer.symptoms.gateways.is_empty()) {
+    sentence(match (has_reopened(examined.peer), examined.peer.symptoms.gateways.is_empty()) {
         (true, _) => "all its connections closed, but some have reopened",
         (false, true) => "no server in its cluster has a route to it",
         (false, false) => "no other cluster has a gateway connection to its cluster",
@@ -222,21 +222,21 @@ pub(super) fn routes_closed(examined: &ExaminedPeer<'_>) -> Option<String> {
 }
 
 pub(super) fn no_stop_announced(examined: &ExaminedPeer<'_>) -> Option<String> {
-    say("no shutdown event was received from it")
+    sentence("no shutdown event was received from it")
         .filter(|_| examined.peer.watched_since_heard && !examined.has(FlaggedOffline))
 }
 
-pub(super) fn flagged_by_members(examined: &ExaminedPeer<'_>) -> Option<String> {
+pub(super) fn flagged_by_peers(examined: &ExaminedPeer<'_>) -> Option<String> {
     let (offline, lists) = examined.peer.hearsay;
     (offline > 0).then(|| format!("{offline} of {lists} other peers report it as offline"))
 }
 
 pub(super) fn coming_back(_: &ExaminedPeer<'_>) -> Option<String> {
-    say("it is responding again, but the leader has not heard from it yet")
+    sentence("it is responding again, but the leader has not heard from it yet")
 }
 
-pub(super) fn answers_only_us(_: &ExaminedPeer<'_>) -> Option<String> {
-    say("it responds to metawatch, but the leader has no contact with it")
+pub(super) fn responds_without_leader_contact(_: &ExaminedPeer<'_>) -> Option<String> {
+    sentence("it responds to metawatch, but the leader has no contact with it")
 }
 
 pub(super) fn own_view_of_leader(examined: &ExaminedPeer<'_>) -> Option<String> {
@@ -245,7 +245,7 @@ pub(super) fn own_view_of_leader(examined: &ExaminedPeer<'_>) -> Option<String> 
     } else {
         "it still reports the same leader, so its Raft node may have stopped, for example after a failed write"
     };
-    say(says).filter(|_| examined.has(AnswersButCutOff))
+    sentence(says).filter(|_| examined.has(RespondsButCutOff))
 }
 
 pub(super) fn failed_write(examined: &ExaminedPeer<'_>) -> Option<String> {
@@ -255,13 +255,13 @@ pub(super) fn failed_write(examined: &ExaminedPeer<'_>) -> Option<String> {
 }
 
 pub(super) fn still_leads(examined: &ExaminedPeer<'_>) -> Option<String> {
-    say("while it stays the leader, no stream or consumer can be created or changed")
+    sentence("while it stays the leader, no stream or consumer can be created or changed")
         .filter(|_| examined.peer.leader)
 }
 
-pub(super) fn answers_directly(examined: &ExaminedPeer<'_>) -> Option<String> {
+pub(super) fn responds_directly(examined: &ExaminedPeer<'_>) -> Option<String> {
     let run = &examined.context.history.meta_health(examined.group, examined.peer.id)?.run;
-    say(match &examined.peer.server_id {
+    sentence(match &examined.peer.server_id {
         known if known.is_empty() => "it responds on a direct connection",
         known if known == run => "it responds on a direct connection, and has not been restarted",
         _ => "it has been restarted, and responds on a direct connection",
@@ -269,10 +269,10 @@ pub(super) fn answers_directly(examined: &ExaminedPeer<'_>) -> Option<String> {
 }
 
 pub(super) fn no_route_to_it(_: &ExaminedPeer<'_>) -> Option<String> {
-    say("no responding server has a route to it")
+    sentence("no responding server has a route to it")
 }
 
-pub(super) fn conflicting_answers(examined: &ExaminedPeer<'_>) -> Option<String> {
+pub(super) fn conflicting_responses(examined: &ExaminedPeer<'_>) -> Option<String> {
     Some(format!(
         "conflicting responses claim to come from the leader {}",
         examined.group.authority.as_ref()?.name
@@ -297,9 +297,9 @@ pub(super) fn own_server_isolated(examined: &ExaminedPeer<'_>) -> Option<String>
 }
 
 pub(super) fn message_flood(_: &ExaminedPeer<'_>) -> Option<String> {
-    say("it is still sending hundreds of messages a second")
+    sentence("it is still sending hundreds of messages a second")
 }
 
 pub(super) fn restarts_too_often(_: &ExaminedPeer<'_>) -> Option<String> {
-    say("it has not yet stayed up for twice the interval between its last restarts")
+    sentence("it has not yet stayed up for twice the interval between its last restarts")
 }

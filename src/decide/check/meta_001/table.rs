@@ -8,7 +8,7 @@ use crate::decide::check::Verdict::{self, Clear, Fault, Gone, Suspect, Unknown};
 #[rustfmt::skip]
 pub(super) const TABLE: &[Rule] = &[
     //   name                   needs all of                                               unless one of           verdict
-    rule("reported",            &[FlaggedOffline],                                         &[FlagDoubted],         Fault),
+    rule("reported",            &[FlaggedOffline],                                         &[FlagUncertain],         Fault),
     rule("removed",             &[RemovedFromList],                                        &[],                    Gone),
     rule("crashed",             &[NoSignOfLife, AllRoutesLost],                            &[],                    Fault),
     rule("stopped",             &[Silent, StopAnnounced],                                  &[MayHaveRestarted],    Fault),
@@ -18,15 +18,15 @@ pub(super) const TABLE: &[Rule] = &[
     rule("stopping",            &[StopAnnounced, LeaderLostContact],                       &[],                    Fault),
     rule("congested",           &[DelayedByCatchUp, StillSending],                         &[StopAnnounced],       Unknown),
     rule("unreachable",         &[NoSignOfLifeOrDisabled, LeaderLostContact],              &[WithinAllowedPause],  Fault),
-    rule("out_of_contact",      &[AnswersButCutOff],                                       &[WithinAllowedPause],  Fault),
-    rule("out_of_sight",        &[HasWitness, OwnServerIsolated],                          &[StopAnnounced],       Suspect),
+    rule("out_of_contact",      &[RespondsButCutOff],                                       &[WithinAllowedPause],  Fault),
+    rule("out_of_sight",        &[HasEvidence, OwnServerIsolated],                          &[StopAnnounced],       Suspect),
     rule("lost_without_leader", &[Leaderless, NoSignOfLifeOrDisabled, OutageCorroborated], &[],                    Fault),
     rule("lost_with_quorum",    &[Leaderless, NoSignOfLifeOrDisabled, QuorumGone],         &[BrieflyNoSignOfLife], Fault),
     rule("route_missing",       &[OnlySilent, OwnRouteMissing],                            &[InCrashLoop],         Clear),
     rule("catching_up",         &[OnlySilent, DelayedByCatchUp],                           &[],                    Unknown),
-    rule("suspected",           &[HasWitness],                                             &[],                    Suspect),
-    rule("crash_loop",          &[AnswersAsMember, InCrashLoop],                           &[],                    Suspect),
-    rule("well",                &[AnswersAsMember, InContactWithLeader],                   &[],                    Clear),
+    rule("suspected",           &[HasEvidence],                                             &[],                    Suspect),
+    rule("crash_loop",          &[RespondsAsPeer, InCrashLoop],                           &[],                    Suspect),
+    rule("well",                &[RespondsAsPeer, InContactWithLeader],                   &[],                    Clear),
 ];
 pub(super) const OTHERWISE: Rule = rule("unknown", &[], &[], Unknown);
 

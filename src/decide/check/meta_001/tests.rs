@@ -8,19 +8,19 @@ use crate::decide::check::{CauseKind, Grounds, Verdict};
 /// The facts that the rules depend on, apart from the derived ones and [`SPECIAL`]. The witnesses come first.
 #[rustfmt::skip]
 const BASIC: &[Fact] = &[
-    FlaggedOffline, LeaderLostContact, Silent, AllRoutesLost, JetStreamDisabled, StopAnnounced, FlaggedByMembers,
-    RunsUnlisted, SendsNoHeartbeats, OutOfStorage, AnswersAsMember, InContactWithLeader, OtherSignOfLife,
+    FlaggedOffline, LeaderLostContact, Silent, AllRoutesLost, JetStreamDisabled, StopAnnounced, FlaggedByPeers,
+    RunsUnlisted, SendsNoHeartbeats, OutOfStorage, RespondsAsPeer, InContactWithLeader, OtherSignOfLife,
     FlagUnconfirmed, RemovedFromList, MayHaveRestarted, WithinAllowedPause, SilenceIsBrief, Leaderless, QuorumGone,
     LastLeaderLostContact,
 ];
 /// The facts about a peer that runs but is not well, or that runs but is not heard.
 #[rustfmt::skip]
 const SPECIAL: &[Fact] = &[
-    OwnServerIsolated, OwnRouteMissing, DelayedByCatchUp, StillSending, InCrashLoop, CannotWrite, AnswersButCutOff,
+    OwnServerIsolated, OwnRouteMissing, DelayedByCatchUp, StillSending, InCrashLoop, CannotWrite, RespondsButCutOff,
 ];
 #[rustfmt::skip]
 const DERIVED: &[Fact] = &[
-    NoSignOfLife, BrieflyNoSignOfLife, NoSignOfLifeOrDisabled, FlagDoubted, OutageCorroborated, HasWitness,
+    NoSignOfLife, BrieflyNoSignOfLife, NoSignOfLifeOrDisabled, FlagUncertain, OutageCorroborated, HasEvidence,
     OnlySilent,
 ];
 
@@ -46,10 +46,10 @@ fn released(facts: Facts, basis: Basis) -> (Verdict, Option<Grounds>) {
         || (is(JetStreamDisabled) && is(OutOfStorage))
         || is(CannotWrite);
     let lost_by_leader =
-        ((is(LeaderLostContact) && takes_no_part) || is(AnswersButCutOff)) && !is(WithinAllowedPause);
+        ((is(LeaderLostContact) && takes_no_part) || is(RespondsButCutOff)) && !is(WithinAllowedPause);
     let corroborated = is(LastLeaderLostContact)
         || is(StopAnnounced)
-        || is(FlaggedByMembers)
+        || is(FlaggedByPeers)
         || (is(QuorumGone) && !(lifeless && is(SilenceIsBrief)));
     let lost_without_leader = is(Leaderless) && takes_no_part && corroborated;
 
@@ -57,7 +57,7 @@ fn released(facts: Facts, basis: Basis) -> (Verdict, Option<Grounds>) {
     let out_of_sight = witnesses > 0 && is(OwnServerIsolated) && !is(StopAnnounced);
     let observed = proven || (!congested && (lost_by_leader || (lost_without_leader && !out_of_sight)));
     match () {
-        () if is(FlaggedOffline) && !(is(AnswersAsMember) && is(FlagUnconfirmed)) => {
+        () if is(FlaggedOffline) && !(is(RespondsAsPeer) && is(FlagUnconfirmed)) => {
             (Verdict::Fault, Some(Grounds::Reported))
         }
         () if is(RemovedFromList) => (Verdict::Gone, None),
@@ -67,14 +67,14 @@ fn released(facts: Facts, basis: Basis) -> (Verdict, Option<Grounds>) {
         () if out_of_sight => (Verdict::Suspect, None),
         () if only_silent && is(OwnRouteMissing) && !is(InCrashLoop) => (Verdict::Clear, None),
         () if only_silent && is(DelayedByCatchUp) => (Verdict::Unknown, None),
-        () if witnesses > 0 || (is(AnswersAsMember) && is(InCrashLoop)) => (Verdict::Suspect, None),
-        () if is(AnswersAsMember) && is(InContactWithLeader) => (Verdict::Clear, None),
+        () if witnesses > 0 || (is(RespondsAsPeer) && is(InCrashLoop)) => (Verdict::Suspect, None),
+        () if is(RespondsAsPeer) && is(InContactWithLeader) => (Verdict::Clear, None),
         () => (Verdict::Unknown, None),
     }
 }
 
 #[test]
-fn the_table_equals_the_released_rule_and_each_row_is_matched() {
+fn table_matches_released_rule() {
     let mut unmatched: Vec<_> =
         table::TABLE.iter().chain([&table::OTHERWISE]).map(|rule| rule.name).collect();
     let mut compare = |facts| {
@@ -92,8 +92,8 @@ fn the_table_equals_the_released_rule_and_each_row_is_matched() {
 }
 
 #[test]
-fn no_peer_with_a_sign_of_life_is_a_ghost_or_replaced() {
-    for sign in [AnswersJsz, OtherSignOfLife, TrafficOnRoutes] {
+fn live_peer_is_never_dead_or_replaced() {
+    for sign in [RespondsToJsz, OtherSignOfLife, TrafficOnRoutes] {
         // A row that the sign excludes by itself cannot match, whatever the other facts are.
         for CauseRule { probable_cause, needs, unless, .. } in causes::CAUSES {
             let kind = probable_cause.kind();
@@ -105,12 +105,12 @@ fn no_peer_with_a_sign_of_life_is_a_ghost_or_replaced() {
 }
 
 #[test]
-fn no_peer_that_answers_is_frozen_or_crashed() {
+fn responding_peer_is_never_frozen_or_crashed() {
     use CauseKind::{Crashed, CrashedOrUnreachable, FrozenOrPartitioned};
     for CauseRule { probable_cause, unless, .. } in causes::CAUSES {
         let kind = probable_cause.kind();
         let is_down = matches!(kind, Crashed | CrashedOrUnreachable | FrozenOrPartitioned);
-        assert!(!is_down || unless.has(AnswersJsz), "{kind}");
+        assert!(!is_down || unless.has(RespondsToJsz), "{kind}");
     }
 }
 
@@ -119,7 +119,7 @@ fn read(file: &str) -> String {
 }
 
 #[test]
-fn the_manual_has_the_table_and_each_row_has_a_scenario() {
+fn every_rule_has_docs_and_scenario() {
     let manual = read("docs/internals/how-it-decides.md");
     let words = |facts: Facts| {
         let own: Vec<Fact> =
@@ -144,7 +144,7 @@ fn the_manual_has_the_table_and_each_row_has_a_scenario() {
 }
 
 #[test]
-fn the_runbook_has_one_part_for_each_cause() {
+fn runbook_covers_every_cause() {
     let mut possible: Vec<_> = causes::CAUSES.iter().map(|rule| rule.probable_cause.topic()).collect();
     possible.extend(Attribution::TOPICS.map(str::to_owned));
     possible.sort();

@@ -76,7 +76,7 @@ fn silent_hosts<'a>(
         has_announced_stop(host)
             || (host.symptoms.routes_closed && !context.history.routes_went_stale(group, host))
     };
-    let out_for = out_of_reach_for(peer, context);
+    let out_for = unreachable_for(peer, context);
     let hosts = clusters::members(group, cluster).filter(|host| !is_alive(host) && !has_exited(host));
     let hosts = hosts.filter_map(|host| {
         let answered = host.last_heard.map(|at| context.now.since(at));
@@ -90,7 +90,7 @@ fn silent_hosts<'a>(
 }
 
 /// Returns for how long the leader or metawatch has missed the peer, at least.
-fn out_of_reach_for(peer: &PeerView, context: &Context<'_>) -> Duration {
+fn unreachable_for(peer: &PeerView, context: &Context<'_>) -> Duration {
     let away = match peer.contact {
         Contact::Away(away) => Some(away),
         Contact::Fresh | Contact::Unknown => None,

@@ -88,11 +88,11 @@ impl ConsumersAhead {
     }
 
     /// Whether the next refresh decides about this stream.
-    pub(crate) fn doubts(&self, key: &AssetKey) -> bool {
+    pub(crate) fn is_unconfirmed(&self, key: &AssetKey) -> bool {
         self.get(key).is_some_and(|it| !it.is_confirmed)
     }
 
-    pub(crate) fn are_in_doubt(&self) -> bool {
+    pub(crate) fn has_unconfirmed_loss(&self) -> bool {
         self.iter().any(|(_, it)| !it.is_confirmed)
     }
 }

@@ -61,7 +61,7 @@ impl ProcessContinuity {
             return false;
         }
         self.seen_ns = now_ns;
-        let mut has_given_up = false;
+        let mut has_dropped = false;
         for (peer, run) in &mut self.processes {
             let Some(peer) = answering(*peer, run) else {
                 run.was_away |= group.led && !group.quorum_gone();
@@ -69,10 +69,10 @@ impl ProcessContinuity {
             };
             let fewer =
                 TargetServer::totals_of(peer).map_or(0, |(streams, _)| run.streams.saturating_sub(streams));
-            has_given_up |= fewer > run.given_up;
+            has_dropped |= fewer > run.given_up;
             (run.given_up, run.was_away) = (run.given_up.max(fewer), false);
         }
-        has_given_up
+        has_dropped
     }
 
     /// Whether every server has restarted since, and no inventory has seen an old and a new one run together.

@@ -41,25 +41,25 @@ fn key(domain: &Name, peer: PeerId) -> ServerKey {
 
 impl DomainMove {
     /// Whether a name answers under both domains. These are two sites from one template, not one group.
-    fn has_namesakes(&self, gathered: &EpochData) -> bool {
+    fn has_namesakes(&self, epoch: &EpochData) -> bool {
         self.members
             .iter()
-            .any(|peer| gathered.heard(&key(&self.old, *peer)) && gathered.heard(&key(&self.new, *peer)))
+            .any(|peer| epoch.heard(&key(&self.old, *peer)) && epoch.heard(&key(&self.new, *peer)))
     }
 
-    fn has_arrived(&mut self, gathered: &EpochData) -> bool {
-        let all_answer = self.members.iter().all(|peer| gathered.heard(&key(&self.new, *peer)));
-        self.arrived = all_answer.then(|| Streak::again(self.arrived, gathered));
+    fn has_arrived(&mut self, epoch: &EpochData) -> bool {
+        let all_answer = self.members.iter().all(|peer| epoch.heard(&key(&self.new, *peer)));
+        self.arrived = all_answer.then(|| Streak::again(self.arrived, epoch));
         self.arrived
             .is_some_and(|streak| streak.epochs >= ARRIVED_MIN.0 && streak.duration() >= ARRIVED_MIN.1)
     }
 
-    fn follow(&mut self, gathered: &EpochData, history: &mut History) {
+    fn follow(&mut self, epoch: &EpochData, history: &mut History) {
         for peer in &self.members {
-            if gathered.heard(&key(&self.new, *peer)) {
+            if epoch.heard(&key(&self.new, *peer)) {
                 self.moved.insert(*peer);
                 history.servers.remove(&key(&self.new, *peer));
-            } else if gathered.heard(&key(&self.old, *peer)) {
+            } else if epoch.heard(&key(&self.old, *peer)) {
                 self.moved.remove(peer);
             }
         }
@@ -82,41 +82,41 @@ impl DomainMoves {
 
     /// Returns the epoch with each moving group under one domain. It is borrowed if no group is moving or has
     /// just arrived.
-    fn apply<'a>(&mut self, gathered: &'a EpochData, history: &mut History) -> Cow<'a, EpochData> {
-        let phantoms = self.detect(gathered, history);
+    fn apply<'a>(&mut self, epoch: &'a EpochData, history: &mut History) -> Cow<'a, EpochData> {
+        let phantoms = self.detect(epoch, history);
         if self.0.is_empty() && phantoms.is_empty() {
-            return Cow::Borrowed(gathered);
+            return Cow::Borrowed(epoch);
         }
         self.0.retain(|key, change| {
             let Some(group) = history.group(key) else { return false };
             change.members.clone_from(&group.members);
             change.moved.retain(|peer| group.members.contains(peer));
-            if change.has_namesakes(gathered) || (change.has_arrived(gathered) && group.settled) {
+            if change.has_namesakes(epoch) || (change.has_arrived(epoch) && group.settled) {
                 return false;
             }
-            change.follow(gathered, history);
+            change.follow(epoch, history);
             !change.moved.is_empty()
         });
-        let mut gathered = gathered.clone();
-        gathered.respondents.retain(|respondent| !phantoms.contains(&respondent.key));
-        self.refile(&mut gathered);
-        Cow::Owned(gathered)
+        let mut epoch = epoch.clone();
+        epoch.respondents.retain(|respondent| !phantoms.contains(&respondent.key));
+        self.refile(&mut epoch);
+        Cow::Owned(epoch)
     }
 
     /// Finds members that are missing while their name answers from their cluster under another domain. Returns
     /// those whose group is not known yet: only their leader's list made the epoch expect them.
-    fn detect(&mut self, gathered: &EpochData, history: &History) -> BTreeSet<ServerKey> {
+    fn detect(&mut self, epoch: &EpochData, history: &History) -> BTreeSet<ServerKey> {
         let missing: BTreeMap<PeerId, &ServerKey> =
-            gathered.missing().map(|server| (server.key.peer, &server.key)).collect();
+            epoch.missing().map(|server| (server.key.peer, &server.key)).collect();
         let mut phantoms = BTreeSet::new();
-        for reply in gathered.replies.iter().take_while(|_| !missing.is_empty()) {
+        for reply in epoch.replies.iter().take_while(|_| !missing.is_empty()) {
             let (server, is_member) = (&reply.server, reply.jetstream.meta().is_some());
-            let is_stranger = || is_member && history.group_of(&ServerKey::of(server)).is_none();
-            let Some(before) = missing.get(&server.peer).filter(|_| is_stranger()) else { continue };
+            let is_unknown = || is_member && history.group_of(&ServerKey::of(server)).is_none();
+            let Some(before) = missing.get(&server.peer).filter(|_| is_unknown()) else { continue };
             let Some((key, group)) =
                 history.group_of(before).and_then(|key| Some((key, history.group(key)?)))
             else {
-                phantoms.extend(follows_into(&before.domain, reply, gathered).then(|| (*before).clone()));
+                phantoms.extend(follows_into(&before.domain, reply, epoch).then(|| (*before).clone()));
                 continue;
             };
             if group.clusters.contains(&server.cluster) && self.0.len() < MOVES_MAX {
@@ -127,7 +127,7 @@ impl DomainMoves {
         phantoms
     }
 
-    fn refile(&self, gathered: &mut EpochData) {
+    fn refile(&self, epoch: &mut EpochData) {
         let refile = |domain: &mut Name, peer: PeerId| {
             if let Some(change) =
                 self.0.values().find(|change| change.new == *domain && change.members.contains(&peer))
@@ -135,32 +135,32 @@ impl DomainMoves {
                 *domain = change.old.clone();
             }
         };
-        let replies = gathered.replies.iter_mut().map(|reply| &mut Arc::make_mut(reply).server);
+        let replies = epoch.replies.iter_mut().map(|reply| &mut Arc::make_mut(reply).server);
         replies
-            .chain(gathered.statsz.iter_mut().map(|statsz| &mut statsz.server))
-            .chain(gathered.announcements.iter_mut().map(|(_, announcement)| &mut announcement.server))
-            .chain(gathered.late.iter_mut().map(|late| &mut late.server))
+            .chain(epoch.statsz.iter_mut().map(|statsz| &mut statsz.server))
+            .chain(epoch.announcements.iter_mut().map(|(_, announcement)| &mut announcement.server))
+            .chain(epoch.late.iter_mut().map(|late| &mut late.server))
             .for_each(|Server { domain, peer, .. }| refile(domain, *peer));
-        gathered.advisories.iter_mut().for_each(|(_, advisory)| refile(&mut advisory.domain, advisory.peer));
-        let keys = gathered.respondents.iter_mut().map(|respondent| &mut respondent.key);
-        keys.chain(gathered.conflicts.iter_mut().map(|conflict| &mut conflict.server))
+        epoch.advisories.iter_mut().for_each(|(_, advisory)| refile(&mut advisory.domain, advisory.peer));
+        let keys = epoch.respondents.iter_mut().map(|respondent| &mut respondent.key);
+        keys.chain(epoch.conflicts.iter_mut().map(|conflict| &mut conflict.server))
             .for_each(|ServerKey { domain, peer }| refile(domain, *peer));
-        gathered.replies.sort_by_cached_key(|reply| ServerKey::of(&reply.server));
-        gathered.statsz.sort_by_cached_key(|statsz| ServerKey::of(&statsz.server));
-        gathered
+        epoch.replies.sort_by_cached_key(|reply| ServerKey::of(&reply.server));
+        epoch.statsz.sort_by_cached_key(|statsz| ServerKey::of(&statsz.server));
+        epoch
             .respondents
             .sort_by_cached_key(|respondent| (respondent.key.clone(), respondent.delay.is_none()));
-        gathered.respondents.dedup_by(|later, first| later.key == first.key);
+        epoch.respondents.dedup_by(|later, first| later.key == first.key);
     }
 }
 
 impl History {
     /// See [`DomainMoves::apply`].
-    pub(crate) fn follow_domains<'a>(&mut self, gathered: &'a EpochData) -> Cow<'a, EpochData> {
+    pub(crate) fn follow_domains<'a>(&mut self, epoch: &'a EpochData) -> Cow<'a, EpochData> {
         let mut moves = std::mem::take(&mut self.moves);
-        let gathered = moves.apply(gathered, self);
+        let epoch = moves.apply(epoch, self);
         self.moves = moves;
-        gathered
+        epoch
     }
 
     /// Returns a note about each moving group.
@@ -174,10 +174,8 @@ impl History {
 }
 
 /// Whether a member follows a leader in its own cluster that answers only under this other domain.
-fn follows_into(domain: &Name, reply: &Reply, gathered: &EpochData) -> bool {
+fn follows_into(domain: &Name, reply: &Reply, epoch: &EpochData) -> bool {
     let Some(leader) = reply.jetstream.meta().and_then(|meta| meta.leader_id) else { return false };
-    !gathered.heard(&key(&reply.server.domain, leader))
-        && gathered
-            .replies_of(&key(domain, leader))
-            .any(|leader| leader.server.cluster == reply.server.cluster)
+    !epoch.heard(&key(&reply.server.domain, leader))
+        && epoch.replies_of(&key(domain, leader)).any(|leader| leader.server.cluster == reply.server.cluster)
 }

@@ -13,9 +13,9 @@ use crate::observe::view::mesh::MESH_MAX;
 const NAMES_MAX: usize = 2 * MESH_MAX;
 
 #[derive(Clone, Debug, Default)]
-pub(in crate::observe::view) struct RecalledNames(BTreeMap<PeerId, Name>);
+pub(in crate::observe::view) struct RestoredNames(BTreeMap<PeerId, Name>);
 
-impl RecalledNames {
+impl RestoredNames {
     pub(in crate::observe::view) fn get(&self, peer: PeerId) -> Option<&Name> {
         self.0.get(&peer)
     }
@@ -48,24 +48,24 @@ mod tests {
     use crate::observe::view::History;
 
     /// Recalls a copy that is decades old.
-    fn recall(history: &mut History, mut copy: Value) {
+    fn restore(history: &mut History, mut copy: Value) {
         (copy["at_ns"], copy["stopped"], copy["groups"]) = (json!(0), json!(false), json!({}));
-        history.recall_runs(serde_json::from_value(copy).unwrap(), Stamp::new(0, 1 << 60));
+        history.restore_runs(serde_json::from_value(copy).unwrap(), Stamp::new(0, 1 << 60));
     }
 
     fn knows(history: &History, name: &str) -> bool {
-        history.recalled_names.get(PeerId::of_server(name)).is_some_and(|known| known.as_str() == name)
+        history.restored_names.get(PeerId::of_server(name)).is_some_and(|known| known.as_str() == name)
     }
 
     #[test]
-    fn a_name_outlasts_any_time_and_copies_that_lack_it_until_newer_names_need_its_room() {
+    fn saved_names_persist_until_evicted() {
         let mut history = History::default();
         for copy in [json!({"names": ["old"]}), json!({}), json!({"names": ["other"]})] {
-            recall(&mut history, copy);
+            restore(&mut history, copy);
             assert!(knows(&history, "old"));
         }
         let newer: Vec<String> = (0..NAMES_MAX).map(|number| format!("s{number}")).collect();
-        recall(&mut history, json!({"names": newer}));
+        restore(&mut history, json!({"names": newer}));
         assert!(newer.iter().all(|name| knows(&history, name)) && !knows(&history, "old"));
     }
 }

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::{ANSWERED_MIN, GroupHistory, History, OUTSIDER_EXPECTED, ServerHistory};
+use super::{GroupHistory, History, OUTSIDER_EXPECTED, RESPONSES_MIN, ServerHistory};
 use crate::base::name::{Name, PeerId};
 use crate::base::stamp::Stamp;
 use crate::observe::epoch::{Expected, Plan, SETTLE_FIRST_MAX, ServerKey};
@@ -53,7 +53,7 @@ impl History {
         // A silent server gets the time that it needed itself, whatever the others need. Otherwise one slow
         // server would delay every alert.
         let settle = slowest(false) * 2;
-        domains.extend(self.domains_in_doubt());
+        domains.extend(self.domains_needing_route_check());
         if self.is_route_check_due(now) {
             domains.extend(self.group_of.keys());
         }
@@ -78,13 +78,15 @@ impl History {
     }
 
     /// Returns the domains in which a member of a group has missed the last epoch, or may lack routes.
-    fn domains_in_doubt(&self) -> BTreeSet<&Name> {
+    fn domains_needing_route_check(&self) -> BTreeSet<&Name> {
         let has_one = |group: &GroupHistory| {
             let silent = |peer: &PeerId| {
                 group.peers.get(peer).is_some_and(|peer| peer.trackers.silence.streak().is_some())
             };
             let is_alone = group.leaderless.is_some() && group.members.len() == 1;
-            is_alone || group.mesh.has_gaps() || (!group.settled && group.members.iter().any(silent))
+            is_alone
+                || group.mesh.has_missing_connections()
+                || (!group.settled && group.members.iter().any(silent))
         };
         self.groups.values().filter(|group| has_one(group)).map(|group| &group.domain).collect()
     }
@@ -92,7 +94,7 @@ impl History {
     /// Returns the domains to which the request for routes can be limited; none if all servers must get it.
     /// Only routes in the domain of a silent member are evidence about it.
     fn statsz_domains(&self, silent: BTreeSet<&Name>) -> Vec<Name> {
-        let can_be_named = |domain: &&Name| !domain.is_empty() && !domain.may_be_cut();
+        let can_be_named = |domain: &&Name| !domain.is_empty() && !domain.may_be_truncated();
         let saves_replies = silent.len() <= STATSZ_DOMAINS_MAX && silent.len() < self.group_of.len();
         if saves_replies && silent.iter().all(can_be_named) {
             silent.into_iter().cloned().collect()
@@ -122,8 +124,8 @@ impl History {
     /// Returns every server that should answer. The epoch waits for the members that a leader lists, and for
     /// the most constant of the others. Servers and members are ordered, so one pass matches them.
     fn expected(&self, now: Stamp) -> (Vec<(ServerKey, Expected)>, ReplyDelays) {
-        let constant = |server: &ServerHistory| server.missed == 0 && server.answered >= ANSWERED_MIN;
-        let somebody_is = self.servers().any(|(_, server)| constant(server));
+        let is_steady = |server: &ServerHistory| server.missed == 0 && server.answered >= RESPONSES_MIN;
+        let any_steady = self.servers().any(|(_, server)| is_steady(server));
         let mut expected = Vec::with_capacity(self.servers.len());
         let mut delays = Vec::with_capacity(self.servers.len());
         let mut members = self.members().into_iter().peekable();
@@ -137,7 +139,7 @@ impl History {
                     member.expect(&mut expected);
                 }
             }
-            let is_known = constant(server) || (server.missed == 0 && !somebody_is);
+            let is_known = is_steady(server) || (server.missed == 0 && !any_steady);
             if is_known && !listed {
                 others.push((Reverse(server.answered), expected.len()));
             }

@@ -11,14 +11,14 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::saved::SavedGroup;
-use super::{GROUP_FORGOTTEN, GroupHistory, History};
+use super::{GROUP_TTL, GroupHistory, History};
 use crate::base::name::{Name, PeerId};
 use crate::base::stamp::Stamp;
 use crate::observe::epoch::{EpochData, ServerKey};
 use crate::observe::view::ages::{HistoryTimes, TrackerFields};
 use crate::observe::view::mesh::MESH_MAX;
 use crate::observe::view::restarts::{LOOP_WINDOW, Restarts};
-use crate::observe::view::stores::MemberStore;
+use crate::observe::view::stores::PeerStore;
 use crate::observe::view::total_outages::{SavedGroupState, SavedTotalOutage};
 use crate::observe::wire::{JetStream, Reply};
 
@@ -48,7 +48,7 @@ pub(crate) struct SavedRuns {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct GroupRuns {
     leader: Option<PeerId>,
-    members: BTreeMap<PeerId, MemberStore>,
+    members: BTreeMap<PeerId, PeerStore>,
     restarts: TrackerFields,
     /// See [`History::restore_missing_groups`]. Releases up to 0.5.0 neither write nor read it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -76,18 +76,14 @@ impl SavedRuns {
     }
 
     /// Whether this copy is worth saving after the `last` one.
-    pub(crate) fn is_news_after(&self, last: &Self) -> bool {
+    pub(crate) fn should_save_after(&self, last: &Self) -> bool {
         let same = |(one, other): (&GroupRuns, &GroupRuns)| {
             one.leader == other.leader
                 && one.membership.is_some() == other.membership.is_some()
                 && one.total_outage.facts() == other.total_outage.facts()
                 && Restarts::stops(&one.restarts) == Restarts::stops(&other.restarts)
                 && Restarts::silent_runs(&one.restarts) == Restarts::silent_runs(&other.restarts)
-                && one
-                    .members
-                    .values()
-                    .map(MemberStore::facts)
-                    .eq(other.members.values().map(MemberStore::facts))
+                && one.members.values().map(PeerStore::facts).eq(other.members.values().map(PeerStore::facts))
         };
         Duration::from_nanos(self.at_ns.abs_diff(last.at_ns)) >= RENEWED_AFTER
             || self.stopped != last.stopped
@@ -119,7 +115,7 @@ impl History {
         let groups: BTreeMap<_, _> = self.groups().map(of).collect::<Option<_>>()?;
         let peers = self.groups().flat_map(|(_, group)| group.peers.values());
         // Without a leader, no server may list a peer that is away. Its name must outlast the next restart too.
-        let names = self.recalled_names.merged_with(peers.filter_map(|peer| peer.name.as_ref()));
+        let names = self.restored_names.merged_with(peers.filter_map(|peer| peer.name.as_ref()));
         (!groups.is_empty()).then_some(SavedRuns {
             at_ns: now.wall_ns(),
             confirmed_ns: None,
@@ -130,23 +126,23 @@ impl History {
     }
 
     /// Adds the copy of an earlier run of this watcher, or of another watcher.
-    pub(crate) fn recall_runs(&mut self, saved: SavedRuns, now: Stamp) {
+    pub(crate) fn restore_runs(&mut self, saved: SavedRuns, now: Stamp) {
         let at = |wall_ns: i64| Stamp::at_wall(wall_ns.min(now.wall_ns()), now);
         let (made, confirmed) = (at(saved.at_ns), at(saved.confirmed_ns.unwrap_or(saved.at_ns)));
         let (age, times) = (now.since(made), HistoryTimes { received: made, confirmed, now });
-        self.recalled_names.add(&saved.names);
+        self.restored_names.add(&saved.names);
         self.restored_runs.clear();
         for (key, mut runs) in saved.groups.into_iter().take(MESH_MAX) {
             let ids = runs.members.iter().map(|(peer, member)| (*peer, member.facts().0.clone())).collect();
             let was_stopped = saved.stopped;
             self.total_outages
-                .recall(&key, SavedGroupState { saved: &runs.total_outage, runs: ids, times, was_stopped });
+                .restore(&key, SavedGroupState { saved: &runs.total_outage, runs: ids, times, was_stopped });
             let known = self.groups.get_mut(&key);
             let first_heard = known.as_ref().and_then(|group| group.first_heard);
             if age > STORES_VALID_FOR || first_heard.is_some_and(|at| now.since(at) > NEW_FOR) {
                 runs.members.clear();
             }
-            runs.membership.take_if(|it| age > GROUP_FORGOTTEN || first_heard.is_some() || !it.is_valid());
+            runs.membership.take_if(|it| age > GROUP_TTL || first_heard.is_some() || !it.is_valid());
             known.into_iter().for_each(|group| group.settled = false);
             let counts_crashes = !saved.stopped && age <= RENEWED_AFTER + LOOP_WINDOW;
             self.restored_runs.insert(key, RestoredRuns { runs, counts_crashes, times });
@@ -162,12 +158,12 @@ impl History {
 
     /// Restores the saved groups that no reply shows, because their servers are down or run without JetStream.
     /// Otherwise, if only one of two sites returns from a power cut, that site would pass for the whole system.
-    pub(in crate::observe::view) fn restore_missing_groups(&mut self, gathered: &EpochData) {
+    pub(in crate::observe::view) fn restore_missing_groups(&mut self, epoch: &EpochData) {
         let is_unheard = |key: &Name| self.group(key).is_none_or(|group| group.first_heard.is_none());
         let saved: Vec<_> = (self.restored_runs.iter().filter(|(key, _)| is_unheard(key)))
             .filter_map(|(key, restored)| {
                 let group = restored.runs.membership.as_ref()?;
-                let is_missing = self.is_missing(key, group, gathered)?;
+                let is_missing = self.is_missing(key, group, epoch)?;
                 Some((key.clone(), group.clone(), restored.times, is_missing))
             })
             .collect();
@@ -189,22 +185,22 @@ impl History {
     }
 
     /// Whether a saved group is missing from the replies; `None` if this poll cannot tell.
-    fn is_missing(&self, key: &Name, saved: &SavedGroup, gathered: &EpochData) -> Option<bool> {
+    fn is_missing(&self, key: &Name, saved: &SavedGroup, epoch: &EpochData) -> Option<bool> {
         let has_meta = |reply: &Reply| reply.jetstream.meta().is_some();
         let is_of_other_site = |reply: &Reply| {
             let domain = &reply.server.domain;
             has_meta(reply) && *domain != saved.domain && self.restored_runs.contains_key(domain)
         };
         let peers =
-            || gathered.replies.iter().filter(|it| saved.has_member(&it.server) && !is_of_other_site(it));
+            || epoch.replies.iter().filter(|it| saved.has_member(&it.server) && !is_of_other_site(it));
         if peers().any(|reply| has_meta(reply)) {
             // An open alert about the old domain resolves only if its group is there to be superseded.
             return Some(self.group(key).is_some() && peers().all(|it| it.server.domain != saved.domain));
         }
-        let is_down = !gathered.replies.is_empty() && peers().next().is_none();
+        let is_down = !epoch.replies.is_empty() && peers().next().is_none();
         // If JetStream is disabled on every server of the system, the watcher is blind, which pages already.
         let is_disabled = peers().all(|reply| reply.jetstream == JetStream::Disabled)
-            && gathered.replies.iter().any(|reply| has_meta(reply));
+            && epoch.replies.iter().any(|reply| has_meta(reply));
         (is_down || is_disabled).then_some(true)
     }
 
@@ -221,7 +217,7 @@ impl History {
     }
 
     /// Hands what was recalled to a group that is about to be merged.
-    pub(super) fn deliver_recalled(&mut self, key: &Name, group: &mut GroupHistory) {
+    pub(super) fn apply_restored_runs(&mut self, key: &Name, group: &mut GroupHistory) {
         // A group with a saved alert is merged even before any server replies, and may still have to be restored.
         if group.first_heard.is_none()
             && self.restored_runs.get(key).is_some_and(|it| it.runs.membership.is_some())
@@ -240,6 +236,6 @@ impl History {
                 times.confirmed,
             );
         }
-        self.stores.recall(key, runs.members);
+        self.stores.restore(key, runs.members);
     }
 }

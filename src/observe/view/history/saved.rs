@@ -11,7 +11,7 @@ use std::time::Duration;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::{
-    ANSWERED_MIN, CLUSTERS_MAX, GATEWAYS_MAX, GROUPS_MAX, GroupHistory, History, LeaderTerm, PeerHistory,
+    CLUSTERS_MAX, GATEWAYS_MAX, GROUPS_MAX, GroupHistory, History, LeaderTerm, PeerHistory, RESPONSES_MIN,
     ServerHistory,
 };
 use crate::base::name::{Name, PeerId};
@@ -222,11 +222,11 @@ impl SavedGroup {
 
     pub(super) fn restore(self, history: &mut History, at: HistoryTimes) {
         let known = history.group(&self.key);
-        let is_news = |known: &GroupHistory| {
+        let is_newer = |known: &GroupHistory| {
             known.first_heard.is_none()
                 || known.last_heard.is_none_or(|heard| at.confirmed.has_reached(heard))
         };
-        if !known.is_none_or(is_news) {
+        if !known.is_none_or(is_newer) {
             return;
         }
         // The other watcher may have missed a crash that this one has counted.
@@ -334,7 +334,7 @@ impl SavedServer {
             first_heard: None,
             last_heard: self.heard_ms.map_or(at.confirmed, |age| at.ago(age)),
             missed: u32::from(self.heard_ms.is_some()),
-            answered: if self.heard_ms.is_some() { 0 } else { ANSWERED_MIN },
+            answered: if self.heard_ms.is_some() { 0 } else { RESPONSES_MIN },
             delay: Duration::from_millis(self.delay_ms.unwrap_or(0)).min(super::LATENESS_MAX),
             stopped: false,
             member: !self.no_member,

@@ -25,18 +25,18 @@ const RECONNECT_MAX: Duration = Duration::from_secs(35);
 /// The pairs of clusters that lack a gateway, with their names in order.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Gateways {
-    gaps: BTreeMap<[Name; 2], Gap>,
+    outages: BTreeMap<[Name; 2], GatewayOutage>,
     /// The pairs that needed a gateway in the last epoch. The gateways to a cluster that crashes all close at once, and
     /// then no list places it in the supercluster any more.
     pairs: Vec<[Name; 2]>,
     /// The clusters from which no member answered, although a member listed a gateway to them.
     connected_but_silent: BTreeSet<Name>,
     /// Whether we saw a missing gateway come back.
-    mended: bool,
+    recovered: bool,
 }
 
 #[derive(Clone, Debug)]
-enum Gap {
+enum GatewayOutage {
     /// One of the clusters was last seen to be away at this time, which explains the gap.
     Away(Stamp),
     /// Both clusters run, and their servers may still reconnect.
@@ -54,25 +54,25 @@ pub(crate) struct MissingGateway {
 
 impl Gateways {
     pub(crate) fn missing(&self) -> impl Iterator<Item = (&[Name; 2], &MissingGateway)> {
-        self.gaps.iter().filter_map(|(ends, gap)| match gap {
-            Gap::Away(_) | Gap::New(_) => None,
-            Gap::Lasting(missing) => Some((ends, missing)),
+        self.outages.iter().filter_map(|(ends, outage)| match outage {
+            GatewayOutage::Away(_) | GatewayOutage::New(_) => None,
+            GatewayOutage::Lasting(missing) => Some((ends, missing)),
         })
     }
 
     /// Whether a gateway was not there lately, and may turn out to be missing.
-    pub(crate) fn is_in_doubt(&self, now: Stamp) -> bool {
-        self.gaps.values().any(|gap| match gap {
-            Gap::New(streak) => now.since(streak.until) < MISSING_MIN,
-            Gap::Away(_) | Gap::Lasting(_) => false,
+    pub(crate) fn is_uncertain(&self, now: Stamp) -> bool {
+        self.outages.values().any(|outage| match outage {
+            GatewayOutage::New(streak) => now.since(streak.until) < MISSING_MIN,
+            GatewayOutage::Away(_) | GatewayOutage::Lasting(_) => false,
         })
     }
 
     /// Whether any gateway is absent that the absence of a cluster doesn't explain.
-    pub(super) fn has_gaps(&self) -> bool {
-        self.gaps.values().any(|gap| match gap {
-            Gap::New(_) | Gap::Lasting(_) => true,
-            Gap::Away(_) => false,
+    pub(super) fn has_missing_connections(&self) -> bool {
+        self.outages.values().any(|outage| match outage {
+            GatewayOutage::New(_) | GatewayOutage::Lasting(_) => true,
+            GatewayOutage::Away(_) => false,
         })
     }
 
@@ -88,18 +88,18 @@ impl Gateways {
     }
 
     pub(super) fn is_complete(&self) -> bool {
-        self.gaps.is_empty()
+        self.outages.is_empty()
     }
 
-    pub(super) fn was_mended(&self) -> bool {
-        self.mended && self.is_complete()
+    pub(super) fn has_recovered(&self) -> bool {
+        self.recovered && self.is_complete()
     }
 
     pub(super) fn after_gap(&mut self) {
-        self.mended = false;
-        self.gaps.retain(|_, gap| match gap {
-            Gap::Away(_) | Gap::Lasting(_) => true,
-            Gap::New(_) => false,
+        self.recovered = false;
+        self.outages.retain(|_, outage| match outage {
+            GatewayOutage::Away(_) | GatewayOutage::Lasting(_) => true,
+            GatewayOutage::New(_) => false,
         });
     }
 
@@ -107,7 +107,7 @@ impl Gateways {
         &mut self,
         members: &[&PeerView],
         reports: &BTreeMap<PeerId, &Statsz>,
-        gathered: &EpochData,
+        epoch: &EpochData,
     ) {
         let clusters = Clusters::new(members, reports);
         let is_silent =
@@ -115,39 +115,44 @@ impl Gateways {
         self.connected_but_silent =
             clusters.listed.values().flatten().copied().filter(is_silent).cloned().collect();
         let before = std::mem::replace(&mut self.pairs, clusters.pairs());
-        let pairs: BTreeSet<[Name; 2]> = self.gaps.keys().chain(&self.pairs).cloned().chain(before).collect();
+        let pairs: BTreeSet<[Name; 2]> =
+            self.outages.keys().chain(&self.pairs).cloned().chain(before).collect();
         for ends in pairs {
             let [one, other] = &ends;
             let listed =
                 [[one, other], [other, one]].map(|[from, to]| ([from, to], clusters.lists(from, to)));
-            let is_whole = listed.iter().all(|(_, is_listed)| *is_listed == Some(true));
+            let is_complete = listed.iter().all(|(_, is_listed)| *is_listed == Some(true));
             let lacking = listed.iter().filter(|(_, is_listed)| *is_listed == Some(false));
             let directions: Vec<[Name; 2]> = lacking.map(|(ends, _)| ends.map(Name::clone)).collect();
             let both_run = ends.iter().all(|end| clusters.running.contains(end));
             let observe = |before: Option<Streak>, directions| {
-                let streak = Streak::again(before, gathered);
-                if gathered.opened.since(streak.since) >= MISSING_MIN {
-                    Gap::Lasting(MissingGateway { since: streak.since, directions })
+                let streak = Streak::again(before, epoch);
+                if epoch.opened.since(streak.since) >= MISSING_MIN {
+                    GatewayOutage::Lasting(MissingGateway { since: streak.since, directions })
                 } else {
-                    Gap::New(streak)
+                    GatewayOutage::New(streak)
                 }
             };
-            let gap = match self.gaps.remove(&ends) {
+            let outage = match self.outages.remove(&ends) {
                 _ if !ends.iter().all(|end| clusters.may_have_members(end)) => None,
-                Some(Gap::Lasting(_)) if is_whole => {
-                    self.mended = true;
+                Some(GatewayOutage::Lasting(_)) if is_complete => {
+                    self.recovered = true;
                     None
                 }
-                _ if is_whole => None,
-                Some(Gap::New(_)) if directions.is_empty() => None,
+                _ if is_complete => None,
+                Some(GatewayOutage::New(_)) if directions.is_empty() => None,
                 before if directions.is_empty() => before,
-                Some(Gap::Lasting(missing)) => Some(Gap::Lasting(MissingGateway { directions, ..missing })),
-                _ if !both_run => Some(Gap::Away(gathered.closed)),
-                Some(Gap::Away(at)) if gathered.opened.since(at) < RECONNECT_MAX => Some(Gap::Away(at)),
-                Some(Gap::New(streak)) => Some(observe(Some(streak), directions)),
-                Some(Gap::Away(_)) | None => Some(observe(None, directions)),
+                Some(GatewayOutage::Lasting(missing)) => {
+                    Some(GatewayOutage::Lasting(MissingGateway { directions, ..missing }))
+                }
+                _ if !both_run => Some(GatewayOutage::Away(epoch.closed)),
+                Some(GatewayOutage::Away(at)) if epoch.opened.since(at) < RECONNECT_MAX => {
+                    Some(GatewayOutage::Away(at))
+                }
+                Some(GatewayOutage::New(streak)) => Some(observe(Some(streak), directions)),
+                Some(GatewayOutage::Away(_)) | None => Some(observe(None, directions)),
             };
-            self.gaps.extend(gap.map(|gap| (ends, gap)));
+            self.outages.extend(outage.map(|outage| (ends, outage)));
         }
     }
 }

@@ -19,7 +19,7 @@ const IDLE_MAX: Duration = Duration::from_secs(13);
 /// ... and the same for old servers.
 const IDLE_MAX_OF_OLD: Duration = Duration::from_secs(33);
 /// For this long before a route counts as stalled, every epoch asks for its count.
-const DOUBT: Duration = Duration::from_secs(4);
+const STALL_CHECK_WINDOW: Duration = Duration::from_secs(4);
 
 /// What one server has received from another.
 #[derive(Clone, Copy, Debug)]
@@ -28,7 +28,7 @@ struct ReceivedCount {
     /// Since when it has stood still while both servers ran; `None` until it has been seen to grow.
     since: Option<Stamp>,
     /// Whether it had stood still for nearly too long in the last report.
-    is_in_doubt: bool,
+    is_uncertain: bool,
     is_stalled: bool,
 }
 
@@ -42,8 +42,8 @@ impl RouteStalls {
     }
 
     /// Whether a route may turn out to have stalled, so that every epoch should ask.
-    pub(super) fn is_in_doubt(&self) -> bool {
-        self.0.values().any(|count| count.is_in_doubt)
+    pub(super) fn is_uncertain(&self) -> bool {
+        self.0.values().any(|count| count.is_uncertain)
     }
 
     pub(super) fn retain(&mut self, is_member: impl Fn(PeerId) -> bool) {
@@ -55,27 +55,28 @@ impl RouteStalls {
         &mut self,
         [receiver, sender]: [&PeerView; 2],
         messages: Option<u64>,
-        gathered: &EpochData,
+        epoch: &EpochData,
     ) {
         let ends = [receiver.id, sender.id];
         let (before, Some(messages)) = (self.0.remove(&ends), messages) else { return };
-        let mut count = ReceivedCount { messages, since: None, is_in_doubt: false, is_stalled: false };
+        let mut count = ReceivedCount { messages, since: None, is_uncertain: false, is_stalled: false };
         match before {
             None => {}
-            Some(before) if before.messages != messages => count.since = Some(gathered.closed),
+            Some(before) if before.messages != messages => count.since = Some(epoch.closed),
             // The routes to a server that is frozen or cut off from all others stand still, too.
             Some(before) if !super::runs(sender) => {
                 count = ReceivedCount {
-                    since: before.since.and(Some(gathered.closed)),
-                    is_in_doubt: false,
+                    since: before.since.and(Some(epoch.closed)),
+                    is_uncertain: false,
                     ..before
                 };
             }
             Some(before) => {
-                let idle = before.since.map_or(Duration::ZERO, |since| gathered.opened.since(since));
+                let idle = before.since.map_or(Duration::ZERO, |since| epoch.opened.since(since));
                 let limit = idle_max(sender, receiver);
                 let is_stalled = before.is_stalled || idle > limit;
-                count = ReceivedCount { is_in_doubt: idle + DOUBT > limit, is_stalled, ..before };
+                count =
+                    ReceivedCount { is_uncertain: idle + STALL_CHECK_WINDOW > limit, is_stalled, ..before };
             }
         }
         self.0.insert(ends, count);

@@ -29,9 +29,9 @@ impl AnnouncementTracker {
 
     /// A run of the peer has answered a request that was sent at this time. A later announcement remains.
     /// SHUTDOWN is the last message of a run, so any answer to a later request refutes it.
-    pub(crate) fn on_answer(&mut self, asked: Stamp, run: Option<&Name>) {
+    pub(crate) fn on_response(&mut self, requested: Stamp, run: Option<&Name>) {
         let is_lame_duck = run.is_some() && run == self.lame_duck.as_ref();
-        if !is_lame_duck && self.made.is_some_and(|(at, _)| at <= asked) {
+        if !is_lame_duck && self.made.is_some_and(|(at, _)| at <= requested) {
             *self = Self::default();
         }
     }

@@ -4,7 +4,7 @@ use crate::base::rules::{ANNOUNCED_FLAG_MAX, NAMESAKE_FLAG_MAX, STANDING_EPOCHS_
 use crate::base::stamp::Stamp;
 use crate::observe::view::ages::TrackerFields;
 use crate::observe::view::contact::contact_in_term;
-use crate::observe::view::sighting::Sighting;
+use crate::observe::view::observation::Observation;
 use crate::observe::view::{Answer, Symptoms};
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -19,7 +19,7 @@ enum State {
     #[default]
     Clear,
     /// Set, but perhaps for a server of the same name that has stopped elsewhere. Such a flag does not age.
-    Doubtful,
+    Uncertain,
     /// `announced`: it came too soon for the server's periodic check, which needs 150 s of silence.
     Set { epochs: u32, announced: bool },
 }
@@ -33,7 +33,7 @@ impl OfflineFlagTracker {
     fn standing(&self) -> (u32, bool) {
         match self.state {
             State::Clear => (0, false),
-            State::Doubtful => (1, false),
+            State::Uncertain => (1, false),
             State::Set { epochs, announced } => (epochs, announced),
         }
     }
@@ -49,17 +49,22 @@ impl OfflineFlagTracker {
     }
 
     /// Returns whether the peer counts as flagged. `stops`: it has announced its stop.
-    pub(crate) fn update(&mut self, sighting: &Sighting<'_>, last_heard: Option<Stamp>, stops: bool) -> bool {
-        let (now, is_mute) = (sighting.gathered.closed, sighting.answer == Answer::None);
+    pub(crate) fn update(
+        &mut self,
+        observation: &Observation<'_>,
+        last_heard: Option<Stamp>,
+        stops: bool,
+    ) -> bool {
+        let (now, is_mute) = (observation.epoch.closed, observation.answer == Answer::None);
         self.namesake_stopped = self.namesake_stopped.filter(|at| now.since(*at) <= NAMESAKE_FLAG_MAX);
         let (epochs, mut announced) = self.standing();
-        let may_be_well =
-            sighting.answer == Answer::Member || (epochs < STANDING_EPOCHS_MIN && is_mute && !stops);
-        match sighting.row.filter(|row| row.offline) {
+        let may_be_healthy =
+            observation.answer == Answer::Member || (epochs < STANDING_EPOCHS_MIN && is_mute && !stops);
+        match observation.row.filter(|row| row.offline) {
             // A flag outlives its row while the list lacks the peer without an agreed removal.
-            _ if sighting.is_removed_in_vain() && self.is_set() && is_mute => {}
+            _ if observation.has_unagreed_removal() && self.is_set() && is_mute => {}
             None => {
-                if sighting.group.authority.is_some() {
+                if observation.group.authority.is_some() {
                     self.state = State::Clear;
                 } else if let State::Set { announced, .. } = &mut self.state {
                     // A peer that answers has been started again, unless it is still stopping.
@@ -67,13 +72,14 @@ impl OfflineFlagTracker {
                 }
                 return false;
             }
-            Some(_) if self.namesake_stopped.is_some() && may_be_well => {
+            Some(_) if self.namesake_stopped.is_some() && may_be_healthy => {
                 // Until the flag counts, a peer that falls silent is judged by the other evidence alone.
-                self.state = State::Doubtful;
+                self.state = State::Uncertain;
                 return !is_mute;
             }
             Some(row) if !self.is_set() => {
-                let ago = last_heard.map(|at| now.since(at)).or(contact_in_term(row, sighting.group.led_for));
+                let ago =
+                    last_heard.map(|at| now.since(at)).or(contact_in_term(row, observation.group.led_for));
                 announced = row.name.is_some() && ago.is_some_and(|ago| ago <= ANNOUNCED_FLAG_MAX);
             }
             Some(_) => {}

@@ -4,7 +4,7 @@ use crate::base::name::Name;
 use crate::base::rules::{STANDING_EPOCHS_MIN, STORAGE_SAID_MAX};
 use crate::base::stamp::{Stamp, millis};
 use crate::observe::view::ages::{HistoryTimes, TrackerFields};
-use crate::observe::view::sighting::Sighting;
+use crate::observe::view::observation::Observation;
 use crate::observe::view::{Answer, Symptoms};
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -31,19 +31,19 @@ impl JetStreamOff {
     }
 
     /// Returns whether its JetStream has just come back. `restarted`: this is not the run that was a member.
-    pub(crate) fn update(&mut self, sighting: &Sighting<'_>, restarted: impl Fn() -> bool) -> bool {
-        self.since_start = sighting.answer == Answer::Disabled && (self.since_start || restarted());
+    pub(crate) fn update(&mut self, observation: &Observation<'_>, restarted: impl Fn() -> bool) -> bool {
+        self.since_start = observation.answer == Answer::Disabled && (self.since_start || restarted());
         self.full.take_if(|(at, run, _)| {
             // Another run may have its JetStream off for another reason.
-            (sighting.answer != Answer::None && sighting.run.is_some_and(|now| now != run))
-                || (sighting.answer == Answer::Member
-                    && sighting.gathered.opened.since(*at) > STORAGE_SAID_MAX)
+            (observation.answer != Answer::None && observation.run.is_some_and(|now| now != run))
+                || (observation.answer == Answer::Member
+                    && observation.epoch.opened.since(*at) > STORAGE_SAID_MAX)
         });
-        if matches!(sighting.answer, Answer::Disabled | Answer::Standalone) {
+        if matches!(observation.answer, Answer::Disabled | Answer::Standalone) {
             let epochs = self.listed_epochs.get_or_insert(0);
-            *epochs = epochs.saturating_add(sighting.row.is_some().into());
+            *epochs = epochs.saturating_add(observation.row.is_some().into());
         }
-        sighting.answer == Answer::Member && self.listed_epochs.take().is_some()
+        observation.answer == Answer::Member && self.listed_epochs.take().is_some()
     }
 
     pub(crate) fn show(&self, symptoms: &mut Symptoms) {

@@ -4,7 +4,7 @@ use super::silence::SilenceTracker;
 use crate::base::stamp::Stamp;
 use crate::observe::view::ages::{HistoryTimes, TrackerFields};
 use crate::observe::view::contact::contact_in_term;
-use crate::observe::view::sighting::Sighting;
+use crate::observe::view::observation::Observation;
 use crate::observe::view::{Answer, Contact, Streak, Symptoms};
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -23,16 +23,16 @@ impl LeaderContact {
         self.none_since = None;
     }
 
-    pub(crate) fn update(&mut self, sighting: &Sighting<'_>, silence: &SilenceTracker) -> Contact {
-        let Sighting { gathered, rules, group, answer, .. } = *sighting;
-        let Some(row) = sighting.row else {
+    pub(crate) fn update(&mut self, observation: &Observation<'_>, silence: &SilenceTracker) -> Contact {
+        let Observation { epoch, rules, group, answer, .. } = *observation;
+        let Some(row) = observation.row else {
             let behind = self.behind.filter(|_| answer == Answer::None);
             *self = Self { none_since: None, lost: self.lost && answer != Answer::Member, behind };
             return Contact::Unknown;
         };
         let (streak, first_lag) = self.behind.unzip();
         let is_behind = !row.current && !row.offline && answer == Answer::Member;
-        self.behind = is_behind.then(|| (Streak::again(streak, gathered), first_lag.unwrap_or(row.lag)));
+        self.behind = is_behind.then(|| (Streak::again(streak, epoch), first_lag.unwrap_or(row.lag)));
         if row.active_ns < 0 && !row.current {
             // The leader's clock jumped, so the row shows nothing about contact.
             return Contact::Unknown;
@@ -45,18 +45,18 @@ impl LeaderContact {
         // A long age counts against the peer only if it certainly belongs to this term. Otherwise our own
         // clock counts, without the time in which an earlier leader still heard it.
         let active = active.filter(|active| group.led_for.is_none_or(|led| *active <= led.at_least));
-        let missed = silence.streak().map_or(gathered.opened, |streak| streak.since);
+        let missed = silence.streak().map_or(epoch.opened, |streak| streak.since);
         let missed = silence.leader_heard_until().map_or(missed, |until| until.max(missed));
-        let since = self.none_since.unwrap_or(gathered.opened.min(missed));
-        let away = active.unwrap_or(gathered.closed.since(since));
+        let since = self.none_since.unwrap_or(epoch.opened.min(missed));
+        let away = active.unwrap_or(epoch.closed.since(since));
         (self.none_since, self.lost) = (active.is_none().then_some(since), away > rules.lost_contact);
         Contact::Away(away)
     }
 
-    pub(crate) fn show(&self, sighting: &Sighting<'_>, symptoms: &mut Symptoms) {
+    pub(crate) fn show(&self, observation: &Observation<'_>, symptoms: &mut Symptoms) {
         symptoms.behind =
-            self.behind.zip(sighting.row).map(|((streak, first), row)| (streak, first, row.lag));
-        symptoms.contact_lost_earlier = sighting.group.authority.is_none() && self.lost;
+            self.behind.zip(observation.row).map(|((streak, first), row)| (streak, first, row.lag));
+        symptoms.contact_lost_earlier = observation.group.authority.is_none() && self.lost;
     }
 
     pub(super) fn after_gap(&mut self) {

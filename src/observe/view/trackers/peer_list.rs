@@ -1,7 +1,7 @@
 //! Whether the leader's complete list has a peer.
 
 use crate::observe::view::ages::TrackerFields;
-use crate::observe::view::sighting::Sighting;
+use crate::observe::view::observation::Observation;
 use crate::observe::view::{Answer, Streak, Symptoms};
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -21,22 +21,22 @@ impl PeerListTracker {
         self.said_removed = true;
     }
 
-    pub(crate) fn update(&mut self, sighting: &Sighting<'_>) {
-        self.said_removed &= sighting.answer != Answer::Member || sighting.row.is_none();
+    pub(crate) fn update(&mut self, observation: &Observation<'_>) {
+        self.said_removed &= observation.answer != Answer::Member || observation.row.is_none();
         // A server that was removed while it ran answers with JetStream off. A server whose answer cannot be
         // read may be in any state.
-        let may_be_gone = sighting.reply.is_none() && sighting.answer != Answer::Unreadable;
+        let may_be_gone = observation.reply.is_none() && observation.answer != Answer::Unreadable;
         let leader =
-            sighting.group.authority.as_ref().filter(|leader| leader.complete).map(|leader| leader.peer);
-        let lacks_it = leader.is_some_and(|id| id != sighting.id)
-            && sighting.row.is_none()
-            && !sighting.is_removed_in_vain();
-        let is_proven = sighting.gathered.proves_absence() && sighting.leader_hears_majority;
-        let absent = sighting.moved || (lacks_it && may_be_gone && is_proven);
+            observation.group.authority.as_ref().filter(|leader| leader.complete).map(|leader| leader.peer);
+        let lacks_it = leader.is_some_and(|id| id != observation.id)
+            && observation.row.is_none()
+            && !observation.has_unagreed_removal();
+        let is_proven = observation.epoch.proves_absence() && observation.leader_hears_majority;
+        let absent = observation.moved || (lacks_it && may_be_gone && is_proven);
         self.absent_epochs = if absent { self.absent_epochs.saturating_add(1) } else { 0 };
         if leader.is_some() {
-            let follows = sighting.reply.is_some_and(|(_, meta)| meta.leader_id == leader);
-            self.unlisted = (lacks_it && follows).then(|| Streak::again(self.unlisted, sighting.gathered));
+            let follows = observation.reply.is_some_and(|(_, meta)| meta.leader_id == leader);
+            self.unlisted = (lacks_it && follows).then(|| Streak::again(self.unlisted, observation.epoch));
         }
     }
 

@@ -18,7 +18,7 @@ use crate::base::stamp::Stamp;
 use crate::observe::epoch::EpochData;
 use crate::observe::view::Symptoms;
 use crate::observe::view::ages::TrackerFields;
-use crate::observe::view::sighting::Sighting;
+use crate::observe::view::observation::Observation;
 use crate::observe::wire::Server;
 
 /// Servers close a route after two unanswered pings, 30 s apart by default (nats-server `server/client.go`).
@@ -76,8 +76,8 @@ impl State {
     }
 
     /// Takes in an epoch that shows no connection.
-    fn on_lost(&mut self, gathered: &EpochData, silence: &SilenceTracker) {
-        let EpochData { opened, closed, .. } = *gathered;
+    fn on_lost(&mut self, epoch: &EpochData, silence: &SilenceTracker) {
+        let EpochData { opened, closed, .. } = *epoch;
         let (since, epochs) = self.lost().unwrap_or((opened, 0));
         // The silence of a peer that was only hidden from us does not show how long it has been gone. Any
         // other silence may have begun with a lost answer, for which an epoch waited for seconds.
@@ -116,7 +116,7 @@ impl RouteTracker {
         self.cluster.get_or_insert_with(|| cluster.clone());
     }
 
-    pub(crate) fn on_answer(&mut self) {
+    pub(crate) fn on_response(&mut self) {
         *self = Self { cluster: self.cluster.take(), ..Self::default() };
     }
 
@@ -142,18 +142,18 @@ impl RouteTracker {
     }
 
     /// No server that answers holds a connection to the peer.
-    pub(crate) fn on_lost(&mut self, sighting: &Sighting<'_>, silence: &SilenceTracker) {
+    pub(crate) fn on_lost(&mut self, observation: &Observation<'_>, silence: &SilenceTracker) {
         if let Some(streak) = silence.streak().filter(|_| self.were_held && self.closed_epochs == 0) {
             // The fault began before the first request that it swallowed.
-            let lasted = sighting.gathered.closed.since(streak.since) + sighting.rules.interval * 2;
+            let lasted = observation.epoch.closed.since(streak.since) + observation.rules.interval * 2;
             self.outlived_pings = lasted >= ROUTE_TIMEOUT_MIN;
         }
         self.closed_epochs = self.closed_epochs.saturating_add(1);
-        self.our_side.on_lost(sighting.gathered, silence);
-        if sighting.may_be_cut_off {
+        self.our_side.on_lost(observation.epoch, silence);
+        if observation.may_be_partitioned {
             return;
         }
-        self.state.on_lost(sighting.gathered, silence);
+        self.state.on_lost(observation.epoch, silence);
         if self.state.is_lasting() {
             // Connections that were held earlier in this silence show nothing any more.
             (self.were_held, self.were_lost) = (false, true);
@@ -183,8 +183,8 @@ impl RouteTracker {
     }
 
     /// A server has reported how many messages it has received from the peer.
-    pub(crate) fn on_count(&mut self, by: &Server, messages: u64, gathered: &EpochData) {
-        let (since, until) = (gathered.closed, gathered.opened);
+    pub(crate) fn on_count(&mut self, by: &Server, messages: u64, epoch: &EpochData) {
+        let (since, until) = (epoch.closed, epoch.opened);
         if let Some(known) = self.received.get_mut(&by.id) {
             let more = u128::from(messages.saturating_sub(known.messages));
             self.flooded |= more * 1_000 > FLOOD_MIN * since.since(known.until).as_millis();
@@ -199,10 +199,10 @@ impl RouteTracker {
         }
     }
 
-    pub(crate) fn show(&self, sighting: &Sighting<'_>, symptoms: &mut Symptoms) {
+    pub(crate) fn show(&self, observation: &Observation<'_>, symptoms: &mut Symptoms) {
         symptoms.disconnected_epochs = self.lost().map_or(0, |(_, epochs)| epochs);
         (symptoms.routes_held, symptoms.routes_closed) = (self.were_held, self.were_lost);
-        let lately = |at| sighting.gathered.opened.since(at) <= HEARD_LATELY;
+        let lately = |at| observation.epoch.opened.since(at) <= HEARD_LATELY;
         for TrafficCounter { server, since, until, grew, .. } in self.received.values() {
             if *grew && lately(*since) {
                 symptoms.still_receive.insert(server.clone());

@@ -5,7 +5,7 @@ use crate::base::stamp::{Stamp, millis};
 use crate::observe::epoch::EpochData;
 use crate::observe::view::ages::{HistoryTimes, TrackerFields};
 use crate::observe::view::contact::leader_still_hears;
-use crate::observe::view::sighting::Sighting;
+use crate::observe::view::observation::Observation;
 use crate::observe::view::{Answer, Streak, Symptoms};
 
 const STATSZ: (&str, &str) = ("answers_statsz", "statsz_ms");
@@ -36,15 +36,15 @@ impl SilenceTracker {
         self.statsz_until.max(self.leader_heard_until)
     }
 
-    pub(crate) fn update(&mut self, sighting: &Sighting<'_>, answers_statsz: bool, flagged: bool) {
-        let EpochData { connected_to, heard, opened, closed, .. } = *sighting.gathered;
-        let answers = sighting.answer != Answer::None;
+    pub(crate) fn update(&mut self, observation: &Observation<'_>, answers_statsz: bool, flagged: bool) {
+        let EpochData { connected_to, heard, opened, closed, .. } = *observation.epoch;
+        let answers = observation.answer != Answer::None;
         if answers {
             *self = Self { down_since: self.down_since, ..Self::default() };
-        } else if sighting.is_missed() {
+        } else if observation.is_missed() {
             let goes_on = !std::mem::take(&mut self.interrupted);
-            self.streak = Some(Streak::again(self.streak.filter(|_| goes_on), sighting.gathered));
-        } else if heard == 0 && connected_to != Some(sighting.id) {
+            self.streak = Some(Streak::again(self.streak.filter(|_| goes_on), observation.epoch));
+        } else if heard == 0 && connected_to != Some(observation.id) {
             self.interrupted = self.streak.is_some_and(|streak| opened.since(streak.until) > SILENCE_MIN);
         }
         self.statsz_until = self.streak.and(answers_statsz.then_some(closed).or(self.statsz_until));
@@ -52,14 +52,14 @@ impl SilenceTracker {
         // any if a recording does not name it. After a longer gap than a move to another server takes, the
         // peer may have been well in between.
         let gap = self.streak.zip(self.stalled_since).map(|(streak, since)| streak.since.since(since));
-        let is_ours = connected_to.is_none_or(|own| own == sighting.id);
-        if gap.is_some_and(|gap| gap > sighting.rules.gap_max() + SILENCE_MIN) {
+        let is_ours = connected_to.is_none_or(|own| own == observation.id);
+        if gap.is_some_and(|gap| gap > observation.rules.gap_max() + SILENCE_MIN) {
             self.stalled_since = None;
-        } else if !answers && heard == 0 && sighting.gathered.proves_absence() && is_ours {
+        } else if !answers && heard == 0 && observation.epoch.proves_absence() && is_ours {
             self.stalled_since.get_or_insert(opened);
         }
         // A server whose answer cannot be read is not down.
-        if matches!(sighting.answer, Answer::Member | Answer::Unreadable) && !flagged {
+        if matches!(observation.answer, Answer::Member | Answer::Unreadable) && !flagged {
             self.down_since = None;
         } else if answers || flagged || self.streak.is_some() {
             self.down_since.get_or_insert(opened);
@@ -67,19 +67,19 @@ impl SilenceTracker {
     }
 
     /// The leader's contact to the peer is fresh. Returns whether it is later than the peer's last answer.
-    pub(crate) fn on_contact(&mut self, sighting: &Sighting<'_>) -> bool {
+    pub(crate) fn on_contact(&mut self, observation: &Observation<'_>) -> bool {
         // A peer that was only hidden from us at first may have failed since. Its silence cannot confirm when,
         // so it gets a little more time than others.
-        let limit = sighting.rules.lost_contact_silent + HEARD_LATELY;
-        let row = sighting.row.filter(|row| row.last_contact().is_some_and(|ago| ago <= limit));
-        let heard = row.is_some_and(|row| leader_still_hears(row, self.streak, sighting.gathered));
-        self.leader_heard_until = heard.then_some(sighting.gathered.closed).or(self.leader_heard_until);
+        let limit = observation.rules.lost_contact_silent + HEARD_LATELY;
+        let row = observation.row.filter(|row| row.last_contact().is_some_and(|ago| ago <= limit));
+        let heard = row.is_some_and(|row| leader_still_hears(row, self.streak, observation.epoch));
+        self.leader_heard_until = heard.then_some(observation.epoch.closed).or(self.leader_heard_until);
         heard
     }
 
     /// The silence cannot have begun before a request that the peer has answered, however late.
-    pub(crate) fn on_late_answer(&mut self, asked: Stamp) {
-        self.streak = self.streak.map(|streak| Streak { since: streak.since.max(asked), ..streak });
+    pub(crate) fn on_late_response(&mut self, requested: Stamp) {
+        self.streak = self.streak.map(|streak| Streak { since: streak.since.max(requested), ..streak });
         self.stalled_since = None;
     }
 

@@ -18,7 +18,7 @@ fn decoded(text: &str) -> (ExtraUsage, Vec<String>) {
 
 /// Nothing but its field and its row knows `example`.
 #[test]
-fn a_number_with_a_field_and_a_row_reaches_the_view_that_checks_read() {
+fn extra_field_reaches_view() {
     let (mut history, mut last_replies, rules) = (History::default(), LastReplies::new(), Rules::default());
     // A field of the wrong type leaves the payload to the lenient decoder.
     let flawed = REPLY.replace(r#""memory""#, r#""streams":"many","memory""#);
@@ -37,7 +37,7 @@ fn a_number_with_a_field_and_a_row_reaches_the_view_that_checks_read() {
 }
 
 #[test]
-fn a_bad_number_is_a_flaw_and_costs_no_other() {
+fn invalid_number_keeps_other_fields() {
     let mut templates = Templates::default();
     templates.decode_jsz(REPLY.as_bytes()).unwrap();
     for (value, example, flaw) in [
@@ -62,7 +62,7 @@ fn a_bad_number_is_a_flaw_and_costs_no_other() {
 }
 
 #[test]
-fn a_negative_limit_is_no_limit_and_a_name_counts_only_in_its_object() {
+fn ignores_negative_limit_and_misplaced_fields() {
     let text = REPLY.replace(r#""max_memory":3"#, r#""max_memory":-1,"memory":8,"example":9"#);
     assert_eq!(decoded(&text), (ExtraUsage { max_memory: None, ..SENT }, Vec::new()));
 }

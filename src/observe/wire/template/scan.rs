@@ -1,7 +1,7 @@
 //! Finds the gaps in a reply that the decoder has already read.
 
 use super::token::{ignored_string, number, string};
-use super::{Gap, Text, Value};
+use super::{Placeholder, Text, Value};
 use crate::observe::wire::UsageField;
 use crate::observe::wire::extra::Section;
 
@@ -20,7 +20,7 @@ enum Place {
     Rows,
     Row,
     /// A string or a number that the decoder uses.
-    Taken(Value),
+    Used(Value),
     /// A value that the decoder uses and that is the same in all replies of the template.
     Fixed,
     /// A value that the decoder ignores, with everything inside it.
@@ -30,8 +30,8 @@ enum Place {
 impl Place {
     /// Returns the position of a field's value; `None` for `error`, which never stays the same for long.
     fn field(self, name: &[u8]) -> Option<Self> {
-        let text = |text| Self::Taken(Value::Text(text));
-        let usage = |field| Self::Taken(Value::Usage(field));
+        let text = |text| Self::Used(Value::Text(text));
+        let usage = |field| Self::Used(Value::Usage(field));
         let extra = |section: Section| section.find(name).map(UsageField::Extra).map_or(Self::Skipped, usage);
         Some(match (self, name) {
             (Self::Reply, b"server") => Self::Server,
@@ -42,7 +42,7 @@ impl Place {
             (Self::Server, b"cluster") => text(Text::Cluster),
             (Self::Server, b"domain") => text(Text::Domain),
             (Self::Server, b"ver") => text(Text::Version),
-            (Self::Server, b"seq") => Self::Taken(Value::Sequence),
+            (Self::Server, b"seq") => Self::Used(Value::Sequence),
             (Self::Data, b"config") => Self::Config,
             (Self::Data, b"meta_cluster") => Self::Meta,
             (Self::Data, b"streams") => usage(UsageField::Streams),
@@ -61,12 +61,12 @@ impl Place {
             (Self::Snapshot, b"last_time") => usage(UsageField::SnapshotTime),
             (Self::Row, b"name") => text(Text::RowName),
             (Self::Row, b"peer") => text(Text::RowPeer),
-            (Self::Row, b"active") => Self::Taken(Value::Active),
-            (Self::Row, b"lag") => Self::Taken(Value::Lag),
+            (Self::Row, b"active") => Self::Used(Value::Active),
+            (Self::Row, b"lag") => Self::Used(Value::Lag),
             (Self::Data, b"disabled")
             | (Self::Meta, b"cluster_size" | b"quorum_needed" | b"rescue")
             | (Self::Row, b"offline" | b"current")
-            | (Self::Taken(_) | Self::Fixed, _) => Self::Fixed,
+            | (Self::Used(_) | Self::Fixed, _) => Self::Fixed,
             (Self::Data, _) => extra(Section::Data),
             (Self::Config, _) => extra(Section::Config),
             (Self::Meta, _) => extra(Section::MetaCluster),
@@ -76,20 +76,21 @@ impl Place {
 }
 
 /// The fixed text of a template, and the gaps in it.
-type Form = (Box<[u8]>, Box<[Gap]>);
+type Form = (Box<[u8]>, Box<[Placeholder]>);
 
 /// Returns the template of a payload; `None` if something in it is unusual.
 pub(super) fn scan(payload: &[u8]) -> Option<Form> {
-    let mut scan = Scan { text: payload, at: 0, fixed: Vec::with_capacity(payload.len()), gaps: Vec::new() };
+    let mut scan =
+        Scan { text: payload, at: 0, fixed: Vec::with_capacity(payload.len()), placeholders: Vec::new() };
     scan.value(Place::Reply, 0)?;
-    (scan.at == payload.len()).then(|| (scan.fixed.into(), scan.gaps.into()))
+    (scan.at == payload.len()).then(|| (scan.fixed.into(), scan.placeholders.into()))
 }
 
 struct Scan<'a> {
     text: &'a [u8],
     at: usize,
     fixed: Vec<u8>,
-    gaps: Vec<Gap>,
+    placeholders: Vec<Placeholder>,
 }
 
 impl<'a> Scan<'a> {
@@ -104,13 +105,13 @@ impl<'a> Scan<'a> {
         match self.rest().first()? {
             b'{' => {
                 if let Place::Row = place {
-                    self.gap(Value::Row, 0);
+                    self.placeholder(Value::Row, 0);
                 }
                 self.entries(b'}', |scan| {
                     let name = scan.rest().strip_prefix(b"\"")?;
                     let name = &name[..string(name)?];
                     scan.keep(name.len() + 2);
-                    scan.take(b':')?;
+                    scan.consume(b':')?;
                     scan.value(place.field(name)?, depth + 1)
                 })
             }
@@ -119,7 +120,7 @@ impl<'a> Scan<'a> {
                 self.entries(b']', |scan| scan.value(entry, depth + 1))
             }
             b'"' => {
-                let value = if let Place::Taken(value) = place
+                let value = if let Place::Used(value) = place
                     && value.is_string()
                 {
                     value
@@ -128,20 +129,20 @@ impl<'a> Scan<'a> {
                 } else {
                     return None;
                 };
-                self.take(b'"')?;
-                self.gap(value, ignored_string(self.rest())?);
-                self.take(b'"')
+                self.consume(b'"')?;
+                self.placeholder(value, ignored_string(self.rest())?);
+                self.consume(b'"')
             }
             b'-' | b'0'..=b'9' => {
                 let length = number(self.rest());
                 // An integer that is followed by something else is a fraction. It is kept as fixed text.
-                let is_whole =
+                let is_integer =
                     length.is_some_and(|length| matches!(self.rest().get(length), Some(b',' | b'}' | b']')));
                 match (place, length) {
-                    (Place::Skipped, Some(length)) if is_whole => self.gap(Value::Number, length),
-                    (Place::Taken(value), Some(length)) if is_whole => self.gap(value, length),
+                    (Place::Skipped, Some(length)) if is_integer => self.placeholder(Value::Number, length),
+                    (Place::Used(value), Some(length)) if is_integer => self.placeholder(value, length),
                     // The decoder would round a fraction, and servers send none here.
-                    (Place::Taken(_), _) => return None,
+                    (Place::Used(_), _) => return None,
                     _ => return self.literal(),
                 }
                 Some(())
@@ -154,14 +155,14 @@ impl<'a> Scan<'a> {
     fn entries(&mut self, end: u8, mut entry: impl FnMut(&mut Self) -> Option<()>) -> Option<()> {
         self.keep(1);
         if self.rest().first() == Some(&end) {
-            return self.take(end);
+            return self.consume(end);
         }
         loop {
             entry(self)?;
             if self.rest().first() == Some(&end) {
-                return self.take(end);
+                return self.consume(end);
             }
-            self.take(b',')?;
+            self.consume(b',')?;
         }
     }
 
@@ -177,7 +178,7 @@ impl<'a> Scan<'a> {
         Some(())
     }
 
-    fn take(&mut self, byte: u8) -> Option<()> {
+    fn consume(&mut self, byte: u8) -> Option<()> {
         (self.rest().first() == Some(&byte)).then(|| self.keep(1))
     }
 
@@ -186,8 +187,8 @@ impl<'a> Scan<'a> {
         self.at += length;
     }
 
-    fn gap(&mut self, value: Value, length: usize) {
-        self.gaps.push(Gap { after: self.fixed.len(), value });
+    fn placeholder(&mut self, value: Value, length: usize) {
+        self.placeholders.push(Placeholder { after: self.fixed.len(), value });
         self.at += length;
     }
 }

@@ -45,8 +45,8 @@ pub(super) fn natural(text: &[u8], value: &mut u64) -> Option<usize> {
     }
     *value = sum;
     // A number that ends with the text may be cut.
-    let is_whole = length > 0 && length < text.len();
-    (is_whole && (length == 1 || text[0] != b'0')).then_some(length)
+    let is_complete = length > 0 && length < text.len();
+    (is_complete && (length == 1 || text[0] != b'0')).then_some(length)
 }
 
 /// Reads an integer. Returns its length.
@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_prefix_of_any_length_must_match_in_every_byte() {
+    fn prefix_match_checks_every_byte() {
         let text = [b'a'; 40];
         for length in 0..=41 {
             assert_eq!(after_prefix(&text, &vec![b'a'; length]), text.get(length..));
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_string_ends_at_the_first_quote_wherever_it_is() {
+    fn string_ends_at_first_quote() {
         for byte in 0..=u8::MAX {
             for at in 0..20 {
                 let mut text = [b'\x7f', 0xff, b' ', b'!', b'#', b'[', b']', 0x80].repeat(3);

@@ -18,7 +18,7 @@ impl ListDetails {
             return Fit::Whole;
         }
         while bytes(self, heartbeat) > limit {
-            let Some(name) = self.cut(heartbeat) else { break };
+            let Some(name) = self.drop_entry(heartbeat) else { break };
             *heartbeat.left_out.entry(name.to_owned()).or_default() += 1;
         }
         if bytes(self, heartbeat) > limit {
@@ -29,7 +29,7 @@ impl ListDetails {
     }
 
     /// Removes the least important entry. Returns the name under which `left_out` counts it.
-    fn cut(&mut self, heartbeat: &mut Heartbeat) -> Option<&'static str> {
+    fn drop_entry(&mut self, heartbeat: &mut Heartbeat) -> Option<&'static str> {
         let Heartbeat { active, notes, groups, epoch, .. } = heartbeat;
         let mut lists: [(&str, &mut dyn TruncatableField); 3] =
             [("notes", notes), ("missing", &mut epoch.missing), ("groups", groups)];
@@ -64,13 +64,13 @@ mod tests {
     }
 
     #[test]
-    fn summaries_outlast_the_groups_and_cost_no_incident_its_place() {
+    fn truncates_summaries_after_groups() {
         let entry = |summary: &str, quorum_incident: Option<&str>| EntryDetails {
             summary: Some(summary.repeat(9)),
             quorum_incident: quorum_incident.map(str::to_owned),
             flaps: None,
         };
-        let whole = ListDetails {
+        let original = ListDetails {
             entries: [
                 ("META_006", entry("quorum lost", None)),
                 ("META_001", entry(r#""active":[]"#, Some("META_006"))),
@@ -80,11 +80,11 @@ mod tests {
             credentials_rejected: Some(crate::base::rejection::Rejection::BySome),
         };
         let heartbeat = Heartbeat { summary: r#""active":[]"#.to_owned(), ..heartbeat() };
-        let document = whole.document(&heartbeat).expect("JSON");
-        assert_eq!(ListDetails::of_payload(document.get().as_bytes()), whole);
+        let document = original.document(&heartbeat).expect("JSON");
+        assert_eq!(ListDetails::of_payload(document.get().as_bytes()), original);
         let mut seen = Vec::new();
         for limit in (0..=document.get().len()).rev().step_by(20) {
-            let (mut details, mut fitted) = (whole.clone(), heartbeat.clone());
+            let (mut details, mut fitted) = (original.clone(), heartbeat.clone());
             let fit = details.fit(&mut fitted, 0, limit);
             let document = details.document(&fitted).expect("JSON");
             assert!(document.get().len() <= limit || matches!(fit, Fit::TooLarge(_)), "{limit}");
@@ -102,11 +102,11 @@ mod tests {
     }
 
     #[test]
-    fn a_heartbeat_without_room_loses_its_incidents_last_and_the_worst_one_at_the_very_end() {
-        let whole = heartbeat();
-        let size = serde_json::to_vec(&whole).expect("JSON").len();
+    fn truncates_worst_incident_last() {
+        let original = heartbeat();
+        let size = serde_json::to_vec(&original).expect("JSON").len();
         for limit in (0..size).step_by(40) {
-            let mut fitted = whole.clone();
+            let mut fitted = original.clone();
             fit_heartbeat(&mut fitted, 0, limit);
             let active: Vec<&str> = fitted.active.iter().map(|incident| incident.check.as_str()).collect();
             assert!(fitted.groups.is_empty() || active.len() == 2, "{limit}: {active:?}");

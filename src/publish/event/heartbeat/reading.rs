@@ -13,7 +13,7 @@ pub(crate) const BLIND_MAX: Duration = Duration::from_secs(60);
 
 impl EventGroup {
     /// Whether none of its members answers.
-    pub(crate) fn is_dark(&self) -> bool {
+    pub(crate) fn is_unreachable(&self) -> bool {
         self.answering == Some(0)
     }
 
@@ -31,14 +31,14 @@ impl Heartbeat {
     }
 
     /// Whether no member of any meta group has answered the watcher.
-    pub(crate) fn hears_no_member(&self) -> bool {
+    pub(crate) fn no_peer_responds(&self) -> bool {
         if self.groups.is_empty() {
             self.status == Status::Unknown && !self.left_out.contains_key("groups")
         } else if self.left_out.contains_key("groups") {
             // The groups that are well are cut from the list first.
             self.epoch.heard == 0
         } else {
-            self.groups.iter().all(EventGroup::is_dark)
+            self.groups.iter().all(EventGroup::is_unreachable)
         }
     }
 
@@ -47,13 +47,13 @@ impl Heartbeat {
     pub(crate) fn is_blind(&self) -> bool {
         let critical = || self.active.iter().filter(|it| it.severity == Severity::Critical);
         let every_group_pages = self.groups.iter().all(|group| critical().any(|it| it.group == group.name));
-        self.hears_no_member() && !critical().any(|it| it.check != code::META_101 || every_group_pages)
+        self.no_peer_responds() && !critical().any(|it| it.check != code::META_101 || every_group_pages)
     }
 
     /// Whether no more will be known about a group. Servers with JetStream off do not answer as members, but they are
     /// suspected, and get a verdict.
-    pub(crate) fn is_out_of_reach(&self, group: &EventGroup) -> bool {
-        group.is_dark()
+    pub(crate) fn is_unreachable_without_suspects(&self, group: &EventGroup) -> bool {
+        group.is_unreachable()
             && !self.incidents_in(group).any(|it| it.check == code::META_001 && it.state == State::Suspected)
     }
 
@@ -66,9 +66,9 @@ impl Heartbeat {
     /// quorum. Other critical alerts may be open, such as a crash loop.
     pub(crate) fn shows_every_peer_online(&self, group: &EventGroup) -> bool {
         // The list has the critical alerts first.
-        let lists_all_pages = self.active.len() as u64 == self.incidents
+        let lists_all_critical = self.active.len() as u64 == self.incidents
             || self.active.last().is_some_and(|last| last.severity != Severity::Critical);
-        lists_all_pages
+        lists_all_critical
             && group.leader.is_some()
             && group.size.is_some()
             && [group.online, group.answering] == [group.size; 2]
@@ -78,14 +78,14 @@ impl Heartbeat {
     /// Whether nothing is critical in a group. `calm` is about the whole system, so it stays false for as long as any
     /// other group is in trouble.
     pub(crate) fn is_calm_in(&self, group: &str) -> bool {
-        let is_well = |group: &EventGroup| {
+        let is_healthy = |group: &EventGroup| {
             self.shows_every_peer_online(group)
                 && self
                     .incidents_in(group)
                     .all(|it| it.state == State::Firing && it.severity != Severity::Critical)
         };
         self.calm
-            || (self.groups.iter().any(|it| it.name == group && is_well(it))
-                && !self.groups.iter().all(is_well))
+            || (self.groups.iter().any(|it| it.name == group && is_healthy(it))
+                && !self.groups.iter().all(is_healthy))
     }
 }

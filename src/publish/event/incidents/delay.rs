@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_stalled_connection_held_is_late_whatever_the_clocks_show() {
+    fn stall_detected_despite_clock_skew() {
         for clock in [0, -3_600, 3_600] {
             let stalled = [(0, 0), (2, 12), (4, 12), (6, 12), (8, 12), (10, 12), (12, 12), (14, 14)];
             let wanted = [2, 4, 6].map(|written| written + clock);
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_is_set_back_makes_two_heartbeats_late_and_one_that_is_set_forward_none() {
+    fn clock_change_resets_usual_delay() {
         assert_eq!(late(&[(100, 0), (2, 2), (4, 4), (6, 6), (8, 8)]), [2, 4]);
         assert!(late(&[(0, 0), (102, 2), (104, 4)]).is_empty());
     }

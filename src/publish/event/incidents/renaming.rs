@@ -9,7 +9,7 @@ impl Incidents {
     /// Moves a watcher and its incidents to another system. That happens when it has only now learned its
     /// system's id, or when its old system is silent and it now uses another id. Returns the id of the old
     /// system, and its interval, if its silence was reported.
-    pub(super) fn move_here(
+    pub(super) fn reassign_watcher(
         &mut self,
         instance: &str,
         system: &Option<String>,
@@ -31,9 +31,9 @@ impl Incidents {
 
     /// Looks for the system of the watchers that tell no id. They cannot hear those that do, so one of each
     /// kind is active while sidecars are replaced one by one.
-    pub(super) fn find_twin(&mut self) {
+    pub(super) fn match_unnamed_system(&mut self) {
         let Some(nameless) = self.systems.get(&None) else { return };
-        let same = self.systems.iter().filter(|(_, system)| system.shows_the_same(nameless));
+        let same = self.systems.iter().filter(|(_, system)| system.has_same_groups(nameless));
         let same: Vec<String> = same.filter_map(|(id, _)| id.clone()).collect();
         if let ([twin], Some(nameless)) = (&same[..], self.systems.get_mut(&None)) {
             // Nobody needs to be warned that these two share their subjects.
@@ -62,11 +62,11 @@ impl Incidents {
     /// Joins a silent system with the one that continues it under another id. Returns the old id.
     pub(super) fn follow_renaming(&mut self, is_silent: impl Fn(&System) -> bool) -> Option<Option<String>> {
         let renamed = |(old, silent): (&Option<String>, &System)| {
-            let is_heir = |(new, system): &(&Option<String>, &System)| {
-                let is_taken_back = || old.as_ref().is_some_and(|id| system.has_taken_back(id, silent));
-                *new != old && (system.continues(silent) || is_taken_back())
+            let is_successor = |(new, system): &(&Option<String>, &System)| {
+                let is_absorbed = || old.as_ref().is_some_and(|id| system.has_absorbed(id, silent));
+                *new != old && (system.continues(silent) || is_absorbed())
             };
-            let (new, _) = self.systems.iter().find(is_heir)?;
+            let (new, _) = self.systems.iter().find(is_successor)?;
             Some((old.clone(), new.clone()))
         };
         let (old, new) = self.systems.iter().filter(|(_, system)| is_silent(system)).find_map(renamed)?;
@@ -76,13 +76,13 @@ impl Incidents {
 
     fn join(&mut self, old: &Option<String>, new: &Option<String>) {
         if let Some((old, new)) = self.systems.remove(old).zip(self.systems.get_mut(new)) {
-            new.succeed(&old);
+            new.inherit_interval(&old);
         }
-        self.hand_over(old, new);
+        self.reassign_incidents(old, new);
     }
 
     /// Hands the incidents of one system over to another.
-    pub(super) fn hand_over(&mut self, old: &Option<String>, new: &Option<String>) {
+    pub(super) fn reassign_incidents(&mut self, old: &Option<String>, new: &Option<String>) {
         for known in self.known.values_mut().filter(|known| known.system == *old) {
             known.system.clone_from(new);
         }

@@ -15,19 +15,19 @@ use crate::publish::event::heartbeat::{BLIND_MAX, Heartbeat, Status};
 /// The largest number of watchers of one system that are followed.
 const SENDERS_MAX: usize = 32;
 /// Without a heartbeat for this long after the start, nobody seems to watch.
-pub(super) const FIRST_WITHIN: Duration = Duration::from_secs(15);
+pub(super) const FIRST_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(15);
 /// Heartbeats are overdue after three times their spacing, within these bounds, but not before four times the
 /// spacing that they promise: another watcher may need three spacings to take over.
 const QUIET_MIN: Duration = Duration::from_secs(10);
 const QUIET_MAX: Duration = Duration::from_secs(60);
 /// How many spacings are remembered. The second longest counts: suspicions make watchers faster, and a single gap
 /// must not delay the report of the next silence.
-const SPACINGS: usize = 8;
+const GAPS_KEPT: usize = 8;
 /// The longest spacing that a promise may claim.
 const INTERVAL_MAX: Duration = Duration::from_secs(3_600);
 /// A takeover makes another watcher send once between two heartbeats of the first. If that happens this many
 /// times without a silence in between, it is no takeover: both are permanently active.
-const TURNS: u32 = 3;
+const INTERLEAVINGS_MIN: u32 = 3;
 
 /// A system whose heartbeats are received.
 #[derive(Clone, Debug)]
@@ -45,11 +45,11 @@ pub(super) struct System {
     pub(super) groups: Vec<EventGroup>,
     /// For watchers without a system id: the id of a system that has shown the same groups.
     pub(super) twin: Option<String>,
-    spacings: VecDeque<Duration>,
+    recent_gaps: VecDeque<Duration>,
     /// The spacing that two heartbeats in a row have promised; before that, the first one.
     pub(super) promised: Duration,
     /// What the last heartbeat promised.
-    last_promise: Option<Duration>,
+    last_announced_interval: Option<Duration>,
     senders: BTreeMap<String, HeartbeatSender>,
     /// When the first and the latest heartbeat of a blind watcher arrived, if only such have arrived since `last`.
     blind: Option<(Duration, Duration)>,
@@ -71,11 +71,11 @@ struct HeartbeatSender {
     began: Duration,
     last: Duration,
     /// What its last heartbeat reported but no event did. It counts only if the next heartbeat repeats it.
-    awaited: BTreeSet<(String, State)>,
+    unconfirmed_changes: BTreeSet<(String, State)>,
     /// How often each other watcher sent between two of its heartbeats.
-    turns: BTreeMap<String, u32>,
+    interleavings: BTreeMap<String, u32>,
     /// The watchers that are active at the same time, without either knowing of the other.
-    rivals: BTreeSet<String>,
+    competitors: BTreeSet<String>,
     delay: DeliveryDelay,
 }
 
@@ -89,9 +89,9 @@ impl System {
             ids: BTreeSet::new(),
             groups: Vec::new(),
             twin: None,
-            spacings: VecDeque::new(),
+            recent_gaps: VecDeque::new(),
             promised,
-            last_promise: None,
+            last_announced_interval: None,
             senders: BTreeMap::new(),
             blind: None,
         }
@@ -105,14 +105,14 @@ impl System {
         Self {
             ids,
             twin,
-            last_promise: Some(promised),
-            ..Self::new(Duration::ZERO, promised.max(FIRST_WITHIN / 4))
+            last_announced_interval: Some(promised),
+            ..Self::new(Duration::ZERO, promised.max(FIRST_HEARTBEAT_TIMEOUT / 4))
         }
     }
 
     /// Whether both show the same groups. If they were heard side by side, the leaders must agree too,
     /// because the names of clusters repeat from system to system.
-    pub(super) fn shows_the_same(&self, other: &Self) -> bool {
+    pub(super) fn has_same_groups(&self, other: &Self) -> bool {
         let in_turn = self.began > other.last || other.began > self.last;
         let is_same = |(one, two): (&EventGroup, &EventGroup)| {
             (&one.domain, &one.clusters, one.size) == (&two.domain, &two.clusters, two.size)
@@ -125,10 +125,10 @@ impl System {
 
     /// How long to wait for a heartbeat before it is overdue.
     pub(super) fn timeout(&self) -> Duration {
-        let mut spacings = Vec::from(self.spacings.clone());
-        spacings.sort_unstable();
-        let spacing = spacings.get(spacings.len().saturating_sub(2)).copied().unwrap_or_default();
-        spacing.saturating_mul(3).clamp(QUIET_MIN, QUIET_MAX).max(promised_timeout(self.promised))
+        let mut recent_gaps = Vec::from(self.recent_gaps.clone());
+        recent_gaps.sort_unstable();
+        let gap = recent_gaps.get(recent_gaps.len().saturating_sub(2)).copied().unwrap_or_default();
+        gap.saturating_mul(3).clamp(QUIET_MIN, QUIET_MAX).max(timeout_for_interval(self.promised))
     }
 
     /// When the next heartbeat is overdue.
@@ -146,7 +146,7 @@ impl System {
     }
 
     /// Records the heartbeat of a blind watcher. Once they have lasted too long, further ones put nothing off.
-    pub(super) fn blind_beat(&mut self, now: Duration) {
+    pub(super) fn record_blind_heartbeat(&mut self, now: Duration) {
         let (first, latest) = self.blind.get_or_insert((now, now));
         if latest.saturating_sub(*first) < BLIND_MAX {
             *latest = now;
@@ -154,7 +154,7 @@ impl System {
     }
 
     /// Whether a watcher of this system has made up `id` for `other`, as after a start without state behind a cut.
-    pub(super) fn has_taken_back(&self, id: &str, other: &Self) -> bool {
+    pub(super) fn has_absorbed(&self, id: &str, other: &Self) -> bool {
         let has_outlived = self.began < other.began && self.last > other.last;
         !self.quiet && has_outlived && crate::publish::system::looks_generated(id) && self.ids.contains(id)
     }
@@ -170,37 +170,37 @@ impl System {
     }
 
     /// Takes the place of another system. A single heartbeat does not change the spacing that that one promised.
-    pub(super) fn succeed(&mut self, other: &Self) {
-        if self.spacings.is_empty() {
+    pub(super) fn inherit_interval(&mut self, other: &Self) {
+        if self.recent_gaps.is_empty() {
             self.promised = other.promised;
         }
     }
 
     /// Whether this watcher has sent more than one heartbeat, and is not overdue.
-    pub(super) fn hears(&self, instance: &str, now: Duration) -> bool {
+    pub(super) fn is_sending(&self, instance: &str, now: Duration) -> bool {
         let sender = self.senders.get(instance);
         sender.is_some_and(|it| it.last > it.began && now.saturating_sub(it.last) <= self.timeout())
     }
 
     /// Records a heartbeat. Returns true if it ends a silence that was reported.
-    pub(super) fn beat(&mut self, heartbeat: &Heartbeat, now: Duration) -> bool {
+    pub(super) fn record_heartbeat(&mut self, heartbeat: &Heartbeat, now: Duration) -> bool {
         let promised = Duration::from_millis(heartbeat.interval_ms);
         let is_late = self.delay_of(&heartbeat.monitor.instance).is_late(&heartbeat.timestamp, now);
         if now > self.quiet_at() {
             self.began = now;
         }
-        if self.last_promise.replace(promised) == Some(promised) {
+        if self.last_announced_interval.replace(promised) == Some(promised) {
             self.promised = promised;
         }
-        let spacing = now.saturating_sub(std::mem::replace(&mut self.last, now));
+        let gap = now.saturating_sub(std::mem::replace(&mut self.last, now));
         let back = std::mem::take(&mut self.quiet);
         let was_blind = self.blind.take().is_some();
         // The length of a silence does not count as spacing, nor does a time in which we were suspended.
         if !back && !was_blind && !is_late && !self.senders.is_empty() {
-            if self.spacings.len() >= SPACINGS {
-                self.spacings.pop_front();
+            if self.recent_gaps.len() >= GAPS_KEPT {
+                self.recent_gaps.pop_front();
             }
-            self.spacings.push_back(spacing);
+            self.recent_gaps.push_back(gap);
         }
         back
     }
@@ -210,7 +210,7 @@ impl System {
     pub(super) fn record_sender(&mut self, heartbeat: &Heartbeat, now: Duration) -> Option<String> {
         let (instance, name) = (heartbeat.monitor.instance.as_str(), &heartbeat.monitor.name);
         // During an outage, each side of a cut has an active watcher, and we may hear both.
-        let is_well = heartbeat.calm || heartbeat.status == Status::Ok;
+        let is_healthy = heartbeat.calm || heartbeat.status == Status::Ok;
         let timeout = self.timeout();
         let before = self.senders.get(instance).map(|sender| sender.last);
         let since = before.filter(|before| now.saturating_sub(*before) <= timeout);
@@ -218,7 +218,7 @@ impl System {
             .senders
             .iter()
             .filter(|(other, sender)| {
-                is_well && *other != instance && since.is_some_and(|since| sender.last > since)
+                is_healthy && *other != instance && since.is_some_and(|since| sender.last > since)
             })
             .map(|(other, sender)| (other.clone(), sender.name.clone()))
             .collect();
@@ -230,20 +230,24 @@ impl System {
             self.senders.entry(instance.to_owned()).or_insert_with(|| HeartbeatSender::new(name, delay, now));
         sender.last = now;
         if since.is_none() {
-            sender.turns.clear();
+            sender.interleavings.clear();
             sender.began = now;
         }
-        let mut rival = None;
+        let mut competitor = None;
         for (other, name) in between {
-            let turns = sender.turns.entry(other.clone()).or_default();
-            *turns = turns.saturating_add(1);
+            let interleavings = sender.interleavings.entry(other.clone()).or_default();
+            *interleavings = interleavings.saturating_add(1);
             // One is reported at a time; the others follow with the next heartbeats.
-            if *turns >= TURNS && rival.is_none() && sender.rivals.insert(other.clone()) {
-                rival = Some((other, name));
+            if *interleavings >= INTERLEAVINGS_MIN
+                && competitor.is_none()
+                && sender.competitors.insert(other.clone())
+            {
+                competitor = Some((other, name));
             }
         }
-        let (other, name) = rival?;
-        let new = self.senders.get_mut(&other).is_some_and(|other| other.rivals.insert(instance.to_owned()));
+        let (other, name) = competitor?;
+        let new =
+            self.senders.get_mut(&other).is_some_and(|other| other.competitors.insert(instance.to_owned()));
         new.then_some(name)
     }
 
@@ -272,8 +276,8 @@ impl System {
     fn remove(&mut self, instance: &str) {
         self.senders.remove(instance);
         for sender in self.senders.values_mut() {
-            sender.turns.remove(instance);
-            sender.rivals.remove(instance);
+            sender.interleavings.remove(instance);
+            sender.competitors.remove(instance);
         }
     }
 
@@ -289,10 +293,16 @@ impl System {
 
     /// Whether `instance` may end an incident that `other` reported last, at the time `reported`. It may only
     /// if `other` has been silent since then and the two were never active side by side.
-    pub(super) fn follows(&self, instance: &str, other: &str, reported: Duration, now: Duration) -> bool {
+    pub(super) fn has_taken_over_from(
+        &self,
+        instance: &str,
+        other: &str,
+        reported: Duration,
+        now: Duration,
+    ) -> bool {
         let heard = self.senders.get(other).map_or(reported, |other| other.last.max(reported));
-        let rivals = self.senders.get(instance).is_some_and(|sender| sender.rivals.contains(other));
-        !rivals && now.saturating_sub(heard) > self.timeout()
+        let competitors = self.senders.get(instance).is_some_and(|sender| sender.competitors.contains(other));
+        !competitors && now.saturating_sub(heard) > self.timeout()
     }
 
     /// Whether `instance` would list an incident that `other` reported last if it were still open. A watcher
@@ -310,13 +320,13 @@ impl System {
         reported: BTreeSet<(String, State)>,
     ) -> BTreeSet<(String, State)> {
         let Some(sender) = self.senders.get_mut(instance) else { return BTreeSet::new() };
-        let before = std::mem::replace(&mut sender.awaited, reported);
-        before.intersection(&sender.awaited).cloned().collect()
+        let before = std::mem::replace(&mut sender.unconfirmed_changes, reported);
+        before.intersection(&sender.unconfirmed_changes).cloned().collect()
     }
 }
 
 /// How long to wait for the heartbeat of a watcher with this interval, at least.
-pub(super) fn promised_timeout(interval: Duration) -> Duration {
+pub(super) fn timeout_for_interval(interval: Duration) -> Duration {
     interval.min(INTERVAL_MAX).saturating_mul(4)
 }
 
@@ -326,9 +336,9 @@ impl HeartbeatSender {
             name: name.to_owned(),
             began: now,
             last: now,
-            awaited: BTreeSet::new(),
-            turns: BTreeMap::new(),
-            rivals: BTreeSet::new(),
+            unconfirmed_changes: BTreeSet::new(),
+            interleavings: BTreeMap::new(),
+            competitors: BTreeSet::new(),
             delay,
         }
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Incidents;
-use super::senders::{self, FIRST_WITHIN, System};
+use super::senders::{self, FIRST_HEARTBEAT_TIMEOUT, System};
 
 /// A caller that checks for overdue heartbeats later than this was suspended or busy ...
 const LATE: Duration = Duration::from_millis(100);
@@ -27,11 +27,11 @@ impl Incidents {
     pub(crate) fn blind_heartbeat(&mut self, id: &Option<String>, interval: Duration, now: Duration) {
         if id.is_none() && !self.follows(id) {
             // It has an id as soon as it sees servers, and nothing would end the silence of a system without one.
-            self.unidentified.get_or_insert_with(|| System::new(now, interval)).blind_beat(now);
+            self.unidentified.get_or_insert_with(|| System::new(now, interval)).record_blind_heartbeat(now);
         } else if self.follows(id) || self.has_room() {
             let system = self.systems.entry(id.clone()).or_insert_with(|| System::new(now, interval));
             system.ids.extend(id.clone());
-            system.blind_beat(now);
+            system.record_blind_heartbeat(now);
         }
     }
 
@@ -43,7 +43,7 @@ impl Incidents {
     /// When the next heartbeat is overdue.
     fn overdue_at(&self) -> Option<Duration> {
         if self.systems.is_empty() {
-            return (!self.nobody).then_some(self.first_within());
+            return (!self.initial_silence_reported).then_some(self.first_heartbeat_deadline());
         }
         self.systems
             .values()
@@ -53,9 +53,9 @@ impl Incidents {
     }
 
     /// When the first heartbeat is overdue.
-    fn first_within(&self) -> Duration {
+    fn first_heartbeat_deadline(&self) -> Duration {
         let overdue_at = self.unidentified.as_ref().map_or(Duration::ZERO, System::quiet_at);
-        overdue_at.max(FIRST_WITHIN).max(senders::promised_timeout(self.announced_interval))
+        overdue_at.max(FIRST_HEARTBEAT_TIMEOUT).max(senders::timeout_for_interval(self.announced_interval))
     }
 
     /// Returns the systems whose heartbeats are overdue. Each is reported once, until it is heard again.
@@ -72,10 +72,10 @@ impl Incidents {
             }
         }
         if self.systems.is_empty() {
-            if self.nobody || now < self.first_within() {
+            if self.initial_silence_reported || now < self.first_heartbeat_deadline() {
                 return Vec::new();
             }
-            self.nobody = true;
+            self.initial_silence_reported = true;
             return vec![Quiet { system: None, since: None, duration: now }];
         }
         while self.follow_renaming(|system| !system.quiet && now >= system.quiet_at()).is_some() {}

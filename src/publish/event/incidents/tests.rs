@@ -67,7 +67,7 @@ fn receive(
 }
 
 /// Receives the same heartbeat in two consecutive seconds. Returns the changes reported by the second.
-fn twice(
+fn receive_twice(
     incidents: &mut Incidents,
     watcher: Watcher,
     status: &str,
@@ -79,7 +79,7 @@ fn twice(
 }
 
 /// A heartbeat of a watcher for which only another incident is open, about this peer.
-fn other_sender(watcher: Watcher, peer: &str, second: u64) -> Heartbeat {
+fn listing_other_incident(watcher: Watcher, peer: &str, second: u64) -> Heartbeat {
     let mut heartbeat = watcher.heartbeat("alerting", &[(1, "firing")], second);
     for one in &mut heartbeat.active {
         (one.incident, one.peer) = ("another".to_owned(), Some(peer.to_owned()));
@@ -88,15 +88,15 @@ fn other_sender(watcher: Watcher, peer: &str, second: u64) -> Heartbeat {
 }
 
 /// Receives a heartbeat. Returns whether it ends the incident that the events are about.
-fn ends(incidents: &mut Incidents, heartbeat: &Heartbeat, second: u64) -> bool {
+fn resolves(incidents: &mut Incidents, heartbeat: &Heartbeat, second: u64) -> bool {
     let learned = incidents.heartbeat(heartbeat, at(second));
-    let is_end =
+    let is_resolution =
         |missed: &Missed| missed.incident.incident == "i" && missed.incident.state == State::Resolved;
-    learned.missed.iter().any(is_end)
+    learned.missed.iter().any(is_resolution)
 }
 
 /// Returns who is silent, for a caller that was suspended until 3 s ago and has received everything since.
-fn quiet_at_last(incidents: &mut Incidents, second: u64) -> Vec<Quiet> {
+fn quiet_after_suspension(incidents: &mut Incidents, second: u64) -> Vec<Quiet> {
     assert_eq!(incidents.quiet(at(second - 3)), [], "heartbeats may wait to be heard");
     assert_eq!(incidents.quiet_at(), Some(at(second)));
     incidents.quiet(at(second))
@@ -106,10 +106,10 @@ fn quiet_at_last(incidents: &mut Incidents, second: u64) -> Vec<Quiet> {
 const PEER: &str = "k2My6qdB";
 const OTHER_PEER: &str = "3ahZoO2Q";
 
-const OVER: [(Option<State>, State); 1] = [(Some(State::Firing), State::Resolved)];
+const RESOLUTION: [(Option<State>, State); 1] = [(Some(State::Firing), State::Resolved)];
 
 #[test]
-fn an_event_that_comes_again_is_no_news() {
+fn repeated_event_is_duplicate() {
     let mut incidents = Incidents::default();
     let news = |before| Novelty::News { before };
     assert_eq!(incidents.event(&A.event(1, State::Suspected, 1), at(1)), news(None));
@@ -117,76 +117,81 @@ fn an_event_that_comes_again_is_no_news() {
     assert_eq!(incidents.event(&firing, at(2)), news(Some(State::Suspected)));
     assert_eq!(incidents.event(&firing, at(3)), Novelty::Duplicate);
     assert_eq!(incidents.event(&A.event(1, State::Suspected, 1), at(3)), Novelty::Duplicate);
-    assert!(twice(&mut incidents, A, "alerting", &[(2, "firing")], 3).is_empty());
+    assert!(receive_twice(&mut incidents, A, "alerting", &[(2, "firing")], 3).is_empty());
 }
 
 #[test]
-fn a_missed_event_is_learned_from_the_second_heartbeat_that_tells_of_it() {
+fn missed_event_recovered_from_heartbeats() {
     let mut incidents = Incidents::default();
     let firing: [(u64, &str); 1] = [(2, "firing")];
-    assert_eq!(twice(&mut incidents, A, "alerting", &firing, 3), [(None, State::Firing)]);
-    assert!(twice(&mut incidents, A, "alerting", &firing, 5).is_empty(), "told once");
+    assert_eq!(receive_twice(&mut incidents, A, "alerting", &firing, 3), [(None, State::Firing)]);
+    assert!(receive_twice(&mut incidents, A, "alerting", &firing, 5).is_empty(), "told once");
     // The event itself arrives late. It is news, but the incident was known to fire. Earlier ones are not.
     let before = Some(State::Firing);
     assert_eq!(incidents.event(&A.event(1, State::Suspected, 1), at(6)), Novelty::Duplicate);
     assert_eq!(incidents.event(&A.event(2, State::Firing, 2), at(6)), Novelty::News { before });
-    assert_eq!(twice(&mut incidents, A, "ok", &[], 7), OVER);
+    assert_eq!(receive_twice(&mut incidents, A, "ok", &[], 7), RESOLUTION);
     let resolved = A.event(3, State::Resolved, 6);
     assert_eq!(incidents.event(&resolved, at(9)), Novelty::News { before: Some(State::Resolved) });
-    assert!(twice(&mut incidents, A, "ok", &[], 10).is_empty());
+    assert!(receive_twice(&mut incidents, A, "ok", &[], 10).is_empty());
 }
 
 #[test]
-fn a_warning_that_became_critical_is_learned_though_its_event_was_missed() {
+fn missed_escalation_to_critical() {
     let mut incidents = Incidents::default();
     let warning = AlertEvent { severity: Severity::Warning, ..A.event(1, State::Firing, 1) };
     incidents.event(&warning, at(1));
     let critical: [(u64, &str); 1] = [(2, "firing")];
-    assert_eq!(twice(&mut incidents, A, "alerting", &critical, 2), [(Some(State::Firing), State::Firing)]);
-    assert!(twice(&mut incidents, A, "alerting", &critical, 4).is_empty(), "told once");
+    assert_eq!(
+        receive_twice(&mut incidents, A, "alerting", &critical, 2),
+        [(Some(State::Firing), State::Firing)]
+    );
+    assert!(receive_twice(&mut incidents, A, "alerting", &critical, 4).is_empty(), "told once");
 }
 
 #[test]
-fn only_positive_evidence_ends_an_incident_that_an_incomplete_list_lacks() {
+fn truncated_list_does_not_resolve() {
     let mut incidents = Incidents::default();
     incidents.event(&A.event(1, State::Firing, 5), at(5));
     for (second, status) in [(6, "unknown"), (7, "unknown"), (8, "alerting"), (9, "alerting")] {
-        let cut = Heartbeat { incidents: 1, ..A.heartbeat(status, &[], second) };
-        assert!(!ends(&mut incidents, &cut, second), "{second}");
+        let truncated = Heartbeat { incidents: 1, ..A.heartbeat(status, &[], second) };
+        assert!(!resolves(&mut incidents, &truncated, second), "{second}");
     }
     for second in [3, 4] {
         // Written before the event, but received late.
         let late = A.heartbeat("ok", &[], second);
         assert!(incidents.heartbeat(&late, at(10)).missed.is_empty());
     }
-    assert_eq!(twice(&mut incidents, A, "ok", &[], 11), OVER);
+    assert_eq!(receive_twice(&mut incidents, A, "ok", &[], 11), RESOLUTION);
 }
 
 #[test]
-fn a_complete_list_ends_what_it_lacks_while_another_incident_stands() {
+fn complete_list_resolves_unlisted_incident() {
     for state in [State::Suspected, State::Firing] {
         // An incident may have become part of another one about the same peer.
         for (peer, expected) in [(OTHER_PEER, vec![7_u64]), (PEER, Vec::new())] {
             let mut incidents = Incidents::default();
             incidents.event(&A.event(1, state, 5), at(5));
             // The event has overtaken the first two heartbeats.
-            let over =
-                (4..12).filter(|second| ends(&mut incidents, &other_sender(A, peer, *second), *second + 2));
+            let over = (4..12).filter(|second| {
+                resolves(&mut incidents, &listing_other_incident(A, peer, *second), *second + 2)
+            });
             assert_eq!(over.collect::<Vec<u64>>(), expected, "{state:?} {peer}");
         }
     }
 }
 
 #[test]
-fn the_complete_list_of_a_successor_counts_once_it_has_had_time_to_see_every_fault_itself() {
+fn new_watcher_waits_before_resolving() {
     let mut incidents = Incidents::default();
     incidents.event(&A.event(1, State::Firing, 1), at(1));
-    let over = (3..700).filter(|second| ends(&mut incidents, &other_sender(B, OTHER_PEER, *second), *second));
+    let over = (3..700)
+        .filter(|second| resolves(&mut incidents, &listing_other_incident(B, OTHER_PEER, *second), *second));
     assert_eq!(over.collect::<Vec<u64>>(), [604]);
 }
 
 #[test]
-fn one_systems_word_ends_nothing_of_another_and_both_are_told() {
+fn other_system_cannot_resolve_incident() {
     let mut incidents = Incidents::default();
     incidents.event(&A.event(1, State::Firing, 1), at(1));
     let mut reported = Vec::new();
@@ -203,24 +208,24 @@ fn one_systems_word_ends_nothing_of_another_and_both_are_told() {
     for second in 60..120 {
         assert!(receive(&mut incidents, OTHER, "ok", &[], second).is_empty());
     }
-    let quiet = quiet_at_last(&mut incidents, 120);
+    let quiet = quiet_after_suspension(&mut incidents, 120);
     assert_eq!(quiet, [Quiet { system: Some("one".to_owned()), since: Some(at(59)), duration: at(61) }]);
-    assert!(twice(&mut incidents, A, "ok", &[], 121).len() == 1, "its own word does");
+    assert!(receive_twice(&mut incidents, A, "ok", &[], 121).len() == 1, "its own word does");
 }
 
 #[test]
-fn watchers_that_told_no_system_are_one_of_their_own() {
+fn watchers_without_system_id_kept_separate() {
     let mut incidents = Incidents::default();
     incidents.event(&OLD.event(1, State::Firing, 1), at(1));
     for second in 2..40 {
         assert!(receive(&mut incidents, OLD, "alerting", &[(1, "firing")], second).is_empty());
         assert!(receive(&mut incidents, A, "ok", &[], second).is_empty());
     }
-    assert_eq!(twice(&mut incidents, OLD, "ok", &[], 40), OVER);
+    assert_eq!(receive_twice(&mut incidents, OLD, "ok", &[], 40), RESOLUTION);
 }
 
 #[test]
-fn a_takeover_ends_what_is_over_once_the_other_watcher_is_silent_whatever_their_clocks_say() {
+fn takeover_resolves_despite_clock_skew() {
     for next in [B, Watcher(Some("one"), "b", 3_600)] {
         let mut incidents = Incidents::default();
         receive(&mut incidents, A, "alerting", &[], 1);
@@ -230,27 +235,27 @@ fn a_takeover_ends_what_is_over_once_the_other_watcher_is_silent_whatever_their_
         for second in 6..14 {
             assert!(receive(&mut incidents, next, "ok", &[], second).is_empty(), "{second}");
         }
-        assert_eq!(twice(&mut incidents, next, "ok", &[], 14), OVER);
+        assert_eq!(receive_twice(&mut incidents, next, "ok", &[], 14), RESOLUTION);
     }
     // Once the next watcher lists an incident, it is responsible for it.
     let mut incidents = Incidents::default();
     incidents.event(&A.event(1, State::Firing, 2), at(2));
     receive(&mut incidents, A, "alerting", &[(1, "firing")], 3);
     assert!(receive(&mut incidents, B, "alerting", &[(1, "firing")], 5).is_empty());
-    assert_eq!(twice(&mut incidents, B, "ok", &[], 6), OVER);
+    assert_eq!(receive_twice(&mut incidents, B, "ok", &[], 6), RESOLUTION);
 }
 
 #[test]
-fn a_clock_that_is_set_back_leaves_no_page_open() {
+fn resolves_after_clock_is_set_back() {
     let mut incidents = Incidents::default();
     let ahead = Watcher(Some("one"), "a", 3_600);
     incidents.event(&ahead.event(1, State::Firing, 2), at(2));
     // The same watcher, after its clock was corrected.
-    assert_eq!(twice(&mut incidents, A, "ok", &[], 3), OVER);
+    assert_eq!(receive_twice(&mut incidents, A, "ok", &[], 3), RESOLUTION);
 }
 
 #[test]
-fn two_watchers_of_one_system_that_do_not_know_each_other_are_told_and_not_mixed() {
+fn competing_watchers_reported_once() {
     let mut incidents = Incidents::default();
     incidents.event(&A.event(1, State::Firing, 1), at(1));
     let mut reported = Vec::new();
@@ -267,11 +272,11 @@ fn two_watchers_of_one_system_that_do_not_know_each_other_are_told_and_not_mixed
         assert!(receive(&mut incidents, B, "ok", &[], second).is_empty());
     }
     // A third watcher that follows it, and was never active beside it, is believed.
-    assert_eq!(twice(&mut incidents, Watcher(Some("one"), "c", 0), "ok", &[], 100), OVER);
+    assert_eq!(receive_twice(&mut incidents, Watcher(Some("one"), "c", 0), "ok", &[], 100), RESOLUTION);
 }
 
 #[test]
-fn a_takeover_is_no_second_speaker() {
+fn takeover_not_reported_as_competing() {
     let mut incidents = Incidents::default();
     // They take turns three times. Once, a late heartbeat of the previous watcher arrives.
     for (second, watcher) in (0..90).map(|second| (second, if second / 15 % 2 == 0 { A } else { B })) {
@@ -284,12 +289,12 @@ fn a_takeover_is_no_second_speaker() {
 }
 
 #[test]
-fn a_watcher_that_learns_which_system_it_watches_is_the_same_watcher() {
+fn watcher_learns_system_id() {
     let mut incidents = Incidents::default();
     let unnamed = Watcher(None, "a", 0);
     incidents.event(&unnamed.event(1, State::Firing, 1), at(1));
     receive(&mut incidents, unnamed, "alerting", &[(1, "firing")], 2);
-    assert_eq!(twice(&mut incidents, A, "ok", &[], 3), OVER);
+    assert_eq!(receive_twice(&mut incidents, A, "ok", &[], 3), RESOLUTION);
     for second in 5..40 {
         let learned = incidents.heartbeat(&A.heartbeat("ok", &[], second), at(second));
         assert_eq!(learned.other_sender, None);
@@ -298,17 +303,17 @@ fn a_watcher_that_learns_which_system_it_watches_is_the_same_watcher() {
 }
 
 #[test]
-fn numbers_that_no_watcher_sends_are_not_taken_in() {
+fn invalid_seq_is_ignored() {
     let mut incidents = Incidents::default();
     for seq in [0, SEQ_MAX + 1, u64::MAX] {
         assert_eq!(incidents.event(&A.event(seq, State::Resolved, 1), at(1)), Novelty::Invalid);
-        assert!(twice(&mut incidents, A, "alerting", &[(seq, "firing")], 2).is_empty());
+        assert!(receive_twice(&mut incidents, A, "alerting", &[(seq, "firing")], 2).is_empty());
     }
     assert_eq!(incidents.event(&A.event(1, State::Firing, 9), at(9)), Novelty::News { before: None });
 }
 
 #[test]
-fn what_is_remembered_has_a_limit_and_what_fires_is_forgotten_last() {
+fn incident_and_system_limits() {
     let mut incidents = Incidents::default();
     for number in 0..2 * KNOWN_MAX as u64 {
         let state = if number == 0 { State::Firing } else { State::Resolved };
@@ -331,7 +336,7 @@ fn what_is_remembered_has_a_limit_and_what_fires_is_forgotten_last() {
 }
 
 #[test]
-fn what_two_watchers_told_apart_ends_on_the_word_of_the_one_that_names_both() {
+fn merging_watcher_resolves_both_incidents() {
     let mut incidents = Incidents::default();
     // Each made up an incident id of its own, and they found each other later.
     incidents.event(&OTHER.event(1, State::Firing, 1), at(1));
@@ -343,7 +348,7 @@ fn what_two_watchers_told_apart_ends_on_the_word_of_the_one_that_names_both() {
 }
 
 #[test]
-fn what_became_part_of_another_incident_ends_with_it_though_others_stay_open() {
+fn merged_incident_resolves_with_parent() {
     let mut incidents = Incidents::default();
     incidents.event(&B.event(1, State::Firing, 1), at(1));
     let own = |seq, state, second| {
@@ -352,11 +357,11 @@ fn what_became_part_of_another_incident_ends_with_it_though_others_stay_open() {
     };
     incidents.event(&own(2, State::Firing, 2), at(2));
     for second in [3, 4] {
-        assert!(!ends(&mut incidents, &other_sender(A, PEER, second), second));
+        assert!(!resolves(&mut incidents, &listing_other_incident(A, PEER, second), second));
     }
     incidents.event(&own(3, State::Resolved, 5), at(5));
     // These lists have no room for the others.
-    let cut = |second| Heartbeat { incidents: 17, ..A.heartbeat("alerting", &[], second) };
-    let over = (6..10).filter(|second| ends(&mut incidents, &cut(*second), *second));
+    let truncated = |second| Heartbeat { incidents: 17, ..A.heartbeat("alerting", &[], second) };
+    let over = (6..10).filter(|second| resolves(&mut incidents, &truncated(*second), *second));
     assert_eq!(over.collect::<Vec<u64>>(), [7], "told once");
 }

@@ -37,24 +37,24 @@ impl CauseHistory {
 
     /// Whether the event with this seq may still come to describe the outage.
     pub(super) fn has_event(&self, seq: u64) -> bool {
-        self.0.iter().any(|given| given.description.described_by == seq)
+        self.0.iter().any(|span| span.description.described_by == seq)
     }
 
     /// Adds the causes that another copy knows. The outage began with the event `first_seq`.
     pub(super) fn join(&mut self, other: Self, first_seq: u64) {
         let all = &mut self.0;
         all.extend(other.0);
-        all.retain(|given| given.description.described_by >= first_seq);
-        all.sort_by_key(|given| given.description.described_by);
+        all.retain(|span| span.description.described_by >= first_seq);
+        all.sort_by_key(|span| span.description.described_by);
         // What is milder never describes an outage, however long it has lasted.
-        let gravest = all.iter().map(|given| given.description.gravity()).max();
-        all.retain(|given| Some(given.description.gravity()) == gravest);
+        let most_serious = all.iter().map(|span| span.description.seriousness()).max();
+        all.retain(|span| Some(span.description.seriousness()) == most_serious);
         let mut joined: Vec<CauseSpan> = Vec::new();
-        for mut given in std::mem::take(all) {
-            while let Some(earlier) = joined.pop_if(|earlier| given.replaces(earlier)) {
-                given.at = given.at.min(earlier.at);
+        for mut span in std::mem::take(all) {
+            while let Some(earlier) = joined.pop_if(|earlier| span.replaces(earlier)) {
+                span.at = span.at.min(earlier.at);
             }
-            joined.push(given);
+            joined.push(span);
         }
         *all = joined;
         while self.0.len() > CAUSES_MAX {
@@ -68,7 +68,7 @@ impl CauseHistory {
     pub(super) fn longest(self, ended: &str) -> Option<Description> {
         let ends = self.0.iter().skip(1).map(|next| next.at.as_str()).chain([ended]);
         let (longest, _) =
-            self.0.iter().zip(ends).max_by_key(|(given, end)| duration_ms(&given.at, Some(end)))?;
+            self.0.iter().zip(ends).max_by_key(|(span, end)| duration_ms(&span.at, Some(end)))?;
         (self.0.len() > 1).then(|| longest.description.clone())
     }
 }

@@ -162,15 +162,15 @@ impl<'a> Summary<'a> {
     /// The CLI prints neither a table nor a warning for a domain without a leader if another domain has one.
     fn leaderless_domains(&self) -> Option<String> {
         let led: BTreeSet<&str> = self.leaders().map(|row| self.get(row, "Domain")).collect();
-        let is_member = |row: &&Vec<&'a str>| {
+        let is_peer = |row: &&Vec<&'a str>| {
             let [server, cluster, domain, quorum] =
                 ["Server", "Cluster", "Domain", "Quorum Sz"].map(|header| self.get(row, header));
             // A standalone leaf node uses its own name as the cluster name.
             let is_clustered = !cluster.is_empty() && !is_same_server(server, cluster);
             quorum.parse::<u32>().is_ok_and(|quorum| quorum > 1) || (is_clustered && !domain.is_empty())
         };
-        let members = self.rows.iter().filter(is_member);
-        let leaderless = members.filter(|row| !led.is_empty() && !led.contains(self.get(row, "Domain")));
+        let peers = self.rows.iter().filter(is_peer);
+        let leaderless = peers.filter(|row| !led.is_empty() && !led.contains(self.get(row, "Domain")));
         let servers = join_some(leaderless.map(|row| Name::new(self.get(row, "Server")).to_string()));
         (!servers.is_empty()).then(|| format!("the summary shows no meta leader in the domain of {servers}"))
     }

@@ -11,7 +11,7 @@ use crate::tools::recording::{Item, items};
 #[derive(Default)]
 pub(super) struct Responses<'a> {
     /// Responses from any endpoint of the monitoring port.
-    of_port: Vec<&'a RawValue>,
+    from_monitoring_port: Vec<&'a RawValue>,
     /// Replies over NATS, including those in recorded polls.
     pub(super) replies: Vec<&'a RawValue>,
     /// The position of each value in the text.
@@ -25,7 +25,7 @@ impl<'a> Responses<'a> {
             match item_of(value, line) {
                 Ok(Item::Epoch(epoch)) => found.replies.extend(epoch.replies),
                 Ok(Item::Jsz(reply)) => found.replies.push(reply),
-                Err(InvalidItem::OfMonitoringPort) => found.of_port.push(value),
+                Err(InvalidItem::OfMonitoringPort) => found.from_monitoring_port.push(value),
                 Ok(Item::Statsz(_)) | Err(InvalidItem::Newer(_)) => {}
                 Err(InvalidItem::Other(_)) => continue,
             }
@@ -37,13 +37,13 @@ impl<'a> Responses<'a> {
 
     /// Whether a response from the monitoring port describes a meta group.
     pub(super) fn has_jsz(&self) -> bool {
-        self.of_port.iter().any(|response| jsz_at(response, "").is_some())
+        self.from_monitoring_port.iter().any(|response| jsz_at(response, "").is_some())
     }
 
     /// Returns everything that describes a meta group, in the format of `/jsz`.
     pub(super) fn as_jsz(&self) -> impl Iterator<Item = Box<RawValue>> {
         let of_replies = self.replies.iter().filter_map(|reply| jsz_at(reply, "/data"));
-        self.of_port.iter().filter_map(|response| jsz_at(response, "")).chain(of_replies)
+        self.from_monitoring_port.iter().filter_map(|response| jsz_at(response, "")).chain(of_replies)
     }
 }
 

@@ -10,7 +10,7 @@ fn is_evaluated(text: &[u8]) -> bool {
 }
 
 #[test]
-fn every_truncation_at_the_end_is_rejected() {
+fn paste_truncated_at_end_is_rejected() {
     for (name, last) in [("healthy.txt", "╯"), ("ascii.txt", "+"), ("leader.json", "\n  }")] {
         let text = sample(name);
         let complete = text.rfind(last).unwrap() + last.len();
@@ -22,7 +22,7 @@ fn every_truncation_at_the_end_is_rejected() {
 }
 
 #[test]
-fn every_truncation_after_the_start_of_the_title_is_rejected() {
+fn paste_truncated_at_start_is_rejected() {
     for (name, first) in
         [("healthy.txt", table::TITLE), ("ascii.txt", table::TITLE), ("leader.json", "\"name\"")]
     {
@@ -34,7 +34,7 @@ fn every_truncation_after_the_start_of_the_title_is_rejected() {
 }
 
 #[test]
-fn every_truncation_at_the_right_edge_is_rejected() {
+fn paste_with_truncated_lines_is_rejected() {
     for text in ["healthy.txt", "ascii.txt"].map(sample) {
         for width in 0..text.lines().last().unwrap().chars().count() {
             let cut: String = text.lines().flat_map(|line| line.chars().take(width).chain(['\n'])).collect();
@@ -44,7 +44,7 @@ fn every_truncation_at_the_right_edge_is_rejected() {
 }
 
 #[test]
-fn durations_of_all_cli_versions() {
+fn parses_durations_of_all_cli_versions() {
     const SECOND: i64 = 1_000_000_000;
     for (text, nanoseconds) in [
         ("0s", Some(0)),

@@ -17,7 +17,7 @@ pub(super) struct Destination {
 
 impl Destination {
     pub(super) fn open(path: &Path, max_bytes: Option<u64>) -> io::Result<OpenFile<Self>> {
-        let stream = own_stream(path).transpose()?;
+        let stream = inherited_stream(path).transpose()?;
         let is_stream = stream.is_some();
         let mut file = stream.map_or_else(|| append_to(path), Ok)?;
         let metadata = file.metadata()?;
@@ -30,7 +30,10 @@ impl Destination {
             file.seek(SeekFrom::End(-1))?;
             file.read_exact(&mut last)?;
         }
-        Ok(OpenFile { file: Self { file, path: path.to_owned(), max_bytes }, within_line: last != *b"\n" })
+        Ok(OpenFile {
+            file: Self { file, path: path.to_owned(), max_bytes },
+            has_partial_line: last != *b"\n",
+        })
     }
 
     fn make_room(&mut self, bytes: u64) -> io::Result<()> {
@@ -78,7 +81,7 @@ fn append_to(path: &Path) -> io::Result<File> {
 
 /// Opens a stream that this process has inherited. Its name is a link, but nobody else chooses the target.
 #[cfg(unix)]
-fn own_stream(path: &Path) -> Option<io::Result<File>> {
+fn inherited_stream(path: &Path) -> Option<io::Result<File>> {
     use std::os::fd::AsFd;
     let number: u32 = match path.to_str()? {
         "/dev/stdout" => 1,
@@ -96,6 +99,6 @@ fn own_stream(path: &Path) -> Option<io::Result<File>> {
 }
 
 #[cfg(not(unix))]
-fn own_stream(_: &Path) -> Option<io::Result<File>> {
+fn inherited_stream(_: &Path) -> Option<io::Result<File>> {
     None
 }

@@ -24,7 +24,7 @@ fn at(seconds: i64) -> Stamp {
 }
 
 #[test]
-fn an_epoch_becomes_one_line_that_is_read_back() {
+fn epoch_round_trips_as_one_line() {
     let mut raw = Capture::default();
     raw.connected_to = "s1".into();
     raw.replies = vec![b"{\"server\":{\"name\":\"s1\"},\r\n \"big\":12345678901234567890.10}".to_vec()];
@@ -65,10 +65,10 @@ impl Disk {
     fn writer(&self) -> LineWriter<Self, impl FnMut() -> io::Result<OpenFile<Self>> + use<>> {
         let disk = self.clone();
         let mut writer = LineWriter::new(None, move || {
-            let within_line = disk.0.borrow().0.last().is_some_and(|last| *last != b'\n');
-            Ok(OpenFile { file: disk.clone(), within_line })
+            let has_partial_line = disk.0.borrow().0.last().is_some_and(|last| *last != b'\n');
+            Ok(OpenFile { file: disk.clone(), has_partial_line })
         });
-        assert!(matches!(writer.write(b"{1}\n", at(0)), WriteResult::Line));
+        assert!(matches!(writer.write(b"{1}\n", at(0)), WriteResult::Written));
         writer
     }
 }
@@ -91,22 +91,22 @@ impl Write for Disk {
 }
 
 #[test]
-fn a_full_disk_is_told_once_and_no_line_follows_half_a_line() {
+fn recording_resumes_after_full_disk() {
     let disk = Disk::with_room(6);
     let mut writer = disk.writer();
     assert!(matches!(writer.write(b"{22}\n", at(1)), WriteResult::Failed(_)));
     assert_eq!(disk.text(), "{1}\n{2");
-    assert!(matches!(writer.write(b"{3}\n", at(2)), WriteResult::Nothing), "a pause");
-    assert!(matches!(writer.write(b"{4}\n", at(61)), WriteResult::Nothing), "tried again, and told already");
+    assert!(matches!(writer.write(b"{3}\n", at(2)), WriteResult::Skipped), "a pause");
+    assert!(matches!(writer.write(b"{4}\n", at(61)), WriteResult::Skipped), "tried again, and told already");
     disk.0.borrow_mut().1 = 1_000;
-    assert!(matches!(writer.write(b"{5}\n", at(62)), WriteResult::Nothing), "the pause starts anew");
-    assert!(matches!(writer.write(b"{6}\n", at(121)), WriteResult::Again));
-    assert!(matches!(writer.write(b"{7}\n", at(122)), WriteResult::Line));
+    assert!(matches!(writer.write(b"{5}\n", at(62)), WriteResult::Skipped), "the pause starts anew");
+    assert!(matches!(writer.write(b"{6}\n", at(121)), WriteResult::Resumed));
+    assert!(matches!(writer.write(b"{7}\n", at(122)), WriteResult::Written));
     assert_eq!(disk.text(), "{1}\n{2\n{6}\n{7}\n");
 }
 
 #[tokio::test]
-async fn a_recording_is_continued_behind_whatever_it_holds() {
+async fn appends_after_truncated_line() {
     let home = tempfile::tempdir().unwrap();
     let path = home.path().join("r.ndjson");
     std::fs::write(&path, "{\"v\":1,\"epoch\":1,\"repl").unwrap();
@@ -124,7 +124,7 @@ async fn a_recording_is_continued_behind_whatever_it_holds() {
 }
 
 #[test]
-fn a_file_that_cannot_be_written_fails_at_the_start_with_a_hint() {
+fn unwritable_path_fails_with_hint() {
     let failure =
         Recorder::open(Path::new("/nowhere/at/all.ndjson"), Duration::from_secs(2)).expect_err("a failure");
     assert_eq!(failure.kind(), FailureKind::Io);

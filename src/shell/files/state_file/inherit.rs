@@ -25,7 +25,7 @@ struct SavedServers {
 impl StateLocation {
     /// If the default file does not exist, takes that of a stopped watcher of this system that had other servers.
     pub(crate) fn inherit(&self, config: &ConnectConfig, prefix: &str, system: &str) {
-        self.take_newest(config, |path, servers, saved: &ReplicatedState| {
+        self.adopt_newest(config, |path, servers, saved: &ReplicatedState| {
             saved.system.as_deref() == Some(system)
                 && has_stem(path, &file_stem(servers, config, prefix, &[]))
         });
@@ -33,7 +33,7 @@ impl StateLocation {
 
     /// The same for `forward`, which must also share a receiver. The first of the `receivers` are `alertmanagers`.
     /// Without the name of the `system`, a shared server shows that it is the same one.
-    pub(crate) fn inherit_of_forward(
+    pub(crate) fn inherit_for_forwarder(
         &self,
         config: &ConnectConfig,
         prefix: &str,
@@ -42,8 +42,8 @@ impl StateLocation {
         alertmanagers: usize,
     ) {
         let own = urls(config);
-        self.take_newest(config, |path, servers, saved: &SavedForward| {
-            let by_name = system.and_then(|system| saved.has_heard(system));
+        self.adopt_newest(config, |path, servers, saved: &SavedForward| {
+            let by_name = system.and_then(|system| saved.knows_system(system));
             let is_same_system =
                 own == servers || by_name.unwrap_or_else(|| servers.iter().any(|it| own.contains(it)));
             let lists = saved.possible_receivers(&receivers[..alertmanagers]);
@@ -65,15 +65,15 @@ impl StateLocation {
     }
 
     /// `is_ours` gets each unused file, the newest first, with the servers for which it was written.
-    fn take_newest<T: Persistent>(
+    fn adopt_newest<T: Persistent>(
         &self,
         config: &ConnectConfig,
         is_ours: impl Fn(&Path, &[String], &T) -> bool,
     ) {
         let Self::IfPossible(own) = self else { return };
         let Some(_own_lock) = lock(own).filter(|_| own.symlink_metadata().is_err()) else { return };
-        let folder = own.parent().and_then(|folder| fs::read_dir(folder).ok());
-        let mut others: Vec<_> = folder.into_iter().flatten().flatten().map(|entry| entry.path()).collect();
+        let dir = own.parent().and_then(|dir| fs::read_dir(dir).ok());
+        let mut others: Vec<_> = dir.into_iter().flatten().flatten().map(|entry| entry.path()).collect();
         others.retain(|other| other.extension() == own.extension());
         others.sort_by_cached_key(|other| other.metadata().and_then(|found| found.modified()).ok());
         for other in others.iter().rev() {

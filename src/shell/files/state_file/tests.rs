@@ -1,7 +1,7 @@
 use super::*;
 
-fn location(folder: &tempfile::TempDir) -> StateLocation {
-    StateLocation::In(folder.path().join("deep/er/metawatch.state"))
+fn location(dir: &tempfile::TempDir) -> StateLocation {
+    StateLocation::In(dir.path().join("deep/er/metawatch.state"))
 }
 
 fn saved_state() -> ReplicatedState {
@@ -34,54 +34,54 @@ fn save(state: StateFile) -> Result<(), String> {
 }
 
 #[test]
-fn what_was_saved_is_there_after_a_restart() {
-    let folder = tempfile::tempdir().unwrap();
-    let (state, held) = open(&location(&folder));
+fn state_survives_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let (state, held) = open(&location(&dir));
     assert_eq!(held, None);
     assert_eq!(save(state), Ok(()));
-    assert_eq!(open(&location(&folder)).1, Some(saved_state()));
+    assert_eq!(open(&location(&dir)).1, Some(saved_state()));
 }
 
 #[test]
-fn two_watchers_never_share_a_file() {
-    let folder = tempfile::tempdir().unwrap();
-    let (_state, _) = open(&location(&folder));
-    let failure = StateFile::open::<ReplicatedState>(&location(&folder)).unwrap_err();
+fn second_watcher_cannot_lock_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_state, _) = open(&location(&dir));
+    let failure = StateFile::open::<ReplicatedState>(&location(&dir)).unwrap_err();
     assert!(failure.to_string().contains("another metawatch process is using"), "{failure}");
     // If the user did not choose the file, the second watcher runs without it.
-    let StateLocation::In(path) = location(&folder) else { unreachable!() };
+    let StateLocation::In(path) = location(&dir) else { unreachable!() };
     assert!(StateFile::open::<ReplicatedState>(&StateLocation::IfPossible(path)).unwrap().is_none());
 }
 
 #[test]
-fn a_watcher_gets_its_file_though_somebody_looks_whether_it_is_free() {
-    let folder = tempfile::tempdir().unwrap();
-    drop(open(&location(&folder)));
-    let StateLocation::In(path) = location(&folder) else { unreachable!() };
+fn open_retries_while_briefly_locked() {
+    let dir = tempfile::tempdir().unwrap();
+    drop(open(&location(&dir)));
+    let StateLocation::In(path) = location(&dir) else { unreachable!() };
     let look = File::open(companion_of(&path, "lock")).unwrap();
     look.try_lock_shared().unwrap();
     let looking = thread::spawn(move || {
         thread::sleep(Duration::from_millis(10));
         drop(look);
     });
-    open(&location(&folder));
+    open(&location(&dir));
     looking.join().unwrap();
 }
 
 #[test]
-fn what_is_no_state_file_is_set_aside_and_kept() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("state");
-    let whole = encode(&saved_state()).unwrap();
-    let mut flipped = whole.clone();
+fn invalid_file_is_moved_aside() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("state");
+    let valid = encode(&saved_state()).unwrap();
+    let mut flipped = valid.clone();
     *flipped.iter_mut().rev().nth(5).unwrap() ^= 1;
     let newer =
-        String::from_utf8(whole.clone()).unwrap().replace("\"metawatch_state\":1", "\"metawatch_state\":2");
+        String::from_utf8(valid.clone()).unwrap().replace("\"metawatch_state\":1", "\"metawatch_state\":2");
     let bad: [(&[u8], &str); 7] = [
         (b"", "was not written by metawatch"),
         (b"my shopping list\n", "was not written by metawatch"),
         (&[0xff; 4096], "was not written by metawatch"),
-        (&whole[..whole.len() / 2], "is damaged"),
+        (&valid[..valid.len() / 2], "is damaged"),
         (&flipped, "is damaged"),
         (newer.as_bytes(), "has version 2"),
         (b"{}\n{}\n", "was not written by metawatch"),
@@ -91,7 +91,7 @@ fn what_is_no_state_file_is_set_aside_and_kept() {
         fs::write(&path, bytes).unwrap();
         let (state, held) = open(&StateLocation::In(path.clone()));
         assert_eq!(held, None, "{why}");
-        let aside = folder.path().join(format!("state.set-aside-{number}"));
+        let aside = dir.path().join(format!("state.set-aside-{number}"));
         assert_eq!(fs::read(&aside).unwrap(), bytes, "nothing is lost");
         assert_eq!(save(state), Ok(()));
         assert_eq!(open(&StateLocation::In(path.clone())).1, Some(saved_state()));
@@ -99,10 +99,10 @@ fn what_is_no_state_file_is_set_aside_and_kept() {
 }
 
 #[test]
-fn a_file_that_cannot_be_written_is_told_and_tried_again() {
-    let folder = tempfile::tempdir().unwrap();
-    let (state, _) = open(&location(&folder));
-    let StateLocation::In(path) = location(&folder) else { unreachable!() };
+fn writer_recovers_after_write_error() {
+    let dir = tempfile::tempdir().unwrap();
+    let (state, _) = open(&location(&dir));
+    let StateLocation::In(path) = location(&dir) else { unreachable!() };
     let (saved, results) = sync_channel(1);
     let writer = state.into_writer(move |result| saved.send(result).unwrap()).unwrap();
     // A missing folder acts like a broken disk, for every user.
@@ -116,9 +116,9 @@ fn a_file_that_cannot_be_written_is_told_and_tried_again() {
 
 #[cfg(unix)]
 #[test]
-fn no_link_and_no_pipe_is_ever_opened_or_written_through() {
-    let folder = tempfile::tempdir().unwrap();
-    let at = |name: &str| folder.path().join(name);
+fn rejects_symlinks_and_fifos() {
+    let dir = tempfile::tempdir().unwrap();
+    let at = |name: &str| dir.path().join(name);
     fs::write(at("victim"), "precious").unwrap();
     let link = |name: &str| std::os::unix::fs::symlink(at("victim"), at(name)).unwrap();
     let pipe = |name: &str| {
@@ -147,7 +147,7 @@ fn no_link_and_no_pipe_is_ever_opened_or_written_through() {
 }
 
 #[test]
-fn without_a_word_the_state_goes_where_the_system_keeps_state() {
+fn default_state_directory() {
     let config = |server: &str| {
         let flags =
             crate::shell::nats::config::ConnectFlags { server: Some(server.into()), ..Default::default() };
@@ -156,23 +156,23 @@ fn without_a_word_the_state_goes_where_the_system_keeps_state() {
     let usual = |variables: &[(&'static str, &'static str)], server: &str| {
         StateLocation::usual(&Env::new(variables.iter().copied()), &config(server), "metawatch")
     };
-    let folder = |location: &StateLocation| match location {
+    let dir = |location: &StateLocation| match location {
         StateLocation::IfPossible(path) => path.parent().unwrap().display().to_string(),
         StateLocation::Nowhere | StateLocation::In(_) => panic!("{location:?}"),
     };
     let systemd = [("STATE_DIRECTORY", "/var/lib/metawatch:/other"), ("HOME", "/h")];
-    assert_eq!(folder(&usual(&systemd, "a")), "/var/lib/metawatch");
-    assert_eq!(folder(&usual(&[("XDG_STATE_HOME", "/x"), ("HOME", "/h")], "a")), "/x/metawatch");
-    assert_eq!(folder(&usual(&[("HOME", "/h")], "a")), "/h/.local/state/metawatch");
+    assert_eq!(dir(&usual(&systemd, "a")), "/var/lib/metawatch");
+    assert_eq!(dir(&usual(&[("XDG_STATE_HOME", "/x"), ("HOME", "/h")], "a")), "/x/metawatch");
+    assert_eq!(dir(&usual(&[("HOME", "/h")], "a")), "/h/.local/state/metawatch");
     assert_eq!(usual(&[], "a"), StateLocation::Nowhere);
     // The state of one system is never taken for that of another.
     assert_ne!(usual(&[("HOME", "/h")], "a"), usual(&[("HOME", "/h")], "b"));
 }
 
 #[test]
-fn what_another_command_keeps_is_neither_read_nor_set_aside() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("state");
+fn other_commands_file_is_left_untouched() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("state");
     let place = StateLocation::In(path.clone());
     let theirs = [encode(&saved_state()).unwrap(), encode(&SavedForward::default()).unwrap()];
     for bytes in theirs {
@@ -181,10 +181,10 @@ fn what_another_command_keeps_is_neither_read_nor_set_aside() {
             StateFile::open::<ReplicatedState>(&place).map(drop),
             StateFile::open::<SavedForward>(&place).map(drop),
         ];
-        let refused: Vec<String> =
+        let errors: Vec<String> =
             opened.into_iter().filter_map(Result::err).map(|failure| failure.to_string()).collect();
-        assert_eq!(refused.len(), 1, "{refused:?}");
-        assert!(refused[0].contains("belongs to metawatch "), "{refused:?}");
+        assert_eq!(errors.len(), 1, "{errors:?}");
+        assert!(errors[0].contains("belongs to metawatch "), "{errors:?}");
         assert_eq!(fs::read(&path).unwrap(), bytes);
     }
 }
@@ -201,18 +201,18 @@ fn path_of(location: &StateLocation) -> &Path {
 }
 
 /// Leaves the files of a process that has run with the servers `a,b`.
-fn leave(location: &StateLocation, state: &impl Persistent) {
+fn write_previous_run(location: &StateLocation, state: &impl Persistent) {
     let servers = serde_json::json!({"given": urls(&with_servers("a,b")), "advertised": []});
     fs::write(path_of(location), encode(state).unwrap()).unwrap();
     fs::write(companion_of(path_of(location), "servers"), servers.to_string()).unwrap();
 }
 
 #[test]
-fn only_the_same_watcher_of_the_same_system_inherits_a_file_and_only_an_unused_one() {
-    let folder = tempfile::tempdir().unwrap();
-    let env = Env::new([("STATE_DIRECTORY", folder.path().to_str().unwrap())]);
+fn watcher_inherits_state_after_server_change() {
+    let dir = tempfile::tempdir().unwrap();
+    let env = Env::new([("STATE_DIRECTORY", dir.path().to_str().unwrap())]);
     let first = StateLocation::usual(&env, &with_servers("a,b"), "m");
-    leave(&first, &ReplicatedState { system: Some("prod".to_owned()), ..saved_state() });
+    write_previous_run(&first, &ReplicatedState { system: Some("prod".to_owned()), ..saved_state() });
     let inherits = |config: ConnectConfig, prefix: &str, system: &str| {
         let location = StateLocation::usual(&env, &config, prefix);
         location.inherit(&config, prefix, system);
@@ -230,7 +230,7 @@ fn only_the_same_watcher_of_the_same_system_inherits_a_file_and_only_an_unused_o
 }
 
 #[test]
-fn a_forwarder_knows_its_file_by_the_name_of_the_system_or_else_by_a_server() {
+fn forwarder_inherits_state_of_same_system() {
     let mut saved = serde_json::json!(SavedForward::default());
     (saved["receivers"], saved["quiet"]) = (serde_json::json!(["hook"]), serde_json::json!([["prod", 1]]));
     let saved: SavedForward = serde_json::from_value(saved).unwrap();
@@ -241,11 +241,14 @@ fn a_forwarder_knows_its_file_by_the_name_of_the_system_or_else_by_a_server() {
         ("c", None, "hook", false),
         ("c", Some("prod"), "other", false),
     ] {
-        let folder = tempfile::tempdir().unwrap();
-        let env = Env::new([("STATE_DIRECTORY", folder.path().to_str().unwrap())]);
-        leave(&StateLocation::usual_of_forward(&env, &with_servers("a,b"), "m", &["hook"]), &saved);
+        let dir = tempfile::tempdir().unwrap();
+        let env = Env::new([("STATE_DIRECTORY", dir.path().to_str().unwrap())]);
+        write_previous_run(
+            &StateLocation::usual_of_forward(&env, &with_servers("a,b"), "m", &["hook"]),
+            &saved,
+        );
         let location = StateLocation::usual_of_forward(&env, &with_servers(servers), "m", &[receiver]);
-        location.inherit_of_forward(&with_servers(servers), "m", system, &[receiver], 0);
+        location.inherit_for_forwarder(&with_servers(servers), "m", system, &[receiver], 0);
         assert_eq!(path_of(&location).exists(), inherits, "{servers} {system:?} {receiver}");
     }
 }

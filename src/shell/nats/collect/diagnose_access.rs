@@ -3,7 +3,7 @@
 use super::PING_JSZ;
 use crate::observe::epoch::{Ended, EpochData};
 use crate::shell::failure::{Failure, FailureKind};
-use crate::tools::doctor::judge::SYSTEM_LOGIN;
+use crate::tools::doctor::judge::SYSTEM_USER_HINT;
 
 /// What keeps the monitor from seeing anything.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,13 +23,13 @@ pub enum Trouble {
 
 impl Trouble {
     /// Returns what kept an epoch from seeing anything; `None` if it saw something.
-    pub(super) fn of(gathered: &EpochData, ask_refused: bool, inbox_refused: bool) -> Option<Self> {
+    pub(super) fn of(gathered: &EpochData, request_denied: bool, inbox_denied: bool) -> Option<Self> {
         if gathered.heard > 0 || gathered.counts.rejected > 0 {
             return None;
         }
         Some(match gathered.ended {
             Ended::NoResponders => Self::NotSystemAccount,
-            Ended::Denied if inbox_refused && !ask_refused => Self::MayNotHear,
+            Ended::Denied if inbox_denied && !request_denied => Self::MayNotHear,
             Ended::Denied => Self::MayNotAsk,
             Ended::Disconnected => Self::Disconnected,
             Ended::AllHeard | Ended::Quiet | Ended::Deadline | Ended::Full => Self::NoReply,
@@ -42,7 +42,7 @@ impl Trouble {
             Self::NotSystemAccount => Failure::new(
                 FailureKind::NotSystemAccount,
                 format!("no responders for {PING_JSZ}: this user is not in the system account"),
-                SYSTEM_LOGIN,
+                SYSTEM_USER_HINT,
             ),
             Self::MayNotAsk => Failure::new(
                 FailureKind::Permission,
@@ -83,21 +83,21 @@ pub struct Access {
     logged: Option<Trouble>,
     silent: u32,
     /// The connection on which something was last seen.
-    seen_on: Option<u64>,
+    last_working_generation: Option<u64>,
 }
 
 /// How many epochs in a row without a reply are reported. A single one may be an accident.
-const SILENT_BEFORE_SAID: u32 = 2;
+const SILENT_EPOCHS_MAX: u32 = 2;
 /// The same for a connection on which something was seen before. After so many epochs, unanswered pings would
 /// have closed a broken connection, and that is logged separately; so the connection still works.
-const SILENT_BEFORE_SAID_OF_A_GOOD_ONE: u32 = 5;
+const SILENT_EPOCHS_MAX_AFTER_SUCCESS: u32 = 5;
 
 impl Access {
     /// Records what was wrong in an epoch, if anything. `generation` identifies the connection.
     pub fn take(&mut self, trouble: Option<Trouble>, generation: u64, inbox_prefix: &str) {
         self.silent = if trouble == Some(Trouble::NoReply) { self.silent.saturating_add(1) } else { 0 };
-        let good = self.seen_on == Some(generation);
-        let silent_epochs_max = if good { SILENT_BEFORE_SAID_OF_A_GOOD_ONE } else { SILENT_BEFORE_SAID };
+        let has_worked = self.last_working_generation == Some(generation);
+        let silent_epochs_max = if has_worked { SILENT_EPOCHS_MAX_AFTER_SUCCESS } else { SILENT_EPOCHS_MAX };
         match trouble {
             // The connection itself logs that it was lost, and why.
             Some(Trouble::Disconnected) => {}
@@ -105,7 +105,7 @@ impl Access {
             Some(trouble) if self.logged == Some(trouble) => {}
             Some(trouble) => {
                 self.logged = Some(trouble);
-                if trouble == Trouble::NoReply && good {
+                if trouble == Trouble::NoReply && has_worked {
                     tracing::warn!(
                         hint = "the connected server is still responding to pings, so check for a hung \
                             disk or a change to this user's permissions",
@@ -118,7 +118,7 @@ impl Access {
                 tracing::error!(reason = %failure, hint, "cannot poll the servers; retrying");
             }
             None => {
-                self.seen_on = Some(generation);
+                self.last_working_generation = Some(generation);
                 if self.logged.take().is_some() {
                     tracing::warn!("polling has resumed");
                 }

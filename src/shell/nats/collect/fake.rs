@@ -16,8 +16,8 @@ use crate::shell::nats::connect::LinkEvent;
 /// What the test and the transport share.
 #[derive(Debug, Default)]
 pub(crate) struct SharedState {
-    pub(crate) asked: Vec<String>,
-    pub(crate) listened: Vec<Subscription>,
+    pub(crate) requests: Vec<String>,
+    pub(crate) subscriptions: Vec<Subscription>,
     pub(crate) disconnected: bool,
     pub(crate) generation: u64,
     /// No other server is known.
@@ -26,7 +26,7 @@ pub(crate) struct SharedState {
     pub(crate) left: u32,
     /// The replies to each request on this subject, with their delays. They go to the reply subject of the
     /// request.
-    pub(crate) answers: BTreeMap<String, Vec<(Duration, FakeReply)>>,
+    pub(crate) responses: BTreeMap<String, Vec<(Duration, FakeReply)>>,
 }
 
 #[derive(Clone, Debug)]
@@ -102,14 +102,14 @@ impl Fake {
         self.arrives(Incoming::Elected(message(crate::observe::wire::ELECTIONS, &payload, None)));
     }
 
-    pub(crate) fn answers(&self, request: &str, answers: Vec<(u64, FakeReply)>) {
-        let answers = answers.into_iter().map(|(millis, answer)| (Duration::from_millis(millis), answer));
-        self.shared.lock().unwrap().answers.insert(request.to_owned(), answers.collect());
+    pub(crate) fn responses(&self, request: &str, responses: Vec<(u64, FakeReply)>) {
+        let responses = responses.into_iter().map(|(millis, answer)| (Duration::from_millis(millis), answer));
+        self.shared.lock().unwrap().responses.insert(request.to_owned(), responses.collect());
     }
 
     /// Returns the requests since the last call.
-    pub(crate) fn asked(&self) -> Vec<String> {
-        std::mem::take(&mut self.shared.lock().unwrap().asked)
+    pub(crate) fn requests(&self) -> Vec<String> {
+        std::mem::take(&mut self.shared.lock().unwrap().requests)
     }
 }
 
@@ -137,8 +137,8 @@ impl Transport for FakeTransport {
     fn ask(&mut self, subject: &str, _: &str, reply: String) -> impl Future<Output = bool> {
         let now = (self.now)();
         let mut shared = self.shared.lock().unwrap();
-        shared.asked.push(format!("{subject} {reply}"));
-        for (after, answer) in shared.answers.get(subject).into_iter().flatten() {
+        shared.requests.push(format!("{subject} {reply}"));
+        for (after, answer) in shared.responses.get(subject).into_iter().flatten() {
             let (payload, status) = match answer {
                 FakeReply::Payload(payload) => (payload.as_str(), None),
                 FakeReply::Status(status) => ("", Some(*status)),
@@ -150,7 +150,7 @@ impl Transport for FakeTransport {
     }
 
     fn listen(&mut self, subscription: Subscription) -> impl Future<Output = ()> {
-        self.shared.lock().unwrap().listened.push(subscription);
+        self.shared.lock().unwrap().subscriptions.push(subscription);
         std::future::ready(())
     }
 

@@ -20,7 +20,7 @@ const REPLIES_MAX: usize = 256;
 /// other events.
 const ELECTIONS_MAX: usize = 64;
 /// How long a message is kept. Two epochs of a watcher that collects are never this far apart.
-const KEPT_MAX: Duration = Duration::from_secs(600);
+const AGE_MAX: Duration = Duration::from_secs(600);
 
 /// A message with its arrival time. The payload is a copy: the original would keep a whole read buffer in
 /// memory.
@@ -48,7 +48,7 @@ pub(super) struct MessageBuffer {
     replies: usize,
     elections: usize,
     /// Further late replies, which are only counted.
-    further: u64,
+    excess_replies: u64,
     dropped: bool,
 }
 
@@ -62,7 +62,7 @@ impl MessageBuffer {
         // The epoch that it answers has ended. Only some are kept, so that a burst of them costs the next
         // epoch nothing.
         if self.replies >= REPLIES_MAX {
-            self.further += 1;
+            self.excess_replies += 1;
             return;
         }
         self.replies += 1;
@@ -103,7 +103,7 @@ impl MessageBuffer {
     /// Drops messages that are too old. If no epoch was opened for so long, another watcher was active and
     /// has heard them.
     fn forget_before(&mut self, now: Stamp) {
-        let is_old = |oldest: &BufferedMessage| now.since(oldest.at) > KEPT_MAX;
+        let is_old = |oldest: &BufferedMessage| now.since(oldest.at) > AGE_MAX;
         while self.messages.front().is_some_and(is_old)
             && let Some(oldest) = self.messages.pop_front()
         {
@@ -114,7 +114,7 @@ impl MessageBuffer {
     }
 
     /// Passes everything to an epoch. Calls `on_event` for each event.
-    pub(super) fn tell(
+    pub(super) fn deliver_to(
         &mut self,
         epoch: &mut Epoch,
         now: Stamp,
@@ -123,7 +123,7 @@ impl MessageBuffer {
     ) {
         for BufferedMessage { at, kind, subject, payload } in self.messages.drain(..) {
             let payload = &payload[..];
-            let heard = if kind != MessageKind::Reply {
+            let input = if kind != MessageKind::Reply {
                 on_event(at, &subject, payload);
                 EpochInput::Event { at, subject: &subject, payload }
             } else {
@@ -133,10 +133,10 @@ impl MessageBuffer {
                     None => EpochInput::Unexpected,
                 }
             };
-            epoch.receive(at, heard);
+            epoch.receive(at, input);
         }
         (self.bytes, self.replies, self.elections) = (0, 0, 0);
-        let replies = std::mem::take(&mut self.further);
+        let replies = std::mem::take(&mut self.excess_replies);
         if replies > 0 {
             epoch.receive(now, EpochInput::Late { replies });
         }

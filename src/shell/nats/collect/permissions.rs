@@ -10,9 +10,9 @@ use crate::shell::nats::connect::Operation;
 
 /// When to try a required permission again. Without it a watcher sees nothing, and it can be granted at any
 /// time.
-const NEEDED_AGAIN: Duration = Duration::from_secs(10);
+const REQUIRED_RETRY_AFTER: Duration = Duration::from_secs(10);
 /// When to try an optional permission again. It only makes detection faster.
-const USEFUL_AGAIN: Duration = Duration::from_secs(600);
+const OPTIONAL_RETRY_AFTER: Duration = Duration::from_secs(600);
 
 /// A permission that the user may lack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -63,7 +63,7 @@ impl Permission {
     }
 
     /// Whether nothing can be seen without this permission.
-    pub(super) fn is_needed(self) -> bool {
+    pub(super) fn is_required(self) -> bool {
         matches!(self, Self::Jsz | Self::Inbox)
     }
 }
@@ -71,7 +71,7 @@ impl Permission {
 /// The permissions that were refused on the current connection. Each counts as granted until it is refused.
 #[derive(Debug, Default)]
 pub(super) struct Permissions {
-    refused: BTreeMap<Permission, Stamp>,
+    denied: BTreeMap<Permission, Stamp>,
     logged: BTreeSet<Permission>,
 }
 
@@ -79,10 +79,10 @@ impl Permissions {
     /// Records a refusal, and logs its consequences once in the life of the process.
     ///
     /// Refusals of required permissions are reported with the result of the epoch instead.
-    pub(super) fn refuse(&mut self, permission: Permission, subject: &str, now: Stamp) {
-        self.refused.insert(permission, now);
+    pub(super) fn record_denial(&mut self, permission: Permission, subject: &str, now: Stamp) {
+        self.denied.insert(permission, now);
         // These are explained in one message, and any sensible configuration grants them together.
-        let spoken_of = match permission {
+        let log_key = match permission {
             Permission::OwnStatsz => Permission::PingStatsz,
             Permission::Lameduck => Permission::Shutdown,
             Permission::Jsz
@@ -92,7 +92,7 @@ impl Permissions {
             | Permission::Elected
             | Permission::Advisories => permission,
         };
-        if permission.is_needed() || !self.logged.insert(spoken_of) {
+        if permission.is_required() || !self.logged.insert(log_key) {
             return;
         }
         match permission {
@@ -120,24 +120,24 @@ impl Permissions {
     }
 
     /// Whether the permission may be used: it was never refused, or long enough ago to try again.
-    pub(super) fn may(&self, permission: Permission, now: Stamp) -> bool {
-        let again = if permission.is_needed() { NEEDED_AGAIN } else { USEFUL_AGAIN };
-        self.refused.get(&permission).is_none_or(|refused| now.since(*refused) >= again)
+    pub(super) fn may_use(&self, permission: Permission, now: Stamp) -> bool {
+        let again = if permission.is_required() { REQUIRED_RETRY_AFTER } else { OPTIONAL_RETRY_AFTER };
+        self.denied.get(&permission).is_none_or(|denied| now.since(*denied) >= again)
     }
 
     /// Whether the permission was refused when it was last tried.
-    pub(super) fn is_refused(&self, permission: Permission) -> bool {
-        self.refused.contains_key(&permission)
+    pub(super) fn is_denied(&self, permission: Permission) -> bool {
+        self.denied.contains_key(&permission)
     }
 
     /// Forgets a refusal, so that the permission is tried again.
     pub(super) fn try_again(&mut self, permission: Permission) {
-        self.refused.remove(&permission);
+        self.denied.remove(&permission);
     }
 
     /// Forgets all refusals, because another connection may have other permissions.
     pub(super) fn reset(&mut self) {
-        self.refused.clear();
+        self.denied.clear();
     }
 }
 
@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_is_known_by_its_subject() {
+    fn denied_subject_maps_to_permission() {
         let of = |operation, subject| Permission::of(operation, subject, "_INBOX.m.abc");
         for (operation, subject, permission) in [
             (Operation::Publish, "$SYS.REQ.SERVER.PING.JSZ", Some(Permission::Jsz)),
@@ -165,17 +165,17 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_right_is_tried_again_later_or_on_another_connection() {
+    fn denied_permission_is_retried() {
         let at = |seconds: i64| Stamp::new(seconds * 1_000_000_000, 0);
         let mut permissions = Permissions::default();
-        permissions.refuse(Permission::Jsz, PING_JSZ, at(0));
-        permissions.refuse(Permission::PingStatsz, PING_STATSZ, at(0));
-        assert!(!permissions.may(Permission::Jsz, at(9)) && permissions.may(Permission::Jsz, at(10)));
+        permissions.record_denial(Permission::Jsz, PING_JSZ, at(0));
+        permissions.record_denial(Permission::PingStatsz, PING_STATSZ, at(0));
+        assert!(!permissions.may_use(Permission::Jsz, at(9)) && permissions.may_use(Permission::Jsz, at(10)));
         assert!(
-            !permissions.may(Permission::PingStatsz, at(599))
-                && permissions.may(Permission::PingStatsz, at(600))
+            !permissions.may_use(Permission::PingStatsz, at(599))
+                && permissions.may_use(Permission::PingStatsz, at(600))
         );
         permissions.reset();
-        assert!(permissions.may(Permission::PingStatsz, at(1)));
+        assert!(permissions.may_use(Permission::PingStatsz, at(1)));
     }
 }

@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reply_subject_is_read_back() {
+    fn reply_subject_round_trip() {
         for given in [InboxToken::Jsz(0), InboxToken::Statsz(u64::MAX)] {
             assert_eq!(token(&given.subject("_INBOX.a"), "_INBOX.a"), Some(given));
         }

@@ -104,13 +104,13 @@ impl Transport for NatsTransport {
             // Connection events come first, because they affect how messages are to be understood.
             biased;
             Some(event) = self.link.events.recv() => return Incoming::Link(event),
-            message = from(&mut self.replies) => Incoming::Reply(message),
-            message = from(&mut self.shutdowns) => Incoming::ServerEvent(message),
-            message = from(&mut self.lameducks) => Incoming::ServerEvent(message),
-            message = from(&mut self.advisories) => Incoming::ServerEvent(message),
-            message = from(&mut self.elections) => Incoming::Elected(message),
+            message = next_message(&mut self.replies) => Incoming::Reply(message),
+            message = next_message(&mut self.shutdowns) => Incoming::ServerEvent(message),
+            message = next_message(&mut self.lameducks) => Incoming::ServerEvent(message),
+            message = next_message(&mut self.advisories) => Incoming::ServerEvent(message),
+            message = next_message(&mut self.elections) => Incoming::Elected(message),
         };
-        self.link.heard();
+        self.link.record_received();
         incoming
     }
 
@@ -123,12 +123,12 @@ impl Transport for NatsTransport {
         let reply =
             self.replies.as_mut().and_then(|replies| unconstrained(replies.next()).now_or_never().flatten());
         let Some(message) = reply else { return self.next().now_or_never() };
-        self.link.heard();
+        self.link.record_received();
         Some(Incoming::Reply(message))
     }
 
     async fn ask(&mut self, subject: &str, payload: &str, reply: String) -> bool {
-        self.link.asked();
+        self.link.record_request();
         let sent =
             self.link.client.publish_with_reply(subject.to_owned(), reply, payload.to_owned().into()).await;
         sent.inspect_err(|error| tracing::debug!(%error, subject, "a request could not be sent")).is_ok()
@@ -195,7 +195,7 @@ impl Subscription {
 }
 
 /// Returns the next message. Waits forever without a subscription, or when the client has ended.
-async fn from(subscriber: &mut Option<Subscriber>) -> Message {
+async fn next_message(subscriber: &mut Option<Subscriber>) -> Message {
     if let Some(subscriber) = subscriber
         && let Some(message) = subscriber.next().await
     {

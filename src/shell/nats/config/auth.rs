@@ -1,19 +1,19 @@
 //! Chooses the login from the layers of settings.
 
 use super::flags::{Layer, Setting, SettingSource};
-use super::secret::{self, ConfigValue, NSC_HINT, broken};
-use super::server::{self, Login};
-use super::{Auth, Embedded, Layers, SecretSource};
+use super::secret::{self, ConfigValue, NSC_HINT, invalid};
+use super::server::{self, UrlCredentials};
+use super::{Auth, EmbeddedCredentials, Layers, SecretSource};
 use crate::shell::failure::{Failure, FailureKind};
 
 /// The settings that are a login on their own, in the order in which one is chosen from a context that has
 /// several.
-pub(super) const LOGINS: [Setting; 6] =
+pub(super) const AUTH_SETTINGS: [Setting; 6] =
     [Setting::User, Setting::Creds, Setting::Nkey, Setting::UserJwt, Setting::Token, Setting::Nsc];
 
 /// Another reading of settings that can be read in two ways.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct AlternativeLogin {
+pub(crate) struct AlternativeAuth {
     pub(crate) auth: Auth,
     pub(crate) token: Option<SecretSource>,
     /// How it differs, and how to make the settings say so.
@@ -24,9 +24,12 @@ pub(crate) struct AlternativeLogin {
 impl Layers<'_> {
     /// Returns the login of the strongest layer that has one, even if it is only in the address of a server.
     /// A token of the same layer comes beside it.
-    pub(super) fn auth(&self, embedded: &Embedded) -> Result<(Auth, Option<SecretSource>), Failure> {
+    pub(super) fn auth(
+        &self,
+        embedded: &EmbeddedCredentials,
+    ) -> Result<(Auth, Option<SecretSource>), Failure> {
         for (index, layer) in self.layers.iter().enumerate() {
-            let given: Vec<Setting> = LOGINS.into_iter().filter(|key| layer.has(*key)).collect();
+            let given: Vec<Setting> = AUTH_SETTINGS.into_iter().filter(|key| layer.has(*key)).collect();
             // What the nats CLI reads, too, may have several logins, in a fixed order. Elsewhere this is a
             // mistake.
             let is_ours = matches!(layer.source, SettingSource::Flags | SettingSource::OwnVariables);
@@ -41,12 +44,12 @@ impl Layers<'_> {
                     ));
                 }
                 ([key, ..], _) => {
-                    let auth = self.login(*key, layer)?;
+                    let auth = self.credentials(*key, layer)?;
                     let token = self.token(layer).filter(|_| !matches!(auth, Auth::Token(_)));
                     return Ok((auth, token.transpose()?));
                 }
-                ([], Some((from, login))) if *from == index => {
-                    return Ok((self.embedded(login, layer)?, None));
+                ([], Some((from, credentials))) if *from == index => {
+                    return Ok((self.embedded(credentials, layer)?, None));
                 }
                 ([], _) => {}
             }
@@ -64,18 +67,22 @@ impl Layers<'_> {
             let is_foreign =
                 |layer: &Layer| key == Setting::UserSeed && layer.source == SettingSource::NatsVariables;
             if let Some(layer) = self.layers.iter().find(|layer| layer.has(key) && !is_foreign(layer)) {
-                return Err(broken(&layer.name_of(key), what, hint));
+                return Err(invalid(&layer.name_of(key), what, hint));
             }
         }
         Ok((Auth::Nothing, None))
     }
 
-    fn embedded(&self, login: &Login, layer: &Layer) -> Result<Auth, Failure> {
-        self.user(login.user.clone().into(), login.password.clone().map(SecretSource::from), layer)
+    fn embedded(&self, credentials: &UrlCredentials, layer: &Layer) -> Result<Auth, Failure> {
+        self.user(
+            credentials.user.clone().into(),
+            credentials.password.clone().map(SecretSource::from),
+            layer,
+        )
     }
 
     /// Whether no flag or variable names a server that the context lacks.
-    fn stays_with_the_context(&self) -> bool {
+    fn uses_only_context_servers(&self) -> bool {
         let servers =
             |layer: &Layer| layer.with(Setting::Server, |written| server::parse(written.name, written.value));
         let Some(named) = self.layers.iter().filter(|layer| !layer.is_context()).find_map(servers) else {
@@ -90,20 +97,20 @@ impl Layers<'_> {
     }
 
     /// Returns the readings of the settings that differ from this login.
-    pub(super) fn other_logins(
+    pub(super) fn alternative_auth(
         &self,
-        embedded: &Embedded,
+        embedded: &EmbeddedCredentials,
         auth: &Auth,
         token: Option<&SecretSource>,
-    ) -> Vec<AlternativeLogin> {
+    ) -> Vec<AlternativeAuth> {
         let others = [self.merged(embedded, auth), self.expanded(embedded)].into_iter().flatten();
         others.filter(|other| (&other.auth, other.token.as_ref()) != (auth, token)).collect()
     }
 
     /// Reads the layers as the nats CLI does: a token of one goes with the login of another, and `NATS_JWT`
     /// gives way to every other login. The secrets of a context still go only to its own servers.
-    fn merged(&self, embedded: &Embedded, auth: &Auth) -> Option<AlternativeLogin> {
-        let elsewhere = !self.stays_with_the_context();
+    fn merged(&self, embedded: &EmbeddedCredentials, auth: &Auth) -> Option<AlternativeAuth> {
+        let elsewhere = !self.uses_only_context_servers();
         let layers = || self.layers.iter().filter(move |layer| !(layer.is_context() && elsewhere));
         let jwt_from = layers().find(|layer| layer.has(Setting::UserJwt)).map(|layer| &layer.source);
         let (gives_way, token) = match auth {
@@ -113,13 +120,14 @@ impl Layers<'_> {
         };
         let in_address = embedded.iter().filter(|(from, _)| !(self.layers[*from].is_context() && elsewhere));
         let in_address =
-            in_address.filter_map(|(from, login)| self.embedded(login, &self.layers[*from]).ok());
-        let given =
-            LOGINS.into_iter().filter_map(|key| self.login(key, layers().find(|layer| layer.has(key))?).ok());
-        let mut logins = in_address.chain(given);
-        Some(AlternativeLogin {
+            in_address.filter_map(|(from, credentials)| self.embedded(credentials, &self.layers[*from]).ok());
+        let given = AUTH_SETTINGS
+            .into_iter()
+            .filter_map(|key| self.credentials(key, layers().find(|layer| layer.has(key))?).ok());
+        let mut candidates = in_address.chain(given);
+        Some(AlternativeAuth {
             auth: if gives_way {
-                logins.find(|login| !matches!(login, Auth::Token(_)))?
+                candidates.find(|credentials| !matches!(credentials, Auth::Token(_)))?
             } else {
                 auth.clone()
             },
@@ -130,18 +138,18 @@ impl Layers<'_> {
     }
 
     /// Reads `$VAR` in the secrets of a context as a variable. To the nats CLI it is part of the secret.
-    fn expanded(&self, embedded: &Embedded) -> Option<AlternativeLogin> {
+    fn expanded(&self, embedded: &EmbeddedCredentials) -> Option<AlternativeAuth> {
         let mut layers = self.layers.clone();
-        layers.iter_mut().for_each(|layer| layer.dollars = layer.is_context());
+        layers.iter_mut().for_each(|layer| layer.expand_variables = layer.is_context());
         let (auth, token) = Layers { layers, env: self.env }.auth(embedded).ok()?;
         let (how, hint) =
             ("after expanding $VAR in the context", "use env://VAR, which the nats CLI also supports");
-        Some(AlternativeLogin { auth, token, how, hint })
+        Some(AlternativeAuth { auth, token, how, hint })
     }
 
-    /// Returns the login that this setting of a layer gives: one of [`LOGINS`].
+    /// Returns the login that this setting of a layer gives: one of [`AUTH_SETTINGS`].
     #[expect(clippy::wildcard_enum_match_arm, reason = "the other settings are no logins")]
-    fn login(&self, key: Setting, layer: &Layer) -> Result<Auth, Failure> {
+    fn credentials(&self, key: Setting, layer: &Layer) -> Result<Auth, Failure> {
         let secret = |written: ConfigValue<'_>| secret::secret(written, self.env);
         let material = |written: ConfigValue<'_>| secret::material(written, self.env);
         let auth = match key {
@@ -157,7 +165,7 @@ impl Layers<'_> {
                 user.map(|user| self.user(user, None, layer)).transpose()?
             }
             Setting::Nsc => {
-                return Err(broken(&layer.name_of(key), "is deprecated and not supported", NSC_HINT));
+                return Err(invalid(&layer.name_of(key), "is deprecated and not supported", NSC_HINT));
             }
             _ => None,
         };

@@ -45,7 +45,7 @@ impl ConnectionRole {
             Self::Watching => failure,
             Self::Alerts => {
                 let named = |text: &str| {
-                    flags::with_twin().fold(text.to_owned(), |text, flag| {
+                    flags::with_alert_variant().fold(text.to_owned(), |text, flag| {
                         text.replace(&format!("--{flag}"), &format!("--alert-{flag}"))
                     })
                 };

@@ -128,16 +128,16 @@ fn known(contexts: &Path) -> Vec<String> {
 /// Parses a context. This uses a plain JSON object and no derived type, because the errors of a derived type
 /// quote the invalid value, which may be a password.
 fn parse(name: &str, path: &Path, text: &str, without: &str) -> Result<Layer, Failure> {
-    let broken = |what: String, hint: &str| {
+    let invalid = |what: String, hint: &str| {
         let message = format!("the context file {} {what}", path.display());
         Failure::new(FailureKind::Config, message, hint)
     };
     let value: Value = serde_json::from_str(text).map_err(|error| {
         let what = format!("is not valid JSON at line {}, column {}", error.line(), error.column());
-        broken(what, &format!("fix it with `nats context edit`, or {without}"))
+        invalid(what, &format!("fix it with `nats context edit`, or {without}"))
     })?;
     let Value::Object(fields) = value else {
-        return Err(broken(
+        return Err(invalid(
             "is not a JSON object".into(),
             &format!("fix it with `nats context edit`, or {without}"),
         ));
@@ -146,13 +146,13 @@ fn parse(name: &str, path: &Path, text: &str, without: &str) -> Result<Layer, Fa
     for (key, field) in SettingSource::fields() {
         let wanted = if key == Setting::TlsFirst { "true or false" } else { "a string" };
         let value = field_text(&fields, field, key).ok_or_else(|| {
-            broken(format!("has a field {field:?} that is not {wanted}"), "fix it with `nats context edit`")
+            invalid(format!("has a field {field:?} that is not {wanted}"), "fix it with `nats context edit`")
         })?;
         layer.set(key, value);
     }
     // Ignoring the proxy silently would be a surprise, and would mostly not work.
     if fields.get("socks_proxy").and_then(Value::as_str).is_some_and(|proxy| !proxy.is_empty()) {
-        return Err(broken(
+        return Err(invalid(
             "uses a SOCKS proxy, which is not supported".into(),
             &format!("remove socks_proxy from the context, or {without} with --server"),
         ));

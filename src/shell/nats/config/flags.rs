@@ -20,7 +20,7 @@ pub struct ConnectFlags {
     /// Server URLs, separated by commas; they can include credentials [default: nats://127.0.0.1:4222]
     /// [env: METAWATCH_SERVER, NATS_URL]
     #[cfg_attr(feature = "cli", arg(help_heading = HEADING, long, short, alias = "servers", value_name = "URLS"))]
-    #[cfg_attr(feature = "cli", arg(value_parser = some_server))]
+    #[cfg_attr(feature = "cli", arg(value_parser = parse_server_flag))]
     pub server: Option<Secret>,
     /// User name; without a password it is sent as a token [env: METAWATCH_USER, NATS_USER]
     #[cfg_attr(feature = "cli", arg(help_heading = HEADING, long, value_name = "NAME"))]
@@ -76,7 +76,7 @@ pub struct ConnectFlags {
 
 /// Parses `--server`. An empty list is a mistake (`--server "$URL"`), not a request for the default.
 #[cfg(feature = "cli")]
-pub(crate) fn some_server(text: &str) -> Result<Secret, &'static str> {
+pub(crate) fn parse_server_flag(text: &str) -> Result<Secret, &'static str> {
     if text.trim().is_empty() { Err("the list of servers is empty") } else { Ok(text.into()) }
 }
 
@@ -149,7 +149,7 @@ const TABLE: [SettingNames; 18] = [
 ];
 
 /// Returns the flags that the connection for alerts has, too, as `--alert-…`.
-pub(super) fn with_twin() -> impl Iterator<Item = &'static str> {
+pub(super) fn with_alert_variant() -> impl Iterator<Item = &'static str> {
     let shared = |key| matches!(key, Setting::NoContext | Setting::ConnectionName | Setting::Timeout);
     TABLE.iter().filter(move |names| !shared(names.key)).filter_map(|names| names.flag)
 }
@@ -193,13 +193,13 @@ impl SettingSource {
 pub(super) struct Layer {
     pub(super) source: SettingSource,
     /// Whether `$VAR` in a secret means a variable.
-    pub(super) dollars: bool,
+    pub(super) expand_variables: bool,
     values: BTreeMap<Setting, Secret>,
 }
 
 impl Layer {
     pub(super) fn new(source: SettingSource) -> Self {
-        Self { source, dollars: false, values: BTreeMap::new() }
+        Self { source, expand_variables: false, values: BTreeMap::new() }
     }
 
     pub(super) fn set(&mut self, key: Setting, value: impl Into<Secret>) {
@@ -217,7 +217,7 @@ impl Layer {
     pub(super) fn with<T>(&self, key: Setting, use_it: impl FnOnce(ConfigValue<'_>) -> T) -> Option<T> {
         let value = self.values.get(&key)?.expose();
         let name = self.name_of(key);
-        Some(use_it(ConfigValue { name: &name, value, dollars: self.dollars }))
+        Some(use_it(ConfigValue { name: &name, value, expand_variables: self.expand_variables }))
     }
 
     pub(super) fn name_of(&self, key: Setting) -> String {

@@ -11,10 +11,10 @@ use std::time::Duration;
 use async_nats::ServerAddr;
 
 mod auth;
+mod cli_flags;
 mod connection_role;
 mod context;
 mod flags;
-mod login;
 mod secret;
 mod server;
 mod shown;
@@ -24,28 +24,28 @@ mod tests;
 pub use connection_role::ConnectionRole;
 pub use flags::ConnectFlags;
 #[cfg(feature = "cli")]
-pub(crate) use flags::some_server;
+pub(crate) use flags::parse_server_flag;
 pub use secret::{Env, Secret, SecretSource};
-pub(crate) use secret::{pointed_to, reason, unreadable};
+pub(crate) use secret::{reason, resolve_secret, unreadable};
 pub(crate) use shown::shown_path;
 
 use crate::base::name::is_subject;
 use crate::shell::failure::Failure;
 use crate::tools::doctor::rights::SHIPPED_INBOX;
-use auth::{AlternativeLogin, LOGINS};
+use auth::{AUTH_SETTINGS, AlternativeAuth};
+use cli_flags::CliContext;
 use context::ContextChoice;
 use flags::{Layer, Setting, SettingSource};
-use login::CliContext;
-use secret::{ConfigValue, broken};
-use server::{Login, ServerList};
+use secret::{ConfigValue, invalid};
+use server::{ServerList, UrlCredentials};
 
 const DEFAULT_SERVER: &str = "nats://127.0.0.1:4222";
 const DEFAULT_INBOX: &str = "_INBOX";
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 const DEFAULT_PING_INTERVAL: Duration = Duration::from_secs(2);
 /// The range of epoch intervals that a watcher's pings follow.
-const PINGED_EVERY_MIN: Duration = Duration::from_secs(1);
-const PINGED_EVERY_MAX: Duration = Duration::from_secs(2);
+const PING_BASE_MIN: Duration = Duration::from_secs(1);
+const PING_BASE_MAX: Duration = Duration::from_secs(2);
 
 /// Everything that is needed to connect. Its `Debug` output contains no secret.
 #[derive(Clone, Debug, PartialEq)]
@@ -63,7 +63,7 @@ pub struct ConnectConfig {
     /// A token that is sent beside the login, as auth callouts use it.
     pub(crate) token: Option<SecretSource>,
     /// What to try if the login is refused.
-    pub(crate) other_logins: Vec<AlternativeLogin>,
+    pub(crate) alternative_auth: Vec<AlternativeAuth>,
     /// The encryption.
     pub tls: Tls,
     /// The prefix of the reply subjects.
@@ -149,12 +149,12 @@ impl ConnectConfig {
     /// and pauses for less than two intervals keeps its connection.
     #[must_use]
     pub fn watching_every(&self, interval: Duration) -> Self {
-        let interval = interval.clamp(PINGED_EVERY_MIN, PINGED_EVERY_MAX);
+        let interval = interval.clamp(PING_BASE_MIN, PING_BASE_MAX);
         Self { ping_interval: interval * 5 / 6, ..self.clone() }
     }
 
     /// Returns the same configuration for a process that has this state file.
-    pub(crate) fn beside_state(&self, state_file: Option<&Path>) -> Self {
+    pub(crate) fn with_state_file(&self, state_file: Option<&Path>) -> Self {
         Self { state_file: state_file.map(Path::to_owned), ..self.clone() }
     }
 
@@ -175,12 +175,12 @@ impl ConnectConfig {
         let mut layers = Layers { layers, env };
         let choice = layers.choice()?;
         layers.layers.extend(context::load(&choice, env, role.without_context())?);
-        let (servers, login) = layers.servers()?;
-        let (auth, token) = layers.auth(&login)?;
+        let (servers, credentials) = layers.servers()?;
+        let (auth, token) = layers.auth(&credentials)?;
         let tls = layers.tls()?;
         Ok(Self {
-            cli_context: layers.cli_context(&choice, &login),
-            secret_in_shell: login::secret_in_shell(&auth, env),
+            cli_context: layers.cli_context(&choice, &credentials),
+            secret_in_shell: cli_flags::secret_in_shell(&auth, env),
             servers: if tls.required() {
                 servers.into_iter().map(server::encrypted).collect()
             } else {
@@ -189,7 +189,7 @@ impl ConnectConfig {
             preferred: None,
             state_file: None,
             is_admin: false,
-            other_logins: layers.other_logins(&login, &auth, token.as_ref()),
+            alternative_auth: layers.alternative_auth(&credentials, &auth, token.as_ref()),
             auth,
             token,
             tls,
@@ -232,7 +232,7 @@ struct Layers<'a> {
 }
 
 /// The login in the address of a server, with the index of the layer that gave the address.
-type Embedded = Option<(usize, Login)>;
+type EmbeddedCredentials = Option<(usize, UrlCredentials)>;
 
 impl Layers<'_> {
     /// Passes the value of the strongest layer that has one to `use_it`.
@@ -275,7 +275,7 @@ impl Layers<'_> {
 
     /// Returns how the nats CLI must treat contexts. By itself it takes the selected one, which may belong to
     /// another system than these flags.
-    fn cli_context(&self, choice: &ContextChoice, embedded: &Embedded) -> CliContext {
+    fn cli_context(&self, choice: &ContextChoice, embedded: &EmbeddedCredentials) -> CliContext {
         let Some(context) = self.context() else {
             let is_ignored = *choice == ContextChoice::Nothing && context::is_selected(self.env);
             return if is_ignored { CliContext::Ignored } else { CliContext::Absent };
@@ -284,7 +284,7 @@ impl Layers<'_> {
             self.layers.iter().any(|layer| !layer.is_context() && wanted(layer))
         };
         let is_embedded = embedded.as_ref().is_some_and(|(index, _)| !self.layers[*index].is_context());
-        if is_embedded || gives(&|layer| LOGINS.iter().any(|key| layer.has(*key))) {
+        if is_embedded || gives(&|layer| AUTH_SETTINGS.iter().any(|key| layer.has(*key))) {
             return CliContext::Ignored;
         }
         let name = match choice {
@@ -296,12 +296,13 @@ impl Layers<'_> {
     }
 
     /// Returns the servers, and the login in their addresses with the layer it came from.
-    fn servers(&self) -> Result<(Vec<ServerAddr>, Embedded), Failure> {
+    fn servers(&self) -> Result<(Vec<ServerAddr>, EmbeddedCredentials), Failure> {
         let layer = self.layers.iter().position(|layer| layer.has(Setting::Server));
         let parse = |written: ConfigValue<'_>| server::parse(written.name, written.value);
         let default = || server::parse("the default", DEFAULT_SERVER);
-        let ServerList { addresses, login } = self.first(Setting::Server, parse).unwrap_or_else(default)?;
-        Ok((addresses, layer.zip(login)))
+        let ServerList { addresses, credentials } =
+            self.first(Setting::Server, parse).unwrap_or_else(default)?;
+        Ok((addresses, layer.zip(credentials)))
     }
 
     fn tls(&self) -> Result<Tls, Failure> {
@@ -320,11 +321,11 @@ impl Layers<'_> {
             (Some((name, _)), None) => {
                 let hint =
                     "pass the private key with --tlskey; if one file contains both, pass it to both flags";
-                return Err(broken(&name, "is set without its private key", hint));
+                return Err(invalid(&name, "is set without its private key", hint));
             }
             (None, Some((name, _))) => {
                 let hint = "pass the certificate with --tlscert";
-                return Err(broken(&name, "is set without its certificate", hint));
+                return Err(invalid(&name, "is set without its certificate", hint));
             }
         };
         let ca = self.first(Setting::TlsCa, path).transpose()?;
@@ -337,7 +338,7 @@ impl Layers<'_> {
                 return Ok(written.value.to_owned());
             }
             let hint = "use a subject such as _INBOX.metawatch, without wildcards or spaces";
-            Err(broken(written.name, "is not a valid subject prefix", hint))
+            Err(invalid(written.name, "is not a valid subject prefix", hint))
         };
         self.first(Setting::InboxPrefix, check).unwrap_or_else(|| Ok(DEFAULT_INBOX.to_owned()))
     }
@@ -346,7 +347,7 @@ impl Layers<'_> {
         let parse = |written: ConfigValue<'_>| {
             let parsed = humantime::parse_duration(written.value).ok().filter(|timeout| !timeout.is_zero());
             parsed.ok_or_else(|| {
-                broken(written.name, "is not a duration", "use a value such as 5s, 500ms or 1m")
+                invalid(written.name, "is not a duration", "use a value such as 5s, 500ms or 1m")
             })
         };
         self.first(Setting::Timeout, parse).unwrap_or(Ok(DEFAULT_TIMEOUT))
@@ -357,7 +358,7 @@ fn switch(written: ConfigValue<'_>) -> Result<bool, Failure> {
     match written.value.to_ascii_lowercase().as_str() {
         "1" | "true" | "yes" | "on" => Ok(true),
         "0" | "false" | "no" | "off" => Ok(false),
-        _ => Err(broken(written.name, "is neither true nor false", "set it to true or false, or unset it")),
+        _ => Err(invalid(written.name, "is neither true nor false", "set it to true or false, or unset it")),
     }
 }
 

@@ -98,7 +98,7 @@ impl Env {
         }
         let below = |home: PathBuf| home.join(".config").join("nats");
         let homes = [self.home(), self.account_home.clone()].map(|home| home.map(below));
-        let there = homes.iter().flatten().find(|folder| folder.is_dir()).cloned();
+        let there = homes.iter().flatten().find(|dir| dir.is_dir()).cloned();
         there.or_else(|| homes.into_iter().flatten().next())
     }
 }
@@ -141,7 +141,7 @@ pub(super) struct ConfigValue<'a> {
     pub(super) name: &'a str,
     pub(super) value: &'a str,
     /// Whether `$VAR` in it means a variable. In flags, a shell has already expanded them.
-    pub(super) dollars: bool,
+    pub(super) expand_variables: bool,
 }
 
 /// Returns the secret that is written here, or the file that it points to. The file is read at every connect;
@@ -154,10 +154,10 @@ pub(super) fn secret(written: ConfigValue<'_>, env: &Env) -> Result<SecretSource
         }
         Pointer::Value(secret) => Ok(secret.into()),
         // An unset variable stays as it is written, because `$` is common in passwords.
-        Pointer::Plain(text) if written.dollars => {
+        Pointer::Plain(text) if written.expand_variables => {
             expand(text, |name| Some(env.variable(name).map_or_else(|| format!("${name}"), str::to_owned)))
                 .map(SecretSource::from)
-                .map_err(|_| broken(written.name, "cannot be expanded", "use the full value"))
+                .map_err(|_| invalid(written.name, "cannot be expanded", "use the full value"))
         }
         Pointer::Plain(text) => Ok(text.into()),
     }
@@ -165,12 +165,12 @@ pub(super) fn secret(written: ConfigValue<'_>, env: &Env) -> Result<SecretSource
 
 /// Returns the secret that the value called `name` is or points to, with any words before the pointer, as in
 /// `Bearer env://NAME`. A file is read now.
-pub(crate) fn pointed_to(name: &str, value: &str, env: &Env) -> Result<Secret, Failure> {
+pub(crate) fn resolve_secret(name: &str, value: &str, env: &Env) -> Result<Secret, Failure> {
     let (words, last) = value.rsplit_once(' ').map_or(("", value), |(words, last)| (words, last));
     let is_pointer =
         ["env://", "file://", "data:", "op://", "nsc://"].iter().any(|kind| last.starts_with(kind));
     let (words, value) = if is_pointer { (words, last) } else { ("", value) };
-    let found = match secret(ConfigValue { name, value, dollars: false }, env)? {
+    let found = match secret(ConfigValue { name, value, expand_variables: false }, env)? {
         SecretSource::Text(text) => text,
         SecretSource::File(path) => {
             let text = read_to_string(&path).map_err(|error| unreadable(name, &path, &error))?;
@@ -224,7 +224,7 @@ fn pointer<'a>(written: ConfigValue<'a>, env: &Env) -> Result<Pointer<'a>, Failu
         return found.ok_or_else(|| {
             let variable = shown_variable(variable);
             let hint = format!("export {variable}, or set {name} in another way");
-            broken(name, &format!("points to the variable {variable}, which is not set"), &hint)
+            invalid(name, &format!("points to the variable {variable}, which is not set"), &hint)
         });
     }
     if let Some(file) = value.strip_prefix("file://") {
@@ -232,7 +232,7 @@ fn pointer<'a>(written: ConfigValue<'a>, env: &Env) -> Result<Pointer<'a>, Failu
     }
     if let Some(rest) = value.strip_prefix("data:") {
         return decode_data(rest).map(|text| Pointer::value(&text)).ok_or_else(|| {
-            broken(
+            invalid(
                 name,
                 "is not a valid data: URI",
                 "use data:;base64,TEXT with standard base64, or data:,TEXT",
@@ -241,10 +241,10 @@ fn pointer<'a>(written: ConfigValue<'a>, env: &Env) -> Result<Pointer<'a>, Failu
     }
     if value.starts_with("op://") {
         let hint = "set a variable with `op run -- metawatch ...`, and refer to it as env://NAME";
-        return Err(broken(name, "points to 1Password (op://), which is not supported", hint));
+        return Err(invalid(name, "points to 1Password (op://), which is not supported", hint));
     }
     if value.starts_with("nsc://") {
-        return Err(broken(name, "points to nsc (nsc://), which is not supported", NSC_HINT));
+        return Err(invalid(name, "points to nsc (nsc://), which is not supported", NSC_HINT));
     }
     Ok(Pointer::Plain(value))
 }
@@ -289,14 +289,14 @@ pub(super) fn expand_path(name: &str, text: &str, env: &Env) -> Result<PathBuf, 
         expand(text, |variable| env.variable(variable).map(str::to_owned)).map_err(|variable| {
             let variable = if is_plain_path(Path::new(text)) { &variable } else { shown_variable(&variable) };
             let what = format!("names the variable {variable}, which is not set");
-            broken(name, &what, &format!("export {variable}, or use the full path"))
+            invalid(name, &what, &format!("export {variable}, or use the full path"))
         })?;
     let Some(rest) = expanded.strip_prefix('~').filter(|rest| rest.is_empty() || rest.starts_with('/'))
     else {
         return Ok(PathBuf::from(expanded));
     };
     let home = env.home().ok_or_else(|| {
-        broken(name, "begins with ~, but HOME is not set", "set HOME, or use the full path")
+        invalid(name, "begins with ~, but HOME is not set", "set HOME, or use the full path")
     })?;
     Ok(home.join(rest.trim_start_matches('/')))
 }
@@ -332,7 +332,7 @@ fn is_name_byte(byte: u8) -> bool {
 }
 
 /// Returns a failure about the value called `name`.
-pub(super) fn broken(name: &str, what: &str, hint: &str) -> Failure {
+pub(super) fn invalid(name: &str, what: &str, hint: &str) -> Failure {
     Failure::new(FailureKind::Config, format!("{name} {what}"), hint)
 }
 

@@ -2,12 +2,12 @@
 
 use async_nats::ServerAddr;
 
-use super::secret::{Secret, broken, percent_decode};
+use super::secret::{Secret, invalid, percent_decode};
 use crate::shell::failure::Failure;
 
 /// The login in an address: `user:password@` or `token@`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Login {
+pub(super) struct UrlCredentials {
     pub(super) user: Secret,
     pub(super) password: Option<Secret>,
 }
@@ -16,17 +16,17 @@ pub(super) struct Login {
 #[derive(Debug)]
 pub(super) struct ServerList {
     pub(super) addresses: Vec<ServerAddr>,
-    pub(super) login: Option<Login>,
+    pub(super) credentials: Option<UrlCredentials>,
 }
 
 /// Parses a comma-separated list. `name` identifies the list in errors.
 pub(super) fn parse(name: &str, list: &str) -> Result<ServerList, Failure> {
-    let mut servers = ServerList { addresses: Vec::new(), login: None };
+    let mut servers = ServerList { addresses: Vec::new(), credentials: None };
     let texts: Vec<&str> = list.split(',').map(str::trim).filter(|text| !text.is_empty()).collect();
     for (index, text) in texts.iter().enumerate() {
         // What precedes a later `@` may be the beginning of a login with a comma, and must not be shown.
         let mut unschemed = texts[index + 1..].iter().take_while(|later| !later.contains("://"));
-        let (address, login) =
+        let (address, credentials) =
             match (parse_one(name, text), unschemed.find_map(|later| later.rsplit_once('@'))) {
                 (parsed, None) => parsed?,
                 (Ok(parsed), Some((later, _)))
@@ -35,23 +35,23 @@ pub(super) fn parse(name: &str, list: &str) -> Result<ServerList, Failure> {
                     parsed
                 }
                 (_, Some(_)) => {
-                    return Err(broken(
+                    return Err(invalid(
                         name,
                         "seems to have a comma in a user name or password",
                         ESCAPE_HINT,
                     ));
                 }
             };
-        match (&servers.login, login) {
+        match (&servers.credentials, credentials) {
             // A connection has one login; silently choosing one of two would be a guess.
             (Some(first), Some(other)) if *first != other => {
-                return Err(broken(
+                return Err(invalid(
                     name,
                     "has different credentials for different servers",
                     "use the same credentials for all of them, with --user and --password, or --creds",
                 ));
             }
-            (None, login) => servers.login = login,
+            (None, credentials) => servers.credentials = credentials,
             (Some(_), _) => {}
         }
         if !servers.addresses.contains(&address) {
@@ -59,10 +59,10 @@ pub(super) fn parse(name: &str, list: &str) -> Result<ServerList, Failure> {
         }
     }
     if servers.addresses.is_empty() {
-        return Err(broken(name, "contains no server", HINT));
+        return Err(invalid(name, "contains no server", HINT));
     }
     if servers.addresses.windows(2).any(|pair| pair[0].is_websocket() != pair[1].is_websocket()) {
-        return Err(broken(
+        return Err(invalid(
             name,
             "mixes WebSocket and other addresses",
             "use ws:// or wss:// for all, or for none",
@@ -83,14 +83,14 @@ const HINT: &str = "use nats://HOST:4222 (or tls://, ws:// or wss://), and separ
 const ESCAPE_HINT: &str = "pass the credentials with --user and --password, or encode , / ? # in them as \
     %2C %2F %3F %23; in a list, begin every address with its scheme";
 
-fn parse_one(name: &str, text: &str) -> Result<(ServerAddr, Option<Login>), Failure> {
+fn parse_one(name: &str, text: &str) -> Result<(ServerAddr, Option<UrlCredentials>), Failure> {
     // The text before the last `@` may be a password, even if the rest cannot be parsed.
     let shown = text.rsplit_once('@').map_or(text, |(_, address)| address);
-    let bad = |what: &str| broken(name, &format!("names the server {shown:?}, {what}"), HINT);
+    let bad = |what: &str| invalid(name, &format!("names the server {shown:?}, {what}"), HINT);
     // A URL's host ends at any of these, so a part of the login would be taken for it.
     let rest = text.split_once("://").map_or(text, |(_, rest)| rest);
-    if rest.rsplit_once('@').is_some_and(|(login, _)| login.contains(['/', '?', '#'])) {
-        return Err(broken(
+    if rest.rsplit_once('@').is_some_and(|(credentials, _)| credentials.contains(['/', '?', '#'])) {
+        return Err(invalid(
             name,
             &format!("has an unescaped /, ? or # in the credentials for {shown:?}"),
             ESCAPE_HINT,
@@ -105,9 +105,9 @@ fn parse_one(name: &str, text: &str) -> Result<(ServerAddr, Option<Login>), Fail
             .ok_or_else(|| bad("whose credentials contain an invalid %; write it as %25"))?;
         String::from_utf8(bytes).map(Secret::from).map_err(|_| bad("whose credentials are not UTF-8"))
     };
-    let login = match parsed.username() {
+    let credentials = match parsed.username() {
         Some(user) => {
-            Some(Login { user: decode(user)?, password: parsed.password().map(decode).transpose()? })
+            Some(UrlCredentials { user: decode(user)?, password: parsed.password().map(decode).transpose()? })
         }
         None => None,
     };
@@ -117,7 +117,7 @@ fn parse_one(name: &str, text: &str) -> Result<(ServerAddr, Option<Login>), Fail
     let host =
         if parsed.host().contains(':') { format!("[{}]", parsed.host()) } else { parsed.host().to_owned() };
     let clean = format!("{}://{host}:{}{path}", parsed.scheme(), parsed.port());
-    Ok((clean.parse().map_err(|_| bad("which is not a valid address"))?, login))
+    Ok((clean.parse().map_err(|_| bad("which is not a valid address"))?, credentials))
 }
 
 #[cfg(test)]
@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_may_be_written_in_every_usual_way() {
+    fn parses_server_url_formats() {
         for (list, wanted) in [
             ("a", vec!["nats://a:4222"]),
             ("a:1, nats://b ,tls://c:3,", vec!["nats://a:1", "nats://b:4222", "tls://c:3"]),

@@ -40,7 +40,7 @@ fn password(user: &str, password: &str) -> Auth {
 }
 
 #[test]
-fn without_anything_the_local_server_is_used_without_a_login() {
+fn defaults_without_flags_or_context() {
     let home = home();
     let config = resolve(&ConnectFlags::default(), home.path(), &[]).expect("a configuration");
     assert_eq!(urls(&config), ["nats://127.0.0.1:4222"]);
@@ -50,7 +50,7 @@ fn without_anything_the_local_server_is_used_without_a_login() {
 }
 
 #[test]
-fn a_flag_beats_our_variable_beats_the_nats_variable_beats_the_context() {
+fn flag_env_and_context_precedence() {
     let home = home();
     context(home.path(), "c", r#"{"url": "context", "ca": "/context", "inbox_prefix": "context"}"#, true);
     let all = [
@@ -85,7 +85,7 @@ fn a_flag_beats_our_variable_beats_the_nats_variable_beats_the_context() {
 }
 
 #[test]
-fn every_flag_has_a_variable_of_ours_and_an_empty_one_counts_as_not_set() {
+fn settings_from_metawatch_env_vars() {
     let home = home();
     context(home.path(), "named", "{}", false);
     context(home.path(), "selected", r#"{"url": "wrong"}"#, true);
@@ -118,7 +118,7 @@ fn every_flag_has_a_variable_of_ours_and_an_empty_one_counts_as_not_set() {
 }
 
 #[test]
-fn the_login_of_a_stronger_layer_hides_all_logins_below() {
+fn credentials_precedence() {
     let home = home();
     let everything =
         r#"{"url": "nats://eve:evil@c", "user": "cu", "password": "cp", "creds": "/cc", "token": "ct"}"#;
@@ -153,7 +153,7 @@ fn the_login_of_a_stronger_layer_hides_all_logins_below() {
 }
 
 #[test]
-fn a_context_is_found_by_selection_by_name_and_by_path() {
+fn context_by_selection_name_or_path() {
     let home = home();
     context(home.path(), "one", r#"{"url": "one"}"#, true);
     context(
@@ -198,7 +198,7 @@ fn a_context_is_found_by_selection_by_name_and_by_path() {
 }
 
 #[test]
-fn where_home_leads_to_no_contexts_those_of_the_account_are_found() {
+fn context_lookup_falls_back_to_passwd_home() {
     let (elsewhere, account) = (home(), home());
     context(account.path(), "one", r#"{"url": "nats://one:4222"}"#, true);
     let env = env(elsewhere.path(), &[]).of_account(account.path());
@@ -211,7 +211,7 @@ fn where_home_leads_to_no_contexts_those_of_the_account_are_found() {
 }
 
 #[test]
-fn every_field_of_a_context_is_used() {
+fn all_context_fields_are_applied() {
     let home = home();
     let tls = r#"{"url": "a,tls://b:1", "cert": "~/c", "key": "$D/k", "ca": "${D}/ca", "tls_first": true,
         "inbox_prefix": "_I.x"}"#;
@@ -244,7 +244,7 @@ fn every_field_of_a_context_is_used() {
 }
 
 #[test]
-fn suggested_commands_reach_the_same_system_whatever_context_is_selected() {
+fn suggested_flags_override_selected_context() {
     let home = home();
     let none = ConnectFlags::default;
     let login = |flags: &ConnectFlags| resolve(flags, home.path(), &[]).expect("a configuration").login();
@@ -272,7 +272,7 @@ fn suggested_commands_reach_the_same_system_whatever_context_is_selected() {
 }
 
 #[test]
-fn suggested_commands_name_the_server_that_answers_and_only_the_login_of_an_admin() {
+fn suggested_flags_omit_non_admin_credentials() {
     let home = home();
     let none = ConnectFlags::default;
     let user = || ConnectFlags { server: some("u:p@a,b"), ..none() };
@@ -302,7 +302,7 @@ fn suggested_commands_name_the_server_that_answers_and_only_the_login_of_an_admi
 }
 
 #[test]
-fn suggested_commands_find_the_password_without_showing_it() {
+fn suggested_flags_hide_password() {
     let home = home();
     let file = home.path().join("password").to_str().expect("UTF-8").to_owned();
     std::fs::write(&file, "hunter2").expect("a file");
@@ -322,12 +322,12 @@ fn suggested_commands_find_the_password_without_showing_it() {
         let config = resolve(&flags, home.path(), &[(variable, "hunter2")]).expect("a configuration");
         assert_eq!(config.advice_flags(None, true).replace(&file, "FILE"), wanted);
         assert_eq!(config.own_flags("other").replace(&file, "FILE"), format!("{wanted} --prefix other"));
-        assert_eq!(config.for_the_public().own_flags("metawatch"), "", "the status page has no login");
+        assert_eq!(config.for_public_display().own_flags("metawatch"), "", "the status page has no login");
     }
 }
 
 #[test]
-fn a_connection_beside_another_shares_its_servers_and_never_its_login() {
+fn alert_connection_inherits_servers_not_credentials() {
     let home = home();
     context(home.path(), "selected", r#"{"url": "selected", "user": "su", "password": "sp"}"#, true);
     context(home.path(), "apps", r#"{"url": "apps", "creds": "/apps"}"#, false);
@@ -374,12 +374,12 @@ fn a_connection_beside_another_shares_its_servers_and_never_its_login() {
 }
 
 #[test]
-fn secrets_may_be_kept_elsewhere() {
+fn secrets_from_env_file_and_data_uris() {
     let home = home();
     std::fs::write(home.path().join("secret"), "from file\n").expect("a file");
     let variables = [("KEPT", "from variable"), ("DIR", home.path().to_str().expect("UTF-8"))];
     let env = env(home.path(), &variables);
-    for (dollars, value, wanted) in [
+    for (expand_variables, value, wanted) in [
         (false, "env://KEPT", "from variable"),
         (false, "data:;base64,czNjcmV0IQ==", "s3cret!"),
         (false, "data:text/plain;base64,czNjcmV0IQ", "s3cret!"),
@@ -388,15 +388,15 @@ fn secrets_may_be_kept_elsewhere() {
         (true, "$KEPT-${KEPT}", "from variable-from variable"),
         (true, "pa$unset$ ${}$1", "pa$unset$ ${}$1"),
     ] {
-        let written = ConfigValue { name: "it", value, dollars };
+        let written = ConfigValue { name: "it", value, expand_variables };
         assert_eq!(secret::secret(written, &env), Ok(wanted.into()), "{value}");
     }
     for value in ["file://~/secret", "file://$DIR/secret"] {
-        let written = ConfigValue { name: "it", value, dollars: false };
+        let written = ConfigValue { name: "it", value, expand_variables: false };
         let file = SecretSource::File(home.path().join("secret"));
         assert_eq!(secret::secret(written, &env), Ok(file), "{value}");
     }
-    let material = |value| secret::material(ConfigValue { name: "it", value, dollars: false }, &env);
+    let material = |value| secret::material(ConfigValue { name: "it", value, expand_variables: false }, &env);
     assert_eq!(material("file://~/x"), Ok(SecretSource::File(home.path().join("x"))));
     assert_eq!(material("env://KEPT"), Ok(SecretSource::Text("from variable".into())));
     let inline = "-----BEGIN NATS USER JWT-----\nx";
@@ -404,7 +404,7 @@ fn secrets_may_be_kept_elsewhere() {
 }
 
 #[test]
-fn what_cannot_be_used_is_named_with_a_hint_and_no_secret() {
+fn config_errors_have_hints_and_hide_secrets() {
     let home = home();
     context(home.path(), "prod", "{}", false);
     context(home.path(), "dev", "{}", false);
@@ -477,7 +477,7 @@ fn what_cannot_be_used_is_named_with_a_hint_and_no_secret() {
 }
 
 #[test]
-fn nothing_that_can_be_printed_holds_a_secret() {
+fn debug_output_hides_secrets() {
     let home = home();
     let seed = format!("SU{}", "HUNTER".repeat(9) + "22");
     let flags = |login: fn(&mut ConnectFlags, &str), value: &str| {
@@ -504,7 +504,7 @@ fn nothing_that_can_be_printed_holds_a_secret() {
 
 #[cfg(feature = "cli")]
 #[test]
-fn the_command_line_knows_the_aliases_and_the_help_names_both_variables() {
+fn flag_aliases_and_env_vars_in_help() {
     use clap::{Args, Command, FromArgMatches};
 
     let command = ConnectFlags::augment_args(Command::new("x"));
@@ -534,7 +534,7 @@ fn the_command_line_knows_the_aliases_and_the_help_names_both_variables() {
 }
 
 #[test]
-fn pings_keep_up_with_the_interval_within_limits() {
+fn ping_interval_follows_poll_interval() {
     let config = ConnectConfig::resolve(&ConnectFlags::default(), &Env::default()).unwrap();
     for (interval, given_up_after) in
         [(100, 2_500), (1_000, 2_500), (1_600, 4_000), (2_000, 5_000), (60_000, 5_000)]
@@ -546,12 +546,12 @@ fn pings_keep_up_with_the_interval_within_limits() {
 }
 
 #[test]
-fn a_refused_login_never_sends_the_secrets_of_a_context_to_another_server() {
+fn context_secrets_are_not_sent_to_other_servers() {
     let home = home();
     context(home.path(), "c", r#"{"url": "own", "user": "cu", "password": "cp"}"#, true);
     let others = |flags: &ConnectFlags| -> Vec<Auth> {
         let config = resolve(flags, home.path(), &[]).expect("a configuration");
-        config.other_logins.into_iter().map(|other| other.auth).collect()
+        config.alternative_auth.into_iter().map(|other| other.auth).collect()
     };
     let token = ConnectFlags { token: some("t"), ..ConnectFlags::default() };
     assert_eq!(others(&token), [password("cu", "cp")]);
@@ -560,7 +560,7 @@ fn a_refused_login_never_sends_the_secrets_of_a_context_to_another_server() {
 }
 
 #[test]
-fn no_part_of_a_login_is_taken_for_an_address() {
+fn unescaped_url_credentials_are_rejected() {
     for login in [
         "nats://u:1337,x",
         "nats://u:1337,a,b:c",

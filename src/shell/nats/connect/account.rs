@@ -5,8 +5,8 @@ use serde::Deserialize;
 use tokio::time::timeout;
 
 use super::lookup::look_up;
-use super::{ANSWER_MAX, FailoverHandle};
-use crate::observe::wire::version::tells_account;
+use super::{FailoverHandle, RESPONSE_TIMEOUT};
+use crate::observe::wire::version::reports_account;
 
 /// The `INFO` that follows a login.
 #[derive(Default, Deserialize)]
@@ -19,16 +19,16 @@ struct ConnectInfo {
 impl FailoverHandle {
     /// Whether the login belongs to the system account. `None` if the server does not let us find out.
     pub(crate) async fn is_in_system_account(&self) -> Option<bool> {
-        match timeout(ANSWER_MAX, self.account_from_info()).await {
+        match timeout(RESPONSE_TIMEOUT, self.account_from_info()).await {
             Ok(Some(is_system)) => Some(is_system),
-            Ok(None) | Err(_) => timeout(ANSWER_MAX, self.account_from_request()).await.ok()?,
+            Ok(None) | Err(_) => timeout(RESPONSE_TIMEOUT, self.account_from_request()).await.ok()?,
         }
     }
 
     /// This needs no permission. It takes a connection of its own, because async-nats 0.51 drops that line.
     async fn account_from_info(&self) -> Option<bool> {
-        let tells = tells_account(&self.client.server_info().version);
-        let server = self.address().filter(|server| tells && !server.is_websocket())?;
+        let is_supported = reports_account(&self.client.server_info().version);
+        let server = self.address().filter(|server| is_supported && !server.is_websocket())?;
         let addresses = look_up(&server).await.ok()?;
         let (mut connection, _) = self.state.dialer.discovery(&server, &addresses).await.ok()?;
         loop {
@@ -41,7 +41,7 @@ impl FailoverHandle {
 
     /// A server listens to this request only in the system account.
     async fn account_from_request(&self) -> Option<bool> {
-        let (client, mut refusals) = (&self.client, self.refusals());
+        let (client, mut denials) = (&self.client, self.denials());
         let subject = format!("$SYS.REQ.SERVER.{}.STATSZ", client.server_info().server_id);
         let inbox = client.new_inbox();
         let mut replies = client.subscribe(inbox.clone()).await.ok()?;
@@ -49,7 +49,7 @@ impl FailoverHandle {
         loop {
             tokio::select! {
                 reply = replies.next() => return Some(reply?.status.is_none()),
-                refused = refusals.recv() => if refused.ok()? == subject {
+                denied = denials.recv() => if denied.ok()? == subject {
                     return None;
                 },
             }

@@ -39,7 +39,7 @@ pub(super) fn is_rejection(error: &ConnectError) -> bool {
     // `Authentication` means that the server sent its nonce, but the credentials file could not be read.
     matches!(error.kind(), ConnectErrorKind::AuthorizationViolation | ConnectErrorKind::Authentication)
         // "Authentication Timeout" says that the connection is slow, not that the credentials are wrong.
-        || chain.server.is_some_and(|text| is_login_error(text) && !text.to_ascii_lowercase().contains("timeout"))
+        || chain.server.is_some_and(|text| is_auth_error(text) && !text.to_ascii_lowercase().contains("timeout"))
         || matches!(chain.tls, Some(TlsError::AlertReceived(alert)) if ABOUT_OUR_CERTIFICATE.contains(alert))
 }
 
@@ -47,12 +47,12 @@ fn describe(server: &ServerAddr, config: &ConnectConfig, limit: Duration, error:
     let chain = ErrorChain::of(error);
     let url = server.as_url_str();
     match error.kind() {
-        ConnectErrorKind::AuthorizationViolation => refused(Some(server), &config.auth, config.role),
+        ConnectErrorKind::AuthorizationViolation => rejected(Some(server), &config.auth, config.role),
         ConnectErrorKind::Authentication => {
             let why = error.source().map_or_else(|| "cannot sign the server's challenge".into(), plain);
             Failure::new(FailureKind::Config, why, "check the seed and the credentials file")
         }
-        ConnectErrorKind::TimedOut => too_late(server, limit),
+        ConnectErrorKind::TimedOut => timed_out(server, limit),
         ConnectErrorKind::ServerParse => {
             Failure::new(FailureKind::Config, format!("{url} is not a valid address"), "use nats://HOST:4222")
         }
@@ -76,7 +76,7 @@ fn describe(server: &ServerAddr, config: &ConnectConfig, limit: Duration, error:
 }
 
 /// Returns the failure for a server that did not answer within the given time.
-pub(super) fn too_late(server: &ServerAddr, limit: Duration) -> Failure {
+pub(super) fn timed_out(server: &ServerAddr, limit: Duration) -> Failure {
     let waited = humantime::format_duration(Duration::from_millis(millis(limit)));
     unreachable(
         format!("no response from {} within {waited}", server.as_url_str()),
@@ -103,12 +103,12 @@ pub(super) fn unknown_host(server: &ServerAddr, error: &io::Error) -> Failure {
 }
 
 /// Returns the failure for a refused login. The server is known only on the first connect.
-pub(super) fn refused(server: Option<&ServerAddr>, auth: &Auth, role: ConnectionRole) -> Failure {
-    refused_with(server, auth, role, "Authorization Violation")
+pub(super) fn rejected(server: Option<&ServerAddr>, auth: &Auth, role: ConnectionRole) -> Failure {
+    rejected_with(server, auth, role, "Authorization Violation")
 }
 
-/// Like [`refused`], but quotes another error from the server.
-fn refused_with(server: Option<&ServerAddr>, auth: &Auth, role: ConnectionRole, error: &str) -> Failure {
+/// Like [`rejected`], but quotes another error from the server.
+fn rejected_with(server: Option<&ServerAddr>, auth: &Auth, role: ConnectionRole, error: &str) -> Failure {
     let login = format!(
         "authenticate as a user in {}, with --creds FILE, --user and --password, --nkey FILE, --token, or \
          --context NAME",
@@ -146,13 +146,13 @@ fn refused_with(server: Option<&ServerAddr>, auth: &Auth, role: ConnectionRole, 
 }
 
 /// Whether the error message of a server is about the login.
-pub(super) fn is_login_error(text: &str) -> bool {
+pub(super) fn is_auth_error(text: &str) -> bool {
     let text = text.to_ascii_lowercase();
     ["authorization", "authentication"].iter().any(|word| text.contains(word))
 }
 
 /// Combines the failures of several servers. The kind and the hint are those of the most helpful one.
-pub(super) fn most_telling(failures: Vec<(ServerAddr, Failure)>) -> Failure {
+pub(super) fn combine_failures(failures: Vec<(ServerAddr, Failure)>) -> Failure {
     let failures: Vec<Failure> = failures.into_iter().map(|(_, failure)| failure).collect();
     let rank = |failure: &Failure| match failure.kind() {
         FailureKind::Credentials => 0,
@@ -251,8 +251,8 @@ fn tls_failure(server: &ServerAddr, config: &ConnectConfig, error: &TlsError) ->
 /// Explains an error message of the server.
 fn server_failure(server: &ServerAddr, config: &ConnectConfig, text: &str) -> Failure {
     let url = server.as_url_str();
-    if is_login_error(text) {
-        return refused_with(Some(server), &config.auth, config.role, text);
+    if is_auth_error(text) {
+        return rejected_with(Some(server), &config.auth, config.role, text);
     }
     let lower = text.to_ascii_lowercase();
     if let Some(port) = other_port(&lower) {

@@ -9,19 +9,19 @@ use async_nats::{Client, ConnectError, ConnectErrorKind, ConnectOptions, ServerA
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
 
+use super::credential_source::CredentialSource;
 use super::discovery::Discovery;
 use super::greeting::KnownSystem;
-use super::login_source::LoginSource;
 use super::lookup::{ResolvedNames, look_up};
 use super::servers_file::ServersFile;
 use super::tls_policy::TlsPolicy;
-use super::{ANSWER_MAX, pause, tls};
+use super::{RESPONSE_TIMEOUT, pause, tls};
 use crate::shell::failure::Failure;
 use crate::shell::nats::config::ConnectConfig;
 
 /// When to try an address again while earlier attempts still wait. A load balancer may have handed them to a
 /// server that is gone.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How many attempts at one address may wait at the same time.
 const ATTEMPTS_MAX: usize = 8;
 
@@ -29,7 +29,7 @@ const ATTEMPTS_MAX: usize = 8;
 #[derive(Clone, Debug)]
 pub(super) struct Dialer {
     pub(super) config: Arc<ConnectConfig>,
-    pub(super) login_source: LoginSource,
+    pub(super) credential_source: CredentialSource,
     pub(super) tls_policy: Arc<TlsPolicy>,
     /// Only a link that lasts has one.
     pub(super) servers_file: Option<Arc<ServersFile>>,
@@ -47,8 +47,8 @@ impl Dialer {
     /// Fails if a configured file cannot be used.
     pub(super) async fn new(config: &ConnectConfig) -> Result<Self, Failure> {
         let tls_policy = Arc::new(TlsPolicy::new(tls::load(&config.tls).await?, &config.servers));
-        let login_source = LoginSource { auth: config.auth.clone(), token: config.token.clone() };
-        login_source.check().await?;
+        let credential_source = CredentialSource { auth: config.auth.clone(), token: config.token.clone() };
+        credential_source.check().await?;
         let mut builtin_tls = false;
         if config.tls.ca.is_some()
             && let Ok(system) = spawn_blocking(rustls_native_certs::load_native_certs).await
@@ -65,12 +65,12 @@ impl Dialer {
         let config = Arc::new(config.clone());
         Ok(Self {
             config,
-            login_source,
+            credential_source,
             tls_policy,
             servers_file: None,
             system: Arc::default(),
             resolved: Arc::default(),
-            limit: ANSWER_MAX,
+            limit: RESPONSE_TIMEOUT,
             builtin_tls,
         })
     }
@@ -84,7 +84,7 @@ impl Dialer {
     }
 
     /// Returns a dialer for another link, which has learned nothing and saves nothing.
-    pub(super) fn for_another_link(&self) -> Self {
+    pub(super) fn for_sibling(&self) -> Self {
         Self { servers_file: None, system: Arc::default(), resolved: Arc::default(), ..self.clone() }
     }
 
@@ -111,11 +111,11 @@ impl Dialer {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => return Ok(()),
             Err(error) => return Err(error.into()),
         };
-        let stranger =
+        let foreign_server =
             |why| io::Error::other(format!("this address now belongs to a server in another system ({why})"));
         let mut system = self.system().clone();
-        system.addresses.extend(self.resolved.beside(&[]));
-        system.rules_out(server, &greeting).map_or(Ok(()), |why| Err(stranger(why).into()))
+        system.addresses.extend(self.resolved.addresses_except(&[]));
+        system.rules_out(server, &greeting).map_or(Ok(()), |why| Err(foreign_server(why).into()))
     }
 
     /// Opens a connection that hears a server's `INFO` lines. Returns the first one, too.
@@ -127,7 +127,7 @@ impl Dialer {
         self.renew().await;
         let (mut connection, greeting) =
             Discovery::greet(&self.config, &self.tls_policy, server, addresses).await?;
-        connection.log_in(&self.config, &self.login_source, server, &greeting).await?;
+        connection.authenticate(&self.config, &self.credential_source, server, &greeting).await?;
         Ok((connection, greeting))
     }
 
@@ -157,11 +157,11 @@ impl Dialer {
 
     /// Returns the options that all connections share.
     pub(super) fn options(&self) -> ConnectOptions {
-        let (login_source, tls) = (self.login_source.clone(), &self.config.tls);
+        let (credential_source, tls) = (self.credential_source.clone(), &self.config.tls);
         // The login is read and signed at every connect, so that renewed files are used.
         let mut options = ConnectOptions::with_auth_callback(move |nonce| {
-            let login_source = login_source.clone();
-            async move { login_source.answer(&nonce).await }
+            let credential_source = credential_source.clone();
+            async move { credential_source.connect_auth(&nonce).await }
         });
         if let Some(ca) = tls.ca.clone().filter(|_| self.builtin_tls) {
             options = options.add_root_certificates(ca);
@@ -219,7 +219,7 @@ impl Dialer {
             if let Some(address) = self.fallback(server).await {
                 return address;
             }
-            sleep(AGAIN).await;
+            sleep(RETRY_INTERVAL).await;
         }
     }
 
@@ -231,7 +231,7 @@ impl Dialer {
             if attempts.len() < ATTEMPTS_MAX {
                 attempts.spawn(self.clone().probe(server.clone()));
             }
-            let Ok(Some(Ok(outcome))) = timeout(AGAIN, attempts.join_next()).await else { continue };
+            let Ok(Some(Ok(outcome))) = timeout(RETRY_INTERVAL, attempts.join_next()).await else { continue };
             let Err(error) = outcome else { return };
             if matches!(
                 error.kind(),

@@ -19,7 +19,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use super::login_source::LoginSource;
+use super::credential_source::CredentialSource;
 use super::tls_policy::TlsPolicy;
 use crate::base::name::printable;
 use crate::shell::nats::config::ConnectConfig;
@@ -59,15 +59,16 @@ impl Discovery {
         Ok((this, greeting))
     }
 
-    pub(super) async fn log_in(
+    pub(super) async fn authenticate(
         &mut self,
         config: &ConnectConfig,
-        login_source: &LoginSource,
+        credential_source: &CredentialSource,
         server: &ServerAddr,
         greeting: &ServerInfo,
     ) -> io::Result<()> {
-        let auth = login_source.answer(greeting.nonce.as_bytes()).await.map_err(io::Error::other)?;
-        let login = serde_json::json!({
+        let auth =
+            credential_source.connect_auth(greeting.nonce.as_bytes()).await.map_err(io::Error::other)?;
+        let connect_options = serde_json::json!({
             "name": format!("{}-discovery", config.name),
             "lang": "rust",
             // Asks for the later `INFO` lines. They begin after the first ping.
@@ -81,7 +82,7 @@ impl Discovery {
             "nkey": auth.nkey,
             "sig": auth.signature.map(|signature| URL_SAFE_NO_PAD.encode(signature)),
         });
-        self.send(&format!("CONNECT {login}\r\nPING\r\n")).await
+        self.send(&format!("CONNECT {connect_options}\r\nPING\r\n")).await
     }
 
     fn over(stream: impl Stream + 'static) -> Self {

@@ -15,7 +15,7 @@ pub use crate::tools::doctor::Operation;
 
 use super::dial::Dialer;
 use super::servers::{Candidate, DisconnectReason, LostConnection, ServerPool};
-use super::{ANSWER_MAX, diagnose};
+use super::{RESPONSE_TIMEOUT, diagnose};
 use crate::base::rejection::Rejection;
 use crate::shell::nats::config::ConnectionRole;
 
@@ -54,9 +54,9 @@ impl LinkEvent {
 
 /// How many attempts at a server must fail before the reason is logged. Earlier failures mean little: a server that
 /// restarts is away for a second or two.
-const FAILURES_BEFORE_SAID: usize = 7;
+const FAILURES_BEFORE_LOGGING: usize = 7;
 /// How many refusals may wait to be read.
-const REFUSALS_MAX: usize = 16;
+const DENIALS_MAX: usize = 16;
 
 /// Receives the client's connection events and passes them on, chooses the next server after a loss, and logs
 /// once per outage what is wrong.
@@ -71,7 +71,7 @@ pub(super) struct ConnectionMonitor {
 #[derive(Debug)]
 pub(super) struct ConnectionState {
     /// Whether the last attempt was refused because of the login.
-    refused: AtomicBool,
+    rejected: AtomicBool,
     /// Which servers reject the credentials. A connection clears it.
     pub(super) rejection: watch::Sender<Option<Rejection>>,
     /// Wakes the task that sets `rejection`: a server has rejected us, or attempts keep failing.
@@ -79,14 +79,14 @@ pub(super) struct ConnectionState {
     /// Ends that task's pause.
     pub(super) reconnected: Notify,
     /// Whether it was logged why reconnecting fails.
-    said_why: AtomicBool,
+    has_logged_failure: AtomicBool,
     /// When the first request was sent since something was received.
     unanswered: Mutex<Option<Instant>>,
     pub(super) dialer: Dialer,
     /// Whether the server is about to stop. It is sent anew whenever the connection is lost or made.
     pub(super) lame_duck: watch::Sender<bool>,
     /// The subjects that the server refuses, for those who do not read the events of the link.
-    pub(super) refusals: broadcast::Sender<String>,
+    pub(super) denials: broadcast::Sender<String>,
     servers: Mutex<ServerPool>,
     /// How many events were dropped for lack of room.
     dropped: AtomicU64,
@@ -95,14 +95,14 @@ pub(super) struct ConnectionState {
 impl ConnectionState {
     fn new(dialer: Dialer) -> Self {
         Self {
-            refused: AtomicBool::new(false),
+            rejected: AtomicBool::new(false),
             rejection: watch::Sender::new(None),
             reconnect_failed: Notify::new(),
             reconnected: Notify::new(),
-            said_why: AtomicBool::new(false),
+            has_logged_failure: AtomicBool::new(false),
             unanswered: Mutex::new(None),
             lame_duck: watch::Sender::new(false),
-            refusals: broadcast::Sender::new(REFUSALS_MAX),
+            denials: broadcast::Sender::new(DENIALS_MAX),
             servers: Mutex::new(ServerPool::new(&dialer.config.servers, dialer.remembered())),
             dialer,
             dropped: AtomicU64::new(0),
@@ -111,12 +111,12 @@ impl ConnectionState {
 
     /// Records that a request was sent.
     #[expect(clippy::disallowed_methods, reason = "a timer of the shell, not a time of the core")]
-    pub(super) fn asked(&self) {
+    pub(super) fn record_request(&self) {
         self.unanswered().get_or_insert_with(Instant::now);
     }
 
     /// Records that something was received.
-    pub(super) fn heard(&self) {
+    pub(super) fn record_received(&self) {
         *self.unanswered() = None;
     }
 
@@ -133,7 +133,7 @@ impl ConnectionState {
         self.servers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn take_loss(&self) -> DisconnectReason {
+    fn take_disconnect_reason(&self) -> DisconnectReason {
         // A server that stops may leave the latest requests unanswered, so only older ones count.
         let reply_timeout = self.dialer.config.ping_interval;
         let unanswered = self.unanswered().take().is_some_and(|since| since.elapsed() >= reply_timeout);
@@ -164,16 +164,16 @@ impl ConnectionMonitor {
         }
         match &event {
             Event::Connected => {
-                state.refused.store(false, Ordering::Relaxed);
-                state.said_why.store(false, Ordering::Relaxed);
+                state.rejected.store(false, Ordering::Relaxed);
+                state.has_logged_failure.store(false, Ordering::Relaxed);
                 state.rejection.send_if_modified(|rejection| rejection.take().is_some());
                 state.reconnected.notify_waiters();
                 let mut servers = state.servers();
                 if let Some(found) = servers.found() {
                     let to = servers.current().map(url);
-                    match found.unsaid {
+                    match found.unlogged {
                         Some(LostConnection {
-                            reason: disconnect @ DisconnectReason::Returned,
+                            reason: disconnect @ DisconnectReason::Failback,
                             server,
                             ..
                         }) => {
@@ -190,15 +190,15 @@ impl ConnectionMonitor {
             }
             // This is the outcome of an attempt to reconnect.
             Event::ClientError(ClientError::Other(text)) => {
-                state.refused.store(is_refusal(text), Ordering::Relaxed);
-                if is_refusal(text) {
+                state.rejected.store(is_auth_failure(text), Ordering::Relaxed);
+                if is_auth_failure(text) {
                     state.reconnect_failed.notify_one();
                 }
             }
             // Not an error yet: the login file may have been renewed, and the next attempt uses it.
-            Event::ServerError(ServerError::AuthorizationViolation) => state.servers().login_is_over(),
-            Event::ServerError(ServerError::Other(text)) if diagnose::is_login_error(text) => {
-                state.servers().login_is_over();
+            Event::ServerError(ServerError::AuthorizationViolation) => state.servers().credentials_expired(),
+            Event::ServerError(ServerError::Other(text)) if diagnose::is_auth_error(text) => {
+                state.servers().credentials_expired();
             }
             // The loss and its reason are logged when the next server is chosen.
             Event::Disconnected
@@ -210,19 +210,20 @@ impl ConnectionMonitor {
             | Event::ClientError(_) => {}
         }
         // If the login cannot even be sent, `choose` logs the reason.
-        let refused = matches!(&event, Event::ClientError(ClientError::Other(text)) if is_refusal(text) && !is_unsent(text));
+        let rejected = matches!(&event, Event::ClientError(ClientError::Other(text)) if is_auth_failure(text) && !is_signing_failure(text));
         let Some(event) = translate(event) else { return };
-        if refused && !self.state.said_why.swap(true, Ordering::Relaxed) {
-            let (login_source, role) = (state.dialer.login_source.clone(), self.role);
+        if rejected && !self.state.has_logged_failure.swap(true, Ordering::Relaxed) {
+            let (credential_source, role) = (state.dialer.credential_source.clone(), self.role);
             tokio::spawn(async move {
-                let failure =
-                    role.word(login_source.explain(diagnose::refused(None, &login_source.auth, role)).await);
+                let failure = role.word(
+                    credential_source.explain(diagnose::rejected(None, &credential_source.auth, role)).await,
+                );
                 tracing::error!(reason = %failure, hint = failure.hint(), "{prefix}authentication failed; retrying");
             });
         }
         tracing::debug!(?event, "connection");
         if let LinkEvent::PermissionDenied { subject, .. } = &event {
-            state.refusals.send(subject.clone()).ok();
+            state.denials.send(subject.clone()).ok();
         }
         // Room is kept for the events that come once. It is fine if nobody reads them.
         let full = self.sender.capacity() <= self.sender.max_capacity() / 4;
@@ -240,10 +241,10 @@ impl ConnectionMonitor {
         let tries = {
             let mut servers = state.servers();
             servers.current()?;
-            servers.lost(state.take_loss(), &last.server_name);
-            let fallbacks = state.dialer.resolved.beside(&servers.pool());
+            servers.lost(state.take_disconnect_reason(), &last.server_name);
+            let fallbacks = state.dialer.resolved.addresses_except(&servers.pool());
             known.retain(|server| !fallbacks.contains(&server.addr));
-            servers.next(&known, state.refused.load(Ordering::Relaxed))?
+            servers.next(&known, state.rejected.load(Ordering::Relaxed))?
         };
         let (server, addr) = if let [Candidate { server, failures, after }] = &tries[..] {
             if *failures > 0 {
@@ -256,7 +257,7 @@ impl ConnectionMonitor {
             state.dialer.renew().await;
             (server.clone(), state.dialer.fallback(server).await.unwrap_or_else(|| server.clone()))
         } else {
-            self.first_to_answer(tries).await?
+            self.first_to_respond(tries).await?
         };
         state.servers().begin(&server);
         Some(ReconnectToServer { addr, delay: Some(Duration::ZERO) })
@@ -264,7 +265,7 @@ impl ConnectionMonitor {
 
     /// Probes the servers side by side. The client would try them in turn, and wait for each that is frozen
     /// or unreachable. Returns the server, and the address at which it has answered.
-    async fn first_to_answer(&self, tries: Vec<Candidate>) -> Option<(ServerAddr, ServerAddr)> {
+    async fn first_to_respond(&self, tries: Vec<Candidate>) -> Option<(ServerAddr, ServerAddr)> {
         let mut probes = JoinSet::new();
         for Candidate { server, after, .. } in tries {
             let this = self.clone();
@@ -281,7 +282,7 @@ impl ConnectionMonitor {
             });
         }
         loop {
-            match timeout(ANSWER_MAX, probes.join_next()).await {
+            match timeout(RESPONSE_TIMEOUT, probes.join_next()).await {
                 Ok(first) => return first?.ok(),
                 Err(_) => self.log_loss(),
             }
@@ -290,7 +291,7 @@ impl ConnectionMonitor {
 
     fn log_loss(&self) {
         if let Some(LostConnection { reason: disconnect, server, address }) =
-            self.state.servers().take_unsaid()
+            self.state.servers().take_unlogged()
         {
             let (prefix, reason, what) = (self.role.prefix(), disconnect.reason(), disconnect.what());
             tracing::warn!(server, address, reason, "{prefix}{what}; reconnecting");
@@ -298,12 +299,12 @@ impl ConnectionMonitor {
     }
 
     fn log_failure(&self, server: &ServerAddr, failures: usize, reason: &str) {
-        if failures < FAILURES_BEFORE_SAID {
+        if failures < FAILURES_BEFORE_LOGGING {
             return;
         }
         // The client doesn't report a rejected certificate as a rejection.
         self.state.reconnect_failed.notify_one();
-        if !self.state.said_why.swap(true, Ordering::Relaxed) {
+        if !self.state.has_logged_failure.swap(true, Ordering::Relaxed) {
             tracing::warn!(server = url(server), reason, "{}still not connected", self.role.prefix());
         }
     }
@@ -315,12 +316,12 @@ fn url(server: &ServerAddr) -> String {
 }
 
 /// Whether the client reports with this text that the login was refused at a reconnect.
-fn is_refusal(text: &str) -> bool {
-    text == ConnectErrorKind::AuthorizationViolation.to_string() || is_unsent(text)
+fn is_auth_failure(text: &str) -> bool {
+    text == ConnectErrorKind::AuthorizationViolation.to_string() || is_signing_failure(text)
 }
 
 /// Whether the client reports with this text that it could not sign, because a file is missing or broken.
-fn is_unsent(text: &str) -> bool {
+fn is_signing_failure(text: &str) -> bool {
     text == ConnectErrorKind::Authentication.to_string()
 }
 
@@ -334,7 +335,7 @@ fn translate(event: Event) -> Option<LinkEvent> {
         Event::SlowConsumer(_) | Event::ServerError(ServerError::SlowConsumer(_)) => LinkEvent::SlowConsumer,
         Event::ServerError(ServerError::AuthorizationViolation) => LinkEvent::AuthorizationViolation,
         Event::ServerError(ServerError::Other(text)) => server_error(text),
-        Event::ClientError(ClientError::Other(text)) if is_refusal(&text) => {
+        Event::ClientError(ClientError::Other(text)) if is_auth_failure(&text) => {
             LinkEvent::AuthorizationViolation
         }
         Event::ClientError(error) => LinkEvent::Error(error.to_string()),
@@ -343,7 +344,7 @@ fn translate(event: Event) -> Option<LinkEvent> {
 
 /// Translates the error message of a server, as far as it is known.
 fn server_error(text: String) -> LinkEvent {
-    if diagnose::is_login_error(&text) {
+    if diagnose::is_auth_error(&text) {
         return LinkEvent::AuthorizationViolation;
     }
     denied(&text).unwrap_or(LinkEvent::Error(text))
@@ -377,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_of_a_server_get_a_type() {
+    fn server_errors_map_to_events() {
         let denied =
             |operation, subject: &str| LinkEvent::PermissionDenied { operation, subject: subject.to_owned() };
         for (text, event) in [
@@ -407,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn refused_tries_to_reconnect_are_told_from_other_failures() {
+    fn reconnect_auth_errors_are_recognized() {
         let client =
             |kind: ConnectErrorKind| translate(Event::ClientError(ClientError::Other(kind.to_string())));
         assert_eq!(client(ConnectErrorKind::AuthorizationViolation), Some(LinkEvent::AuthorizationViolation));
@@ -416,23 +417,23 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_server_that_stops_while_it_is_asked_is_not_taken_for_frozen() {
+    async fn only_overdue_reply_marks_server_frozen() {
         let state = ConnectionState::new(dialer().await);
-        state.asked();
-        assert_eq!(state.take_loss(), DisconnectReason::Closed);
-        state.asked();
+        state.record_request();
+        assert_eq!(state.take_disconnect_reason(), DisconnectReason::Closed);
+        state.record_request();
         tokio::time::advance(Duration::from_millis(600)).await;
-        state.asked();
+        state.record_request();
         tokio::time::advance(Duration::from_millis(600)).await;
-        assert_eq!(state.take_loss(), DisconnectReason::Silent);
-        state.asked();
-        state.heard();
+        assert_eq!(state.take_disconnect_reason(), DisconnectReason::Silent);
+        state.record_request();
+        state.record_received();
         tokio::time::advance(Duration::from_secs(5)).await;
-        assert_eq!(state.take_loss(), DisconnectReason::Closed);
+        assert_eq!(state.take_disconnect_reason(), DisconnectReason::Closed);
     }
 
     #[tokio::test]
-    async fn a_flood_of_noise_leaves_room_for_what_comes_once() {
+    async fn slow_consumer_flood_keeps_disconnect_event() {
         let (sender, mut events) = mpsc::channel(8);
         let monitor = ConnectionMonitor::new(sender, dialer().await);
         for sid in 0..100 {

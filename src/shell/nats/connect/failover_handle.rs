@@ -31,7 +31,7 @@ const BALANCER_TRIES: usize = 6;
 /// How often a link dials again if a load balancer hands it back to the server that it has left.
 const REDIALS_MAX: usize = 16;
 /// How long servers that start together with us may take to meet.
-const SERVERS_MEET: Duration = Duration::from_secs(3);
+const CLUSTER_FORMATION_TIME: Duration = Duration::from_secs(3);
 /// How often a newly advertised server is probed. While it starts, it can be too slow for one probe.
 const NEW_SERVER_PROBES: usize = 5;
 /// How long a remembered server has to be advertised again. All hosts of a site may start slowly together.
@@ -55,8 +55,8 @@ impl FailoverHandle {
     }
 
     /// Opens another link to the address of this one, named after its purpose.
-    pub(crate) async fn beside(&self, purpose: &str) -> Result<Link, Failure> {
-        let mut dialer = self.dialer().for_another_link();
+    pub(crate) async fn open_sibling(&self, purpose: &str) -> Result<Link, Failure> {
+        let mut dialer = self.dialer().for_sibling();
         let config = Arc::make_mut(&mut dialer.config);
         config.name = format!("{}-{purpose}", config.name);
         if let Some(current) = self.address() {
@@ -72,8 +72,8 @@ impl FailoverHandle {
     }
 
     /// Returns the subjects that the server refuses from now on.
-    pub(crate) fn refusals(&self) -> broadcast::Receiver<String> {
-        self.state.refusals.subscribe()
+    pub(crate) fn denials(&self) -> broadcast::Receiver<String> {
+        self.state.denials.subscribe()
     }
 
     /// Identifies the current connection; `None` while there is none.
@@ -99,7 +99,7 @@ impl FailoverHandle {
         }
         tracing::debug!(addresses = pool.len(), "servers to reconnect to");
         // The client dials only what is in its pool.
-        pool.extend(self.dialer().resolved.beside(&pool));
+        pool.extend(self.dialer().resolved.addresses_except(&pool));
         if let Err(error) = self.client.set_server_pool(pool).await {
             tracing::warn!(%error, "if the connection is lost, only the current server will be tried");
         }
@@ -109,9 +109,9 @@ impl FailoverHandle {
     pub(super) async fn resolve_names(&self) {
         let Dialer { resolved, config, .. } = self.dialer();
         loop {
-            let before = resolved.beside(&[]);
+            let before = resolved.addresses_except(&[]);
             resolved.refresh(&config.servers).await;
-            if resolved.beside(&[]) != before {
+            if resolved.addresses_except(&[]) != before {
                 self.learn(&[]).await;
             }
             sleep(RESOLVE_EVERY).await;
@@ -133,7 +133,7 @@ impl FailoverHandle {
     }
 
     /// Learns addresses and leaves lame ducks, on this connection and all later ones. Never returns.
-    pub(super) async fn tend(&self) {
+    pub(super) async fn maintain(&self) {
         let mut lame_duck = self.state.lame_duck.subscribe();
         loop {
             let is_lame = *lame_duck.borrow_and_update();
@@ -162,14 +162,14 @@ impl FailoverHandle {
         };
         let mut pause = SECOND;
         loop {
-            let Err(error) = self.hear_addresses(&server).await;
+            let Err(error) = self.receive_addresses(&server).await;
             tracing::debug!(%error, "the discovery connection was closed");
             sleep(pause).await;
             pause = (pause * 2).min(DISCOVERY_PAUSE_MAX);
         }
     }
 
-    async fn hear_addresses(&self, server: &ServerAddr) -> std::io::Result<std::convert::Infallible> {
+    async fn receive_addresses(&self, server: &ServerAddr) -> std::io::Result<std::convert::Infallible> {
         let addresses = look_up(server).await?;
         let opening = self.dialer().discovery(server, &addresses);
         let (mut discovery, mut info) = timeout(self.dialer().config.timeout, opening).await??;
@@ -221,7 +221,10 @@ impl FailoverHandle {
     }
 
     /// Moves to another server that `is_better`, given a client of it. Returns whether there was one.
-    pub(crate) async fn move_if<F>(&self, is_better: impl Fn(Client) -> F + Clone + Send + 'static) -> bool
+    pub(crate) async fn fail_over_if<F>(
+        &self,
+        is_better: impl Fn(Client) -> F + Clone + Send + 'static,
+    ) -> bool
     where
         F: Future<Output = bool> + Send,
     {
@@ -229,7 +232,7 @@ impl FailoverHandle {
         let Some(server) = self.find(is_better).await else { return false };
         let left = self.client.server_info().server_id;
         if self.generation() != Some(generation)
-            || !self.leave(DisconnectReason::CutOff, Some(server.clone())).await
+            || !self.leave(DisconnectReason::Partitioned, Some(server.clone())).await
         {
             return false;
         }
@@ -251,7 +254,7 @@ impl FailoverHandle {
                 self.dialer().clone().probe(server.clone()).await.ok();
             }
             generation = next;
-            self.leave(DisconnectReason::CutOff, Some(server.clone())).await;
+            self.leave(DisconnectReason::Partitioned, Some(server.clone())).await;
         }
     }
 
@@ -291,13 +294,13 @@ impl FailoverHandle {
 
     /// Logs the warning of [`Self::failover`], and its end.
     pub(super) async fn warn_of_no_failover(&self) {
-        sleep(SERVERS_MEET).await;
+        sleep(CLUSTER_FORMATION_TIME).await;
         let mut known = self.state.servers().pool().len();
         let Some(Item { text, next, .. }) = self.failover().await else { return };
         tracing::warn!(hint = next, "{text}");
         let mut probes_left = 0_usize;
         loop {
-            sleep(SERVERS_MEET).await;
+            sleep(CLUSTER_FORMATION_TIME).await;
             let before = std::mem::replace(&mut known, self.state.servers().pool().len());
             probes_left = if known > before { NEW_SERVER_PROBES } else { probes_left.saturating_sub(1) };
             if probes_left > 0 && self.failover().await.is_none() {
@@ -320,7 +323,7 @@ impl FailoverHandle {
             let due = silence.checked_sub(usual + 2).is_some_and(|late| late % HEARTBEAT_SEARCH_EVERY == 0);
             if due {
                 let (subject, here) = (subject.clone(), Arc::clone(&statistics));
-                let search = self.move_if(move |there| {
+                let search = self.fail_over_if(move |there| {
                     let (subject, here) = (subject.clone(), Arc::clone(&here));
                     async move {
                         let Ok(mut heartbeats) = there.subscribe(subject).await else { return false };

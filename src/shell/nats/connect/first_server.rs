@@ -10,7 +10,7 @@ use super::FailoverHandle;
 use super::servers::DisconnectReason;
 
 /// How often to look whether the link is away, and for how long its server must have run again.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The backoff grows up to this while nothing answers at the address ...
 const DOWN_BACKOFF_MAX: Duration = Duration::from_secs(4);
 /// ... and up to this while its server is of no use.
@@ -22,29 +22,31 @@ enum FirstServer {
     Unfit,
     Ready,
     /// The connected server, under another address.
-    Here,
+    AlreadyConnected,
 }
 
 impl FailoverHandle {
     /// Returns to the first configured address whenever its server `is_ready`, given a client of it. Never returns.
-    pub(crate) async fn return_home<F: Future<Output = bool>>(&self, is_ready: impl Fn(Client) -> F) {
+    pub(crate) async fn fail_back<F: Future<Output = bool>>(&self, is_ready: impl Fn(Client) -> F) {
         let Some(first_server) = self.state.dialer.config.servers.first() else { return };
         // The connection that is known to be at home, and the time before the next look.
-        let (mut at_home, mut backoff) = (None, LOOK_EVERY);
+        let (mut at_first_server, mut backoff) = (None, CHECK_INTERVAL);
         loop {
             sleep(backoff).await;
             let generation = self.generation();
-            if generation.is_none() || generation == at_home || self.address().as_ref() == Some(first_server)
+            if generation.is_none()
+                || generation == at_first_server
+                || self.address().as_ref() == Some(first_server)
             {
-                backoff = LOOK_EVERY;
+                backoff = CHECK_INTERVAL;
                 continue;
             }
-            match self.look_at(first_server, &is_ready).await {
+            match self.probe_first_server(first_server, &is_ready).await {
                 FirstServer::Down => backoff = (backoff * 2).min(DOWN_BACKOFF_MAX),
                 FirstServer::Unfit => backoff = (backoff * 2).min(UNFIT_BACKOFF_MAX),
-                FirstServer::Here => at_home = generation,
+                FirstServer::AlreadyConnected => at_first_server = generation,
                 FirstServer::Ready if self.generation() == generation => {
-                    self.leave(DisconnectReason::Returned, Some(first_server.clone())).await;
+                    self.leave(DisconnectReason::Failback, Some(first_server.clone())).await;
                     // A load balancer may accept the probe and fail the link, again and again.
                     backoff = (backoff * 2).min(UNFIT_BACKOFF_MAX);
                 }
@@ -53,7 +55,7 @@ impl FailoverHandle {
         }
     }
 
-    async fn look_at<F: Future<Output = bool>>(
+    async fn probe_first_server<F: Future<Output = bool>>(
         &self,
         first_server: &ServerAddr,
         is_ready: impl Fn(Client) -> F,
@@ -64,10 +66,10 @@ impl FailoverHandle {
             return FirstServer::Down;
         };
         if there.server_info().server_id == self.client.server_info().server_id {
-            return FirstServer::Here;
+            return FirstServer::AlreadyConnected;
         }
         // Its routes need a moment, and so does a crash right after the start.
-        sleep(LOOK_EVERY).await;
+        sleep(CHECK_INTERVAL).await;
         if is_ready(there).await { FirstServer::Ready } else { FirstServer::Unfit }
     }
 }

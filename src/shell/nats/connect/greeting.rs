@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_is_ours_if_it_has_our_cluster_and_names_no_strangers_only() {
+    fn detects_server_of_another_cluster() {
         let addresses = ["tls://a:4222", "tls://b:4222"].map(|url| url.parse().unwrap()).to_vec();
         for (ours, theirs, advertised, is_ours) in [
             (Some("c"), Some("c"), "b:4222 a:4222 new:4222", true),

@@ -6,7 +6,7 @@
 use futures_util::StreamExt;
 use tokio::time::timeout;
 
-use super::{ANSWER_MAX, Link, LinkEvent};
+use super::{Link, LinkEvent, RESPONSE_TIMEOUT};
 use crate::tools::doctor::rights::SHIPPED_INBOX;
 use crate::tools::doctor::user_info::USER_INFO;
 
@@ -14,7 +14,7 @@ use crate::tools::doctor::user_info::USER_INFO;
 /// reacted in time.
 pub(super) async fn needs_shipped(link: &mut Link) -> Option<bool> {
     let mut others = Vec::new();
-    let needs_shipped = timeout(ANSWER_MAX / 2, trial(link, &mut others)).await.ok().flatten();
+    let needs_shipped = timeout(RESPONSE_TIMEOUT / 2, trial(link, &mut others)).await.ok().flatten();
     // The owner of the link gets all events but those of the trial, in their order.
     others.extend(std::iter::from_fn(|| link.events.try_recv().ok()));
     for event in others {

@@ -90,7 +90,7 @@ impl ResolvedNames {
     }
 
     /// Returns the addresses that `pool` does not have.
-    pub(super) fn beside(&self, pool: &[ServerAddr]) -> Vec<ServerAddr> {
+    pub(super) fn addresses_except(&self, pool: &[ServerAddr]) -> Vec<ServerAddr> {
         self.entries().iter().flat_map(|(name, it)| urls(name, it)).filter(|it| !pool.contains(it)).collect()
     }
 
@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_falls_back_on_its_last_address_while_look_ups_hang() {
+    fn cached_address_is_used_while_dns_hangs() {
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_all().max_blocking_threads(1).build();
         runtime.expect("a runtime").block_on(async {

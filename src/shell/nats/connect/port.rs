@@ -13,12 +13,12 @@ use tokio::time::sleep;
 /// NATS servers speak first, so a working one is never sent the request.
 pub(super) async fn speaks_http(address: SocketAddr, silent_for: Duration) {
     sleep(silent_for).await;
-    if !answers_http(address).await.unwrap_or(false) {
+    if !responds_with_http(address).await.unwrap_or(false) {
         pending::<()>().await;
     }
 }
 
-async fn answers_http(address: SocketAddr) -> std::io::Result<bool> {
+async fn responds_with_http(address: SocketAddr) -> std::io::Result<bool> {
     let mut stream = TcpStream::connect(address).await?;
     stream.write_all(b"GET / HTTP/1.0\r\n\r\n").await?;
     let mut start = [0; 5];

@@ -28,20 +28,20 @@ pub(super) enum DisconnectReason {
     /// The server is about to stop, and we left it before that.
     LameDuck,
     /// The server lacks routes, and we left it for one that has them.
-    CutOff,
+    Partitioned,
     /// The first configured server works again, and we returned to it.
-    Returned,
+    Failback,
     /// The server ended the connection because of the login: it has expired, was changed or was revoked.
-    Login,
+    CredentialsExpired,
 }
 
 impl DisconnectReason {
     /// Returns what happened, for messages.
     pub(super) fn what(self) -> &'static str {
         match self {
-            Self::Closed | Self::Login => "connection lost",
+            Self::Closed | Self::CredentialsExpired => "connection lost",
             Self::Silent => "connection timed out",
-            Self::LameDuck | Self::CutOff | Self::Returned => "connection closed",
+            Self::LameDuck | Self::Partitioned | Self::Failback => "connection closed",
         }
     }
 
@@ -51,9 +51,9 @@ impl DisconnectReason {
             Self::Closed => "closed by the server or the network, or pings timed out",
             Self::Silent => "no response to requests or pings, so the server is frozen or partitioned",
             Self::LameDuck => "the server is in lame duck mode",
-            Self::CutOff => "the server is frozen, or partitioned from other servers",
-            Self::Returned => "the first configured server is healthy again",
-            Self::Login => "the credentials have expired, or were changed on the server",
+            Self::Partitioned => "the server is frozen, or partitioned from other servers",
+            Self::Failback => "the first configured server is healthy again",
+            Self::CredentialsExpired => "the credentials have expired, or were changed on the server",
         }
     }
 }
@@ -74,7 +74,7 @@ pub(super) struct ServerPool {
     /// The server that is connected or was tried last; `None` before the first connection.
     current: Option<ServerAddr>,
     /// Whether the server has said that it ends the connection because of the login.
-    login_is_over: bool,
+    credentials_expired: bool,
     search: Option<Search>,
 }
 
@@ -88,7 +88,7 @@ struct Search {
     /// How often the client has tried each server.
     tried: Vec<(ServerAddr, usize)>,
     /// The loss, until it is logged.
-    unsaid: Option<LostConnection>,
+    unlogged: Option<LostConnection>,
 }
 
 impl Search {
@@ -112,7 +112,7 @@ pub(super) struct LostConnection {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct SearchResult {
     /// The loss, if it has not been logged yet.
-    pub(super) unsaid: Option<LostConnection>,
+    pub(super) unlogged: Option<LostConnection>,
 }
 
 /// A server to try.
@@ -135,7 +135,7 @@ impl ServerPool {
             unconfirmed: remembered.to_vec(),
             leaving: None,
             current: None,
-            login_is_over: false,
+            credentials_expired: false,
             search: None,
         }
     }
@@ -220,36 +220,36 @@ impl ServerPool {
 
     /// Ends the search: there is a connection again. Returns `None` if it had not been lost.
     pub(super) fn found(&mut self) -> Option<SearchResult> {
-        self.login_is_over = false;
-        self.search.take().map(|search| SearchResult { unsaid: search.unsaid })
+        self.credentials_expired = false;
+        self.search.take().map(|search| SearchResult { unlogged: search.unlogged })
     }
 
     /// Records that the server ends the connection because of the login. This may be heard before or after
     /// the loss.
-    pub(super) fn login_is_over(&mut self) {
-        self.login_is_over = true;
-        if let Some(lost) = self.search.as_mut().and_then(|search| search.unsaid.as_mut()) {
-            lost.reason = DisconnectReason::Login;
+    pub(super) fn credentials_expired(&mut self) {
+        self.credentials_expired = true;
+        if let Some(lost) = self.search.as_mut().and_then(|search| search.unlogged.as_mut()) {
+            lost.reason = DisconnectReason::CredentialsExpired;
         }
     }
 
     /// Records that the connection to the server of this name is lost.
     pub(super) fn lost(&mut self, reason: DisconnectReason, server: &str) {
         let (reason, wanted) = self.leaving.take().unwrap_or((reason, None));
-        let reason = if self.login_is_over { DisconnectReason::Login } else { reason };
+        let reason = if self.credentials_expired { DisconnectReason::CredentialsExpired } else { reason };
         let current = self.current.as_ref();
         self.search.get_or_insert_with(|| Search {
             left: current
                 .filter(|_| {
                     matches!(
                         reason,
-                        DisconnectReason::Silent | DisconnectReason::LameDuck | DisconnectReason::CutOff
+                        DisconnectReason::Silent | DisconnectReason::LameDuck | DisconnectReason::Partitioned
                     )
                 })
                 .cloned(),
             wanted,
             tried: Vec::new(),
-            unsaid: current.map(|address| LostConnection {
+            unlogged: current.map(|address| LostConnection {
                 reason,
                 server: server.to_owned(),
                 address: address.as_url_str().to_owned(),
@@ -258,19 +258,19 @@ impl ServerPool {
     }
 
     /// Returns the loss, once. A short search is logged only at its end, as one message.
-    pub(super) fn take_unsaid(&mut self) -> Option<LostConnection> {
-        self.search.as_mut()?.unsaid.take()
+    pub(super) fn take_unlogged(&mut self) -> Option<LostConnection> {
+        self.search.as_mut()?.unlogged.take()
     }
 
     /// Returns the servers to try side by side, of those that the client knows; `None` before the first
-    /// connection. `refused` tells whether the login was refused last time.
+    /// connection. `rejected` tells whether the login was refused last time.
     ///
     /// The configured servers start first, in their order, because the first one is the local server.
-    pub(super) fn next(&self, known: &[Server], refused: bool) -> Option<Vec<Candidate>> {
+    pub(super) fn next(&self, known: &[Server], rejected: bool) -> Option<Vec<Candidate>> {
         let (current, search) = (self.current.as_ref()?, self.search.as_ref()?);
         let plan = |server: &ServerAddr, behind: Duration| {
             let failures = search.failures(server);
-            Candidate { server: server.clone(), failures, after: behind + pause(failures + 1, refused) }
+            Candidate { server: server.clone(), failures, after: behind + pause(failures + 1, rejected) }
         };
         if let [only] = known {
             return Some(vec![plan(&only.addr, Duration::ZERO)]);
@@ -332,13 +332,13 @@ mod tests {
     }
 
     #[test]
-    fn redial_order_and_head_starts() {
+    fn reconnect_order_and_delays() {
         for (reason, to, order) in [
             (DisconnectReason::Closed, None, "a+0 b+100 other+200 own+300"),
-            (DisconnectReason::Login, None, "a+0 b+100 other+200 own+300"),
+            (DisconnectReason::CredentialsExpired, None, "a+0 b+100 other+200 own+300"),
             (DisconnectReason::Silent, None, "b+0 other+100 own+200 a+700"),
             (DisconnectReason::LameDuck, None, "b+0 other+100 own+200 a+700"),
-            (DisconnectReason::CutOff, Some("other"), "other+0 a+3000 b+3000 own+3000"),
+            (DisconnectReason::Partitioned, Some("other"), "other+0 a+3000 b+3000 own+3000"),
         ] {
             let mut servers = connected(&["a", "b"], "a");
             assert!(servers.leave(reason, to.map(addr)));
@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_fails_the_client_gets_a_second_try_and_then_comes_last() {
+    fn failed_server_is_retried_once_then_tried_last() {
         let mut servers = connected(&["a", "b"], "a");
         servers.lost(DisconnectReason::Closed, "one");
         for order in ["a+0 b+100", "a+50", "b+0 a+200"] {
@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn a_single_server_is_not_left_and_is_tried_again_and_again() {
+    fn single_server_is_retried_with_backoff() {
         let mut servers = connected(&["a"], "a");
         assert!(!servers.leave(DisconnectReason::LameDuck, None));
         servers.lost(DisconnectReason::Silent, "one");
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn advertised_addresses_keep_the_scheme_and_the_oldest_are_forgotten() {
+    fn advertised_addresses_keep_scheme_and_are_capped() {
         for scheme in ["nats", "tls", "ws", "wss"] {
             let at = |port: usize| format!("{scheme}://a:{port}").parse::<ServerAddr>().expect("an address");
             let mut servers = ServerPool::new(&[at(1)], &[]);
@@ -382,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn a_remembered_server_is_forgotten_unless_it_is_advertised_again_or_in_use() {
+    fn unadvertised_saved_server_is_forgotten() {
         let mut servers = ServerPool::new(&[addr("a")], &["used", "advertised", "retired"].map(addr));
         servers.begin(&addr("used"));
         assert_eq!(servers.learn(&["advertised:4222".to_owned()]).len(), 4);
@@ -391,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lookup_replaces_the_addresses_of_a_name_even_if_an_earlier_run_saved_them() {
+    fn dns_lookup_replaces_saved_addresses() {
         let mut servers = ServerPool::new(&[addr("name")], &["saved", "both"].map(addr));
         servers.learn(&["both:4222".to_owned()]);
         servers.set_resolved(["saved", "both", "old"].map(addr).into());
@@ -402,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn a_loss_is_told_once_either_while_it_lasts_or_with_its_end() {
+    fn disconnect_is_logged_once() {
         let mut servers = connected(&["a", "b"], "a");
         assert_eq!(servers.found(), None, "nothing was lost");
         servers.lost(DisconnectReason::Silent, "one");
@@ -413,34 +413,34 @@ mod tests {
             server: "one".to_owned(),
             address: "nats://a:4222".to_owned(),
         };
-        assert_eq!(servers.found(), Some(SearchResult { unsaid: Some(lost) }));
+        assert_eq!(servers.found(), Some(SearchResult { unlogged: Some(lost) }));
         servers.lost(DisconnectReason::Silent, "two");
-        let lost = servers.take_unsaid().expect("a loss that lasts");
+        let lost = servers.take_unlogged().expect("a loss that lasts");
         assert_eq!((lost.server.as_str(), lost.address.as_str()), ("two", "nats://b:4222"));
-        assert_eq!(servers.found(), Some(SearchResult { unsaid: None }));
+        assert_eq!(servers.found(), Some(SearchResult { unlogged: None }));
     }
 
     #[test]
-    fn a_login_that_is_over_is_told_as_the_reason_whether_it_is_heard_before_the_loss_or_after_it() {
+    fn auth_error_overrides_disconnect_reason() {
         let mut servers = connected(&["a"], "a");
-        for said_first in [true, false] {
-            if said_first {
-                servers.login_is_over();
+        for error_first in [true, false] {
+            if error_first {
+                servers.credentials_expired();
             }
             servers.lost(DisconnectReason::Silent, "one");
-            if !said_first {
-                servers.login_is_over();
+            if !error_first {
+                servers.credentials_expired();
             }
-            let lost = servers.found().and_then(|found| found.unsaid).map(|lost| lost.reason);
-            assert_eq!(lost, Some(DisconnectReason::Login));
+            let lost = servers.found().and_then(|found| found.unlogged).map(|lost| lost.reason);
+            assert_eq!(lost, Some(DisconnectReason::CredentialsExpired));
         }
         servers.lost(DisconnectReason::Closed, "one");
-        let next = servers.found().and_then(|found| found.unsaid).map(|lost| lost.reason);
+        let next = servers.found().and_then(|found| found.unlogged).map(|lost| lost.reason);
         assert_eq!(next, Some(DisconnectReason::Closed), "the next loss has a reason of its own");
     }
 
     #[test]
-    fn before_the_first_connection_there_is_nothing_to_choose() {
+    fn no_candidates_before_first_connect() {
         let mut servers = ServerPool::new(&[addr("a")], &[]);
         assert_eq!(servers.next(&known(&["a"]), false), None);
         servers.lost(DisconnectReason::Closed, "one");

@@ -14,8 +14,8 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
+use super::credential_source::CredentialSource;
 use super::greeting::KnownSystem;
-use super::login_source::LoginSource;
 use super::servers::LEARNED_MAX;
 use crate::base::stamp::{Stamp, between, parse_wall_ns};
 use crate::shell::atomic_file::{open_regular, remove_leftovers, replace};
@@ -39,7 +39,7 @@ struct Content {
     advertised: Vec<String>,
     /// The cluster that has advertised them.
     cluster: Option<String>,
-    /// [`LoginSource::checksum`]. A sidecar's address stays the same when its host moves to another system.
+    /// [`CredentialSource::checksum`]. A sidecar's address stays the same when its host moves to another system.
     login: Option<String>,
     saved_at: Option<String>,
 }
@@ -55,7 +55,7 @@ pub(super) struct ServersFile {
 impl ServersFile {
     /// Reads the file of this connection; `None` if it has no state file. A file that cannot be used counts as
     /// empty, and is replaced once servers are known.
-    pub(super) async fn open(config: &ConnectConfig, login: &LoginSource) -> Option<Self> {
+    pub(super) async fn open(config: &ConnectConfig, login: &CredentialSource) -> Option<Self> {
         let path = path_of(config.state_file.as_deref()?, config.role);
         let given = urls(&config.servers);
         let remembered = match in_background(read, &path).await {
@@ -126,7 +126,7 @@ fn write(path: &Path, content: &Content) -> io::Result<()> {
 async fn write_changes(
     path: PathBuf,
     given: Vec<String>,
-    login: LoginSource,
+    login: CredentialSource,
     mut changes: watch::Receiver<Option<(Option<String>, Vec<String>)>>,
 ) {
     while !matches!(timeout(RENEWED_EVERY, changes.changed()).await, Ok(Err(_))) {
@@ -150,17 +150,18 @@ mod tests {
     use super::*;
     use crate::shell::nats::config::{Auth, ConnectFlags, Env, SecretSource};
 
-    fn login(token: &str) -> LoginSource {
-        LoginSource { auth: Auth::Token(SecretSource::Text(token.to_owned().into())), token: None }
+    fn login(token: &str) -> CredentialSource {
+        CredentialSource { auth: Auth::Token(SecretSource::Text(token.to_owned().into())), token: None }
     }
 
     #[tokio::test]
-    async fn servers_are_remembered_for_a_week_for_the_same_given_ones_and_login_and_damage_is_ignored() {
-        let folder = tempfile::tempdir().unwrap();
-        let state = folder.path().join("state");
+    async fn stale_mismatched_or_corrupt_file_is_ignored() {
+        let dir = tempfile::tempdir().unwrap();
+        let state = dir.path().join("state");
         let remembered = async |given: &str, token: &str| {
             let flags = ConnectFlags { server: Some(given.into()), ..ConnectFlags::default() };
-            let config = ConnectConfig::resolve(&flags, &Env::default()).unwrap().beside_state(Some(&state));
+            let config =
+                ConnectConfig::resolve(&flags, &Env::default()).unwrap().with_state_file(Some(&state));
             urls(&ServersFile::open(&config, &login(token)).await.unwrap().remembered.addresses)
         };
         assert!(remembered("a", "old").await.is_empty());
@@ -185,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn the_released_addresses_open_whole() {
+    fn reads_old_file_without_optional_fields() {
         let content = read(&crate::support::path("releases/4849147/run.state.servers")).unwrap();
         let (given, advertised) = (content.given.clone(), content.advertised.clone());
         assert!(!advertised.is_empty());
@@ -193,14 +194,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn released_addresses_keep_their_cluster_login_and_date() {
+    async fn reads_files_of_earlier_releases() {
         for release in ["61dccd4", "fa4bd9a", "294a590", "1b37eb2"] {
             let content =
                 || read(&crate::support::path(&format!("releases/{release}/run.state.servers"))).unwrap();
             let Content { given, advertised, saved_at, .. } = content();
             let saved_at = Stamp::new(0, parse_wall_ns(&saved_at.unwrap()).unwrap());
             let auth = Auth::Password { user: "admin".into(), password: "admin".into() };
-            let admin = LoginSource { auth, token: None }.checksum().await;
+            let admin = CredentialSource { auth, token: None }.checksum().await;
             let known = content().usable(&given, &admin, saved_at.plus(RENEWED_EVERY)).unwrap();
             assert_eq!((known.cluster.as_deref(), known.addresses.len()), (Some("c1"), 2));
             assert_eq!(urls(&known.addresses), advertised);

@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_system_without_certificates_trusts_the_public_authorities() {
+    fn bundled_roots_without_system_certificates() {
         let mut roots = RootCertStore::empty();
         assert_eq!(roots.add_parsable_certificates(or_bundled(Vec::new())).1, 0);
         for name in ["ISRG Root X1", "DigiCert Global Root G2"] {
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn each_file_that_cannot_be_used_is_named_with_what_is_wrong() {
+    async fn invalid_pem_error_names_file() {
         let home = tempfile::tempdir().expect("a directory");
         let one = rcgen::generate_simple_self_signed(["a".to_owned()]).expect("a certificate");
         let two = rcgen::generate_simple_self_signed(["b".to_owned()]).expect("a certificate");

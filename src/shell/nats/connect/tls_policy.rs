@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_discovered_ip_address_is_verified_against_the_configured_name() {
+    fn discovered_ip_is_verified_against_configured_name() {
         let in_2020 = UnixTime::since_unix_epoch(Duration::from_secs(1_600_000_000));
         for is_ca in [IsCa::NoCa, IsCa::Ca(BasicConstraints::Unconstrained)] {
             let [good, foreign, expired] = [2030, 2030, 2010].map(|year| certificate(&is_ca, year));

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::observe::inventory::Inventories;
-use crate::shell::nats::asset_snapshot::broken;
+use crate::shell::nats::asset_snapshot::connection_failure;
 use crate::shell::nats::connect::Link;
 use crate::shell::nats::request::OpenRequest;
 use crate::shell::nats::request::run_blocking;
@@ -80,7 +80,7 @@ pub(super) async fn fetch(link: &mut Link, prefix: &str, has_failed: bool) -> Op
     };
     tokio::select! {
         inventories = tries => inventories,
-        _ = broken(link, |refused| !refused.starts_with("$SYS.")) => None,
+        _ = connection_failure(link, |denied| !denied.starts_with("$SYS.")) => None,
     }
 }
 

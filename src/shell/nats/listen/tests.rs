@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn without_the_right_to_hear_heartbeats_nothing_is_called_quiet() {
+fn denied_heartbeats_are_not_reported_missing() {
     let denied = |subject: &str| LinkEvent::PermissionDenied {
         operation: Operation::Subscribe,
         subject: subject.to_owned(),
@@ -12,21 +12,28 @@ fn without_the_right_to_hear_heartbeats_nothing_is_called_quiet() {
         options,
         started: Stamp::new(0, 0),
         incidents,
-        deaf: false,
-        came: 0,
+        heartbeats_denied: false,
+        alerts_reported: 0,
         reported_first: false,
     };
     assert!(listener.quiet_at().is_some());
-    let mut refuse = |subject| refused(&denied(subject), "m.alert.>", "m.heartbeat", &mut listener.deaf);
-    assert!(refuse("m.heartbeat").is_ok() && refuse("another").is_ok());
-    let failure = refuse("m.alert.>").expect_err("a failure");
+    let mut deny = |subject| {
+        handle_denied_subscription(
+            &denied(subject),
+            "m.alert.>",
+            "m.heartbeat",
+            &mut listener.heartbeats_denied,
+        )
+    };
+    assert!(deny("m.heartbeat").is_ok() && deny("another").is_ok());
+    let failure = deny("m.alert.>").expect_err("a failure");
     assert_eq!(failure.kind(), FailureKind::Permission);
     assert!(failure.hint().contains("\"m.alert.>\""));
     assert_eq!(listener.quiet_at(), None);
 }
 
 #[test]
-fn bad_payloads_are_told_not_trusted() {
+fn invalid_and_oversized_payloads_are_rejected() {
     for payload in ["", "{}", "[1", "\u{1b}[2J"] {
         let detail = read::<AlertEvent>(payload.as_bytes()).expect_err("no event");
         assert!(!detail.contains('\u{1b}'));

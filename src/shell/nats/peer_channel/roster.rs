@@ -18,7 +18,7 @@ use crate::base::stamp::Stamp;
 use crate::present::status_document::{ListedWatcher, RelayedStatus};
 use crate::shell::clock::Clock;
 use crate::shell::host::HOST;
-use crate::shell::nats::service::may_answer;
+use crate::shell::nats::service::is_allowed_reply_subject;
 use crate::watcher::election::{PeerMessage, Role};
 
 /// How many watchers are remembered, and how many may wait for the page.
@@ -32,7 +32,7 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Further fields of a message between watchers. A part of a state has no room for them.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct Greeting {
+pub(super) struct RosterFields {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     host: Option<String>,
     /// Whether the sender may be asked for its page.
@@ -60,7 +60,7 @@ struct KnownWatchers {
 struct Entry {
     watcher: ListedWatcher,
     role: Role,
-    invites: bool,
+    serves_status: bool,
     until: Stamp,
 }
 
@@ -80,21 +80,21 @@ impl Roster {
     }
 
     /// Returns what to add to a message of this watcher.
-    pub(super) fn greeting(&self, message: &PeerMessage) -> Greeting {
+    pub(super) fn extra_fields(&self, message: &PeerMessage) -> RosterFields {
         if message.chunk.is_some() {
-            return Greeting::default();
+            return RosterFields::default();
         }
-        let minds = |entry: &Entry| entry.watcher.host.is_none() && entry.role != Role::Reserve;
-        let page = !self.current().watchers.values().any(minds) && message.role == Role::Active;
-        Greeting { host: Some(HOST.clone()), page }
+        let is_old_elector = |entry: &Entry| entry.watcher.host.is_none() && entry.role != Role::Reserve;
+        let page = !self.current().watchers.values().any(is_old_elector) && message.role == Role::Active;
+        RosterFields { host: Some(HOST.clone()), page }
     }
 
     /// Notes the sender of a message.
-    pub(super) fn hear(&self, message: &PeerMessage, payload: &[u8]) {
+    pub(super) fn record_sender(&self, message: &PeerMessage, payload: &[u8]) {
         if message.chunk.is_some() {
             return;
         }
-        let Greeting { host, page } = serde_json::from_slice(payload).unwrap_or_default();
+        let RosterFields { host, page } = serde_json::from_slice(payload).unwrap_or_default();
         let (now, role, short) = (self.clock.now(), message.role, |name: &String| shortened(name, NAME_MAX));
         let [instance, name, server] = [&message.instance, &message.name, &message.server].map(short);
         let watchers = &mut self.lock().watchers;
@@ -108,9 +108,11 @@ impl Roster {
         if !message.leaving && watchers.len() < room {
             let (key, host) = (instance.clone(), host.as_ref().map(short));
             let watcher =
-                ListedWatcher { instance, name, host, server, role: role.word(), heard: now.to_string() };
-            watchers
-                .insert(key, Entry { watcher, role, invites: page, until: now.plus(message.counts_for()) });
+                ListedWatcher { instance, name, host, server, role: role.as_str(), heard: now.to_string() };
+            watchers.insert(
+                key,
+                Entry { watcher, role, serves_status: page, until: now.plus(message.counts_for()) },
+            );
         }
     }
 
@@ -123,17 +125,18 @@ impl Roster {
     }
 
     /// Notes a request for the page. Returns false for every other message.
-    pub(super) fn take_request(&self, message: &Message) -> bool {
+    pub(super) fn queue_status_request(&self, message: &Message) -> bool {
         let is_request = message.subject.strip_prefix(&self.prefix) == Some("watcher.page");
         let waiting = &mut self.lock().waiting;
         if is_request && waiting.len() < WATCHERS_MAX {
-            waiting.extend(message.reply.clone().filter(|reply| may_answer(reply, &self.prefix)));
+            waiting
+                .extend(message.reply.clone().filter(|reply| is_allowed_reply_subject(reply, &self.prefix)));
         }
         is_request
     }
 
     /// Ends all waiting requests: with the page, if there is one. It is made only if somebody waits.
-    pub(crate) fn answer(&self, page: impl FnOnce() -> Option<RelayedStatus>) {
+    pub(crate) fn serve_status(&self, page: impl FnOnce() -> Option<RelayedStatus>) {
         let waiting = std::mem::take(&mut self.lock().waiting);
         let page = (!waiting.is_empty()).then(page).flatten();
         let Some(page) = page.and_then(|page| serde_json::to_vec(&page).ok()).map(Bytes::from) else {
@@ -150,8 +153,8 @@ impl Roster {
     }
 
     /// Asks the active watcher for its next page.
-    pub(crate) async fn ask(&self) -> Option<RelayedStatus> {
-        self.current().watchers.values().any(|entry| entry.invites).then_some(())?;
+    pub(crate) async fn request_status(&self) -> Option<RelayedStatus> {
+        self.current().watchers.values().any(|entry| entry.serves_status).then_some(())?;
         // An inbox of its own ends with the request, also if no reply comes.
         let request = async_nats::Request::new().inbox(self.client.new_inbox());
         let reply = self.client.send_request(format!("{}watcher.page", self.prefix), request);

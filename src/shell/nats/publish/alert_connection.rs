@@ -15,7 +15,7 @@ use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::{FailoverHandle, Link, LinkEvent, Retry, connect};
 
 /// When to try again after the configuration could not be used.
-const AGAIN: Duration = Duration::from_secs(30);
+const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The connection that events are published on.
 #[derive(Debug)]
@@ -41,16 +41,19 @@ pub struct Own {
 impl AlertConnection {
     /// Starts a separate connection.
     pub fn own(config: ConnectConfig) -> Self {
-        Self::among(config, watch::Sender::default().subscribe())
+        Self::following_majority(config, watch::Sender::default().subscribe())
     }
 
     /// Starts a separate connection that moves to the servers with these ids, whenever there are some.
-    pub(crate) fn among(config: ConnectConfig, majority: watch::Receiver<BTreeSet<String>>) -> Self {
+    pub(crate) fn following_majority(
+        config: ConnectConfig,
+        majority: watch::Receiver<BTreeSet<String>>,
+    ) -> Self {
         let inbox_prefix = config.inbox_prefix.clone();
         let mut connecting = JoinSet::new();
         connecting.spawn(async move {
-            let link = reach(config).await;
-            link.spawn(|failover_handle| stay_with(majority, failover_handle));
+            let link = connect_forever(config).await;
+            link.spawn(|failover_handle| follow_majority(majority, failover_handle));
             link
         });
         Self::Own(Own { link: None, lent: false, inbox_prefix, connecting })
@@ -120,19 +123,19 @@ impl AlertConnection {
 }
 
 /// Leaves a server that the watcher does not hear: it would accept alerts and pass them on to nobody.
-async fn stay_with(mut majority: watch::Receiver<BTreeSet<String>>, failover_handle: FailoverHandle) {
+async fn follow_majority(mut majority: watch::Receiver<BTreeSet<String>>, failover_handle: FailoverHandle) {
     while majority.changed().await.is_ok() {
         let ids = majority.borrow_and_update().clone();
         if !ids.is_empty() && !ids.contains(&failover_handle.client.server_info().server_id) {
             failover_handle
-                .move_if(move |there| std::future::ready(ids.contains(&there.server_info().server_id)))
+                .fail_over_if(move |there| std::future::ready(ids.contains(&there.server_info().server_id)))
                 .await;
         }
     }
 }
 
 /// Connects, without a time limit. Even a missing file is no reason to stop: it may be there later.
-async fn reach(config: ConnectConfig) -> Link {
+async fn connect_forever(config: ConnectConfig) -> Link {
     let mut logged: Option<Failure> = None;
     loop {
         match connect(&config, Retry::Forever).await {
@@ -146,7 +149,7 @@ async fn reach(config: ConnectConfig) -> Link {
                     tracing::error!(hint, "no connection for alerts: {failure}; queuing alerts");
                     logged = Some(failure);
                 }
-                tokio::time::sleep(AGAIN).await;
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }
         }
     }

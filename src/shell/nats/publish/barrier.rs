@@ -19,13 +19,13 @@ pub(super) const SUBJECT: &str = crate::tools::doctor::user_info::USER_INFO;
 
 /// What the refusal of a subject means.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum RefusalMeaning {
+pub(super) enum DenialMeaning {
     /// The current request was refused: the server has taken the events before it.
     Passed,
     /// A request was refused, but perhaps not the current one.
-    Asked {
+    Inconclusive {
         /// Whether this is the first refusal.
-        news: bool,
+        is_first: bool,
     },
     /// Another subject was refused.
     Other,
@@ -34,58 +34,58 @@ pub(super) enum RefusalMeaning {
 /// At most one open request behind the events. Dropping this cancels it.
 #[derive(Debug, Default)]
 pub(super) struct Barrier {
-    asking: JoinSet<(u64, bool)>,
+    requesting: JoinSet<(u64, bool)>,
     /// Whether the server refuses the request.
-    refused: bool,
+    denied: bool,
     number: u64,
 }
 
 impl Barrier {
     /// Whether a reply is awaited. It would not cover what is published in the meantime.
-    pub(super) fn is_up(&self) -> bool {
-        !self.asking.is_empty()
+    pub(super) fn is_pending(&self) -> bool {
+        !self.requesting.is_empty()
     }
 
     /// Sends a request behind everything that was published on this connection, which is the `generation`th.
-    pub(super) fn put(&mut self, client: Client, generation: u64) {
+    pub(super) fn send(&mut self, client: Client, generation: u64) {
         self.number += 1;
         let subject = self.subject();
-        self.asking.spawn(async move {
-            let answered = match client.request(subject, "".into()).await {
+        self.requesting.spawn(async move {
+            let responded = match client.request(subject, "".into()).await {
                 Ok(_) => true,
                 Err(error) => error.kind() == RequestErrorKind::NoResponders,
             };
             // The refusal of an event is sent before the reply, but arrives over another channel: let it
             // arrive first.
             tokio::task::yield_now().await;
-            (generation, answered)
+            (generation, responded)
         });
     }
 
     /// Returns the subject of the current request. A user who may not publish to [`SUBJECT`] is refused on
     /// any subject below it, too, so each request can have its own.
     fn subject(&self) -> String {
-        if self.refused { format!("{SUBJECT}.{}", self.number) } else { SUBJECT.to_owned() }
+        if self.denied { format!("{SUBJECT}.{}", self.number) } else { SUBJECT.to_owned() }
     }
 
     /// Handles a refusal by the server. Returns what it proves about the events before the request.
-    pub(super) fn take_refusal(&mut self, subject: &str) -> RefusalMeaning {
+    pub(super) fn handle_denial(&mut self, subject: &str) -> DenialMeaning {
         if !subject.starts_with(SUBJECT) {
-            return RefusalMeaning::Other;
+            return DenialMeaning::Other;
         }
-        let is_answer = self.refused && self.is_up() && subject == self.subject();
-        let news = !std::mem::replace(&mut self.refused, true);
-        if is_answer || news {
-            self.take_down();
+        let is_current = self.denied && self.is_pending() && subject == self.subject();
+        let is_first = !std::mem::replace(&mut self.denied, true);
+        if is_current || is_first {
+            self.cancel();
         }
-        if is_answer { RefusalMeaning::Passed } else { RefusalMeaning::Asked { news } }
+        if is_current { DenialMeaning::Passed } else { DenialMeaning::Inconclusive { is_first } }
     }
 
     /// Returns the generation of the request, and whether it was answered in time. Waits forever without a
     /// request. Dropping the future loses nothing.
     pub(super) async fn passed(&mut self) -> (u64, bool) {
-        while let Some(asked) = self.asking.join_next().await {
-            if let Ok(passed) = asked {
+        while let Some(joined) = self.requesting.join_next().await {
+            if let Ok(passed) = joined {
                 return passed;
             }
         }
@@ -93,8 +93,8 @@ impl Barrier {
     }
 
     /// Cancels the open request.
-    pub(super) fn take_down(&mut self) {
-        self.asking = JoinSet::new();
+    pub(super) fn cancel(&mut self) {
+        self.requesting = JoinSet::new();
     }
 }
 
@@ -103,26 +103,26 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_the_refusal_of_the_present_request_counts_as_an_answer() {
+    async fn stale_denial_does_not_confirm_delivery() {
         let mut barrier = Barrier::default();
         let up = |barrier: &mut Barrier| {
             barrier.number += 1;
-            barrier.asking.spawn(std::future::pending());
+            barrier.requesting.spawn(std::future::pending());
             barrier.subject()
         };
-        assert_eq!(barrier.take_refusal("metawatch.alert.x"), RefusalMeaning::Other);
+        assert_eq!(barrier.handle_denial("metawatch.alert.x"), DenialMeaning::Other);
         let first = up(&mut barrier);
         assert_eq!(first, SUBJECT);
-        assert_eq!(barrier.take_refusal(&first), RefusalMeaning::Asked { news: true });
-        assert!(!barrier.is_up());
+        assert_eq!(barrier.handle_denial(&first), DenialMeaning::Inconclusive { is_first: true });
+        assert!(!barrier.is_pending());
         let second = up(&mut barrier);
-        barrier.take_down();
+        barrier.cancel();
         let third = up(&mut barrier);
         // Both were in flight when the connection broke.
-        assert_eq!(barrier.take_refusal(&first), RefusalMeaning::Asked { news: false });
-        assert_eq!(barrier.take_refusal(&second), RefusalMeaning::Asked { news: false });
-        assert!(barrier.is_up());
-        assert_eq!(barrier.take_refusal(&third), RefusalMeaning::Passed);
-        assert_eq!(barrier.take_refusal(&third), RefusalMeaning::Asked { news: false });
+        assert_eq!(barrier.handle_denial(&first), DenialMeaning::Inconclusive { is_first: false });
+        assert_eq!(barrier.handle_denial(&second), DenialMeaning::Inconclusive { is_first: false });
+        assert!(barrier.is_pending());
+        assert_eq!(barrier.handle_denial(&third), DenialMeaning::Passed);
+        assert_eq!(barrier.handle_denial(&third), DenialMeaning::Inconclusive { is_first: false });
     }
 }

@@ -23,7 +23,7 @@ struct PubAckError {
 }
 
 /// Nobody answered. A missing stream looks like this if the subject has other subscribers.
-const SILENCE: &str = "no stream acknowledged it in time";
+const ACK_TIMEOUT_REASON: &str = "no stream acknowledged it in time";
 const SEE_STREAM: &str = "check `nats stream report` and the limits of the stream";
 
 /// Returns what to do when no stream answers.
@@ -49,7 +49,7 @@ pub(super) async fn store(client: &Client, event: &Outgoing, prefix: &str) -> St
             RequestErrorKind::NoResponders => {
                 not_yet("no stream has this subject".to_owned(), no_stream(prefix))
             }
-            RequestErrorKind::TimedOut => not_yet(SILENCE.to_owned(), no_stream(prefix)),
+            RequestErrorKind::TimedOut => not_yet(ACK_TIMEOUT_REASON.to_owned(), no_stream(prefix)),
             RequestErrorKind::InvalidSubject | RequestErrorKind::MaxPayloadExceeded => {
                 Stored::Never(error.to_string())
             }
@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_acknowledgement_of_a_stream_counts() {
+    fn only_valid_pub_ack_confirms_delivery() {
         let done = |text: &str| read_ack(text.as_bytes()) == Stored::Done;
         assert!(done(r#"{"stream":"ALERTS","seq":7}"#));
         assert!(done(r#"{"stream":"ALERTS","seq":7,"duplicate":true}"#));
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn the_missing_stream_is_one_for_the_subjects_that_are_used() {
+    fn missing_stream_hint_uses_prefix() {
         assert!(no_stream("ops.metawatch").contains("--subjects 'ops.metawatch.alert.>'"));
     }
 }

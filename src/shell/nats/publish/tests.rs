@@ -5,7 +5,7 @@ use crate::shell::nats::fake_server;
 const FIRING: &str = include_str!("../../../../tests/data/events/v1/meta_001-firing-reported.json");
 
 #[tokio::test]
-async fn of_many_events_only_those_that_a_slow_line_takes_are_given_to_the_connection() {
+async fn slow_connection_applies_backpressure() {
     // This server reads nothing.
     let (client, _server) = fake_server::connect().await;
     let generation = client.statistics().connects.load(Ordering::Relaxed);

@@ -97,7 +97,7 @@ struct EndpointStats {
 pub(super) struct PendingRequest {
     pub(super) reply: Subject,
     pub(super) endpoint: Arc<Endpoint>,
-    pub(super) came: Stamp,
+    pub(super) received_at: Stamp,
     /// The span for everything that is logged about the request.
     pub(super) span: tracing::Span,
 }
@@ -155,7 +155,7 @@ impl MicroService {
         Self { id, version, metadata, started: started.to_string(), endpoints }
     }
 
-    fn say(&self, verb: Verb) -> ServiceReply<'_> {
+    fn describe(&self, verb: Verb) -> ServiceReply<'_> {
         let endpoints = self.endpoints.iter().map(|known| EndpointJson {
             name: known.name,
             subject: &known.subject,
@@ -175,15 +175,15 @@ impl MicroService {
     }
 
     /// Returns the reply to `verb`.
-    pub(super) fn answer(&self, verb: Verb) -> Result<Vec<u8>, serde_json::Error> {
-        serde_json::to_vec(&self.say(verb))
+    pub(super) fn response(&self, verb: Verb) -> Result<Vec<u8>, serde_json::Error> {
+        serde_json::to_vec(&self.describe(verb))
     }
 
     /// Answers the requests for `verb` until the subscription ends.
-    pub(super) async fn tell(self: Arc<Self>, verb: Verb, mut asked: Subscriber, policy: ReplyPolicy) {
-        while let Some(message) = asked.next().await {
+    pub(super) async fn serve(self: Arc<Self>, verb: Verb, mut incoming: Subscriber, policy: ReplyPolicy) {
+        while let Some(message) = incoming.next().await {
             let Some(reply) = policy.reply_of(&message) else { continue };
-            let answered = match self.answer(verb) {
+            let answered = match self.response(verb) {
                 Ok(body) => {
                     policy.client.publish(reply, body.into()).await.map_err(|error| error.to_string())
                 }
@@ -191,7 +191,7 @@ impl MicroService {
             };
             if let Err(error) = answered {
                 tracing::debug!(error, verb = verb.token(), "cannot respond to a service discovery request");
-                policy.count_refused();
+                policy.count_failed();
             }
         }
     }
@@ -202,12 +202,12 @@ impl Endpoint {
         Self { name, subject: format!("{prefix}.{name}"), stats: Mutex::default() }
     }
 
-    pub(super) fn count(&self, answer: &Result<Bytes, ServiceError>, took: Duration) {
+    pub(super) fn count(&self, response: &Result<Bytes, ServiceError>, took: Duration) {
         let mut stats = self.stats.lock().unwrap_or_else(PoisonError::into_inner);
         stats.requests += 1;
         let took = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
         stats.nanoseconds = stats.nanoseconds.saturating_add(took);
-        if let Err(ServiceError { code, why }) = answer {
+        if let Err(ServiceError { code, why }) = response {
             stats.errors += 1;
             stats.last_error = format!("{code}:{why}");
         }
@@ -226,12 +226,12 @@ impl Endpoint {
 }
 
 /// Sends the replies, so that the watcher itself never waits for a connection.
-pub(super) async fn deliver(policy: ReplyPolicy, clock: Clock, mut answers: mpsc::Receiver<Response>) {
+pub(super) async fn deliver(policy: ReplyPolicy, clock: Clock, mut responses: mpsc::Receiver<Response>) {
     let client = &policy.client;
-    while let Some((pending, answer)) = answers.recv().await {
-        pending.endpoint.count(&answer, clock.now().since(pending.came));
+    while let Some((pending, response)) = responses.recv().await {
+        pending.endpoint.count(&response, clock.now().since(pending.received_at));
         let span = pending.span;
-        let sent = match answer {
+        let sent = match response {
             Ok(body) => client.publish(pending.reply, body).await,
             Err(ServiceError { code, why }) => {
                 let mut headers = HeaderMap::new();
@@ -245,7 +245,7 @@ pub(super) async fn deliver(policy: ReplyPolicy, clock: Clock, mut answers: mpsc
         };
         if let Err(error) = sent {
             tracing::debug!(parent: &span, %error, "cannot respond to a service request");
-            policy.count_refused();
+            policy.count_failed();
         }
     }
 }

@@ -12,13 +12,13 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::micro::ServiceError;
-use super::question::{self, ServiceQuestion};
+use super::query::{self, AssetQuery};
 use super::{BUSY, Request, STANDS_BY, service_error};
 use crate::base::stamp::Stamp;
 use crate::decide::alert::AlertTable;
 use crate::decide::check::{self, Verdict};
 use crate::decide::impact::{AssetReports, InventoryOptions};
-use crate::decide::stop_gate::{GateDecision, StopRequest, WatcherAnswer};
+use crate::decide::stop_gate::{GateDecision, StopRequest, WatcherResponse};
 use crate::decide::watcher_report::{KnownGroup, WatcherReport};
 use crate::observe::inventory::{PEERS_MAX, is_too_large};
 use crate::observe::view::Answer;
@@ -36,46 +36,46 @@ use crate::tools::stop_report::StopReport;
 /// How many requests may wait for a round.
 const WAITING_MAX: usize = 128;
 /// The shortest rest. After a longer round it is as long as that, because the cost to the servers grows with it.
-const REST_MIN: Duration = Duration::from_secs(1);
+const PAUSE_MIN: Duration = Duration::from_secs(1);
 
 /// The result of an epoch, and the alerts after it.
 type Epoch = (EpochResult, AlertTable);
 /// Each question, and those who wait for its answer.
-type Batch = BTreeMap<ServiceQuestion, Vec<Request>>;
+type Batch = BTreeMap<AssetQuery, Vec<Request>>;
 
 /// The watcher's end of the task that runs the rounds. Dropping it ends the task.
 pub(crate) struct Rounds {
     pub(super) queue: RequestQueue,
-    wishes: mpsc::Receiver<oneshot::Sender<Epoch>>,
-    wish: Option<oneshot::Sender<Epoch>>,
+    epoch_requests: mpsc::Receiver<oneshot::Sender<Epoch>>,
+    epoch_request: Option<oneshot::Sender<Epoch>>,
     _task: JoinSet<()>,
 }
 
 /// Where requests wait for a round.
 #[derive(Clone, Debug)]
 pub(super) struct RequestQueue {
-    waiting: mpsc::Sender<(ServiceQuestion, Request)>,
+    waiting: mpsc::Sender<(AssetQuery, Request)>,
     options: InventoryOptions,
 }
 
 impl RequestQueue {
-    pub(super) fn push(&self, question: Result<ServiceQuestion, ServiceError>, asked: Request) {
-        let refused = match question {
+    pub(super) fn push(&self, query: Result<AssetQuery, ServiceError>, request: Request) {
+        let rejected = match query {
             Err(malformed) => Err(malformed),
             Ok(_) if self.options.every.is_none() => service_error(
                 501,
                 "this watcher does not list streams (--inventory off); run the command instead",
             ),
-            Ok(question) if question.names_assets() && !self.options.names => service_error(
+            Ok(query) if query.names_assets() && !self.options.names => service_error(
                 403,
                 "this watcher hides accounts and streams (--no-asset-names); omit them from the request",
             ),
-            Ok(question) => {
-                let Err(full) = self.waiting.try_send((question, asked)) else { return };
+            Ok(query) => {
+                let Err(full) = self.waiting.try_send((query, request)) else { return };
                 return full.into_inner().1.respond(service_error(429, BUSY));
             }
         };
-        asked.respond(refused);
+        request.respond(rejected);
     }
 }
 
@@ -88,24 +88,30 @@ impl Rounds {
         options: InventoryOptions,
     ) -> Self {
         let (waiting, requests) = mpsc::channel(WAITING_MAX);
-        let (wish, wishes) = mpsc::channel(1);
+        let (epoch_request, epoch_requests) = mpsc::channel(1);
         let config = ConnectConfig { name: format!("{}-service", config.name), ..config.clone() };
-        let worker =
-            Worker { config, observing, clock, prefix: prefix.to_owned(), names: options.names, wish };
+        let worker = Worker {
+            config,
+            observing,
+            clock,
+            prefix: prefix.to_owned(),
+            names: options.names,
+            epoch_request,
+        };
         let mut task = JoinSet::new();
         task.spawn(worker.run(requests));
-        Self { queue: RequestQueue { waiting, options }, wishes, wish: None, _task: task }
+        Self { queue: RequestQueue { waiting, options }, epoch_requests, epoch_request: None, _task: task }
     }
 
     /// Returns when a round wants a new epoch. Dropping the future loses nothing.
     pub(crate) async fn epoch_wanted(&mut self) -> Option<()> {
-        self.wish = Some(self.wishes.recv().await?);
+        self.epoch_request = Some(self.epoch_requests.recv().await?);
         Some(())
     }
 
     pub(crate) fn epoch_ended(&mut self, result: &EpochResult, alerts: &AlertTable) {
-        if let Some(wish) = self.wish.take() {
-            wish.send((result.clone(), alerts.clone())).ok();
+        if let Some(epoch_request) = self.epoch_request.take() {
+            epoch_request.send((result.clone(), alerts.clone())).ok();
         }
     }
 }
@@ -116,28 +122,28 @@ struct Worker {
     clock: Clock,
     prefix: String,
     names: bool,
-    wish: mpsc::Sender<oneshot::Sender<Epoch>>,
+    epoch_request: mpsc::Sender<oneshot::Sender<Epoch>>,
 }
 
 impl Worker {
-    async fn run(mut self, mut requests: mpsc::Receiver<(ServiceQuestion, Request)>) {
+    async fn run(mut self, mut requests: mpsc::Receiver<(AssetQuery, Request)>) {
         let mut taken = Vec::new();
         while requests.recv_many(&mut taken, WAITING_MAX).await > 0 {
             let (began, mut batch) = (self.clock.now(), Batch::new());
-            for (question, asked) in taken.drain(..) {
-                batch.entry(question).or_default().push(asked);
+            for (query, request) in taken.drain(..) {
+                batch.entry(query).or_default().push(request);
             }
-            let settles = batch.keys().any(|question| matches!(question, ServiceQuestion::Impact(_)));
+            let settles = batch.keys().any(|query| matches!(query, AssetQuery::Impact(_)));
             let epoch = self.epoch_after(began, settles).await;
-            let asking = self.clock.now();
+            let requesting = self.clock.now();
             match epoch {
                 Some(epoch) => self.round(batch, epoch).await,
                 None => batch
                     .into_values()
                     .flatten()
-                    .for_each(|asked| asked.respond(service_error(503, STANDS_BY))),
+                    .for_each(|request| request.respond(service_error(503, STANDS_BY))),
             }
-            sleep(self.clock.now().since(asking).max(REST_MIN)).await;
+            sleep(self.clock.now().since(requesting).max(PAUSE_MIN)).await;
         }
     }
 
@@ -146,14 +152,14 @@ impl Worker {
     async fn epoch_after(&self, began: Stamp, settles: bool) -> Option<Epoch> {
         let (mut settled, mut epochs) = (Settled::default(), 0);
         loop {
-            let (wish, granted) = oneshot::channel();
-            self.wish.send(wish).await.ok()?;
+            let (epoch_request, granted) = oneshot::channel();
+            self.epoch_request.send(epoch_request).await.ok()?;
             let epoch = timeout(self.config.timeout * 3, granted).await.ok()?.ok()?;
             let step = &epoch.0.step;
             let (opened, closed) = (step.view.epoch.opened, step.view.epoch.closed);
             if opened.has_reached(began) {
                 epochs += 1;
-                if !(settles && is_in_doubt(step))
+                if !(settles && has_undecided_peer(step))
                     || settled.wants_more(step, opened, closed, epochs) == More::No
                 {
                     return Some(epoch);
@@ -163,21 +169,21 @@ impl Worker {
     }
 
     /// Returns the critical alerts after a new epoch. Those from before the lists would lack what has happened since.
-    async fn own_alerts(&self) -> WatcherAnswer {
+    async fn own_alerts(&self) -> WatcherResponse {
         let asked = self.clock.now();
         let Some((result, table)) = self.epoch_after(asked, false).await else {
-            return WatcherAnswer::Silent;
+            return WatcherResponse::Silent;
         };
         let alerts = open_alerts::critical(&Assessment::new(&result, &table));
         let report = WatcherReport { alerts, groups: KnownGroup::all_of(&result.step.view) };
-        WatcherAnswer::Heard { report, asked }
+        WatcherResponse::Received { report, asked }
     }
 
     async fn round(&mut self, batch: Batch, (result, table): Epoch) {
         self.config.preferred = self.observing.address();
-        let stop_of = |question: &ServiceQuestion| match question {
-            ServiceQuestion::OkToStop(stop) => Some(stop.clone()),
-            ServiceQuestion::Impact(_) => None,
+        let stop_of = |query: &AssetQuery| match query {
+            AssetQuery::OkToStop(stop) => Some(stop.clone()),
+            AssetQuery::Impact(_) => None,
         };
         let stops: Vec<StopRequest> = batch.keys().filter_map(stop_of).collect();
         let mut reports = AssetReports::new();
@@ -193,31 +199,31 @@ impl Worker {
         };
         let clock = self.clock;
         let (names, view) = (self.names, result.step.view);
-        let answer = move |question: &ServiceQuestion| -> Result<Bytes, ServiceError> {
-            match question {
-                ServiceQuestion::Impact(_) if is_too_large(&view) => {
+        let response = move |query: &AssetQuery| -> Result<Bytes, ServiceError> {
+            match query {
+                AssetQuery::Impact(_) if is_too_large(&view) => {
                     let why = format!(
                         "a watcher lists the streams of at most {PEERS_MAX} peers; run `metawatch \
                             impact --group`"
                     );
                     service_error(501, &why)
                 }
-                ServiceQuestion::Impact(selection) => question::impact(selection, &view, &reports, names),
-                ServiceQuestion::OkToStop(stop) => {
+                AssetQuery::Impact(selection) => query::impact(selection, &view, &reports, names),
+                AssetQuery::OkToStop(stop) => {
                     let decision = match &evidence {
-                        Ok(evidence) => evidence.decision(stop).answered_at(clock.now()),
+                        Ok(evidence) => evidence.decision(stop).decided_at(clock.now()),
                         Err(why) => GateDecision::cannot_tell(why.clone()),
                     };
-                    question::answer(&StopReport::new(stop, &decision), names)
+                    query::response(&StopReport::new(stop, &decision), names)
                 }
             }
         };
         // Judging thousands of streams must not hold up the epochs.
         run_blocking(move || {
             // The evidence for the stops is ageing, so they come first.
-            for (question, waiting) in batch.into_iter().rev() {
-                let answer = answer(&question);
-                waiting.into_iter().for_each(|asked| asked.respond(answer.clone()));
+            for (query, waiting) in batch.into_iter().rev() {
+                let response = response(&query);
+                waiting.into_iter().for_each(|request| request.respond(response.clone()));
             }
         })
         .await;
@@ -225,7 +231,7 @@ impl Worker {
 }
 
 /// Whether a silent peer still counts as online for lack of a verdict.
-fn is_in_doubt(Step { view, findings, .. }: &Step) -> bool {
+fn has_undecided_peer(Step { view, findings, .. }: &Step) -> bool {
     check::by_group(view, findings).any(|(group, found)| {
         let mut unknown = check::peers_of(found).filter(|finding| finding.verdict == Verdict::Unknown);
         let is_silent = |id| group.peer(id).is_some_and(|peer| peer.answer == Answer::None);

@@ -8,14 +8,14 @@ use crate::observe::epoch::{Ended, Epoch};
 use crate::pipeline::{Pipeline, Step};
 
 #[test]
-fn nobody_is_answered_on_the_subjects_of_servers_services_and_our_own() {
+fn ignores_reserved_reply_subjects() {
     for reply in ["_INBOX.a.b", "_R_.x", "metawatchers.a", "SYS.REQ"] {
-        assert!(may_answer(reply, "metawatch."), "{reply}");
+        assert!(is_allowed_reply_subject(reply, "metawatch."), "{reply}");
     }
     for reply in
         ["$SYS.REQ.SERVER.PING", "$JS.API.STREAM.PURGE.A", "$SRV.PING", "$KV.a.b", "metawatch.alert.a"]
     {
-        assert!(!may_answer(reply, "metawatch."), "{reply}");
+        assert!(!is_allowed_reply_subject(reply, "metawatch."), "{reply}");
     }
 }
 
@@ -25,27 +25,27 @@ fn micro() -> (MicroService, Arc<Endpoint>) {
     (MicroService::new("ID".into(), &monitor, Stamp::new(0, 0), vec![endpoint.clone()]), endpoint)
 }
 
-fn said(micro: &MicroService, verb: Verb) -> Value {
-    serde_json::from_slice(&micro.answer(verb).expect("an answer")).expect("JSON")
+fn reply_to(micro: &MicroService, verb: Verb) -> Value {
+    serde_json::from_slice(&micro.response(verb).expect("an answer")).expect("JSON")
 }
 
 #[test]
-fn the_service_tells_who_it_is_what_it_offers_and_how_often_it_was_asked() {
+fn ping_info_and_stats_responses() {
     let (micro, endpoint) = micro();
-    let ping = said(&micro, Verb::Ping);
+    let ping = reply_to(&micro, Verb::Ping);
     assert_eq!(ping["type"], "io.nats.micro.v1.ping_response");
     assert_eq!(
         (&ping["name"], &ping["id"], &ping["version"]),
         (&"metawatch".into(), &"ID".into(), &"1.2.3".into())
     );
     assert_eq!((&ping["metadata"]["instance"], &ping["endpoints"]), (&"i1".into(), &Value::Null));
-    let info = said(&micro, Verb::Info);
+    let info = reply_to(&micro, Verb::Info);
     let offered = &info["endpoints"][0];
     assert_eq!((&offered["name"], &offered["subject"]), (&"view".into(), &"ops.watch.view".into()));
     assert_eq!((&offered["queue_group"], &offered["num_requests"]), (&"q".into(), &Value::Null));
     endpoint.count(&Ok(Bytes::new()), Duration::from_micros(3));
     endpoint.count(&service_error(429, "busy"), Duration::from_micros(1));
-    let stats = said(&micro, Verb::Stats);
+    let stats = reply_to(&micro, Verb::Stats);
     let counted = &stats["endpoints"][0];
     assert_eq!((&counted["num_requests"], &counted["num_errors"]), (&2.into(), &1.into()));
     assert_eq!(
@@ -55,18 +55,30 @@ fn the_service_tells_who_it_is_what_it_offers_and_how_often_it_was_asked() {
     assert_eq!((&counted["last_error"], stats["started"].is_string()), (&"429:busy".into(), true));
 }
 
-fn asked(kind: EndpointKind, limit: usize, answers: mpsc::Sender<Response>, requests: &Requests) -> Request {
-    let (endpoint, came, span) = (micro().1, Stamp::new(0, 0), tracing::Span::none());
-    let pending = PendingRequest { reply: "_INBOX.a".into(), endpoint, came, span };
-    Request { kind, body: Bytes::new(), pending, limit, answers, refused: requests.refused.clone() }
+fn request(
+    kind: EndpointKind,
+    limit: usize,
+    responses: mpsc::Sender<Response>,
+    requests: &Requests,
+) -> Request {
+    let (endpoint, received_at, span) = (micro().1, Stamp::new(0, 0), tracing::Span::none());
+    let pending = PendingRequest { reply: "_INBOX.a".into(), endpoint, received_at, span };
+    Request {
+        kind,
+        body: Bytes::new(),
+        pending,
+        limit,
+        responses,
+        error_counts: requests.error_counts.clone(),
+    }
 }
 
 #[test]
-fn what_does_not_fit_into_a_message_is_an_error() {
+fn response_over_max_payload_is_error() {
     let requests = Requests::new(Clock::new());
-    let (answers, mut sent) = mpsc::channel(2);
-    asked(EndpointKind::View, 10, answers.clone(), &requests).respond(Ok(vec![b'x'; 10].into()));
-    asked(EndpointKind::View, 10, answers, &requests).respond(Ok(vec![b'x'; 11].into()));
+    let (responses, mut sent) = mpsc::channel(2);
+    request(EndpointKind::View, 10, responses.clone(), &requests).respond(Ok(vec![b'x'; 10].into()));
+    request(EndpointKind::View, 10, responses, &requests).respond(Ok(vec![b'x'; 11].into()));
     assert!(sent.try_recv().expect("an answer").1.is_ok());
     let refused = sent.try_recv().expect("an answer").1.expect_err("an error");
     assert_eq!((refused.code, requests.refused()), (507, 1));
@@ -74,11 +86,11 @@ fn what_does_not_fit_into_a_message_is_an_error() {
 }
 
 #[test]
-fn a_verdict_rests_on_no_epoch_that_opened_before_its_request() {
+fn check_request_waits_for_fresh_epoch() {
     let (mut requests, alerts) = (Requests::new(Clock::new()), AlertTable::default());
-    let (answers, sent) = mpsc::channel(1);
-    let mut late = asked(EndpointKind::Check, 100_000, answers, &requests);
-    late.pending.came = Stamp::new(1, 1);
+    let (responses, sent) = mpsc::channel(1);
+    let mut late = request(EndpointKind::Check, 100_000, responses, &requests);
+    late.pending.received_at = Stamp::new(1, 1);
     assert!(requests.take(late, None, 0, &alerts));
     let mut step = step();
     requests.epoch_ended(&step, 1, &alerts);
@@ -89,15 +101,15 @@ fn a_verdict_rests_on_no_epoch_that_opened_before_its_request() {
 }
 
 #[test]
-fn a_flood_of_checks_takes_no_room_and_a_connection_that_is_stuck_delays_nobody() {
+fn request_queue_is_bounded() {
     let mut requests = Requests::new(Clock::new());
     let alerts = AlertTable::default();
     // Nobody receives the replies.
-    let (answers, sent) = mpsc::channel(1);
+    let (responses, sent) = mpsc::channel(1);
     let wanted = (0..1_000)
         .filter(|_| {
-            let asked = asked(EndpointKind::Check, 10, answers.clone(), &requests);
-            requests.take(asked, None, 0, &alerts)
+            let request = request(EndpointKind::Check, 10, responses.clone(), &requests);
+            requests.take(request, None, 0, &alerts)
         })
         .count();
     assert_eq!((wanted, requests.waiting.len(), sent.len()), (WAITING_MAX, WAITING_MAX, 1));
@@ -105,11 +117,11 @@ fn a_flood_of_checks_takes_no_room_and_a_connection_that_is_stuck_delays_nobody(
 }
 
 #[test]
-fn whoever_waits_for_an_epoch_of_a_watcher_that_looks_no_more_is_told_to_ask_again() {
+fn standby_rejects_requests_with_503() {
     let mut requests = Requests::new(Clock::new());
     let alerts = AlertTable::default();
-    let (answers, mut sent) = mpsc::channel(4);
-    let check = || asked(EndpointKind::Check, 1_000, answers.clone(), &Requests::new(Clock::new()));
+    let (responses, mut sent) = mpsc::channel(4);
+    let check = || request(EndpointKind::Check, 1_000, responses.clone(), &Requests::new(Clock::new()));
     assert!(requests.take(check(), None, 0, &alerts), "it waits for an epoch");
     requests.stand_by(true);
     assert!(!requests.take(check(), None, 0, &alerts), "one that was on its way");
@@ -135,12 +147,12 @@ fn step() -> Step {
 }
 
 #[test]
-fn what_a_watcher_saw_before_it_stood_by_is_no_answer() {
+fn view_and_alerts_wait_for_first_epoch() {
     let mut requests = Requests::new(Clock::new());
     let (step, alerts) = (step(), AlertTable::default());
-    let (answers, mut sent) = mpsc::channel(1);
+    let (responses, mut sent) = mpsc::channel(1);
     for kind in [EndpointKind::View, EndpointKind::Alerts] {
-        let ask = || asked(kind, 100_000, answers.clone(), &Requests::new(Clock::new()));
+        let ask = || request(kind, 100_000, responses.clone(), &Requests::new(Clock::new()));
         assert!(requests.take(ask(), None, 7, &alerts), "{kind:?} waits for an epoch");
         assert!(sent.try_recv().is_err());
         requests.epoch_ended(&step, 8, &alerts);
@@ -152,7 +164,7 @@ fn what_a_watcher_saw_before_it_stood_by_is_no_answer() {
 }
 
 #[test]
-fn a_missing_right_is_said_once_for_each_connection() {
+fn denied_subscription_is_logged_once_per_connection() {
     let mut requests = Requests::new(Clock::new());
     let denied = |subject: &str| LinkEvent::PermissionDenied {
         operation: Operation::Subscribe,

@@ -9,11 +9,11 @@ use tokio::task::JoinSet;
 use crate::base::stamp::Stamp;
 use crate::decide::open_alert::OpenAlert;
 use crate::pipeline::Pipeline;
-use crate::shell::nats::ask_watcher::{NoAnswer, ask};
+use crate::shell::nats::ask_watcher::{NoResponse, query_watcher};
 use crate::shell::nats::connect::FailoverHandle;
 
 /// The time between two requests.
-const EVERY: Duration = Duration::from_secs(2);
+const REQUEST_INTERVAL: Duration = Duration::from_secs(2);
 /// For how long the last alerts hold while no watcher answers. A takeover must not look like a recovery.
 const HELD_FOR: Duration = Duration::from_secs(10);
 
@@ -27,50 +27,50 @@ struct Reply {
 
 pub(super) struct WatcherAlerts {
     /// `None` if the login may not ask. Each further request would be a violation in the server's log.
-    link: Option<FailoverHandle>,
+    connection: Option<FailoverHandle>,
     subject: String,
-    asked_at: Stamp,
-    answered_at: Stamp,
-    asking: JoinSet<Result<Reply, NoAnswer>>,
+    requested_at: Stamp,
+    responded_at: Stamp,
+    in_flight: JoinSet<Result<Reply, NoResponse>>,
     known: Reply,
     pub(super) has_timed_out: bool,
 }
 
 impl WatcherAlerts {
     /// Asks once, so that the first screen already has the alerts.
-    pub(super) async fn start(link: FailoverHandle, prefix: String, now: Stamp) -> Self {
+    pub(super) async fn start(connection: FailoverHandle, prefix: String, now: Stamp) -> Self {
         let subject = prefix + ".alerts";
-        let answer = ask(&link, subject.clone(), Bytes::new()).await;
+        let response = query_watcher(&connection, subject.clone(), Bytes::new()).await;
         let mut alerts = Self {
-            link: Some(link),
+            connection: Some(connection),
             subject,
-            asked_at: now,
-            answered_at: now,
-            asking: JoinSet::new(),
+            requested_at: now,
+            responded_at: now,
+            in_flight: JoinSet::new(),
             known: Reply::default(),
             has_timed_out: false,
         };
-        alerts.take(answer, now);
+        alerts.handle_response(response, now);
         alerts
     }
 
-    fn take(&mut self, answer: Result<Reply, NoAnswer>, now: Stamp) {
-        self.has_timed_out = matches!(answer, Err(NoAnswer::TimedOut));
-        match answer {
-            Ok(reply) => (self.known, self.answered_at) = (reply, now),
-            Err(NoAnswer::NoPermission) => (self.link, self.known) = (None, Reply::default()),
-            Err(NoAnswer::NoWatcher | NoAnswer::TimedOut) if now.since(self.answered_at) < HELD_FOR => {}
-            Err(NoAnswer::NoWatcher | NoAnswer::TimedOut) => self.known.alerts.clear(),
+    fn handle_response(&mut self, response: Result<Reply, NoResponse>, now: Stamp) {
+        self.has_timed_out = matches!(response, Err(NoResponse::TimedOut));
+        match response {
+            Ok(reply) => (self.known, self.responded_at) = (reply, now),
+            Err(NoResponse::NoPermission) => (self.connection, self.known) = (None, Reply::default()),
+            Err(NoResponse::NoWatcher | NoResponse::TimedOut) if now.since(self.responded_at) < HELD_FOR => {}
+            Err(NoResponse::NoWatcher | NoResponse::TimedOut) => self.known.alerts.clear(),
         }
     }
 
     /// Passes the last answer to the pipeline, for its next epoch.
-    pub(super) fn tell(&mut self, pipeline: &mut Pipeline, now: Stamp) {
-        if let Some(Ok(answer)) = self.asking.try_join_next() {
-            self.take(answer, now);
+    pub(super) fn update_pipeline(&mut self, pipeline: &mut Pipeline, now: Stamp) {
+        if let Some(Ok(response)) = self.in_flight.try_join_next() {
+            self.handle_response(response, now);
         }
         pipeline.follow_watcher(self.system(), self.known.planned_grace_ms.map(Duration::from_millis), now);
-        pipeline.hear_watcher(self.known.alerts.clone());
+        pipeline.record_watcher_alerts(self.known.alerts.clone());
     }
 
     pub(super) fn system(&self) -> Option<&str> {
@@ -78,14 +78,14 @@ impl WatcherAlerts {
     }
 
     /// Asks even if the epochs find nothing wrong, because many alerts are about what no epoch shows.
-    pub(super) fn ask_if_due(&mut self, now: Stamp) {
-        if let Some(link) = self.link.clone()
-            && self.asking.is_empty()
-            && now.since(self.asked_at) >= EVERY
+    pub(super) fn request_if_due(&mut self, now: Stamp) {
+        if let Some(connection) = self.connection.clone()
+            && self.in_flight.is_empty()
+            && now.since(self.requested_at) >= REQUEST_INTERVAL
         {
-            self.asked_at = now;
+            self.requested_at = now;
             let subject = self.subject.clone();
-            self.asking.spawn(async move { ask(&link, subject, Bytes::new()).await });
+            self.in_flight.spawn(async move { query_watcher(&connection, subject, Bytes::new()).await });
         }
     }
 }

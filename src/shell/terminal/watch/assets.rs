@@ -19,7 +19,7 @@ use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::inventory;
 
 /// The time between two looks while something is affected or behind, and otherwise.
-const EVERY: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(60));
+const REFRESH_INTERVALS: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(60));
 /// How long the first screen may wait for the first look.
 const FIRST_WITHIN: Duration = Duration::from_secs(9);
 
@@ -40,7 +40,7 @@ pub(super) struct AssetWatch {
     is_current: bool,
     /// How many servers answered at the last look and how many incidents were open, and when that was.
     last: Option<((usize, u64), Stamp)>,
-    looking: JoinSet<ListedAssets>,
+    in_flight: JoinSet<ListedAssets>,
 }
 
 impl AssetWatch {
@@ -50,21 +50,21 @@ impl AssetWatch {
 
     /// Waits for the look that is under way, and returns whether it has found something broken.
     pub(super) async fn finds_broken(&mut self, clock: Clock) -> bool {
-        if let Ok(Some(Ok(listed))) = timeout(FIRST_WITHIN, self.looking.join_next()).await {
-            self.take(listed, clock.now());
+        if let Ok(Some(Ok(listed))) = timeout(FIRST_WITHIN, self.in_flight.join_next()).await {
+            self.store(listed, clock.now());
         }
         self.known.has_broken
     }
 
     /// Returns the inventories of the last look that has ended.
     pub(super) fn inventories(&mut self, now: Stamp) -> Inventories {
-        if let Some(Ok(listed)) = self.looking.try_join_next() {
-            self.take(listed, now);
+        if let Some(Ok(listed)) = self.in_flight.try_join_next() {
+            self.store(listed, now);
         }
         self.known.inventories.clone()
     }
 
-    fn take(&mut self, listed: ListedAssets, now: Stamp) {
+    fn store(&mut self, listed: ListedAssets, now: Stamp) {
         (self.known, self.is_current) = (listed, true);
         self.last = self.last.map(|(state, _)| (state, now));
     }
@@ -83,15 +83,15 @@ impl AssetWatch {
         let is_outdated = self.last.is_none_or(|(last, _)| last != state);
         self.is_current = !is_outdated;
         let is_affected = self.known.has_broken || self.known.overview.notes(None).next().is_some();
-        let every = if is_outdated || is_affected { EVERY.0 } else { EVERY.1 };
-        if self.looking.is_empty() && self.last.is_none_or(|(_, at)| now.since(at) >= every) {
+        let every = if is_outdated || is_affected { REFRESH_INTERVALS.0 } else { REFRESH_INTERVALS.1 };
+        if self.in_flight.is_empty() && self.last.is_none_or(|(_, at)| now.since(at) >= every) {
             if is_outdated {
                 self.known.overview = AssetOverview::default();
             }
             self.last = Some((state, now));
             let (result, alerts, config) =
                 (chosen.selected(result).into_owned(), alerts.clone(), config.clone());
-            self.looking.spawn(async move { list(&config, &prefix, &result, &alerts).await });
+            self.in_flight.spawn(async move { list(&config, &prefix, &result, &alerts).await });
         }
     }
 
@@ -109,7 +109,7 @@ async fn list(
     alerts: &AlertTable,
 ) -> ListedAssets {
     let Step { view, findings, .. } = &result.step;
-    let mut inventories = inventory::take(config, prefix, view).await;
+    let mut inventories = inventory::collect(config, prefix, view).await;
     let mut broken: Vec<&GroupView> = view.groups.iter().collect();
     broken.retain(|group| {
         let inventory = inventories.get(&group.key);

@@ -180,7 +180,7 @@ impl Screen {
     fn enter(style: Style) -> io::Result<Self> {
         restore_on_panic();
         enable_raw_mode()?;
-        TAKEN.store(true, Ordering::Relaxed);
+        NEEDS_RESTORE.store(true, Ordering::Relaxed);
         hold_back(true);
         // From here on, dropping `screen` restores the terminal.
         let mut screen = Self { out: stdout_unlocked()?, style, size: None, lines: Vec::new() };
@@ -241,11 +241,11 @@ impl Drop for Screen {
 }
 
 /// Whether the terminal is taken over and not restored yet.
-static TAKEN: AtomicBool = AtomicBool::new(false);
+static NEEDS_RESTORE: AtomicBool = AtomicBool::new(false);
 
 /// Restores the terminal, once. If it is gone, errors do not matter.
 fn restore() {
-    if !TAKEN.swap(false, Ordering::Relaxed) {
+    if !NEEDS_RESTORE.swap(false, Ordering::Relaxed) {
         return;
     }
     let mut bytes = Vec::new();

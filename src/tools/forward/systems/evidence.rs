@@ -51,7 +51,7 @@ impl AlertSubject {
 pub(in crate::tools::forward) struct LastHeartbeat {
     /// When it arrived, or when a later end arrived in time; `None` if that was before our start, or if
     /// the watcher hears no member.
-    heard_at: Option<Stamp>,
+    received_at: Option<Stamp>,
     current_for: Duration,
     /// The other ids of its system. A page keeps the one under which it was opened.
     aliases: BTreeSet<Option<String>>,
@@ -71,13 +71,13 @@ enum Objection {
 
 impl LastHeartbeat {
     /// Lets all ends wait for the next heartbeat.
-    pub(in crate::tools::forward) fn outdate(&mut self) {
-        self.heard_at = None;
+    pub(in crate::tools::forward) fn invalidate(&mut self) {
+        self.received_at = None;
     }
 
     /// Returns its age, if it is current.
     fn current_age(&self, now: Stamp) -> Option<Duration> {
-        self.heard_at.map(|at| now.since(at)).filter(|age| *age <= self.current_for)
+        self.received_at.map(|at| now.since(at)).filter(|age| *age <= self.current_for)
     }
 
     fn has(&self, objection: &Objection) -> bool {
@@ -101,13 +101,13 @@ fn objections(heartbeat: &Heartbeat) -> impl Iterator<Item = (Objection, bool)> 
 
 impl Systems {
     /// Takes in a heartbeat that has arrived in time. Returns the time since the last one, or zero after a gap.
-    pub(in crate::tools::forward) fn take_heartbeat(
+    pub(in crate::tools::forward) fn record_heartbeat(
         &mut self,
         heartbeat: &Heartbeat,
         now: Stamp,
     ) -> Duration {
         let system = self.entry(&heartbeat.system);
-        let sees_nothing = system.had_meta_group() && heartbeat.hears_no_member();
+        let sees_nothing = system.had_meta_group() && heartbeat.no_peer_responds();
         let last = system.evidence.get_or_insert_default();
         let watched = last.current_age(now).unwrap_or_default();
         let objections = objections(heartbeat).map(|(objection, is_critical)| {
@@ -116,7 +116,7 @@ impl Systems {
         });
         let undecided = heartbeat.groups.iter().filter(|group| has_peer_without_verdict(heartbeat, group));
         *last = LastHeartbeat {
-            heard_at: (!sees_nothing).then_some(now),
+            received_at: (!sees_nothing).then_some(now),
             current_for: Duration::from_millis(heartbeat.interval_ms).saturating_mul(CURRENT_FOR_INTERVALS),
             aliases: heartbeat.system_aliases.iter().take(SYSTEMS_MAX).cloned().map(Some).collect(),
             groups_awaiting_a_verdict: undecided.map(|group| group.name.clone()).collect(),
@@ -126,15 +126,15 @@ impl Systems {
     }
 
     /// Takes in an end that has arrived in time, and so is newer than the last heartbeat.
-    pub(in crate::tools::forward) fn take_end(&mut self, subject: &AlertSubject, now: Stamp) {
+    pub(in crate::tools::forward) fn record_resolution(&mut self, subject: &AlertSubject, now: Stamp) {
         let last = self.get_mut(&subject.system).and_then(|system| system.evidence.as_mut());
-        if let Some(last) = last.filter(|last| last.heard_at.is_some()) {
+        if let Some(last) = last.filter(|last| last.received_at.is_some()) {
             last.objections.remove(&Objection::Listed(subject.in_any_system()));
-            last.heard_at = Some(now);
+            last.received_at = Some(now);
         }
     }
 
-    pub(in crate::tools::forward) fn allows_end(&self, subject: &AlertSubject, now: Stamp) -> bool {
+    pub(in crate::tools::forward) fn allows_resolution(&self, subject: &AlertSubject, now: Stamp) -> bool {
         let Some(last) = self.last_of(&subject.system) else { return true };
         last.current_age(now).is_some()
             && !subject.group.clone().is_some_and(|group| last.has(&Objection::NoQuorum(group)))
@@ -152,7 +152,7 @@ impl Systems {
     }
 
     /// Whether a heartbeat tells anything about a system. Any does if the system goes on under an unknown id.
-    pub(in crate::tools::forward) fn speaks_for(
+    pub(in crate::tools::forward) fn applies_to(
         &self,
         heartbeat: &Heartbeat,
         system: &Option<String>,
@@ -165,7 +165,7 @@ impl Systems {
     fn last_of(&self, system: &Option<String>) -> Option<&LastHeartbeat> {
         let all = self.iter().filter_map(|(id, system)| Some((id, system.evidence.as_ref()?)));
         let of_it = all.filter(|(id, last)| *id == system || last.aliases.contains(system));
-        of_it.map(|(_, last)| last).max_by_key(|last| last.heard_at.map(|at| at.steady_ns()))
+        of_it.map(|(_, last)| last).max_by_key(|last| last.received_at.map(|at| at.steady_ns()))
     }
 }
 

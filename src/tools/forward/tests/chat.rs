@@ -5,10 +5,10 @@ use super::*;
 const WEBHOOK: usize = 0;
 const CHAT: usize = 1;
 
-fn webhook_and_chat() -> Stage {
-    let mut stage = Stage::new(&[ReceiverKind::Webhook; 2]);
-    stage.forward.set_audience(CHAT, ReceiverAudience::Chat);
-    stage
+fn webhook_and_chat() -> Harness {
+    let mut harness = Harness::new(&[ReceiverKind::Webhook; 2]);
+    harness.forward.set_audience(CHAT, ReceiverAudience::Chat);
+    harness
 }
 
 /// Returns a critical event of incident `a`, with these fields replaced.
@@ -26,22 +26,22 @@ fn two_streams_down() -> Value {
 #[test]
 fn diagnosis_with_same_headline_is_posted_once() {
     for (check, is_queued) in [("META_001", true), ("META_001", false), ("META_006", false)] {
-        let mut stage = webhook_and_chat();
+        let mut harness = webhook_and_chat();
         for (seq, reason) in [(1, "observed"), (2, "diagnosed"), (3, "reminder"), (4, "diagnosed")] {
-            stage.raw(&event_with(seq, &json!({"check": check, "reason": reason, "description": reason})));
+            harness.raw(&event_with(seq, &json!({"check": check, "reason": reason, "description": reason})));
             if !is_queued {
-                stage.post(|_| OK);
+                harness.post(|_| OK);
             }
         }
-        stage.post(|_| OK);
-        assert_eq!(stage.keys_at(CHAT), ["a.1", "a.3"], "{check}");
-        assert_eq!(stage.keys_at(WEBHOOK), ["a.1", "a.2", "a.3", "a.4"], "{check}");
-        assert!(stage.forward.is_idle(at(0)));
+        harness.post(|_| OK);
+        assert_eq!(harness.keys_at(CHAT), ["a.1", "a.3"], "{check}");
+        assert_eq!(harness.keys_at(WEBHOOK), ["a.1", "a.2", "a.3", "a.4"], "{check}");
+        assert!(harness.forward.is_idle(at(0)));
     }
 }
 
 #[test]
-fn diagnosis_with_news_is_posted() {
+fn changed_diagnosis_is_posted() {
     for earlier in [
         json!({"severity": "warning"}),
         json!({"state": "suspected"}),
@@ -50,28 +50,28 @@ fn diagnosis_with_news_is_posted() {
         json!({"impact": two_streams_down()}),
         json!({"flaps": 7}),
     ] {
-        let mut stage = webhook_and_chat();
-        stage.raw(&event_with(1, &earlier));
-        stage.raw(&event_with(2, &json!({"reason": "diagnosed"})));
-        stage.post(|_| OK);
-        assert_eq!(stage.keys_at(CHAT), ["a.1", "a.2"], "{earlier}");
+        let mut harness = webhook_and_chat();
+        harness.raw(&event_with(1, &earlier));
+        harness.raw(&event_with(2, &json!({"reason": "diagnosed"})));
+        harness.post(|_| OK);
+        assert_eq!(harness.keys_at(CHAT), ["a.1", "a.2"], "{earlier}");
     }
 }
 
 #[test]
 fn diagnosis_replaces_rejected_alert() {
-    let mut stage = webhook_and_chat();
-    stage.event("a", 1, State::Firing);
-    stage.raw(&event_with(2, &json!({"reason": "diagnosed"})));
+    let mut harness = webhook_and_chat();
+    harness.event("a", 1, State::Firing);
+    harness.raw(&event_with(2, &json!({"reason": "diagnosed"})));
     for now in 0..3 {
-        stage.now = now;
-        stage.post(|post| if post.key.as_deref() == Some("a.1") { status(400) } else { OK });
+        harness.now = now;
+        harness.post(|post| if post.key.as_deref() == Some("a.1") { status(400) } else { OK });
     }
-    assert_eq!(stage.keys_at(CHAT), ["a.1", "a.1", "a.2"]);
+    assert_eq!(harness.keys_at(CHAT), ["a.1", "a.1", "a.2"]);
 }
 
 #[test]
-fn finished_planned_stop_posts_only_its_resolution() {
+fn finished_planned_stop_posts_only_resolution() {
     let stopping = json!({"kind": "stopping", "because": []});
     for (fields, posted) in [
         (json!({"severity": "warning", "cause": stopping}), &["a.2"][..]),
@@ -79,12 +79,12 @@ fn finished_planned_stop_posts_only_its_resolution() {
         (json!({"severity": "critical", "cause": stopping}), &["a.1", "a.2"][..]),
         (json!({"severity": "warning", "check": "META_109", "cause": null}), &["a.1", "a.2"][..]),
     ] {
-        let mut stage = webhook_and_chat();
-        stage.raw(&event_with(1, &fields));
-        stage.event("a", 2, State::Resolved);
-        stage.post(|_| OK);
-        assert_eq!(stage.keys_at(CHAT), posted, "{fields}");
-        assert_eq!(stage.keys_at(WEBHOOK), ["a.1", "a.2"], "{fields}");
+        let mut harness = webhook_and_chat();
+        harness.raw(&event_with(1, &fields));
+        harness.event("a", 2, State::Resolved);
+        harness.post(|_| OK);
+        assert_eq!(harness.keys_at(CHAT), posted, "{fields}");
+        assert_eq!(harness.keys_at(WEBHOOK), ["a.1", "a.2"], "{fields}");
     }
 }
 

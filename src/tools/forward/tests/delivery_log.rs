@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn each_receiver() -> [Stage; 4] {
+fn each_receiver() -> [Harness; 4] {
     let receivers = [
         (ReceiverKind::Alertmanager, ReceiverAudience::Program),
         (ReceiverKind::Webhook, ReceiverAudience::Program),
@@ -10,35 +10,35 @@ fn each_receiver() -> [Stage; 4] {
         (ReceiverKind::Webhook, ReceiverAudience::Pager),
     ];
     receivers.map(|(kind, audience)| {
-        let mut stage = Stage::new(&[kind]);
-        stage.forward.set_audience(0, audience);
-        stage
+        let mut harness = Harness::new(&[kind]);
+        harness.forward.set_audience(0, audience);
+        harness
     })
 }
 
-fn publish(stage: &mut Stage, seq: u64, state: State, reason: &str) {
+fn publish(harness: &mut Harness, seq: u64, state: State, reason: &str) {
     let mut event = json!(event("a", seq, state));
-    (event["timestamp"], event["reason"]) = (wall(stage.now).into(), reason.into());
+    (event["timestamp"], event["reason"]) = (wall(harness.now).into(), reason.into());
     event["summary"] = "s1 crashed.".into();
-    stage.raw(&event);
+    harness.raw(&event);
 }
 
 #[test]
 fn each_outage_logs_one_alert_and_one_resolution() {
-    for mut stage in each_receiver() {
+    for mut harness in each_receiver() {
         for (start, seq) in [(0, 1), (160, 4)] {
-            publish(&mut stage, seq, State::Firing, "observed");
+            publish(&mut harness, seq, State::Firing, "observed");
             let open = event("a", seq, State::Firing);
-            stage.run(start + 4, &[&open], |_| down());
-            assert_eq!(stage.deliveries, [""; 0]);
-            stage.run(start + 130, &[&open], |_| OK);
-            publish(&mut stage, seq + 1, State::Firing, "reminder");
-            stage.post(|_| OK);
-            let logged = std::mem::take(&mut stage.deliveries);
+            harness.run(start + 4, &[&open], |_| down());
+            assert_eq!(harness.deliveries, [""; 0]);
+            harness.run(start + 130, &[&open], |_| OK);
+            publish(&mut harness, seq + 1, State::Firing, "reminder");
+            harness.post(|_| OK);
+            let logged = std::mem::take(&mut harness.deliveries);
             assert_eq!(logged, ["delivered a critical alert to receiver 0: s1 crashed."]);
-            publish(&mut stage, seq + 2, State::Resolved, "recovered");
-            stage.run(start + 160, &[], |_| OK);
-            let logged = std::mem::take(&mut stage.deliveries);
+            publish(&mut harness, seq + 2, State::Resolved, "recovered");
+            harness.run(start + 160, &[], |_| OK);
+            let logged = std::mem::take(&mut harness.deliveries);
             assert_eq!(logged.len(), 1, "{logged:?}");
             assert!(logged[0].starts_with("delivered a resolution to receiver 0: "), "{logged:?}");
         }
@@ -47,11 +47,11 @@ fn each_outage_logs_one_alert_and_one_resolution() {
 
 #[test]
 fn warnings_are_not_logged() {
-    for mut stage in each_receiver() {
+    for mut harness in each_receiver() {
         for (seq, state) in [(1, State::Firing), (2, State::Resolved)] {
-            stage.raw(&json!(AlertEvent { severity: Severity::Warning, ..event("a", seq, state) }));
-            stage.post(|_| OK);
+            harness.raw(&json!(AlertEvent { severity: Severity::Warning, ..event("a", seq, state) }));
+            harness.post(|_| OK);
         }
-        assert_eq!(stage.deliveries, [""; 0]);
+        assert_eq!(harness.deliveries, [""; 0]);
     }
 }

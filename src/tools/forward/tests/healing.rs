@@ -1,6 +1,6 @@
 //! The four rules by which mistakes heal.
 
-use super::cuts::{PAGER, with_audiences};
+use super::partitions::{PAGER, with_audiences};
 use super::promises::quorum;
 use super::*;
 use crate::decide::alert::Reason;
@@ -11,7 +11,7 @@ const QUORUM: &str = "metawatch.quorum.sys.default";
 const QUIET: &str = "metawatch.quiet.sys";
 
 /// Returns a heartbeat about groups of three, of which this many answer. The first is `default`.
-fn seeing(answering: &[u64], active: &[&AlertEvent]) -> Heartbeat {
+fn heartbeat_with_groups(answering: &[u64], active: &[&AlertEvent]) -> Heartbeat {
     let group = |(number, answering): (usize, &u64)| EventGroup {
         name: if number == 0 { "default".to_owned() } else { format!("leaf{number}") },
         answering: Some(*answering),
@@ -25,7 +25,7 @@ fn seeing(answering: &[u64], active: &[&AlertEvent]) -> Heartbeat {
     Heartbeat { calm, groups, ..heartbeat(0, if calm { "ok" } else { "unknown" }, active) }
 }
 
-impl Stage {
+impl Harness {
     /// Passes this many seconds, with this heartbeat in every second one.
     fn pass(&mut self, seconds: u64, beat: Option<&Heartbeat>) {
         for _ in 0..seconds {
@@ -67,270 +67,277 @@ impl Stage {
     fn history_of(&mut self, events: &[&AlertEvent]) -> HistoryReply {
         let (mut log, now) = (IncidentLog::default(), at(self.now));
         for event in events {
-            log.take(&Outgoing { subject: String::new(), headers: Vec::new(), event: (*event).clone() });
+            log.record(&Outgoing { subject: String::new(), headers: Vec::new(), event: (*event).clone() });
         }
         log.reply_to(&self.forward.query(now), 1 << 20, Some("sys"), now).unwrap()
     }
 }
 
 /// Returns a forwarder that has heard a healthy system for ten seconds.
-fn watching() -> Stage {
-    let mut stage = with_audiences();
-    stage.ask(&[]);
-    stage.pass(10, Some(&seeing(&[3], &[])));
-    stage
+fn watching() -> Harness {
+    let mut harness = with_audiences();
+    harness.query_history(&[]);
+    harness.pass(10, Some(&heartbeat_with_groups(&[3], &[])));
+    harness
 }
 
 #[test]
-fn a_lost_quorum_and_missing_heartbeats_are_triggered_once_a_minute_while_they_last() {
-    let (mut stage, lost) = (watching(), quorum("q", 1, State::Firing));
-    stage.publish(&lost);
-    stage.pass(130, Some(&seeing(&[1], &[&lost])));
-    stage.pass(140, None);
-    stage.pass(130, Some(&seeing(&[3], &[])));
-    assert_eq!([stage.triggers_of(QUORUM), stage.triggers_of(QUIET)], [[10, 70, 130], [150, 210, 270]]);
-    stage.assert_open(&[]);
+fn quorum_and_quiet_alerts_retrigger_every_minute() {
+    let (mut harness, lost) = (watching(), quorum("q", 1, State::Firing));
+    harness.publish(&lost);
+    harness.pass(130, Some(&heartbeat_with_groups(&[1], &[&lost])));
+    harness.pass(140, None);
+    harness.pass(130, Some(&heartbeat_with_groups(&[3], &[])));
+    assert_eq!([harness.triggers_of(QUORUM), harness.triggers_of(QUIET)], [[10, 70, 130], [150, 210, 270]]);
+    harness.assert_open(&[]);
     assert_eq!(
-        stage.posts.iter().filter(|(_, post)| post.receiver == 1).count(),
+        harness.posts.iter().filter(|(_, post)| post.receiver == 1).count(),
         4,
         "a chat gets no repetition"
     );
 }
 
 #[test]
-fn the_page_about_a_server_is_triggered_once_a_minute_but_not_from_a_side_without_a_quorum() {
-    let (mut stage, offline) = (watching(), event("a", 1, State::Firing));
-    stage.publish(&offline);
-    stage.pass(130, Some(&seeing(&[2], &[&offline])));
-    stage.pass(130, Some(&seeing(&[1, 3], &[&offline])));
-    assert_eq!(stage.triggers_of("metawatch.a"), [10, 70, 130]);
-    assert_eq!(stage.keys_at(1), ["a.1"], "a chat gets no repetition");
+fn peer_alert_retriggers_only_with_quorum() {
+    let (mut harness, offline) = (watching(), event("a", 1, State::Firing));
+    harness.publish(&offline);
+    harness.pass(130, Some(&heartbeat_with_groups(&[2], &[&offline])));
+    harness.pass(130, Some(&heartbeat_with_groups(&[1, 3], &[&offline])));
+    assert_eq!(harness.triggers_of("metawatch.a"), [10, 70, 130]);
+    assert_eq!(harness.keys_at(1), ["a.1"], "a chat gets no repetition");
 }
 
 #[test]
-fn every_reminder_reaches_those_who_want_only_pages() {
-    let mut stage = with_audiences();
-    stage.forward.set_only_critical();
+fn reminders_pass_only_critical_filter() {
+    let mut harness = with_audiences();
+    harness.forward.set_only_critical();
     for (seq, reason) in [(1, Reason::Observed), (2, Reason::Updated), (3, Reason::Reminder)] {
-        stage.publish(&AlertEvent { reason, ..event("a", seq, State::Firing) });
+        harness.publish(&AlertEvent { reason, ..event("a", seq, State::Firing) });
     }
-    assert_eq!([0, 1, PAGER].map(|receiver| stage.keys_at(receiver)), [["a.1", "a.3"]; 3]);
+    assert_eq!([0, 1, PAGER].map(|receiver| harness.keys_at(receiver)), [["a.1", "a.3"]; 3]);
 }
 
 #[test]
-fn many_groups_use_a_quarter_of_the_limit_of_pagerduty_and_delay_no_page_and_no_end() {
-    let mut stage = with_audiences();
-    let beat =
-        Heartbeat { system_aliases: ["x", "y", "z"].map(String::from).into(), ..seeing(&[3; 13], &[]) };
-    stage.pass(10, Some(&beat));
-    stage.publish(&event("a", 1, State::Firing));
-    stage.assert_open(&["metawatch.a"]);
-    stage.publish(&event("a", 2, State::Resolved));
-    stage.assert_open(&[]);
-    stage.pass(50, Some(&beat));
-    assert!(stage.pagerduty_posts().len() <= 30, "{:?}", stage.pagerduty_posts());
-    stage.pass(130, Some(&beat));
-    assert_eq!(stage.forward.waiting(), 0);
+fn many_groups_stay_within_pagerduty_rate_limit() {
+    let mut harness = with_audiences();
+    let beat = Heartbeat {
+        system_aliases: ["x", "y", "z"].map(String::from).into(),
+        ..heartbeat_with_groups(&[3; 13], &[])
+    };
+    harness.pass(10, Some(&beat));
+    harness.publish(&event("a", 1, State::Firing));
+    harness.assert_open(&["metawatch.a"]);
+    harness.publish(&event("a", 2, State::Resolved));
+    harness.assert_open(&[]);
+    harness.pass(50, Some(&beat));
+    assert!(harness.pagerduty_posts().len() <= 30, "{:?}", harness.pagerduty_posts());
+    harness.pass(130, Some(&beat));
+    assert_eq!(harness.forward.waiting(), 0);
 }
 
 #[test]
-fn a_dark_leaf_holds_up_no_end_and_the_next_silence_pages() {
-    let mut stage = watching();
+fn unreachable_leaf_does_not_delay_resolution() {
+    let mut harness = watching();
     for _ in 0..2 {
-        stage.pass(20, None);
-        stage.assert_open(&[QUIET]);
-        stage.pass(4, Some(&seeing(&[3, 0], &[])));
-        stage.assert_open(&[]);
+        harness.pass(20, None);
+        harness.assert_open(&[QUIET]);
+        harness.pass(4, Some(&heartbeat_with_groups(&[3, 0], &[])));
+        harness.assert_open(&[]);
     }
 }
 
 #[test]
-fn an_end_waits_thirty_seconds_for_a_verdict_that_never_comes() {
+fn resolution_waits_at_most_30s_for_verdict() {
     let peer = |seq, state| event("a", seq, state);
     for (key, page, answering) in
         [(QUORUM, quorum("q", 1, State::Firing), [2, 3]), ("metawatch.a", peer(1, State::Firing), [0, 3])]
     {
-        let mut stage = watching();
-        stage.publish(&page);
-        stage.pass(2, Some(&seeing(&answering, &[&page])));
-        stage.publish(&AlertEvent { seq: 2, state: State::Resolved, ..page });
-        stage.pass(28, Some(&seeing(&answering, &[])));
-        stage.assert_open(&[key]);
-        stage.pass(2, Some(&seeing(&answering, &[])));
-        stage.assert_open(&[]);
+        let mut harness = watching();
+        harness.publish(&page);
+        harness.pass(2, Some(&heartbeat_with_groups(&answering, &[&page])));
+        harness.publish(&AlertEvent { seq: 2, state: State::Resolved, ..page });
+        harness.pass(28, Some(&heartbeat_with_groups(&answering, &[])));
+        harness.assert_open(&[key]);
+        harness.pass(2, Some(&heartbeat_with_groups(&answering, &[])));
+        harness.assert_open(&[]);
     }
 }
 
 #[test]
-fn a_lost_quorum_that_the_other_side_of_a_cut_has_ended_is_not_repeated_at_an_alertmanager() {
-    let (mut stage, lost, ours) = (watching(), quorum("q", 1, State::Firing), event("a", 2, State::Firing));
-    stage.publish(&lost);
-    stage.pass(20, Some(&seeing(&[1], &[&lost])));
+fn deferred_resolution_pauses_alertmanager_resends() {
+    let (mut harness, lost, ours) = (watching(), quorum("q", 1, State::Firing), event("a", 2, State::Firing));
+    harness.publish(&lost);
+    harness.pass(20, Some(&heartbeat_with_groups(&[1], &[&lost])));
     // The cut heals, and the page of the other side about our own server arrives late.
-    stage.pass(4, Some(&seeing(&[3], &[&lost, &ours])));
-    stage.posts.clear();
-    stage.publish(&quorum("q", 2, State::Resolved));
-    stage.pass(14, Some(&seeing(&[3], &[&ours])));
-    let of_quorum = stage.alerts().into_iter().filter(|(_, name, _)| name.starts_with("META_006"));
+    harness.pass(4, Some(&heartbeat_with_groups(&[3], &[&lost, &ours])));
+    harness.posts.clear();
+    harness.publish(&quorum("q", 2, State::Resolved));
+    harness.pass(14, Some(&heartbeat_with_groups(&[3], &[&ours])));
+    let of_quorum = harness.alerts().into_iter().filter(|(_, name, _)| name.starts_with("META_006"));
     assert_eq!(Vec::from_iter(of_quorum.map(|(at, _, ends_at)| (at, ends_at))), [(48, wall(48))]);
 }
 
 #[test]
-fn a_quorum_that_is_lost_again_is_repeated_while_the_end_of_the_first_loss_waits() {
-    let (mut stage, lost, ours) = (watching(), quorum("q", 1, State::Firing), event("a", 2, State::Firing));
-    stage.publish(&lost);
-    stage.pass(20, Some(&seeing(&[1], &[&lost])));
-    stage.pass(4, Some(&seeing(&[3], &[&lost, &ours])));
-    stage.publish(&quorum("q", 2, State::Resolved));
+fn second_quorum_loss_resumes_alertmanager_resends() {
+    let (mut harness, lost, ours) = (watching(), quorum("q", 1, State::Firing), event("a", 2, State::Firing));
+    harness.publish(&lost);
+    harness.pass(20, Some(&heartbeat_with_groups(&[1], &[&lost])));
+    harness.pass(4, Some(&heartbeat_with_groups(&[3], &[&lost, &ours])));
+    harness.publish(&quorum("q", 2, State::Resolved));
     let again = quorum("r", 1, State::Firing);
-    stage.publish(&again);
-    stage.posts.clear();
-    stage.pass(14, Some(&seeing(&[1], &[&again, &ours])));
-    let alerts = stage.alerts();
+    harness.publish(&again);
+    harness.posts.clear();
+    harness.pass(14, Some(&heartbeat_with_groups(&[1], &[&again, &ours])));
+    let alerts = harness.alerts();
     let is_repeated =
         alerts.iter().any(|(at, name, end)| name.starts_with("META_006") && *end == wall(at + 300));
     assert!(is_repeated, "{alerts:?}");
 }
 
 #[test]
-fn the_pages_of_a_system_that_is_given_up_end_and_return_with_it() {
-    let (mut stage, lost) = (watching(), quorum("q", 1, State::Firing));
-    stage.forward.rules.keep = Duration::from_secs(MINUTE);
-    stage.publish(&lost);
-    stage.pass(62, None);
-    stage.assert_open(&[QUIET]);
-    assert!([0, 1].iter().all(|it| stage.keys_at(*it).iter().any(|key| key.starts_with("q.1.resolved"))));
-    stage.pass(4, Some(&seeing(&[1], &[&lost])));
-    assert_eq!(stage.at_pagerduty(), (vec![QUORUM.to_owned()], false));
+fn expired_alerts_reopen_when_watcher_returns() {
+    let (mut harness, lost) = (watching(), quorum("q", 1, State::Firing));
+    harness.forward.rules.keep = Duration::from_secs(MINUTE);
+    harness.publish(&lost);
+    harness.pass(62, None);
+    harness.assert_open(&[QUIET]);
+    assert!([0, 1].iter().all(|it| harness.keys_at(*it).iter().any(|key| key.starts_with("q.1.resolved"))));
+    harness.pass(4, Some(&heartbeat_with_groups(&[1], &[&lost])));
+    assert_eq!(harness.at_pagerduty(), (vec![QUORUM.to_owned()], false));
 }
 
 #[test]
-fn a_restored_page_is_given_up_only_when_the_page_about_missing_heartbeats_is_open() {
+fn restored_alert_expires_only_after_quiet_alert() {
     for (deaf, in_the_end) in [(false, QUIET), (true, "metawatch.a")] {
-        let mut stage = watching();
-        stage.publish(&event("a", 1, State::Firing));
-        let earlier = stage.posts.clone();
-        stage.reboot(0);
-        (stage.posts, stage.forward.deaf) = (earlier, deaf);
-        stage.forward.rules.keep = Duration::from_secs(5);
-        stage.pass(10, None);
-        assert!(stage.forward.is_page("a"));
-        stage.pass(60, None);
-        assert_eq!(stage.at_pagerduty(), (vec![in_the_end.to_owned()], false));
+        let mut harness = watching();
+        harness.publish(&event("a", 1, State::Firing));
+        let earlier = harness.posts.clone();
+        harness.reboot(0);
+        (harness.posts, harness.forward.deaf) = (earlier, deaf);
+        harness.forward.rules.keep = Duration::from_secs(5);
+        harness.pass(10, None);
+        assert!(harness.forward.is_page("a"));
+        harness.pass(60, None);
+        assert_eq!(harness.at_pagerduty(), (vec![in_the_end.to_owned()], false));
     }
 }
 
 #[test]
-fn an_end_does_not_wait_for_heartbeats_that_the_forwarder_may_no_longer_receive() {
-    let mut stage = watching();
-    stage.reboot(0);
-    stage.forward.deaf = true;
-    stage.publish(&event("a", 1, State::Firing));
-    stage.pass(20, None);
-    stage.assert_open(&["metawatch.a"]);
-    stage.publish(&event("a", 2, State::Resolved));
-    stage.assert_open(&[]);
+fn denied_heartbeats_do_not_delay_resolution() {
+    let mut harness = watching();
+    harness.reboot(0);
+    harness.forward.deaf = true;
+    harness.publish(&event("a", 1, State::Firing));
+    harness.pass(20, None);
+    harness.assert_open(&["metawatch.a"]);
+    harness.publish(&event("a", 2, State::Resolved));
+    harness.assert_open(&[]);
 }
 
 #[test]
-fn a_gap_in_the_heartbeats_does_not_delay_the_page_about_the_next_silence() {
-    let mut stage = watching();
-    stage.pass(6, None);
-    stage.pass(4, Some(&seeing(&[3], &[])));
-    stage.pass(30, None);
-    assert_eq!(stage.triggers_of(QUIET), [30]);
+fn one_heartbeat_gap_does_not_extend_timeout() {
+    let mut harness = watching();
+    harness.pass(6, None);
+    harness.pass(4, Some(&heartbeat_with_groups(&[3], &[])));
+    harness.pass(30, None);
+    assert_eq!(harness.triggers_of(QUIET), [30]);
 }
 
 #[test]
-fn a_replaced_system_without_a_name_is_missed_only_until_it_is_given_up() {
+fn quiet_alert_expires_for_replaced_unnamed_system() {
     for (old, still_missed) in [("Q3vXk0aB7mZp1LcT", 0), ("prod", 1)] {
-        let mut stage = with_audiences();
-        stage.forward.rules.keep = Duration::from_secs(MINUTE);
+        let mut harness = with_audiences();
+        harness.forward.rules.keep = Duration::from_secs(MINUTE);
         for id in [old, "hii4RdoXLQUIzHog"] {
-            let mut beat = seeing(&[3], &[]);
+            let mut beat = heartbeat_with_groups(&[3], &[]);
             (beat.system, beat.monitor.instance) = (Some(id.to_owned()), id.to_owned());
-            stage.pass(70, Some(&beat));
+            harness.pass(70, Some(&beat));
         }
-        assert_eq!(stage.at_pagerduty().0.len(), still_missed, "{old}");
+        assert_eq!(harness.at_pagerduty().0.len(), still_missed, "{old}");
     }
 }
 
 #[test]
-fn a_blind_watcher_pages_after_a_minute_and_says_why() {
-    let mut denied = seeing(&[0], &[]);
+fn blind_watcher_pages_after_one_minute() {
+    let mut denied = heartbeat_with_groups(&[0], &[]);
     (denied.epoch.ended, denied.epoch.heard) = ("denied".to_owned(), 0);
-    let without_state = Heartbeat { system: None, ..seeing(&[], &[]) };
-    for (blind, words) in [
+    let without_state = Heartbeat { system: None, ..heartbeat_with_groups(&[], &[]) };
+    for (blind, expected_text) in [
         (denied, "no permission"),
-        (seeing(&[], &[]), "JetStream is disabled"),
+        (heartbeat_with_groups(&[], &[]), "JetStream is disabled"),
         (without_state, "JetStream is disabled"),
     ] {
-        let mut stage = watching();
-        stage.reboot(0);
-        stage.pass(70, Some(&blind));
-        assert_eq!(stage.triggers_of(QUIET), [72], "{words}");
-        assert!(stage.posts.iter().all(|(_, post)| post.body.contains(words)), "{:?}", stage.posts);
-        stage.pass(2, Some(&seeing(&[3], &[])));
-        stage.assert_open(&[]);
+        let mut harness = watching();
+        harness.reboot(0);
+        harness.pass(70, Some(&blind));
+        assert_eq!(harness.triggers_of(QUIET), [72], "{expected_text}");
+        assert!(
+            harness.posts.iter().all(|(_, post)| post.body.contains(expected_text)),
+            "{:?}",
+            harness.posts
+        );
+        harness.pass(2, Some(&heartbeat_with_groups(&[3], &[])));
+        harness.assert_open(&[]);
     }
 }
 
 #[test]
-fn a_watcher_that_has_never_had_an_answer_pages_until_a_server_answers() {
+fn watcher_denied_from_start_pages() {
     for (system, key) in [(Some("sys"), QUIET), (None, "metawatch.quiet.")] {
         for groups in [&[3][..], &[]] {
-            let mut denied = Heartbeat { system: system.map(String::from), ..seeing(&[], &[]) };
+            let mut denied =
+                Heartbeat { system: system.map(String::from), ..heartbeat_with_groups(&[], &[]) };
             (denied.epoch.ended, denied.epoch.heard) = ("denied".to_owned(), 0);
             denied.monitor.instance = "an earlier run".to_owned();
-            let mut stage = with_audiences();
-            stage.pass(70, Some(&denied));
-            assert_eq!(stage.triggers_of(key), [62]);
-            assert!(stage.posts.iter().all(|(_, post)| post.body.contains("no permission")));
-            stage.pass(4, Some(&seeing(groups, &[])));
-            stage.assert_open(&[]);
+            let mut harness = with_audiences();
+            harness.pass(70, Some(&denied));
+            assert_eq!(harness.triggers_of(key), [62]);
+            assert!(harness.posts.iter().all(|(_, post)| post.body.contains("no permission")));
+            harness.pass(4, Some(&heartbeat_with_groups(groups, &[])));
+            harness.assert_open(&[]);
         }
     }
 }
 
 #[test]
-fn a_watcher_that_has_never_had_an_answer_is_missed_as_soon_as_any_other() {
+fn denied_watcher_has_normal_heartbeat_timeout() {
     for (system, key) in [(Some("sys"), QUIET), (None, "metawatch.quiet.")] {
-        let mut denied = Heartbeat { system: system.map(String::from), ..seeing(&[], &[]) };
+        let mut denied = Heartbeat { system: system.map(String::from), ..heartbeat_with_groups(&[], &[]) };
         (denied.epoch.ended, denied.epoch.heard) = ("denied".to_owned(), 0);
-        let mut stage = with_audiences();
-        stage.pass(20, Some(&denied));
-        stage.pass(50, None);
-        assert_eq!(stage.triggers_of(key), [30], "{system:?}");
+        let mut harness = with_audiences();
+        harness.pass(20, Some(&denied));
+        harness.pass(50, None);
+        assert_eq!(harness.triggers_of(key), [30], "{system:?}");
     }
 }
 
 #[test]
-fn a_blind_watcher_ends_no_page() {
-    let mut stage = watching();
-    stage.publish(&event("a", 1, State::Firing));
-    stage.pass(20, None);
-    stage.pass(10, Some(&seeing(&[], &[])));
-    stage.publish(&event("a", 2, State::Resolved));
-    stage.pass(120, Some(&seeing(&[], &[])));
-    assert_eq!(stage.at_pagerduty(), (vec!["metawatch.a".to_owned(), QUIET.to_owned()], false));
+fn blind_watcher_resolves_nothing() {
+    let mut harness = watching();
+    harness.publish(&event("a", 1, State::Firing));
+    harness.pass(20, None);
+    harness.pass(10, Some(&heartbeat_with_groups(&[], &[])));
+    harness.publish(&event("a", 2, State::Resolved));
+    harness.pass(120, Some(&heartbeat_with_groups(&[], &[])));
+    assert_eq!(harness.at_pagerduty(), (vec!["metawatch.a".to_owned(), QUIET.to_owned()], false));
 }
 
 #[test]
-fn a_system_that_never_had_a_meta_group_pages_nobody() {
-    let mut stage = with_audiences();
-    stage.pass(130, Some(&seeing(&[], &[])));
-    assert_eq!(stage.posts, []);
+fn system_without_meta_group_does_not_page() {
+    let mut harness = with_audiences();
+    harness.pass(130, Some(&heartbeat_with_groups(&[], &[])));
+    assert_eq!(harness.posts, []);
 }
 
 #[test]
-fn a_forwarder_that_starts_pages_nothing_that_is_over_or_ends_within_seconds() {
+fn startup_does_not_page_for_resolved_incident() {
     for page in [quorum("q", 1, State::Firing), event("a", 1, State::Firing)] {
         for (was_saved, is_over) in [(false, false), (false, true), (true, false), (true, true)] {
-            let mut stage = watching();
+            let mut harness = watching();
             if was_saved {
-                stage.raw(&json!(AlertEvent { timestamp: wall(10), ..page.clone() }));
+                harness.raw(&json!(AlertEvent { timestamp: wall(10), ..page.clone() }));
             }
-            stage.reboot(30);
+            harness.reboot(30);
             let end = AlertEvent {
                 id: "end".to_owned(),
                 seq: 2,
@@ -338,72 +345,72 @@ fn a_forwarder_that_starts_pages_nothing_that_is_over_or_ends_within_seconds() {
                 timestamp: wall(39),
                 ..page.clone()
             };
-            let history = stage.history_of(&[&page, &end][..=usize::from(is_over)]);
-            stage.forward.catch_up(&history, at(stage.now));
-            stage.pass(4, (!is_over).then(|| seeing(&[2], &[&page])).as_ref());
-            stage.publish(&end);
-            stage.pass(20, Some(&seeing(&[3], &[])));
-            assert!(stage.keys_at(0).contains(&"end"));
-            stage.assert_nobody_is_woken();
+            let history = harness.history_of(&[&page, &end][..=usize::from(is_over)]);
+            harness.forward.catch_up(&history, at(harness.now));
+            harness.pass(4, (!is_over).then(|| heartbeat_with_groups(&[2], &[&page])).as_ref());
+            harness.publish(&end);
+            harness.pass(20, Some(&heartbeat_with_groups(&[3], &[])));
+            assert!(harness.keys_at(0).contains(&"end"));
+            harness.assert_nobody_is_paged();
         }
     }
 }
 
 #[test]
-fn a_forwarder_that_starts_pages_what_is_still_true_after_ten_seconds() {
-    let (mut stage, lost) = (watching(), quorum("q", 1, State::Firing));
-    stage.reboot(30);
-    let history = stage.history_of(&[&lost]);
-    stage.forward.catch_up(&history, at(40));
-    stage.pass(20, Some(&seeing(&[1], &[&lost])));
-    assert_eq!(stage.triggers_of(QUORUM), [50]);
+fn startup_pages_open_incident_after_ten_seconds() {
+    let (mut harness, lost) = (watching(), quorum("q", 1, State::Firing));
+    harness.reboot(30);
+    let history = harness.history_of(&[&lost]);
+    harness.forward.catch_up(&history, at(40));
+    harness.pass(20, Some(&heartbeat_with_groups(&[1], &[&lost])));
+    assert_eq!(harness.triggers_of(QUORUM), [50]);
 }
 
 #[test]
-fn the_first_heartbeat_gets_as_long_as_the_interval_in_the_history_says() {
-    let mut stage = with_audiences();
-    let mut history = stage.history_of(&[]);
+fn first_heartbeat_timeout_uses_announced_interval() {
+    let mut harness = with_audiences();
+    let mut history = harness.history_of(&[]);
     history.interval_ms = Some(30_000);
-    stage.forward.catch_up(&history, at(0));
-    stage.pass(130, None);
-    assert_eq!(stage.triggers_of("metawatch.quiet."), [120]);
+    harness.forward.catch_up(&history, at(0));
+    harness.pass(130, None);
+    assert_eq!(harness.triggers_of("metawatch.quiet."), [120]);
 }
 
 #[test]
-fn a_fault_that_returns_starts_anew_at_an_alertmanager() {
-    let mut stage = Stage::new(&[ReceiverKind::Alertmanager]);
+fn flapping_alert_gets_new_start_time() {
+    let mut harness = Harness::new(&[ReceiverKind::Alertmanager]);
     for (seq, state) in [(1, State::Firing), (2, State::Resolved), (3, State::Suspected), (4, State::Firing)]
     {
-        stage.now = 2 * seq;
-        stage.publish(&AlertEvent { flaps: u32::from(seq > 2), ..event("a", seq, state) });
+        harness.now = 2 * seq;
+        harness.publish(&AlertEvent { flaps: u32::from(seq > 2), ..event("a", seq, state) });
     }
-    let alerts: Value = serde_json::from_str(&stage.posts.last().unwrap().1.body).unwrap();
+    let alerts: Value = serde_json::from_str(&harness.posts.last().unwrap().1.body).unwrap();
     assert_eq!([&alerts[0]["labels"]["flaps"], &alerts[0]["startsAt"]], ["1", &wall(6)]);
 }
 
 #[test]
-fn an_alertmanager_gets_the_ends_of_unknown_pages_only_after_a_possible_cut() {
-    let mut stage = watching();
-    for (cause, unknown_ends) in [("frozen_or_partitioned", 2), ("crashed", 0), ("stopping", 0)] {
-        let mut page = json!(AlertEvent { timestamp: wall(stage.now), ..event(cause, 1, State::Firing) });
+fn orphan_resolutions_require_possible_partition() {
+    let mut harness = watching();
+    for (cause, foreign_resolutions) in [("frozen_or_partitioned", 2), ("crashed", 0), ("stopping", 0)] {
+        let mut page = json!(AlertEvent { timestamp: wall(harness.now), ..event(cause, 1, State::Firing) });
         page["cause"]["kind"] = cause.into();
-        stage.posts.clear();
-        stage.raw(&page);
-        stage.publish(&event(cause, 2, State::Resolved));
-        stage.pass(4, Some(&seeing(&[3], &[])));
+        harness.posts.clear();
+        harness.raw(&page);
+        harness.publish(&event(cause, 2, State::Resolved));
+        harness.pass(4, Some(&heartbeat_with_groups(&[3], &[])));
         assert_eq!(
-            stage.alerts().iter().filter(|(_, name, _)| !name.starts_with("META_001")).count(),
-            unknown_ends,
+            harness.alerts().iter().filter(|(_, name, _)| !name.starts_with("META_001")).count(),
+            foreign_resolutions,
             "{cause}"
         );
     }
 }
 
 #[test]
-fn a_leaf_that_is_well_ends_no_silence_while_the_hub_has_no_verdict() {
-    let mut stage = with_audiences();
-    for (hub, is_ended) in [(2, false), (3, true)] {
-        stage.pass(4, Some(&seeing(&[hub, 3], &[])));
-        assert_eq!(stage.pagerduty_posts().contains(&(QUIET.to_owned(), false)), is_ended);
+fn healthy_leaf_alone_does_not_resolve_quiet_alert() {
+    let mut harness = with_audiences();
+    for (hub, is_resolved) in [(2, false), (3, true)] {
+        harness.pass(4, Some(&heartbeat_with_groups(&[hub, 3], &[])));
+        assert_eq!(harness.pagerduty_posts().contains(&(QUIET.to_owned(), false)), is_resolved);
     }
 }

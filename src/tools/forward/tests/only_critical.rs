@@ -5,7 +5,7 @@ use super::*;
 const WEBHOOK: usize = 0;
 const CHAT: usize = 1;
 
-impl Stage {
+impl Harness {
     /// Starts a forwarder for a plain webhook, a chat and an Alertmanager, with the state of the last one.
     fn start(&mut self, only_critical: bool) {
         let saved = serde_json::to_string(&self.forward.save()).unwrap();
@@ -21,12 +21,12 @@ impl Stage {
     /// Plays steps such as `warning critical restart end`. `missed` is an event that never arrives, `calm_end` the
     /// end of a warning, `plain` a start without `--only-critical`.
     fn play(steps: &str) -> Self {
-        let (mut stage, mut seq) = (Self::new(&[]), 0);
-        stage.start(true);
+        let (mut harness, mut seq) = (Self::new(&[]), 0);
+        harness.start(true);
         for step in steps.split(' ') {
             let (state, severity) = match step {
                 "restart" | "plain" => {
-                    stage.start(step == "restart");
+                    harness.start(step == "restart");
                     continue;
                 }
                 "suspected" => (State::Suspected, Severity::Warning),
@@ -38,12 +38,12 @@ impl Stage {
             seq += 1;
             match step {
                 "missed" => {}
-                "folded" => stage.folded("a", seq, state),
-                _ => stage.raw(&json!(AlertEvent { severity, ..event("a", seq, state) })),
+                "folded" => harness.folded("a", seq, state),
+                _ => harness.raw(&json!(AlertEvent { severity, ..event("a", seq, state) })),
             }
-            stage.post(|_| OK);
+            harness.post(|_| OK);
         }
-        stage
+        harness
     }
 
     /// Returns the seq of each event that a receiver got, without repetitions.
@@ -56,7 +56,7 @@ impl Stage {
 }
 
 #[test]
-fn only_pages_are_posted_and_each_one_ends() {
+fn posts_only_critical_alerts_and_resolutions() {
     for (steps, posted) in [
         ("suspected calm_end", ""),
         ("warning warning calm_end", ""),
@@ -76,29 +76,29 @@ fn only_pages_are_posted_and_each_one_ends() {
         ("plain warning restart warning restart calm_end warning calm_end", "1 3"),
         ("critical plain end", "1 2"),
     ] {
-        let stage = Stage::play(steps);
-        assert_eq!([stage.seqs_at(WEBHOOK), stage.seqs_at(CHAT)], [posted; 2], "{steps}");
+        let harness = Harness::play(steps);
+        assert_eq!([harness.seqs_at(WEBHOOK), harness.seqs_at(CHAT)], [posted; 2], "{steps}");
     }
 }
 
 #[test]
-fn an_alertmanager_still_gets_warnings() {
-    assert_eq!(Stage::play("warning").alerts()[0].1, "META_001/warning");
+fn alertmanager_still_gets_warnings() {
+    assert_eq!(Harness::play("warning").alerts()[0].1, "META_001/warning");
 }
 
 #[test]
-fn a_page_ends_by_heartbeats_alone_and_their_silence_pages() {
-    let mut stage = Stage::play("critical restart");
-    stage.run(20, &[], |_| OK);
+fn heartbeat_based_notifications_are_posted() {
+    let mut harness = Harness::play("critical restart");
+    harness.run(20, &[], |_| OK);
     for second in 21..60 {
-        stage.now = second;
-        stage.post(|_| OK);
+        harness.now = second;
+        harness.post(|_| OK);
     }
-    stage.run(70, &[], |_| OK);
+    harness.run(70, &[], |_| OK);
     for receiver in [WEBHOOK, CHAT] {
-        let posts = stage.posts.iter().filter(|(_, post)| post.receiver == receiver);
+        let posts = harness.posts.iter().filter(|(_, post)| post.receiver == receiver);
         let bodies = posts.map(|(_, post)| serde_json::from_str::<Value>(&post.body).unwrap());
         let states: Vec<Value> = bodies.map(|body| body["state"].clone()).collect();
-        assert_eq!(states, ["firing", "resolved", "firing", "resolved"], "{:?}", stage.keys_at(receiver));
+        assert_eq!(states, ["firing", "resolved", "firing", "resolved"], "{:?}", harness.keys_at(receiver));
     }
 }

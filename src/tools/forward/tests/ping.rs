@@ -1,7 +1,7 @@
 //! When the dead man's switch is pinged.
 
 use super::*;
-use crate::tools::forward::LinkState;
+use crate::tools::forward::ConnectionStatus;
 use crate::tools::forward::ping::{PingSchedule, outcome};
 
 /// Each kind of receiver, with the audience that gives it its own rules.
@@ -14,45 +14,45 @@ const RECEIVERS: [(ReceiverKind, ReceiverAudience); 4] = [
 
 /// A forwarder with `--ping-url`, and the times of its pings.
 struct Pinging {
-    stage: Stage,
+    harness: Harness,
     schedule: PingSchedule,
     pings: Vec<u64>,
-    hears_heartbeats: bool,
+    receives_heartbeats: bool,
 }
 
 impl Pinging {
     fn new(receivers: &[(ReceiverKind, ReceiverAudience)]) -> Self {
-        let mut stage = Stage::new(&receivers.iter().map(|(kind, _)| *kind).collect::<Vec<_>>());
+        let mut harness = Harness::new(&receivers.iter().map(|(kind, _)| *kind).collect::<Vec<_>>());
         for (number, (_, audience)) in receivers.iter().enumerate() {
-            stage.forward.set_audience(number, *audience);
+            harness.forward.set_audience(number, *audience);
         }
         let schedule = PingSchedule::new("service".to_owned(), at(0));
-        Self { stage, schedule, pings: Vec::new(), hears_heartbeats: true }
+        Self { harness, schedule, pings: Vec::new(), receives_heartbeats: true }
     }
 
     fn run(&mut self, until: u64, active: &[&AlertEvent], answer: impl Fn(&Post) -> Answer) {
-        while self.stage.now < until {
-            if self.hears_heartbeats {
-                self.stage.run(self.stage.now + 1, active, &answer);
+        while self.harness.now < until {
+            if self.receives_heartbeats {
+                self.harness.run(self.harness.now + 1, active, &answer);
             } else {
-                self.stage.now += 1;
-                self.stage.post(&answer);
+                self.harness.now += 1;
+                self.harness.post(&answer);
             }
-            let (is_due, line) = self.schedule.poll(&self.stage.forward, at(self.stage.now));
-            self.stage.tell(line.into_iter().collect());
-            self.pings.extend(is_due.then_some(self.stage.now));
+            let (is_due, line) = self.schedule.poll(&self.harness.forward, at(self.harness.now));
+            self.harness.record_lines(line.into_iter().collect());
+            self.pings.extend(is_due.then_some(self.harness.now));
         }
     }
 
     /// Runs healthy until second 40, and then with a critical alert.
     fn outage(&mut self, until: u64, answer: impl Fn(&Post) -> Answer) {
         self.run(40, &[], |_| OK);
-        self.stage.event("a", 1, State::Firing);
+        self.harness.event("a", 1, State::Firing);
         self.run(until, &[&event("a", 1, State::Firing)], answer);
     }
 
-    fn logged(&self, words: &str) -> usize {
-        self.stage.lines.iter().filter(|line| line.contains(words)).count()
+    fn logged(&self, expected_text: &str) -> usize {
+        self.harness.lines.iter().filter(|line| line.contains(expected_text)).count()
     }
 }
 
@@ -69,18 +69,18 @@ fn failing_receivers() -> impl Iterator<Item = (Pinging, Answer, String)> {
 }
 
 #[test]
-fn pings_continue_through_a_delivered_outage() {
+fn pings_continue_while_alerts_are_delivered() {
     let mut it = Pinging::new(&RECEIVERS);
     assert_eq!(it.schedule.next_wake(at(0)), Some(at(30)));
     it.outage(300, |_| OK);
-    it.stage.event("a", 2, State::Resolved);
+    it.harness.event("a", 2, State::Resolved);
     it.run(500, &[], |_| OK);
     assert_eq!(it.pings, every_minute(500));
     assert_eq!((it.logged("pings"), it.schedule.next_wake(at(500))), (0, Some(at(510))));
 }
 
 #[test]
-fn pings_stop_while_a_receiver_fails_and_resume_after_the_repair() {
+fn pings_pause_while_receiver_fails() {
     for (mut it, failure, case) in failing_receivers() {
         it.outage(400, |_| failure.clone());
         assert_eq!(it.pings, [30, 90], "{case}");
@@ -95,10 +95,10 @@ fn pings_stop_while_a_receiver_fails_and_resume_after_the_repair() {
 }
 
 #[test]
-fn an_undelivered_short_outage_stops_the_pings_until_the_repair() {
+fn undelivered_short_outage_pauses_pings() {
     for (mut it, failure, case) in failing_receivers() {
         it.outage(50, |_| failure.clone());
-        it.stage.event("a", 2, State::Resolved);
+        it.harness.event("a", 2, State::Resolved);
         it.run(600, &[], |_| failure.clone());
         assert_eq!(it.pings, [30, 90], "{case}");
         it.run(660, &[], |_| OK);
@@ -107,11 +107,11 @@ fn an_undelivered_short_outage_stops_the_pings_until_the_repair() {
 }
 
 #[test]
-fn waiting_warnings_and_resolutions_do_not_stop_the_pings() {
+fn queued_warnings_do_not_pause_pings() {
     for (mut it, failure, case) in failing_receivers() {
         it.outage(50, |_| OK);
-        it.stage.event("a", 2, State::Resolved);
-        it.stage.event("b", 1, State::Suspected);
+        it.harness.event("a", 2, State::Resolved);
+        it.harness.event("b", 1, State::Suspected);
         it.run(300, &[&event("b", 1, State::Suspected)], |_| failure.clone());
         assert_eq!(it.pings, every_minute(300), "{case}");
     }
@@ -120,14 +120,14 @@ fn waiting_warnings_and_resolutions_do_not_stop_the_pings() {
 #[test]
 fn no_pings_while_heartbeats_are_denied() {
     let mut it = Pinging::new(&RECEIVERS);
-    (it.stage.forward.deaf, it.hears_heartbeats) = (true, false);
+    (it.harness.forward.deaf, it.receives_heartbeats) = (true, false);
     it.run(100, &[], |_| OK);
-    it.stage.forward.set_link(LinkState::Lost, at(100));
+    it.harness.forward.set_connection_status(ConnectionStatus::Lost, at(100));
     it.run(300, &[], |_| OK);
     assert_eq!((it.pings.len(), it.logged("no permission to subscribe to heartbeats")), (0, 1));
     assert_eq!(it.schedule.next_wake(at(300)), None, "a withheld ping must not busy-loop");
-    it.stage.forward.set_link(LinkState::Up, at(300));
-    it.hears_heartbeats = true;
+    it.harness.forward.set_connection_status(ConnectionStatus::Up, at(300));
+    it.receives_heartbeats = true;
     it.run(310, &[], |_| OK);
     assert_eq!((it.pings.len(), it.logged("resuming pings")), (1, 1));
 }
@@ -143,11 +143,11 @@ fn alertmanagers_count_as_one_receiver() {
 }
 
 #[test]
-fn one_rejected_alert_stops_the_pings_although_others_are_accepted() {
+fn single_rejected_alert_pauses_pings() {
     for receiver in RECEIVERS {
         let mut it = Pinging::new(&[receiver]);
         it.run(40, &[], |_| OK);
-        ["a", "b"].into_iter().for_each(|incident| it.stage.event(incident, 1, State::Firing));
+        ["a", "b"].into_iter().for_each(|incident| it.harness.event(incident, 1, State::Firing));
         let open = ["a", "b"].map(|incident| event(incident, 1, State::Firing));
         it.run(400, &open.each_ref(), |post| if post.body.contains("peer-of-a") { status(400) } else { OK });
         assert_eq!(it.pings, [30, 90], "{receiver:?}");
@@ -155,12 +155,12 @@ fn one_rejected_alert_stops_the_pings_although_others_are_accepted() {
 }
 
 #[test]
-fn a_receiver_that_fails_during_an_outage_stops_the_pings_if_it_gets_repetitions() {
+fn rejected_resend_pauses_pings() {
     let [alertmanager, .., pagerduty] = RECEIVERS;
     for receiver in [alertmanager, pagerduty] {
         let mut it = Pinging::new(&[receiver]);
         it.run(40, &[], |_| OK);
-        it.hears_heartbeats = false;
+        it.receives_heartbeats = false;
         it.run(100, &[], |_| OK);
         it.run(400, &[], |_| status(400));
         assert_eq!(it.pings, [30, 90, 150], "{receiver:?}");
@@ -168,12 +168,12 @@ fn a_receiver_that_fails_during_an_outage_stops_the_pings_if_it_gets_repetitions
 }
 
 #[test]
-fn without_nats_the_pings_depend_on_the_notification_about_that() {
+fn pings_without_nats_require_working_receiver() {
     for (answer, pings) in [(OK, every_minute(300)), (status(400), Vec::new())] {
         for receiver in RECEIVERS {
             let mut it = Pinging::new(&[receiver]);
-            it.stage.forward.set_link(LinkState::NotAdmitted, at(0));
-            it.hears_heartbeats = false;
+            it.harness.forward.set_connection_status(ConnectionStatus::NeverConnected, at(0));
+            it.receives_heartbeats = false;
             it.run(300, &[], |_| answer.clone());
             assert_eq!(it.pings, pings, "{receiver:?}");
         }
@@ -181,32 +181,32 @@ fn without_nats_the_pings_depend_on_the_notification_about_that() {
 }
 
 #[test]
-fn restarts_do_not_ping_while_a_saved_notification_waits() {
+fn restart_with_undelivered_alert_does_not_ping() {
     for (mut it, failure, case) in failing_receivers() {
         it.outage(200, |_| failure.clone());
-        let kind = match it.stage.forward.receivers[0].backlog.queue() {
+        let kind = match it.harness.forward.receivers[0].backlog.queue() {
             Some(_) => ReceiverKind::Webhook,
             None => ReceiverKind::Alertmanager,
         };
         for uptime in [5, 45, 200] {
-            it.stage.restart(&[kind], 2);
-            it.stage.forward.hold_restored_pages(at(it.stage.now));
-            it.schedule = PingSchedule::new("service".to_owned(), at(it.stage.now));
-            it.run(it.stage.now + uptime, &[&event("a", 1, State::Firing)], |_| failure.clone());
+            it.harness.restart(&[kind], 2);
+            it.harness.forward.hold_restored_pages(at(it.harness.now));
+            it.schedule = PingSchedule::new("service".to_owned(), at(it.harness.now));
+            it.run(it.harness.now + uptime, &[&event("a", 1, State::Firing)], |_| failure.clone());
         }
         assert_eq!(it.pings, [30, 90], "{case}");
     }
 }
 
 #[test]
-fn a_notification_that_the_forwarder_holds_back_does_not_stop_the_pings() {
+fn held_notification_does_not_pause_pings() {
     for receiver in RECEIVERS {
         let mut it = Pinging::new(&[receiver]);
         it.outage(50, |_| down());
-        it.stage.event("a", 2, State::Resolved);
+        it.harness.event("a", 2, State::Resolved);
         it.run(56, &[], |_| down());
         // Without heartbeats the resolution waits for evidence, and the undelivered alert waits with it.
-        it.hears_heartbeats = false;
+        it.receives_heartbeats = false;
         it.run(62, &[], |_| down());
         it.run(400, &[], |_| OK);
         assert_eq!(it.pings, every_minute(400), "{receiver:?}");
@@ -214,24 +214,24 @@ fn a_notification_that_the_forwarder_holds_back_does_not_stop_the_pings() {
 }
 
 #[test]
-fn pacing_at_pagerduty_does_not_stop_the_pings() {
+fn pagerduty_rate_limiting_does_not_pause_pings() {
     let [.., pagerduty] = RECEIVERS;
     let mut it = Pinging::new(&[pagerduty]);
     it.run(40, &[], |_| OK);
     let mut open: Vec<_> = (0..50).map(|number| event(&format!("i{number}"), 1, State::Firing)).collect();
-    open.iter().for_each(|alert| it.stage.event(&alert.incident, 1, State::Firing));
+    open.iter().for_each(|alert| it.harness.event(&alert.incident, 1, State::Firing));
     it.run(42, &open.iter().collect::<Vec<_>>(), |_| OK);
     for alert in &mut open {
         (alert.seq, alert.id, alert.summary) = (2, format!("{}.2", alert.incident), "an update".to_owned());
-        it.stage.forward.handle_event(alert, &serde_json::to_string(alert).expect("JSON"), at(42));
+        it.harness.forward.handle_event(alert, &serde_json::to_string(alert).expect("JSON"), at(42));
     }
     it.run(160, &open.iter().collect::<Vec<_>>(), |_| OK);
-    assert!(it.stage.forward.waiting() > 0, "some updates must have waited for over a minute");
+    assert!(it.harness.forward.waiting() > 0, "some updates must have waited for over a minute");
     assert_eq!(it.pings, every_minute(160));
 }
 
 #[test]
-fn a_failing_ping_service_is_logged_once() {
+fn failing_ping_service_is_logged_once() {
     let mut schedule = PingSchedule::new("service".to_owned(), at(0));
     let responses = [(200, "OK"), (200, "OK (not found)"), (503, ""), (302, ""), (202, ""), (200, "")];
     let lines = responses

@@ -1,9 +1,9 @@
 mod broken;
 mod caught_up;
-mod gate;
 mod listing;
 mod losses;
 mod outputs;
+mod stop_gate;
 mod writes;
 
 use std::time::Duration;
@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::base::name::PeerId;
 use crate::base::rules::Rules;
 use crate::decide::alert::AlertRules;
-use crate::decide::impact::{AssetReport, Availability, HealthAnswer};
+use crate::decide::impact::{AssetReport, Availability, HealthResponse};
 use crate::observe::asset_snapshot::fixture::FakeCluster;
 use crate::observe::asset_snapshot::{HealthCheck, TargetServer};
 use crate::pipeline::{Pipeline, Settings};
@@ -25,7 +25,7 @@ struct Watcher {
     pipeline: Pipeline,
     refreshes: usize,
     /// A server that answers epochs, but no refresh.
-    refusing: Option<u8>,
+    ignores_refresh: Option<u8>,
     /// What the health check of a server says about a `STREAM` or a `STREAM/consumer`.
     errors: Vec<(u8, &'static str, &'static str)>,
     /// How many health checks the rounds have asked for.
@@ -55,12 +55,12 @@ impl Watcher {
         let monitor = Monitor { name: "m".into(), version: "0".into(), instance: "i".into() };
         let settings =
             Settings { rules: Rules::default(), life: AlertRules::default(), monitor, prefix: "m".into() };
-        let (refreshes, refusing, errors, health_checks, connect_error) = Default::default();
+        let (refreshes, ignores_refresh, errors, health_checks, connect_error) = Default::default();
         Self {
             cluster,
             pipeline: Pipeline::new(settings),
             refreshes,
-            refusing,
+            ignores_refresh,
             errors,
             health_checks,
             connect_error,
@@ -86,7 +86,7 @@ impl Watcher {
             events.extend(step.events.iter().map(|event| json!(event.document())));
             if let Some(round) = self.pipeline.keeper().due_health_round(&step.view, now) {
                 let answer = |it: &TargetServer| {
-                    (it.run.clone(), HealthAnswer { check: self.health(it), took: Duration::ZERO })
+                    (it.run.clone(), HealthResponse { check: self.health(it), took: Duration::ZERO })
                 };
                 let answers = round.targets.iter().map(answer).collect();
                 self.pipeline
@@ -96,7 +96,7 @@ impl Watcher {
             }
             if let Some(refresh) = self.pipeline.keeper().due(&step.view, now) {
                 let cluster =
-                    FakeCluster { mute: self.refusing.into_iter().collect(), ..self.cluster.clone() };
+                    FakeCluster { mute: self.ignores_refresh.into_iter().collect(), ..self.cluster.clone() };
                 let mut snapshot = cluster.snapshot(refresh.begin(now), &refresh.targets);
                 refresh.targets.iter().for_each(|it| snapshot.faults.add_check(it.peer, self.health(it)));
                 let vanished = refresh.vanished(&snapshot);
@@ -109,7 +109,7 @@ impl Watcher {
     }
 
     fn health(&self, target: &TargetServer) -> Result<HealthCheck, String> {
-        if self.cluster.refuses_healthz {
+        if self.cluster.rejects_healthz {
             return Err("no permission".to_owned());
         }
         let own = self.errors.iter().filter(|(server, ..)| format!("s{server}") == target.name.as_str());
@@ -140,14 +140,14 @@ impl Watcher {
 }
 
 #[track_caller]
-fn assert_says(event: &Value, words: &str) {
+fn assert_description_has(event: &Value, words: &str) {
     assert!(event["description"].as_str().unwrap().contains(words), "{event:#}");
 }
 
 #[test]
-fn the_first_event_tells_what_is_hurt_and_a_second_failure_updates_it() {
+fn second_failure_updates_impact() {
     let (mut watcher, events) = Watcher::after_a_crash();
-    assert_says(&events[0], ". Impact: 2 streams and 2 consumers unavailable, 1 stream degraded");
+    assert_description_has(&events[0], ". Impact: 2 streams and 2 consumers unavailable, 1 stream degraded");
     assert_eq!(events[0]["summary"], "c: s3 is offline (stopped). Down: R2, R1. 4 of 5 peers online.");
     let worst = json!({"account": "AKEY", "account_name": "APP", "stream": "R2", "replicas": 2, "online": 1,
         "state": "unavailable"});
@@ -161,7 +161,7 @@ fn the_first_event_tells_what_is_hurt_and_a_second_failure_updates_it() {
 }
 
 #[test]
-fn a_lost_quorum_names_what_is_down_from_here() {
+fn quorum_loss_reports_local_impact() {
     let mut watcher = Watcher::new(FakeCluster::new(3, &[("R3", &[1, 2, 3])]));
     watcher.run(3);
     (watcher.cluster.mute, watcher.cluster.leaderless) = ([2, 3].into(), true);
@@ -171,12 +171,12 @@ fn a_lost_quorum_names_what_is_down_from_here() {
     assert_eq!(page["summary"], summary);
     assert_eq!(page["impact"]["worst"][0]["stream"], "R3");
     assert_eq!(page["local_impact"], page["impact"]);
-    assert_says(page, ". Impact from here: 1 stream unavailable");
+    assert_description_has(page, ". Impact from here: 1 stream unavailable");
     assert!(Watcher::after_a_crash().1.iter().all(|event| event["local_impact"].is_null()));
 }
 
 #[test]
-fn a_refresh_keeps_what_only_the_dead_hold_and_drops_what_was_deleted() {
+fn refresh_keeps_offline_drops_deleted_streams() {
     let (mut watcher, _) = Watcher::after_a_crash();
     watcher.run(40);
     watcher.cluster.assets.retain(|name, _| !name.starts_with("R3"));
@@ -186,25 +186,25 @@ fn a_refresh_keeps_what_only_the_dead_hold_and_drops_what_was_deleted() {
 }
 
 #[test]
-fn without_an_earlier_inventory_an_update_says_at_least() {
+fn impact_without_inventory_is_lower_bound() {
     let mut watcher = Watcher::new(FakeCluster { dead: [3].into(), ..world() });
     let events = watcher.run(2);
-    assert_says(events.last().unwrap(), ". Impact: at least 1 stream unavailable");
+    assert_description_has(events.last().unwrap(), ". Impact: at least 1 stream unavailable");
     assert_eq!(watcher.removal(), "It is unknown which streams it holds");
 }
 
 #[test]
-fn a_peer_that_got_a_stream_after_it_was_listed_makes_the_impact_incomplete() {
+fn unlisted_stream_makes_impact_incomplete() {
     let mut watcher = Watcher::new(world());
     watcher.run(1);
     watcher.cluster.assets.insert("NEW".into(), vec![3]);
     watcher.run(1);
     watcher.cluster.dead.insert(3);
-    assert_says(&watcher.run(1)[0], ". Impact: at least 2 streams");
+    assert_description_has(&watcher.run(1)[0], ". Impact: at least 2 streams");
 }
 
 #[test]
-fn a_saved_inventory_is_complete_unless_nobody_watched_for_long() {
+fn stale_saved_inventory_is_incomplete() {
     for (pause, complete) in [(10, true), (3_600, false)] {
         let mut first = Watcher::new(world());
         first.run(2);
@@ -221,7 +221,7 @@ fn a_saved_inventory_is_complete_unless_nobody_watched_for_long() {
 }
 
 #[test]
-fn names_can_be_left_out_and_the_inventory_switched_off() {
+fn hidden_names_and_disabled_inventory() {
     let (mut nameless, mut off) = (Watcher::new(world()), Watcher::new(world()));
     nameless.pipeline.keeper().options.names = false;
     off.pipeline.keeper().options.every = None;
@@ -231,19 +231,19 @@ fn names_can_be_left_out_and_the_inventory_switched_off() {
         watcher.run(1).remove(0)
     });
     assert_eq!(counted["impact"]["streams"]["unavailable"], 2);
-    let told = format!("{counted} {}", nameless.removal());
-    assert!(!told.contains("APP") && !told.contains("AKEY"), "{told}");
+    let reported = format!("{counted} {}", nameless.removal());
+    assert!(!reported.contains("APP") && !reported.contains("AKEY"), "{reported}");
     assert_eq!((plain.get("impact"), off.refreshes), (None, 0));
 }
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn a_returned_peer_resolves_with_its_backlog_and_a_stall_is_a_warning() {
+fn stalled_catch_up_warns() {
     let (mut watcher, _) = Watcher::after_a_crash();
     watcher.cluster.dead.clear();
     watcher.cluster.change(3, "R3", "/state/last_seq", 200);
     let resolved = watcher.run(5).pop().unwrap();
-    assert_says(&resolved, ". s3 is catching up: 1 stream, 800 messages behind");
+    assert_description_has(&resolved, ". s3 is catching up: 1 stream, 800 messages behind");
     assert_eq!(
         (&resolved["state"], &resolved["catch_up"]["state"]),
         (&json!("resolved"), &json!("catching_up"))
@@ -260,11 +260,11 @@ fn a_returned_peer_resolves_with_its_backlog_and_a_stall_is_a_warning() {
 }
 
 #[test]
-fn a_peer_that_cannot_be_asked_is_not_called_caught_up_and_is_asked_ever_less() {
+fn failed_refresh_leaves_catch_up_unknown() {
     let (mut watcher, _) = Watcher::after_a_crash();
-    (watcher.cluster.dead, watcher.refusing, watcher.refreshes) = ([].into(), Some(3), 0);
+    (watcher.cluster.dead, watcher.ignores_refresh, watcher.refreshes) = ([].into(), Some(3), 0);
     let events = watcher.run(100);
-    assert_says(
+    assert_description_has(
         events.iter().rfind(|it| it["check"] == "META_001").unwrap(),
         ". s3 may still be catching up",
     );
@@ -272,7 +272,7 @@ fn a_peer_that_cannot_be_asked_is_not_called_caught_up_and_is_asked_ever_less() 
 }
 
 #[test]
-fn a_calm_system_is_refreshed_at_the_start_and_every_five_minutes() {
+fn refreshes_every_five_minutes() {
     let mut watcher = Watcher::new(world());
     watcher.run(300);
     assert_eq!(watcher.refreshes, 1);

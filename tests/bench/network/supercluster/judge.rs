@@ -134,7 +134,7 @@ pub(super) fn judge(history: &History, expected: &Expected) -> Outcome {
 fn failures_before_repair(history: &History, expected: &Expected) -> Vec<String> {
     let events = &history.events[..history.events.partition_point(|(at, _)| *at < history.repaired)];
     let (open, mut failures) = (open_alerts(events), Vec::new());
-    let says = |event: &Value, words: &str| text(event, "/summary").contains(words);
+    let mentions = |event: &Value, words: &str| text(event, "/summary").contains(words);
     let has_quorum_page = open.iter().any(|event| event["check"] == "META_006");
     if has_quorum_page != expected.loses_quorum {
         failures
@@ -143,21 +143,25 @@ fn failures_before_repair(history: &History, expected: &Expected) -> Vec<String>
     for name in expected.offline.iter().filter(|_| !expected.loses_quorum) {
         match open.iter().find(|event| event["check"] == "META_001" && event["peer"]["name"] == *name) {
             None => failures.push(format!("{name} is not reported offline at the repair")),
-            Some(event) if expected.are_to_blame && (says(event, "cluster ") || says(event, "probably")) => {
+            Some(event)
+                if expected.are_to_blame && (mentions(event, "cluster ") || mentions(event, "probably")) =>
+            {
                 failures.push(format!("the last alert about {name} blames something else"));
             }
             Some(_) => {}
         }
     }
-    let names_link = |event: &&Value| is_gateway_warning(event) && says(event, "east") && says(event, "west");
+    let names_link =
+        |event: &&Value| is_gateway_warning(event) && mentions(event, "east") && mentions(event, "west");
     if expected.link_is_down && !open.iter().any(names_link) {
         failures.push("no open META_104 names the link at the repair".to_owned());
     }
-    if let Some(words) = expected.finally.filter(|words| !open.iter().any(|event| says(event, words))) {
+    if let Some(words) = expected.finally.filter(|words| !open.iter().any(|event| mentions(event, words))) {
         failures.push(format!("no open alert says {words:?} at the repair"));
     }
-    let said = expected.never.iter().filter(|words| events.iter().any(|(_, event)| says(event, words)));
-    failures.extend(said.map(|words| format!("an alert says {words:?}")));
+    let forbidden =
+        expected.never.iter().filter(|words| events.iter().any(|(_, event)| mentions(event, words)));
+    failures.extend(forbidden.map(|words| format!("an alert says {words:?}")));
     failures
 }
 
@@ -167,8 +171,8 @@ fn timeline(history: &History) -> Vec<String> {
     let mut last = BTreeMap::new();
     for (at, event) in history.events.iter().filter(|(_, event)| event["state"] != "suspected") {
         let [check, state, summary] = ["/check", "/state", "/summary"].map(|pointer| text(event, pointer));
-        let told = (summary, is_page(event));
-        if last.insert(text(event, "/incident"), told) != Some(told) {
+        let shown = (summary, is_page(event));
+        if last.insert(text(event, "/incident"), shown) != Some(shown) {
             let step = if state == "firing" { text(event, "/advice/0/do") } else { "" };
             let kind = if is_page(event) { "page" } else { state };
             lines.push((*at, format!("{check} {kind}: {summary} [{step}]")));

@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use super::judge::{History, open_alerts};
 use super::layout::{CLUSTERS, Layout};
-use crate::network::client::{PATIENCE, connect, request, retry};
+use crate::network::client::{WAIT_LIMIT, connect, request, retry};
 use crate::network::hosts::{Hosts, Rule, address};
 use crate::tools;
 
@@ -168,7 +168,7 @@ impl<'a> System<'a> {
         command.arg(self.recording());
         command.args(["--user=metawatch", "--password=METAWATCH_PASSWORD", "--inbox-prefix=_METAWATCH"]);
         self.watcher = Some(self.spawn(command, "watcher")?);
-        timeout(PATIENCE, heartbeats.next()).await?;
+        timeout(WAIT_LIMIT, heartbeats.next()).await?;
         sleep(WARM_UP + delay).await;
         let leader = self.layout.name(self.wait_for_all_peers().await?);
         self.began = Instant::now();
@@ -229,7 +229,7 @@ impl<'a> System<'a> {
         let mut server = self.servers.remove(&host).ok_or_else(|| io::Error::other("the server is down"))?;
         let id = server.id().ok_or_else(|| io::Error::other("the server has exited"))?;
         Command::new("sh").args(["-c", &format!("kill -USR2 {id}")]).status().await?;
-        timeout(PATIENCE, server.wait()).await??;
+        timeout(WAIT_LIMIT, server.wait()).await??;
         // A restart takes long enough for the watcher to see the server missing.
         sleep(Duration::from_secs(3)).await;
         self.boot(host)?;
@@ -254,7 +254,7 @@ impl<'a> System<'a> {
         let repaired = Instant::now();
         self.repair_except(&[]).await?;
         let mut troubled = Instant::now();
-        while troubled.elapsed() < CALM_FOR && repaired.elapsed() < PATIENCE {
+        while troubled.elapsed() < CALM_FOR && repaired.elapsed() < WAIT_LIMIT {
             sleep(Duration::from_secs(1)).await;
             if !open_alerts(&self.events()).is_empty() {
                 troubled = Instant::now();

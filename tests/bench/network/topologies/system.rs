@@ -12,7 +12,7 @@ use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 
 use super::topology::{Site, Topology};
-use crate::network::client::{PATIENCE, connect, request, retry};
+use crate::network::client::{WAIT_LIMIT, connect, request, retry};
 use crate::network::hosts::{Hosts, OUTSIDE, Rule, address};
 use crate::network::receivers::Receivers;
 use crate::tools;
@@ -181,7 +181,7 @@ impl<'a> System<'a> {
             self.signal(program, host, signal).await?;
         }
         for mut child in hosts.iter().filter_map(|host| self.processes.remove(&(program, *host))) {
-            timeout(PATIENCE, child.wait()).await??;
+            timeout(WAIT_LIMIT, child.wait()).await??;
         }
         if program == Program::Server {
             sleep(RESTART_TAKES).await;
@@ -222,7 +222,8 @@ impl<'a> System<'a> {
     /// Returns the host in the first site that has the most inbound gateway and leaf node connections, or else the
     /// first host.
     pub(super) async fn link_carrier(&self) -> io::Result<usize> {
-        let (gateways, leaves) = (self.ask_all(1, "GATEWAYZ").await?, self.ask_all(1, "LEAFZ").await?);
+        let (gateways, leaves) =
+            (self.request_all(1, "GATEWAYZ").await?, self.request_all(1, "LEAFZ").await?);
         let links = |host: &usize| {
             let inbound =
                 gateways.get(host)?["inbound_gateways"].as_object().into_iter().flat_map(|it| it.values());
@@ -235,7 +236,7 @@ impl<'a> System<'a> {
     }
 
     /// Sends a system request through a host's server, and returns the data of each reply by host.
-    async fn ask_all(&self, through: usize, endpoint: &str) -> io::Result<BTreeMap<usize, Value>> {
+    async fn request_all(&self, through: usize, endpoint: &str) -> io::Result<BTreeMap<usize, Value>> {
         let admin = connect(through, "admin", "admin").await?;
         let (subject, inbox) = (format!("$SYS.REQ.SERVER.PING.{endpoint}"), admin.new_inbox());
         let mut replies = admin.subscribe(inbox.clone()).await.map_err(io::Error::other)?;
@@ -253,7 +254,7 @@ impl<'a> System<'a> {
     }
 
     pub(super) async fn reachable_from(&self, host: usize) -> io::Result<BTreeSet<usize>> {
-        Ok(self.ask_all(host, "STATSZ").await?.into_keys().collect())
+        Ok(self.request_all(host, "STATSZ").await?.into_keys().collect())
     }
 
     async fn wait_for_servers(&self) -> io::Result<()> {
@@ -274,7 +275,7 @@ impl<'a> System<'a> {
             let online: u64 = list("groups").filter_map(|group| group["online"].as_u64()).sum();
             online == peers as u64 && list("active").all(|alert| alert["check"] != "META_001")
         });
-        let is_healthy = timeout(PATIENCE, healthy).await.unwrap_or(false);
+        let is_healthy = timeout(WAIT_LIMIT, healthy).await.unwrap_or(false);
         is_healthy.then_some(()).ok_or_else(|| io::Error::other("no heartbeat shows every peer online"))
     }
 }

@@ -12,7 +12,7 @@ use tokio::time::{interval, sleep};
 
 use super::streams::{self, Spec, Traffic, Worker};
 use crate::cluster::application::Application;
-use crate::stops::ledger::{Acked, Ledger};
+use crate::stops::ack_log::{AckLog, Acked};
 use crate::stops::pulls::Pulls;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -22,7 +22,7 @@ pub(crate) struct Stream {
     pub(super) account: &'static str,
     pub(super) app: Application,
     pub(super) spec: Spec,
-    pub(super) ledger: Ledger,
+    pub(super) ack_log: AckLog,
     _clients: JoinSet<()>,
 }
 
@@ -30,20 +30,20 @@ pub(crate) struct Stream {
 pub(crate) async fn start(app: &Application, account: &'static str) -> io::Result<Vec<Stream>> {
     let mut started = Vec::new();
     for spec in streams::of(account) {
-        let (name, ledger, mut clients) = (spec.name, Ledger::default(), JoinSet::new());
-        app.insist(&format!("$JS.API.STREAM.CREATE.{name}"), &spec.config).await?;
+        let (name, ack_log, mut clients) = (spec.name, AckLog::default(), JoinSet::new());
+        app.request_with_retry(&format!("$JS.API.STREAM.CREATE.{name}"), &spec.config).await?;
         for (config, worker) in &spec.consumers {
             let consumer = format!("{name}.{}", config["durable_name"].as_str().unwrap_or_default());
             let request = json!({"stream_name": name, "config": config});
-            app.insist(&format!("$JS.API.CONSUMER.CREATE.{consumer}"), &request).await?;
+            app.request_with_retry(&format!("$JS.API.CONSUMER.CREATE.{consumer}"), &request).await?;
             if *worker != Worker::Absent {
-                let delivered = spec.config["retention"].is_string().then(|| ledger.clone());
+                let delivered = spec.config["retention"].is_string().then(|| ack_log.clone());
                 clients.spawn(work(app.clone(), consumer, *worker, delivered));
             }
         }
         if [Traffic::Once, Traffic::Sealed].contains(&spec.traffic) {
             for number in 1..=20 {
-                keep(app.clone(), format!("{name}.once"), number, ledger.clone()).await;
+                keep(app.clone(), format!("{name}.once"), number, ack_log.clone()).await;
             }
         }
         if spec.traffic == Traffic::Sealed {
@@ -51,12 +51,12 @@ pub(crate) async fn start(app: &Application, account: &'static str) -> io::Resul
             sleep(Duration::from_secs(2)).await;
             let mut sealed = spec.config.clone();
             sealed["sealed"] = json!(true);
-            app.insist(&format!("$JS.API.STREAM.UPDATE.{name}"), &sealed).await?;
+            app.request_with_retry(&format!("$JS.API.STREAM.UPDATE.{name}"), &sealed).await?;
         }
         if spec.rate > 0 {
-            clients.spawn(publish(app.clone(), name, spec.traffic, spec.rate, ledger.clone()));
+            clients.spawn(publish(app.clone(), name, spec.traffic, spec.rate, ack_log.clone()));
         }
-        started.push(Stream { account, app: app.clone(), spec, ledger, _clients: clients });
+        started.push(Stream { account, app: app.clone(), spec, ack_log, _clients: clients });
     }
     Ok(started)
 }
@@ -73,7 +73,7 @@ pub(super) fn change_limit(
         loop {
             for (pause, config) in &steps {
                 sleep(Duration::from_secs(*pause)).await;
-                let is_updated = app.insist(&subject, config).await.is_ok();
+                let is_updated = app.request_with_retry(&subject, config).await.is_ok();
                 updates.fetch_add(usize::from(is_updated), Ordering::Relaxed);
             }
         }
@@ -81,17 +81,17 @@ pub(super) fn change_limit(
 }
 
 /// Publishes a message that the stream must keep once it has acknowledged it.
-async fn keep(app: Application, subject: String, number: u64, ledger: Ledger) {
+async fn keep(app: Application, subject: String, number: u64, ack_log: AckLog) {
     let sent = Instant::now();
-    let ack = app.ask(&subject, number.to_string(), TIMEOUT).await.unwrap_or_default();
+    let ack = app.request(&subject, number.to_string(), TIMEOUT).await.unwrap_or_default();
     let Some(sequence) = ack["seq"].as_u64() else { return };
-    let mut entries = ledger.entries();
+    let mut entries = ack_log.entries();
     entries.worked.insert(String::new(), sent);
     // Reading every payload back would double the load. The sequences of all are checked.
     entries.acked.insert(number, Acked { sequence, expires: None, verified: !number.is_multiple_of(12) });
 }
 
-async fn publish(app: Application, stream: &'static str, traffic: Traffic, rate: u32, ledger: Ledger) {
+async fn publish(app: Application, stream: &'static str, traffic: Traffic, rate: u32, ack_log: AckLog) {
     let (mut ticks, mut requests) = (interval(Duration::from_secs(1) / rate), JoinSet::new());
     for number in 1_u64.. {
         ticks.tick().await;
@@ -99,7 +99,7 @@ async fn publish(app: Application, stream: &'static str, traffic: Traffic, rate:
         let (subject, headers) = message(traffic, number);
         let subject = format!("{stream}.{subject}");
         let Some(headers) = headers else {
-            requests.spawn(keep(app.clone(), subject, number, ledger.clone()));
+            requests.spawn(keep(app.clone(), subject, number, ack_log.clone()));
             continue;
         };
         let mut map = HeaderMap::new();
@@ -109,7 +109,7 @@ async fn publish(app: Application, stream: &'static str, traffic: Traffic, rate:
             let old = json!({"filter": format!("{stream}.chunks.{}", number / 3 - 10)}).to_string();
             let app = app.clone();
             requests.spawn(async move {
-                app.ask(&format!("$JS.API.STREAM.PURGE.{stream}"), old, TIMEOUT).await.ok();
+                app.request(&format!("$JS.API.STREAM.PURGE.{stream}"), old, TIMEOUT).await.ok();
             });
         }
     }
@@ -137,7 +137,7 @@ fn message(traffic: Traffic, number: u64) -> (String, Option<Vec<(&'static str, 
 }
 
 /// Pulls from a consumer, given as `STREAM.name`. What a queue has delivered goes into its ledger.
-async fn work(app: Application, consumer: String, worker: Worker, queue: Option<Ledger>) {
+async fn work(app: Application, consumer: String, worker: Worker, queue: Option<AckLog>) {
     let (request, mut deliveries) = (json!({"batch": 200, "expires": 2_000_000_000}), 0_u64);
     let Some(mut pulls) = Pulls::start(&app, &consumer, &request, Duration::from_millis(1_900)).await else {
         return;
@@ -148,7 +148,7 @@ async fn work(app: Application, consumer: String, worker: Worker, queue: Option<
         else {
             continue;
         };
-        queue.iter().for_each(|ledger| ledger.entries().consumed.extend([number]));
+        queue.iter().for_each(|ack_log| ack_log.entries().consumed.extend([number]));
         deliveries += 1;
         if worker != Worker::Failing || !(number.is_multiple_of(20) || deliveries.is_multiple_of(9)) {
             app.0.publish(reply, "+ACK".into()).await.ok();
@@ -158,9 +158,9 @@ async fn work(app: Application, consumer: String, worker: Worker, queue: Option<
 
 /// Creates a stream every 5 s, writes to it, and deletes it 4 s later. A client watches keys meanwhile, and
 /// readers come to two interest streams, read nothing and expire.
-pub(super) async fn come_and_go(app: Application) {
+pub(super) async fn churn_streams(app: Application) {
     let api = async |api: String, request: Value| {
-        app.ask(&format!("$JS.API.{api}"), request.to_string(), TIMEOUT).await
+        app.request(&format!("$JS.API.{api}"), request.to_string(), TIMEOUT).await
     };
     for number in 0_u64.. {
         let name = format!("BRIEF{number}");

@@ -52,7 +52,7 @@ pub(super) enum Traffic {
 /// What the client of a consumer does.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Worker {
-    Diligent,
+    Reliable,
     /// It needs a second delivery for some messages, and never acknowledges one in 20.
     Failing,
     Absent,
@@ -88,7 +88,7 @@ impl Spec {
     fn read_by(mut self, name: &str, worker: Worker, subject: Option<&str>) -> Self {
         let mut config = json!({"durable_name": name, "ack_policy": "explicit", "ack_wait": 2 * SECOND});
         match worker {
-            Worker::Diligent => {}
+            Worker::Reliable => {}
             Worker::Failing => config["max_deliver"] = json!(3),
             Worker::Absent => config["pause_until"] = json!("2100-01-01T00:00:00Z"),
         }
@@ -109,7 +109,7 @@ fn bucket(history: u64) -> Value {
 /// memory, because there a restart makes real holes.
 pub(super) fn of(account: &str) -> Vec<Spec> {
     use Traffic::{Copied, Kept, Keys, Objects, Once, Passing, RareKept, Rollups, Sealed, Ttls};
-    use Worker::{Absent, Diligent, Failing};
+    use Worker::{Absent, Failing, Reliable};
     let (interest, queue) = (json!({"retention": "interest"}), json!({"retention": "workqueue"}));
     let mut sessions = bucket(1);
     (sessions["max_age"], sessions["storage"]) = (json!(30 * SECOND), json!("memory"));
@@ -117,13 +117,13 @@ pub(super) fn of(account: &str) -> Vec<Spec> {
         json!({"name": "ORDERS", "external": {"api": "JS.app.API", "deliver": format!("deliver.{account}")}});
     let mut streams = vec![
         Spec::new("ORDERS", Kept, 4, json!({}))
-            .read_by("all", Diligent, None)
+            .read_by("all", Reliable, None)
             .read_by("paused", Absent, None),
         Spec::new("JOBS", Kept, 8, queue).read_by("worker", Failing, None),
         Spec::new("EVENTS", Kept, 8, interest.clone())
-            .read_by("audit", Diligent, None)
+            .read_by("audit", Reliable, None)
             .read_by("mail", Failing, None),
-        Spec::new("FANOUT", Kept, 4, interest).read_by("usual", Diligent, Some("usual")).read_by(
+        Spec::new("FANOUT", Kept, 4, interest).read_by("usual", Reliable, Some("usual")).read_by(
             "paused",
             Absent,
             Some("rare"),
@@ -158,8 +158,8 @@ pub(super) fn of(account: &str) -> Vec<Spec> {
             Spec::new("REMOTE", Copied, 0, json!({"mirror": remote})),
             Spec::new("IDLE", Once, 0, json!({"storage": "memory"})),
             Spec::new("TASKS", Kept, 3, json!({"retention": "workqueue", "storage": "memory"}))
-                .read_by("usual", Diligent, Some("usual"))
-                .read_by("rare", Diligent, Some("rare")),
+                .read_by("usual", Reliable, Some("usual"))
+                .read_by("rare", Reliable, Some("rare")),
         ]
         .into(),
         _ => vec![

@@ -18,12 +18,14 @@ impl Trial {
 
     fn set_grace(&mut self, millis: i64) {
         let grace = Some(std::time::Duration::from_millis(millis as u64));
-        self.blackout(|trial| trial.story.nodes.iter_mut().for_each(|node| node.way.planned_grace = grace));
+        self.blackout(|trial| {
+            trial.story.nodes.iter_mut().for_each(|node| node.node_options.planned_grace = grace)
+        });
         self.pass(4_000);
     }
 
     #[track_caller]
-    fn breaks(&mut self, promise: &str) {
+    fn assert_breaks(&mut self, promise: &str) {
         self.settle();
         assert!(self.broken().iter().any(|broken| broken.starts_with(promise)), "{}", self.report());
     }
@@ -31,14 +33,14 @@ impl Trial {
 
 /// Plays a story twice: as it is, and with `harm` at the place that the story chooses.
 #[track_caller]
-fn needs(promise: &str, harm: fn(&mut Trial), story: impl Fn(fn(&mut Trial)) -> Trial) {
-    story(|_| ()).keeps_all_promises();
-    story(harm).breaks(promise);
+fn assert_only_harm_breaks(promise: &str, harm: fn(&mut Trial), story: impl Fn(fn(&mut Trial)) -> Trial) {
+    story(|_| ()).assert_promises_kept();
+    story(harm).assert_breaks(promise);
 }
 
 #[test]
-fn a_stop_that_ends_in_time_pages_nobody_across_a_takeover() {
-    needs(
+fn planned_stop_does_not_page_after_takeover() {
+    assert_only_harm_breaks(
         "pages",
         |trial| trial.set_grace(5_000),
         |harm| {
@@ -55,8 +57,8 @@ fn a_stop_that_ends_in_time_pages_nobody_across_a_takeover() {
 }
 
 #[test]
-fn a_takeover_does_not_extend_the_grace() {
-    needs(
+fn takeover_does_not_extend_planned_grace() {
+    assert_only_harm_breaks(
         "pages",
         |trial| trial.set_grace(GRACE + 20_000),
         |harm| {
@@ -73,8 +75,8 @@ fn a_takeover_does_not_extend_the_grace() {
 }
 
 #[test]
-fn the_impact_on_a_server_that_died_with_the_watcher_comes_from_its_file() {
-    needs(
+fn impact_is_restored_from_inventory_file() {
+    assert_only_harm_breaks(
         "impact",
         |trial| trial.delete(AuxState::Inventory),
         |harm| {
@@ -91,8 +93,8 @@ fn the_impact_on_a_server_that_died_with_the_watcher_comes_from_its_file() {
 }
 
 #[test]
-fn the_history_outlives_all_watchers() {
-    needs(
+fn history_survives_restart_of_all_watchers() {
+    assert_only_harm_breaks(
         "history",
         |trial| trial.delete(AuxState::Incidents),
         |harm| {
@@ -106,21 +108,21 @@ fn the_history_outlives_all_watchers() {
 }
 
 #[test]
-fn a_standby_that_restarts_with_the_current_state_and_an_old_history_gets_the_new_one() {
+fn restarted_standby_syncs_outdated_history() {
     let mut trial = Trial::new(4, 2);
     let standby = 1 - trial.story.active()[0];
     trial.story.nodes[standby].files.full_until = i64::MAX;
     trial.outage("s3", true, 4_000);
     trial.pass(20_000);
-    trial.story.start_again(standby);
+    trial.story.restart_watcher(standby);
     trial.pass(3_000);
     trial.kill_active();
     trial.pass(8_000);
-    trial.keeps_all_promises();
+    trial.assert_promises_kept();
 }
 
 #[test]
-fn a_watcher_that_returns_with_an_old_file_during_a_stop_takes_no_crash_back() {
+fn outdated_state_file_does_not_erase_crash() {
     let mut trial = Trial::new(4, 2);
     trial.story.nodes[1].running = false;
     trial.pass(4_000);
@@ -129,7 +131,7 @@ fn a_watcher_that_returns_with_an_old_file_during_a_stop_takes_no_crash_back() {
     trial.down("s3", true);
     trial.pass(4_000);
     trial.story.nodes[0].frozen = true;
-    trial.story.start_again(1);
+    trial.story.restart_watcher(1);
     trial.pass(6_000);
     trial.story.nodes[0].frozen = false;
     trial.pass(6_000);
@@ -144,8 +146,8 @@ fn a_watcher_that_returns_with_an_old_file_during_a_stop_takes_no_crash_back() {
 }
 
 #[test]
-fn a_watcher_that_dies_with_its_server_sees_the_crash_loop() {
-    needs(
+fn watcher_crashing_with_server_detects_crash_loop() {
+    assert_only_harm_breaks(
         "crash loop",
         |trial| trial.delete(AuxState::Runs),
         |harm| {
@@ -164,9 +166,9 @@ fn a_watcher_that_dies_with_its_server_sees_the_crash_loop() {
 
 /// A stop that nobody hears looks like a crash to a watcher that was killed with its server.
 #[test]
-fn a_watcher_that_stops_with_its_server_sees_no_crash_loop() {
+fn watcher_stopping_with_server_reports_no_crash_loop() {
     let kill = |trial: &mut Trial| trial.kill_active();
-    needs("crash loop", kill, |harm| {
+    assert_only_harm_breaks("crash loop", kill, |harm| {
         let mut trial = Trial::new(6, 1);
         for _ in 0..3 {
             harm(&mut trial);
@@ -180,22 +182,22 @@ fn a_watcher_that_stops_with_its_server_sees_no_crash_loop() {
 }
 
 #[test]
-fn stops_that_only_other_watchers_heard_are_no_crashes() {
+fn stops_seen_by_other_watchers_are_not_crashes() {
     let mut trial = Trial::new(8, 3);
     for _ in 0..3 {
         trial.story.nodes[0].running = false;
         trial.pass(4_000);
         trial.outage("s1", true, 4_000);
-        trial.story.start_again(0);
+        trial.story.restart_watcher(0);
         trial.pass(6_000);
     }
     trial.story.nodes[1..].iter_mut().for_each(|node| node.running = false);
     trial.pass(8_000);
-    trial.keeps_all_promises();
+    trial.assert_promises_kept();
 }
 
 #[test]
-fn a_failed_aux_state_write_is_repeated_after_a_while_and_at_a_shutdown() {
+fn failed_aux_state_write_is_retried() {
     for is_stopped in [false, true] {
         let mut trial = Trial::new(7, 1);
         trial.story.nodes[0].files.full_until = trial.story.now + 12_000;
@@ -206,7 +208,7 @@ fn a_failed_aux_state_write_is_repeated_after_a_while_and_at_a_shutdown() {
         }
         trial.pass(if is_stopped { 500 } else { 6_000 });
         trial.blackout(|_| ());
-        trial.keeps_all_promises();
+        trial.assert_promises_kept();
         let warnings =
             trial.story.lines.iter().filter(|(_, line)| line.contains("cannot save the incidents"));
         assert_eq!(warnings.count(), 1);
@@ -214,7 +216,7 @@ fn a_failed_aux_state_write_is_repeated_after_a_while_and_at_a_shutdown() {
 }
 
 #[test]
-fn whichever_watcher_has_lost_its_files_the_others_supply_theirs() {
+fn lost_files_are_restored_from_other_watcher() {
     for who in 0..2 {
         let mut trial = Trial::new(9, 2);
         trial.outage("s2", true, 4_000);
@@ -225,12 +227,12 @@ fn whichever_watcher_has_lost_its_files_the_others_supply_theirs() {
         });
         trial.pass(12_000);
         trial.up();
-        trial.keeps_all_promises();
+        trial.assert_promises_kept();
     }
 }
 
 #[test]
-fn a_stop_that_a_watcher_learns_of_late_does_not_complete_a_crash_loop() {
+fn planned_stop_learned_late_is_not_crash() {
     for crashes_before in [0, 2] {
         let mut trial = Trial::new(8, 2);
         let crash = |trial: &mut Trial| {
@@ -248,28 +250,28 @@ fn a_stop_that_a_watcher_learns_of_late_does_not_complete_a_crash_loop() {
         (crashes_before..2).for_each(|_| crash(&mut trial));
         trial.story.nodes[1].running = false;
         trial.pass(6_000);
-        trial.keeps_all_promises();
+        trial.assert_promises_kept();
     }
 }
 
 /// The watcher that hands over has missed the announcement, and its ages are some seconds old.
 #[test]
-fn an_inherited_last_answer_is_no_restart_of_a_stopped_server() {
-    super::random_trial(11).keeps_all_promises();
+fn takeover_does_not_invent_server_restart() {
+    super::random_trial(11).assert_promises_kept();
 }
 
 /// All watchers die just as the last server returns. With one server for all outages, that crash completes a loop.
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn a_blackout_at_the_return_of_a_server_loses_no_crash() {
-    super::random_trial(34).keeps_all_promises();
+fn crash_is_counted_when_all_watchers_restart() {
+    super::random_trial(34).assert_promises_kept();
     let mut trial = super::random_trial_of(34, "s2");
     assert!(trial.third_crash().is_some());
-    trial.keeps_all_promises();
+    trial.assert_promises_kept();
 }
 
 #[test]
-fn a_watcher_that_restarts_as_another_server_returns_counts_that_crash() {
+fn crash_is_counted_across_watcher_restart() {
     for is_stopped in [false, true] {
         let mut trial = Trial::new(10, 1);
         for _ in 0..3 {
@@ -282,6 +284,6 @@ fn a_watcher_that_restarts_as_another_server_returns_counts_that_crash() {
             trial.blackout(Trial::up);
             trial.pass(4_000);
         }
-        trial.keeps_all_promises();
+        trial.assert_promises_kept();
     }
 }

@@ -27,10 +27,10 @@ impl Complications {
         match self.random.below(10) {
             0 | 1 => faults.push(Fault::MaintenanceWindow.during(from, to)),
             2 => faults.push(Fault::PagerDutyResolvesAll.at(to)),
-            3 => faults.push(Fault::WatcherLacksRights(self.random.below(hosts.end)).during(from, to)),
+            3 => faults.push(Fault::WatcherDenied(self.random.below(hosts.end)).during(from, to)),
             4 => {
                 let to = to + self.below(90_000);
-                faults.extend(hosts.map(|host| Fault::WatcherLacksRights(host).during(from, to)));
+                faults.extend(hosts.map(|host| Fault::WatcherDenied(host).during(from, to)));
             }
             5 => {
                 let free = hosts.filter(|host| !faults.iter().any(|it| it.fault.stops_watcher(*host)));
@@ -41,7 +41,7 @@ impl Complications {
         }
         if self.setup.leaves > 0 && self.random.one_in(2) {
             let to = if self.random.one_in(2) { NEVER } else { to + self.below(40_000) };
-            faults.push(Fault::LeafIsDark(0).during(self.below(from), to));
+            faults.push(Fault::LeafIsUnreachable(0).during(self.below(from), to));
         }
         if is_last {
             self.leave_broken(faults);
@@ -70,7 +70,7 @@ pub(super) fn return_without_jetstream(hosts: usize, from: i64, to: i64) -> impl
         [
             Fault::ServerCrashes(host).during(from, back),
             Fault::WatcherDies(host, StateFile::Kept).during(from, back),
-            Fault::ServerLacksJetStream(host).during(back, to),
+            Fault::JetStreamDisabled(host).during(back, to),
         ]
     })
 }

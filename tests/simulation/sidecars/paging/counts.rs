@@ -12,7 +12,7 @@ pub(super) struct Counts {
     pub(super) with_an_orphan: u64,
     pub(super) with_a_surplus_page: u64,
     /// The outages in which an earlier end arrived after the fault had begun, so that the page was opened again.
-    pub(super) with_a_crossed_end: u64,
+    pub(super) with_a_racing_resolution: u64,
     /// The outages for which a forwarder that started has paged when they were over.
     pub(super) with_a_stale_page: u64,
     /// The outages in which PagerDuty has answered 429.
@@ -28,7 +28,7 @@ impl fmt::Display for Counts {
             with_an_endless_page,
             with_an_orphan,
             with_a_surplus_page,
-            with_a_crossed_end,
+            with_a_racing_resolution,
             with_a_stale_page,
             over_the_rate_limit,
         } = self;
@@ -37,7 +37,7 @@ impl fmt::Display for Counts {
             f,
             "{outages} outages, {with_a_page} paged. Promise 1 broken: {with_a_lost_page}. Promise 2 broken: \
              {with_an_endless_page}. Left open at the webhook by a lost host: {with_an_orphan}. With a surplus page: \
-             {with_a_surplus_page} ({share:.1} %). Closed by an end that was on its way: {with_a_crossed_end}. \
+             {with_a_surplus_page} ({share:.1} %). Closed by an end that was on its way: {with_a_racing_resolution}. \
              Paged by a starting forwarder when it was over: {with_a_stale_page}. Over PagerDuty's rate limit: \
              {over_the_rate_limit}."
         )

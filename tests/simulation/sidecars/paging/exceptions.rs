@@ -1,27 +1,27 @@
 //! The exceptions that `docs/forwarding.md` lists. Each must still break its promise, or the manual is out of date.
 
-use super::cases::cut_off;
+use super::cases::partition_host;
 use super::counts::Counts;
 use super::faults::{Fault, StateFile, TimedFault};
 use super::site::{Setup, Site};
 
 #[track_caller]
-fn breaks(mut site: Site, faults: impl IntoIterator<Item = TimedFault>, broken: &str) {
+fn assert_breaks(mut site: Site, faults: impl IntoIterator<Item = TimedFault>, broken: &str) {
     let report = site.outage(&Vec::from_iter(faults), &mut Counts::default()).unwrap_err();
     assert!(report.lines().next().unwrap().contains(broken), "{report}");
 }
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn a_page_stays_open_if_all_hosts_lose_its_key_with_their_state_files() {
+fn page_stays_open_if_all_state_files_are_lost() {
     let deaths = [(2, 600, 12_300), (0, 11_200, 28_900), (1, 12_200, 43_700)];
     let faults = deaths.map(|(host, from, to)| Fault::HostDies(host, StateFile::Lost).during(from, to));
-    breaks(Site::new(Setup::new(7095, 3, 10)), faults, "promise 2: still open: metawatch.");
+    assert_breaks(Site::new(Setup::new(7095, 3, 10)), faults, "promise 2: still open: metawatch.");
 }
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn a_follower_that_hides_its_write_error_has_no_page_until_a_leader_misses_it() {
+fn unreported_follower_write_error_pages_late() {
     let faults = [
         // These make s3 the leader.
         Fault::ServerFreezes(1).during(700, 37_800),
@@ -32,26 +32,31 @@ fn a_follower_that_hides_its_write_error_has_no_page_until_a_leader_misses_it() 
         Fault::DiskBreaks(2).during(95_900, 99_000),
         Fault::ServerCrashes(1).during(97_000, 118_200),
     ];
-    breaks(Site::new(Setup::new(7362, 3, 10)), faults, r#"promise 1: no page about Server("s1") is open"#);
+    assert_breaks(
+        Site::new(Setup::new(7362, 3, 10)),
+        faults,
+        r#"promise 1: no page about Server("s1") is open"#,
+    );
 }
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn a_leader_that_is_cut_off_and_then_crashes_counts_for_a_crash_loop() {
+fn partitioned_leader_crash_counts_toward_crash_loop() {
     let (mut site, mut counts) = (Site::new(Setup::new(1, 3, 14)), Counts::default());
     let leader = |site: &Site| site.servers.system.leader().unwrap();
     site.outage(&[Fault::ServerCrashes(leader(&site)).during(0, 15_000)], &mut counts).unwrap();
     let unseen = Fault::ServerCrashes(leader(&site)).during(25_000, 39_000);
-    site.outage(&Vec::from_iter(cut_off(leader(&site), 0, 40_000).chain([unseen])), &mut counts).unwrap();
+    site.outage(&Vec::from_iter(partition_host(leader(&site), 0, 40_000).chain([unseen])), &mut counts)
+        .unwrap();
     let third = Fault::ServerCrashes(leader(&site)).during(0, 15_000);
-    breaks(site, [third], "are in a crash loop");
+    assert_breaks(site, [third], "are in a crash loop");
 }
 
 /// The hosts that knew of the page lose their state. The third knows an earlier end of its incident, which closes the
 /// page at PagerDuty. At an Alertmanager, that end has another label `flaps`.
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn only_an_alertmanager_keeps_a_page_whose_count_of_flaps_is_lost() {
+fn lost_flap_count_leaves_alertmanager_alert_open() {
     let report = super::play(super::plain_story(2805), &mut Counts::default()).unwrap_err();
     let broken = report.lines().next().unwrap();
     assert!(

@@ -28,23 +28,23 @@ pub(super) enum Fault {
     WatcherDies(usize, StateFile),
     ForwarderDies(usize, StateFile),
     /// All packets between two hosts are dropped.
-    Cut(usize, usize),
+    Partition(usize, usize),
     /// All packets between a host and the receivers are dropped.
-    CutFromReceivers(usize),
+    PartitionFromReceivers(usize),
     /// It refuses all connections.
     ReceiverIsDown(Receiver),
     /// All its packets are dropped.
     ReceiverIsUnreachable(Receiver),
     /// It fails the next post of each forwarder: with this status, or by closing the connection.
-    ReceiverRefusesOnce(Receiver, Option<u16>),
+    ReceiverFailsOnce(Receiver, Option<u16>),
     /// It is down, and has no alerts afterwards.
     AlertmanagerRestarts,
     /// The server restarts with a configuration that has no JetStream. The repair restarts it again.
-    ServerLacksJetStream(usize),
+    JetStreamDisabled(usize),
     /// Its login may not use `$SYS.>`. It can still publish alerts and heartbeats.
-    WatcherLacksRights(usize),
+    WatcherDenied(usize),
     /// No server of this leaf cluster answers.
-    LeafIsDark(usize),
+    LeafIsUnreachable(usize),
     /// PagerDuty accepts triggers, and opens no page for them.
     MaintenanceWindow,
     /// A person, or the forwarder of another system with the same name, resolves all open pages.
@@ -77,19 +77,19 @@ impl Fault {
         match self {
             Self::ServerCrashes(_)
             | Self::ServerFreezes(_)
-            | Self::ServerLacksJetStream(_)
+            | Self::JetStreamDisabled(_)
             | Self::DiskBreaks(_)
             | Self::HostFreezes(_)
             | Self::HostDies(..)
             | Self::WatcherDies(..)
-            | Self::WatcherLacksRights(_)
+            | Self::WatcherDenied(_)
             | Self::ForwarderDies(..)
-            | Self::Cut(..)
-            | Self::LeafIsDark(_) => true,
-            Self::CutFromReceivers(_)
+            | Self::Partition(..)
+            | Self::LeafIsUnreachable(_) => true,
+            Self::PartitionFromReceivers(_)
             | Self::ReceiverIsDown(_)
             | Self::ReceiverIsUnreachable(_)
-            | Self::ReceiverRefusesOnce(..)
+            | Self::ReceiverFailsOnce(..)
             | Self::AlertmanagerRestarts
             | Self::MaintenanceWindow
             | Self::PagerDutyResolvesAll => false,
@@ -105,7 +105,7 @@ impl TimedFault {
 
 /// Returns the cuts between a host and all others.
 pub(super) fn isolate(host: usize, hosts: usize) -> impl Iterator<Item = Fault> {
-    (0..hosts).filter(move |other| *other != host).map(move |other| Fault::Cut(host, other))
+    (0..hosts).filter(move |other| *other != host).map(move |other| Fault::Partition(host, other))
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -122,17 +122,17 @@ pub(super) struct Plan {
     /// How often each server has restarted. A third time would be a crash loop, which pages for minutes.
     restarts: Vec<u32>,
     /// The programs that have a fault in this outage, with their hosts. The end of a second would end the first.
-    taken: BTreeSet<(usize, Program)>,
+    reserved: BTreeSet<(usize, Program)>,
 }
 
 impl Plan {
     pub(super) fn new(random: Random, hosts: usize) -> Self {
-        Self { random, restarts: vec![0; hosts], taken: BTreeSet::new() }
+        Self { random, restarts: vec![0; hosts], reserved: BTreeSet::new() }
     }
 
     /// The first fault hits a server or its network, and the others begin while it lasts.
     pub(super) fn next_outage(&mut self) -> Vec<TimedFault> {
-        self.taken.clear();
+        self.reserved.clear();
         let (mut faults, lasts) = (Vec::new(), self.between(8_000, 50_000));
         let start = self.between(0, 2_000);
         for number in 0..2 + self.random.below(2) {
@@ -145,9 +145,9 @@ impl Plan {
             while faults.len() == before {
                 let hits_a_server = number == 0 || self.random.one_in(3);
                 faults.extend(if hits_a_server {
-                    self.of_a_server(from, to)
+                    self.server_fault(from, to)
                 } else {
-                    self.of_paging(from, to)
+                    self.paging_fault(from, to)
                 });
             }
         }
@@ -167,14 +167,14 @@ impl Plan {
     }
 
     /// Returns whether these programs had no fault yet.
-    fn take(&mut self, host: usize, programs: &[Program]) -> bool {
-        let are_free = programs.iter().all(|program| !self.taken.contains(&(host, *program)));
-        self.taken.extend(programs.iter().filter(|_| are_free).map(|program| (host, *program)));
+    fn reserve(&mut self, host: usize, programs: &[Program]) -> bool {
+        let are_free = programs.iter().all(|program| !self.reserved.contains(&(host, *program)));
+        self.reserved.extend(programs.iter().filter(|_| are_free).map(|program| (host, *program)));
         are_free
     }
 
     /// Returns nothing if the drawn fault is not possible now.
-    fn of_a_server(&mut self, from: i64, to: i64) -> Vec<TimedFault> {
+    fn server_fault(&mut self, from: i64, to: i64) -> Vec<TimedFault> {
         let (host, all) = (self.host(), [Program::Server, Program::Watcher, Program::Forwarder]);
         let (fault, programs, restarts) = match self.random.below(10) {
             0 | 1 => (Fault::ServerCrashes(host), &all[..1], 1),
@@ -182,9 +182,9 @@ impl Plan {
             3 => (Fault::DiskBreaks(host), &all[..1], 1),
             4 => (Fault::HostFreezes(host), &all[..], 0),
             5 | 6 => (Fault::HostDies(host, self.state_file()), &all[..], 1),
-            _ => return self.cut(host, from, to),
+            _ => return self.partition(host, from, to),
         };
-        if self.restarts[host] + restarts > 2 || !self.take(host, programs) {
+        if self.restarts[host] + restarts > 2 || !self.reserve(host, programs) {
             return Vec::new();
         }
         self.restarts[host] += restarts;
@@ -192,15 +192,15 @@ impl Plan {
     }
 
     /// Cuts a host off, once or several times. TCP may resume each connection at another time after the heal.
-    fn cut(&mut self, host: usize, mut from: i64, mut to: i64) -> Vec<TimedFault> {
+    fn partition(&mut self, host: usize, mut from: i64, mut to: i64) -> Vec<TimedFault> {
         let (mut faults, hosts) = (Vec::new(), self.restarts.len());
         let (is_uneven, loses_receivers) = (self.random.one_in(2), self.random.one_in(2));
         for _ in 0..[1, 1, 2, 3][self.random.below(4)] {
-            faults.extend(loses_receivers.then(|| Fault::CutFromReceivers(host).during(from, to)));
+            faults.extend(loses_receivers.then(|| Fault::PartitionFromReceivers(host).during(from, to)));
             let mut healed = to;
-            for cut in isolate(host, hosts) {
+            for partition in isolate(host, hosts) {
                 let end = to + if is_uneven { self.between(0, 12_000) } else { 0 };
-                faults.push(cut.during(from, end));
+                faults.push(partition.during(from, end));
                 healed = healed.max(end);
             }
             from = healed + self.between(1_000, 10_000);
@@ -210,19 +210,19 @@ impl Plan {
     }
 
     /// Draws a fault of a watcher, a forwarder or a receiver. Returns nothing if it is not possible now.
-    fn of_paging(&mut self, from: i64, to: i64) -> Vec<TimedFault> {
+    fn paging_fault(&mut self, from: i64, to: i64) -> Vec<TimedFault> {
         let (host, receiver) = (self.host(), Receiver::ALL[self.random.below(Receiver::ALL.len())]);
         let fault = match self.random.below(9) {
             0 | 1 => {
-                self.take(host, &[Program::Watcher]).then(|| Fault::WatcherDies(host, self.state_file()))
+                self.reserve(host, &[Program::Watcher]).then(|| Fault::WatcherDies(host, self.state_file()))
             }
-            2 | 3 => {
-                self.take(host, &[Program::Forwarder]).then(|| Fault::ForwarderDies(host, self.state_file()))
-            }
-            4 => Some(Fault::CutFromReceivers(host)),
+            2 | 3 => self
+                .reserve(host, &[Program::Forwarder])
+                .then(|| Fault::ForwarderDies(host, self.state_file())),
+            4 => Some(Fault::PartitionFromReceivers(host)),
             5 => Some(Fault::ReceiverIsDown(receiver)),
             6 => Some(Fault::ReceiverIsUnreachable(receiver)),
-            7 => Some(Fault::ReceiverRefusesOnce(receiver, self.random.one_in(2).then_some(503))),
+            7 => Some(Fault::ReceiverFailsOnce(receiver, self.random.one_in(2).then_some(503))),
             _ => Some(Fault::AlertmanagerRestarts),
         };
         fault.into_iter().map(|fault| fault.during(from, to)).collect()

@@ -6,16 +6,16 @@ use metawatch::stamp::Stamp;
 
 use super::super::node::stamp;
 use super::faults::Fault;
-use super::network::{Connection, HostView, LinkChange, Message};
+use super::network::{Connection, ConnectionChange, HostView, Message};
 use super::receivers::{Receiver, Request};
 use super::site::{Site, TICK};
 use crate::tools::forward::answer::Answer;
-use crate::tools::forward::{Forward, ForwardRules, LinkState};
+use crate::tools::forward::{ConnectionStatus, Forward, ForwardRules};
 
 /// The shortest time between two writes of the state file.
 const SAVES_EVERY: i64 = 1_000;
 /// After this long without a heartbeat, a forwarder has found a server that has some, if there is one.
-const MOVES_AFTER: i64 = 7_000;
+const FAILOVER_AFTER: i64 = 7_000;
 /// When TCP sends the packet that opens a connection.
 const SYN_SENT_AFTER: [i64; 4] = [0, 1_000, 3_000, 7_000];
 const CONNECT_MAX: i64 = 9_000;
@@ -29,7 +29,7 @@ pub(super) struct Forwarder {
 pub(super) struct ForwarderProcess {
     forward: Forward,
     pub(super) connection: Connection,
-    heard_at: i64,
+    last_heartbeat_at: i64,
     wake_at: Option<Stamp>,
     /// The revision in the state file, and when it was written.
     saved: (u64, i64),
@@ -49,18 +49,18 @@ impl Site {
         let rules = ForwardRules { only_firing: false, keep: Duration::from_millis(self.setup.keep as u64) };
         let mut forward = Forward::new(receivers.into(), rules, now);
         for (number, receiver) in Receiver::ALL.into_iter().enumerate() {
-            forward.identify(number, &format!("{receiver:?}"));
+            forward.set_fingerprint(number, &format!("{receiver:?}"));
             forward.set_audience(number, receiver.audience());
         }
         if let Some(saved) = &self.forwarders[host].state_file {
             forward.restore(serde_json::from_str(saved).unwrap(), now);
             forward.hold_restored_pages(now);
         }
-        forward.set_link(LinkState::NotAdmitted, now);
+        forward.set_connection_status(ConnectionStatus::NeverConnected, now);
         self.forwarders[host].process = Some(ForwarderProcess {
             forward,
             connection: Connection::default(),
-            heard_at: self.story.now,
+            last_heartbeat_at: self.story.now,
             wake_at: Some(now),
             saved: (0, 0),
             posts: Vec::new(),
@@ -76,9 +76,9 @@ impl Site {
             return;
         }
         let (mut process, now) = (self.forwarders[host].process.take().unwrap(), self.stamp(host));
-        let has_news = self.send_posts(host, &mut process) | self.feed(host, &mut process);
+        let has_input = self.send_posts(host, &mut process) | self.feed(host, &mut process);
         let ForwarderProcess { forward, wake_at, saved, posts, .. } = &mut process;
-        if has_news || wake_at.is_some_and(|at| now.has_reached(at)) {
+        if has_input || wake_at.is_some_and(|at| now.has_reached(at)) {
             if forward.next_wake(now).is_some_and(|at| now.has_reached(at)) {
                 forward.handle_timeout(now);
             }
@@ -102,7 +102,7 @@ impl Site {
         process.posts.retain(|open| {
             let Some(answer) = self.answer(open) else { return true };
             let number = open.request.post.receiver;
-            process.forward.handle_answer(number, &answer, now);
+            process.forward.handle_response(number, &answer, now);
             if let Answer::Status { .. } = answer {
                 // The header `Date` has whole seconds.
                 let clock_ns = stamp(self.story.now, 0).wall_ns();
@@ -123,15 +123,15 @@ impl Site {
             return None;
         } else if self.is_down(receiver) {
             failed("connection refused")
-        } else if let Some(status) = self.refusals.remove(&(host, receiver)) {
-            self.judge.forwarder_is_refused(host, receiver);
+        } else if let Some(status) = self.pending_failures.remove(&(host, receiver)) {
+            self.judge.record_failed_post(host, receiver);
             status.map_or_else(|| failed("closed"), |code| Answer::Status { code, retry_after: None })
         } else if receiver == Receiver::PagerDuty && !self.receivers.is_within_rate_limit(self.story.now) {
             // The forwarders have caused this themselves, so the judge grants no more time.
             Answer::Status { code: 429, retry_after: None }
         } else {
-            self.judge.receiver_takes(receiver, began - TICK);
-            let changes = self.receivers.take(request, self.story.now);
+            self.judge.record_accepted_post(receiver, began - TICK);
+            let changes = self.receivers.handle(request, self.story.now);
             changes
                 .into_iter()
                 .for_each(|it| self.note(format!("forwarder {} to {receiver:?}: {it}", host + 1)));
@@ -144,61 +144,64 @@ impl Site {
     /// Passes on what the connection delivers. Returns whether there was anything.
     fn feed(&self, host: usize, process: &mut ForwarderProcess) -> bool {
         let (view, now) = (self.view(host), self.stamp(host));
-        let is_deaf = self.story.now >= process.heard_at + MOVES_AFTER;
-        let better = is_deaf.then(|| self.server_with_heartbeats(&view, &process.connection)).flatten();
-        let change = process.connection.tend(&view, better, self.story.now);
+        let is_heartbeat_overdue = self.story.now >= process.last_heartbeat_at + FAILOVER_AFTER;
+        let better =
+            is_heartbeat_overdue.then(|| self.server_with_heartbeats(&view, &process.connection)).flatten();
+        let change = process.connection.maintain(&view, better, self.story.now);
         match change {
-            Some(LinkChange::Lost) => process.forward.set_link(LinkState::Lost, now),
-            Some(LinkChange::Made) => {
-                process.forward.set_link(LinkState::Up, now);
-                self.ask_history(host, process);
+            Some(ConnectionChange::Lost) => {
+                process.forward.set_connection_status(ConnectionStatus::Lost, now)
+            }
+            Some(ConnectionChange::Made) => {
+                process.forward.set_connection_status(ConnectionStatus::Up, now);
+                self.query_history(host, process);
             }
             None => {}
         }
-        let mut parcels = process.connection.receive(&view);
+        let mut envelopes = process.connection.receive(&view);
         // The shell reads all alerts that wait before any heartbeat.
-        parcels.sort_by_key(|parcel| matches!(*parcel.message, Message::Heartbeat(..)));
-        for parcel in &parcels {
-            match &*parcel.message {
+        envelopes.sort_by_key(|envelope| matches!(*envelope.message, Message::Heartbeat(..)));
+        for envelope in &envelopes {
+            match &*envelope.message {
                 Message::Event(event, payload) => drop(process.forward.handle_event(event, payload, now)),
                 Message::Heartbeat(heartbeat, details) => {
-                    process.heard_at = self.story.now;
+                    process.last_heartbeat_at = self.story.now;
                     let is_behind = process.forward.is_behind(heartbeat, now);
                     process.forward.heartbeat_with_details(heartbeat, details, now);
                     if is_behind {
-                        self.ask_history(host, process);
+                        self.query_history(host, process);
                     }
                 }
                 Message::Peer(_) | Message::Announcement(..) => {}
             }
         }
-        change.is_some() || !parcels.is_empty()
+        change.is_some() || !envelopes.is_empty()
     }
 
     /// Whether a message passes between a server and a watcher.
-    fn links_to_watcher(&self, server: usize, watcher: usize) -> bool {
-        self.story.nodes[watcher].moves()
-            && self.server_of_watcher(watcher).is_some_and(|own| self.servers.answers(server, own))
+    fn reaches_watcher(&self, server: usize, watcher: usize) -> bool {
+        self.story.nodes[watcher].is_responsive()
+            && self.server_of_watcher(watcher).is_some_and(|own| self.servers.responds(server, own))
     }
 
     /// Returns another server that hears an active watcher, if that of the connection does not.
     fn server_with_heartbeats(&self, view: &HostView<'_>, connection: &Connection) -> Option<usize> {
         let active = self.story.active();
-        let has_some = |server: &usize| active.iter().any(|watcher| self.links_to_watcher(*server, *watcher));
+        let has_some = |server: &usize| active.iter().any(|watcher| self.reaches_watcher(*server, *watcher));
         view.reachable().find(has_some).filter(|_| !connection.working(view).as_ref().is_some_and(has_some))
     }
 
     /// Any watcher that answers requests may get this one.
-    fn ask_history(&self, host: usize, process: &mut ForwarderProcess) {
+    fn query_history(&self, host: usize, process: &mut ForwarderProcess) {
         let (query, now) = (process.forward.query(self.stamp(host)), self.stamp(host));
         let Some(own) = process.connection.working(&self.view(host)) else { return };
-        let answers = |watcher: &usize| {
-            self.links_to_watcher(own, *watcher)
+        let responds = |watcher: &usize| {
+            self.reaches_watcher(own, *watcher)
                 && self.story.nodes[*watcher].daemon.answers_requests(self.stamp(*watcher))
         };
         // A server prefers a member of a queue group that is connected to itself.
         let nearest =
-            self.servers.all().filter(answers).min_by_key(|it| self.server_of_watcher(*it) != Some(own));
+            self.servers.all().filter(responds).min_by_key(|it| self.server_of_watcher(*it) != Some(own));
         let history =
             nearest.map(|it| self.story.nodes[it].daemon.history(&query, usize::MAX, self.stamp(it)));
         if let Some(history) = history {

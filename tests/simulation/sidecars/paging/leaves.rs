@@ -15,11 +15,11 @@ pub(super) fn cluster(leaf: usize, minor: u32) -> Vec<LeafServer> {
     let (domain, mut group) = (format!("leaf{leaf}"), Group::default());
     for number in 1..=3 {
         let mut server = server(&format!("{domain}-{number}"), &domain, &domain, minor);
-        server.tells.extend(["streams", "consumers"].map(|field| (field.to_owned(), 0.into())));
-        group.members.insert(server.name.clone());
+        server.load.extend(["streams", "consumers"].map(|field| (field.to_owned(), 0.into())));
+        group.peers.insert(server.name.clone());
         group.servers.push(server);
     }
-    group.leader = group.members.first().cloned();
+    group.leader = group.peers.first().cloned();
     let servers = group.servers.iter().map(|server| LeafServer {
         leaf,
         name: server.name.clone(),

@@ -29,7 +29,7 @@ pub(super) enum Message {
 }
 
 /// A message on its way to one client.
-pub(super) struct Parcel {
+pub(super) struct Envelope {
     /// The server on which it was published.
     via: usize,
     pub(super) message: Rc<Message>,
@@ -41,14 +41,14 @@ pub(super) struct Connection {
     /// The run of that server.
     run: u32,
     /// When the server last answered, or when the connection was lost.
-    answered_at: i64,
+    responded_at: i64,
     /// The server to try first.
     preferred: Option<usize>,
-    inbox: Vec<Parcel>,
+    inbox: Vec<Envelope>,
 }
 
 /// A change of a connection.
-pub(super) enum LinkChange {
+pub(super) enum ConnectionChange {
     Lost,
     Made,
 }
@@ -61,13 +61,13 @@ pub(super) struct HostView<'a> {
 }
 
 impl HostView<'_> {
-    fn is_cut_from(&self, other: usize) -> bool {
-        self.faults.contains(&Fault::Cut(self.host, other))
-            || self.faults.contains(&Fault::Cut(other, self.host))
+    fn is_partitioned_from(&self, other: usize) -> bool {
+        self.faults.contains(&Fault::Partition(self.host, other))
+            || self.faults.contains(&Fault::Partition(other, self.host))
     }
 
     pub(super) fn reaches(&self, server: usize) -> bool {
-        self.servers.system.runs(server) && !self.is_cut_from(server)
+        self.servers.system.runs(server) && !self.is_partitioned_from(server)
     }
 
     /// Returns the servers that it reaches, its own first.
@@ -86,43 +86,45 @@ impl Connection {
 
     /// Notices a server that has closed the connection or fails its pings, and dials again. A client that wants to be
     /// at a `better` server leaves its own.
-    pub(super) fn tend(
+    pub(super) fn maintain(
         &mut self,
         view: &HostView<'_>,
         better: Option<usize>,
         now: i64,
-    ) -> Option<LinkChange> {
+    ) -> Option<ConnectionChange> {
         let Some(server) = self.server else {
             let preferred = self.preferred.filter(|server| view.reaches(*server));
             let server = preferred.or_else(|| view.reachable().next());
-            let server = server.filter(|_| now >= self.answered_at + DIALS_AFTER)?;
+            let server = server.filter(|_| now >= self.responded_at + DIALS_AFTER)?;
             let run = view.servers.system.servers[server].run;
-            *self = Self { server: Some(server), run, answered_at: now, ..Self::default() };
-            return Some(LinkChange::Made);
+            *self = Self { server: Some(server), run, responded_at: now, ..Self::default() };
+            return Some(ConnectionChange::Made);
         };
         if self.working(view).is_some() {
-            self.answered_at = now;
+            self.responded_at = now;
         }
         let real = &view.servers.system.servers[server];
-        let is_closed = (real.process == Process::Gone || real.run != self.run) && !view.is_cut_from(server);
-        if !is_closed && better.is_none() && now < self.answered_at + PINGS_FAIL {
+        let is_closed =
+            (real.process == Process::Gone || real.run != self.run) && !view.is_partitioned_from(server);
+        if !is_closed && better.is_none() && now < self.responded_at + PINGS_FAIL {
             return None;
         }
-        *self = Self { answered_at: now, preferred: better, ..Self::default() };
-        Some(LinkChange::Lost)
+        *self = Self { responded_at: now, preferred: better, ..Self::default() };
+        Some(ConnectionChange::Lost)
     }
 
     /// Returns the messages that arrive now.
-    pub(super) fn receive(&mut self, view: &HostView<'_>) -> Vec<Parcel> {
+    pub(super) fn receive(&mut self, view: &HostView<'_>) -> Vec<Envelope> {
         let (Some(own), system) = (self.working(view), &view.servers.system) else { return Vec::new() };
-        let arrived = self.inbox.extract_if(.., |parcel| view.servers.answers(own, parcel.via)).collect();
-        self.inbox.retain(|parcel| system.holds_route(own, parcel.via));
+        let arrived =
+            self.inbox.extract_if(.., |envelope| view.servers.responds(own, envelope.via)).collect();
+        self.inbox.retain(|envelope| system.holds_route(own, envelope.via));
         arrived
     }
 
     fn offer(&mut self, servers: &Servers, via: usize, message: &Rc<Message>) {
         if self.server.is_some_and(|own| servers.system.holds_route(via, own)) {
-            self.inbox.push(Parcel { via, message: message.clone() });
+            self.inbox.push(Envelope { via, message: message.clone() });
         }
     }
 }
@@ -131,11 +133,11 @@ impl Site {
     /// Returns the leaf servers that answer a request through `via`. They are connected to the first server that runs.
     pub(super) fn leaf_servers(&self, via: usize) -> impl Iterator<Item = &LeafServer> {
         let hub = self.servers.all().find(|who| self.servers.system.runs(*who));
-        let is_linked = hub.is_some_and(|hub| self.servers.answers(via, hub));
+        let is_linked = hub.is_some_and(|hub| self.servers.responds(via, hub));
         self.servers
-            .of_leaves
+            .leaf_servers
             .iter()
-            .filter(move |it| is_linked && !self.faults.contains(&Fault::LeafIsDark(it.leaf)))
+            .filter(move |it| is_linked && !self.faults.contains(&Fault::LeafIsUnreachable(it.leaf)))
     }
 
     /// Publishes a message on a server. `from` is the host of the sender.
@@ -150,7 +152,7 @@ impl Site {
                     it.audience == Audience::All || self.story.nodes[host].subscribes_to_all || host == from,
                     false,
                 ),
-                Message::Announcement(..) => (!self.faults.contains(&Fault::WatcherLacksRights(host)), false),
+                Message::Announcement(..) => (!self.faults.contains(&Fault::WatcherDenied(host)), false),
             };
             if to_watcher {
                 watcher.connection.offer(&self.servers, via, &message);
@@ -158,8 +160,8 @@ impl Site {
             if let Some(forwarder) = forwarder.process.as_mut().filter(|_| to_forwarder) {
                 forwarder.connection.offer(&self.servers, via, &message);
                 let view = HostView { host, servers: &self.servers, faults: &self.faults };
-                if forwarder.connection.working(&view).is_some_and(|own| self.servers.answers(via, own)) {
-                    self.judge.forwarder_hears(host, &message, is_blind, self.story.now);
+                if forwarder.connection.working(&view).is_some_and(|own| self.servers.responds(via, own)) {
+                    self.judge.record_message(host, &message, is_blind, self.story.now);
                 }
             }
         }

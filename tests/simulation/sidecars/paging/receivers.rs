@@ -102,19 +102,19 @@ fn text(value: &Value) -> &str {
 
 impl Receivers {
     /// Takes a post, and returns lines about what it has done.
-    pub(super) fn take(&mut self, request: &Request, now: i64) -> Vec<String> {
+    pub(super) fn handle(&mut self, request: &Request, now: i64) -> Vec<String> {
         let Request { post, is_over, .. } = request;
         match request.receiver() {
             Receiver::PagerDuty => {
                 let body = Message::new(&post.body, *is_over).for_pagerduty("key");
-                self.take_at_pagerduty(request, &serde_json::from_str(&body).unwrap()).into_iter().collect()
+                self.handle_at_pagerduty(request, &serde_json::from_str(&body).unwrap()).into_iter().collect()
             }
             Receiver::Alertmanager => {
                 let alerts: Vec<Value> = serde_json::from_str(&post.body).unwrap();
-                alerts.iter().filter_map(|alert| self.take_at_alertmanager(request, alert, now)).collect()
+                alerts.iter().filter_map(|alert| self.handle_at_alertmanager(request, alert, now)).collect()
             }
             Receiver::Webhook => {
-                let done = self.take_at_webhook(request, &serde_json::from_str(&post.body).unwrap());
+                let done = self.handle_at_webhook(request, &serde_json::from_str(&post.body).unwrap());
                 done.map(|done| format!("{done} by {}", post.key.as_ref().unwrap())).into_iter().collect()
             }
         }
@@ -142,7 +142,7 @@ impl Receivers {
         }
     }
 
-    fn take_at_pagerduty(&mut self, request: &Request, body: &Value) -> Option<String> {
+    fn handle_at_pagerduty(&mut self, request: &Request, body: &Value) -> Option<String> {
         let (key, payload) = (text(&body["dedup_key"]), &body["payload"]);
         self.forgotten.remove(key);
         match text(&body["event_action"]) {
@@ -154,13 +154,13 @@ impl Receivers {
                 }
                 self.fire(request, key, page)
             }
-            "resolve" => self.end(request, key),
+            "resolve" => self.resolve(request, key),
             other => panic!("PagerDuty knows no action {other}"),
         }
     }
 
     /// Only alerts that match the shipped route page.
-    fn take_at_alertmanager(&mut self, request: &Request, alert: &Value, now: i64) -> Option<String> {
+    fn handle_at_alertmanager(&mut self, request: &Request, alert: &Value, now: i64) -> Option<String> {
         let labels = &alert["labels"];
         let name = text(&labels["alertname"]);
         let is_ours = ["META_", "SERVER_", "METAWATCH_", "Metawatch"].iter().any(|it| name.starts_with(it));
@@ -169,14 +169,14 @@ impl Receivers {
         }
         let (key, ends_ns) = (labels.to_string(), parse_wall_ns(text(&alert["endsAt"])).unwrap());
         if ends_ns <= stamp(now, 0).wall_ns() {
-            return self.end(request, &key);
+            return self.resolve(request, &key);
         }
         let page = Page::new(&labels["alertname"], &labels["peer"], &alert["annotations"]["summary"]);
         self.fire(request, &key, Page { ends_ns, ..page })
     }
 
     /// Does what the manual asks of a webhook.
-    fn take_at_webhook(&mut self, request: &Request, body: &Value) -> Option<String> {
+    fn handle_at_webhook(&mut self, request: &Request, body: &Value) -> Option<String> {
         let is_quiet = body["type"] == "io.metawatch.forward.v1.quiet";
         let key = if is_quiet {
             format!("quiet.{}", text(&body["system"]))
@@ -193,7 +193,7 @@ impl Receivers {
             return None;
         }
         if body["state"] == "resolved" {
-            return self.end(request, &key);
+            return self.resolve(request, &key);
         }
         if body["severity"] != "critical" || !body["quorum_incident"].is_null() {
             return None;
@@ -221,7 +221,7 @@ impl Receivers {
     }
 
     /// Returns a line if the page was open.
-    fn end(&mut self, request: &Request, key: &str) -> Option<String> {
+    fn resolve(&mut self, request: &Request, key: &str) -> Option<String> {
         let receiver = request.receiver();
         let page = self.open.remove(&(receiver, key.to_owned()))?;
         self.changes.push(PageChange { host: request.host, receiver, page, opens: false });
@@ -253,7 +253,7 @@ impl Receivers {
 }
 
 #[test]
-fn the_model_of_an_alertmanager_has_the_matchers_of_the_shipped_route() {
+fn alertmanager_model_matches_example_route() {
     let route = include_str!("../../../../examples/deploy/alertmanager.yml");
     let matchers = r#"['alertname=~"(META|SERVER|METAWATCH)_[0-9]+|Metawatch.+"', 'severity="critical"', 'quorum_incident=""']"#;
     assert!(route.contains(matchers));

@@ -15,16 +15,17 @@ const CATCH_UP_SPEED: u64 = 5;
 pub(super) struct Servers {
     pub(super) system: System,
     pub(super) replies: Replies,
-    pub(super) of_leaves: Vec<LeafServer>,
+    pub(super) leaf_servers: Vec<LeafServer>,
     /// The last sequence of the replicated stream on each server.
     stored: Vec<u64>,
 }
 
 impl Servers {
     pub(super) fn new(Setup { seed, hosts: count, minor, leaves, .. }: Setup) -> Self {
-        let of_leaves = (0..leaves).flat_map(|leaf| leaves::cluster(leaf, minor)).collect();
+        let leaf_servers = (0..leaves).flat_map(|leaf| leaves::cluster(leaf, minor)).collect();
         let system = System::with_versions(seed, &vec![minor; count]);
-        let mut servers = Self { system, replies: Replies::default(), of_leaves, stored: vec![100; count] };
+        let mut servers =
+            Self { system, replies: Replies::default(), leaf_servers, stored: vec![100; count] };
         (0..10).for_each(|_| servers.tick());
         servers.system.announced.clear();
         servers
@@ -48,12 +49,12 @@ impl Servers {
     }
 
     /// Whether a request through the server `via` reaches another, and is answered.
-    pub(super) fn answers(&self, via: usize, who: usize) -> bool {
+    pub(super) fn responds(&self, via: usize, who: usize) -> bool {
         self.system.runs(via) && self.system.runs(who) && self.system.is_open(via, who)
     }
 
-    pub(super) fn count_answers(&self, via: usize) -> usize {
-        self.all().filter(|who| self.answers(via, *who)).count()
+    pub(super) fn count_responding(&self, via: usize) -> usize {
+        self.all().filter(|who| self.responds(via, *who)).count()
     }
 
     pub(super) fn is_majority(&self, count: usize) -> bool {
@@ -61,14 +62,14 @@ impl Servers {
     }
 
     /// Whether a server takes no part in Raft, or is cut off from the leader and from the majority of the hosts.
-    pub(super) fn is_out(&self, who: usize) -> bool {
+    pub(super) fn is_offline(&self, who: usize) -> bool {
         let linked = self.all().filter(|other| self.system.is_open(who, *other));
         let has_leader = self.system.leader().is_some_and(|leader| self.system.is_open(who, leader));
         !self.system.takes_part(who) || !(has_leader || self.is_majority(linked.count()))
     }
 
     /// Whether no server could win an election.
-    pub(super) fn lack_a_quorum(&self) -> bool {
+    pub(super) fn is_quorum_lost(&self) -> bool {
         let members = || self.all().filter(|who| self.system.takes_part(*who));
         !members().any(|who| self.is_majority(members().filter(|it| self.system.is_open(who, *it)).count()))
     }
@@ -76,12 +77,12 @@ impl Servers {
     /// Whether all servers that are not out follow one leader.
     pub(super) fn agree_on_a_leader(&self) -> bool {
         let leader = self.system.leader();
-        leader.is_some() && self.all().all(|who| self.is_out(who) || self.system.leader_of(who) == leader)
+        leader.is_some() && self.all().all(|who| self.is_offline(who) || self.system.leader_of(who) == leader)
     }
 
     /// Whether a server is out although it takes part. Its side of the cut has lost the quorum.
-    pub(super) fn is_cut_off(&self, who: usize) -> bool {
-        self.is_out(who) && self.system.takes_part(who)
+    pub(super) fn is_partitioned(&self, who: usize) -> bool {
+        self.is_offline(who) && self.system.takes_part(who)
     }
 
     fn has_own_stream(&self, who: usize) -> bool {
@@ -103,11 +104,11 @@ impl Servers {
         target: &TargetServer,
     ) -> Result<AssetListReply, String> {
         let is_it = |who: &usize| self.system.servers[*who].name == target.name.as_str();
-        let who = self.all().find(is_it).filter(|who| self.answers(via, *who)).ok_or("no reply")?;
+        let who = self.all().find(is_it).filter(|who| self.responds(via, *who)).ok_or("no reply")?;
         let mut reply: Value = serde_json::from_slice(&self.jsz(who)).unwrap();
         let (servers, last) = (&self.system.servers, self.stored[who]);
         let row = |other: usize| {
-            let active_ns: i64 = if self.answers(who, other) { 1_000_000 } else { 20_000_000_000 };
+            let active_ns: i64 = if self.responds(who, other) { 1_000_000 } else { 20_000_000_000 };
             json!({"peer": servers[other].id, "active": active_ns, "lag": last.saturating_sub(self.stored[other])})
         };
         let rows: Value = self.all().filter(|other| *other != who).map(row).collect();

@@ -6,12 +6,12 @@ use std::time::Duration;
 use metawatch::daemon::Mode;
 use metawatch::stamp::Stamp;
 
-use super::super::node::{Way, stamp};
+use super::super::node::{NodeOptions, stamp};
 use super::super::story::Story;
 use super::counts::Counts;
 use super::faults::{Fault, NEVER, StateFile, TimedFault};
 use super::forwarders::Forwarder;
-use super::judge::{ENDS_WITHIN, Judge, PAGED_WITHIN};
+use super::judge::{Judge, PAGE_CLOSES_WITHIN, PAGED_WITHIN};
 use super::network::{HostView, Message};
 use super::receivers::{Page, Receiver, Receivers};
 use super::servers::Servers;
@@ -19,7 +19,7 @@ use super::watchers::Watcher;
 use crate::base::code;
 use crate::observe::view::LOOP_WINDOW;
 use crate::simulation::virtual_system::system;
-use crate::simulation::virtual_system::trial::{Block, Change, What};
+use crate::simulation::virtual_system::trial::{Block, Change, FaultKind};
 
 /// One step of the simulated time, in milliseconds.
 pub(super) const TICK: i64 = system::TICK as i64;
@@ -66,7 +66,7 @@ pub(super) struct Site {
     /// The faults that last now.
     pub(super) faults: Vec<Fault>,
     /// How a receiver fails the next post from a host.
-    pub(super) refusals: BTreeMap<(usize, Receiver), Option<u16>>,
+    pub(super) pending_failures: BTreeMap<(usize, Receiver), Option<u16>>,
     pub(super) judge: Judge,
     /// How many servers have crashed while they led.
     leader_crashes: usize,
@@ -79,7 +79,7 @@ impl Site {
     pub(super) fn new(setup: Setup) -> Self {
         let Setup { seed, hosts, remind, .. } = setup;
         let (interval, flap_window) = (Duration::from_secs(2), Duration::from_secs(120));
-        let way = |usual| Way {
+        let node_options = |usual| NodeOptions {
             mode: Mode::Core,
             shared: true,
             interval,
@@ -88,8 +88,8 @@ impl Site {
             has_inventory: true,
             ..usual
         };
-        let mut story = Story::with_way(seed, hosts, way);
-        story.rough = false;
+        let mut story = Story::with_options(seed, hosts, node_options);
+        story.io_faults = false;
         story.nodes.iter_mut().for_each(|node| node.running = false);
         let mut site = Self {
             setup,
@@ -99,7 +99,7 @@ impl Site {
             forwarders: (0..hosts).map(|_| Forwarder::default()).collect(),
             receivers: Receivers::default(),
             faults: Vec::new(),
-            refusals: BTreeMap::new(),
+            pending_failures: BTreeMap::new(),
             judge: Judge::default(),
             leader_crashes: 0,
             log: vec![format!("{setup:?}")],
@@ -120,7 +120,7 @@ impl Site {
     }
 
     pub(super) fn drops_packets(&self, host: usize, receiver: Receiver) -> bool {
-        self.faults.contains(&Fault::CutFromReceivers(host))
+        self.faults.contains(&Fault::PartitionFromReceivers(host))
             || self.faults.contains(&Fault::ReceiverIsUnreachable(receiver))
     }
 
@@ -144,10 +144,10 @@ impl Site {
         (self.judge.justified, self.receivers.opened) = (0, BTreeMap::new());
         self.note("an outage begins".to_owned());
         let last = faults.iter().map(TimedFault::last_change).max().unwrap_or(0);
-        let heals = faults.iter().all(|it| it.to != NEVER || matches!(it.fault, Fault::LeafIsDark(_)));
-        let (began, mut unwell_at, mut paged_at) = (self.story.now, self.story.now, self.story.now);
+        let heals = faults.iter().all(|it| it.to != NEVER || matches!(it.fault, Fault::LeafIsUnreachable(_)));
+        let (began, mut unhealthy_at, mut paged_at) = (self.story.now, self.story.now, self.story.now);
         let judged_for = if heals { 0 } else { PAGED_WITHIN };
-        while self.story.now < (unwell_at + judged_for).max(paged_at) + SETTLED_AFTER {
+        while self.story.now < (unhealthy_at + judged_for).max(paged_at) + SETTLED_AFTER {
             let elapsed = self.story.now - began;
             faults.iter().filter(|it| it.from == elapsed).for_each(|it| self.apply(it.fault, Change::Begins));
             faults.iter().filter(|it| it.to == elapsed).for_each(|it| self.apply(it.fault, Change::Ends));
@@ -163,10 +163,10 @@ impl Site {
                 counts.with_a_stale_page += 1;
                 return Err(self.report(&format!("promise 3: {broken}")));
             }
-            let is_well =
-                self.servers.agree_on_a_leader() && !self.servers.all().any(|who| self.servers.is_out(who));
-            if elapsed <= last || (heals && !is_well) {
-                unwell_at = now;
+            let is_healthy = self.servers.agree_on_a_leader()
+                && !self.servers.all().any(|who| self.servers.is_offline(who));
+            if elapsed <= last || (heals && !is_healthy) {
+                unhealthy_at = now;
             }
             if elapsed > last + 600_000 {
                 return Err(self.report("the outage does not settle"));
@@ -176,7 +176,7 @@ impl Site {
             }
             if self.receivers.open.values().any(|page| self.judge.last_true(page) < now) {
                 paged_at = now;
-                self.judge_open_pages(unwell_at, counts)?;
+                self.judge_open_pages(unhealthy_at, counts)?;
             }
         }
         if std::mem::take(&mut self.receivers.was_over_rate_limit) {
@@ -189,21 +189,21 @@ impl Site {
         let most = self.receivers.opened.values().copied().max().unwrap_or(0);
         counts.with_a_page += u64::from(most > 0);
         counts.with_a_surplus_page += u64::from(most > self.judge.justified);
-        counts.with_a_crossed_end += u64::from(std::mem::take(&mut self.judge.has_crossed_end));
+        counts.with_a_racing_resolution += u64::from(std::mem::take(&mut self.judge.has_racing_resolution));
         Ok(())
     }
 
     /// Whether a page should have ended. Three crashes of leaders are a crash loop, and the system is well only when
     /// that is over.
-    fn is_overdue(&self, page: &Page, unwell_at: i64) -> bool {
+    fn is_overdue(&self, page: &Page, unhealthy_at: i64) -> bool {
         let is_crash_loop = self.leader_crashes >= 3 && page.check == code::META_103;
         let lasts = if is_crash_loop { LOOP_WINDOW.as_millis() as i64 } else { 0 };
-        self.story.now > self.judge.last_true(page).max(unwell_at + lasts) + ENDS_WITHIN
+        self.story.now > self.judge.last_true(page).max(unhealthy_at + lasts) + PAGE_CLOSES_WITHIN
     }
 
     /// Judges the second promise. Nobody can end a page at the webhook whose key is lost, so a person does.
-    fn judge_open_pages(&mut self, unwell_at: i64, counts: &mut Counts) -> Result<(), String> {
-        let overdue = self.receivers.open.iter().filter(|(_, page)| self.is_overdue(page, unwell_at));
+    fn judge_open_pages(&mut self, unhealthy_at: i64, counts: &mut Counts) -> Result<(), String> {
+        let overdue = self.receivers.open.iter().filter(|(_, page)| self.is_overdue(page, unhealthy_at));
         let (orphans, endless): (Vec<_>, Vec<_>) = overdue.partition(|((receiver, _), page)| {
             *receiver == Receiver::Webhook && !page.known_to.iter().any(|host| self.forwarder_runs(*host))
         });
@@ -224,17 +224,19 @@ impl Site {
         self.servers.tick();
         let now = self.story.now;
         let is_watched = self.servers.all().any(|host| self.watcher_sees(host));
-        let is_leaf_dark = self.faults.iter().any(|fault| matches!(fault, Fault::LeafIsDark(_)));
-        self.judge.see_servers(&self.servers, is_watched, is_leaf_dark, now);
-        let lacks_leaf = |via| self.servers.system.runs(via) && self.leaf_servers(via).next().is_none();
-        let is_leaf_hidden = self.setup.leaves > 0 && !is_leaf_dark && self.servers.all().any(lacks_leaf);
-        self.judge.see_leaf_link(is_leaf_hidden, now);
+        let is_leaf_unreachable =
+            self.faults.iter().any(|fault| matches!(fault, Fault::LeafIsUnreachable(_)));
+        self.judge.observe_servers(&self.servers, is_watched, is_leaf_unreachable, now);
+        let misses_leaf = |via| self.servers.system.runs(via) && self.leaf_servers(via).next().is_none();
+        let is_leaf_hidden =
+            self.setup.leaves > 0 && !is_leaf_unreachable && self.servers.all().any(misses_leaf);
+        self.judge.observe_leaf_partition(is_leaf_hidden, now);
         if self.receivers.is_in_maintenance {
             self.judge.pagerduty_forgets();
         }
         for host in self.servers.all() {
             let reached = Receiver::ALL.map(|it| !self.drops_packets(host, it) && !self.is_down(it));
-            self.judge.see_forwarder(host, self.forwarder_runs(host).then_some(reached), now);
+            self.judge.observe_forwarder(host, self.forwarder_runs(host).then_some(reached), now);
         }
         for it in std::mem::take(&mut self.servers.system.announced) {
             self.note(format!("s{} announces {}", it.from + 1, it.subject));
@@ -260,42 +262,47 @@ impl Site {
             self.leader_crashes += usize::from(begins && system.leader_of(host) == Some(host));
         }
         match fault {
-            Fault::ServerCrashes(host) => system.apply(&What::Crashes(host), change),
-            Fault::ServerFreezes(host) => system.apply(&What::Freezes(host), change),
+            Fault::ServerCrashes(host) => system.apply(&FaultKind::Crashes(host), change),
+            Fault::ServerFreezes(host) => system.apply(&FaultKind::Freezes(host), change),
             Fault::DiskBreaks(host) => {
-                system.apply(&What::WriteFails(host), change);
+                system.apply(&FaultKind::WriteFails(host), change);
                 self.story.nodes[host].files.full_until = if begins { i64::MAX } else { 0 };
             }
             Fault::HostFreezes(host) => {
-                system.apply(&What::Freezes(host), change);
+                system.apply(&FaultKind::Freezes(host), change);
                 self.story.nodes[host].frozen = begins;
             }
             Fault::HostDies(host, state_file) => {
                 // To the others, a host without power looks frozen until it has started again.
-                system.apply(&if begins { What::Freezes(host) } else { What::Crashes(host) }, Change::Begins);
+                system.apply(
+                    &if begins { FaultKind::Freezes(host) } else { FaultKind::Crashes(host) },
+                    Change::Begins,
+                );
                 if !begins {
-                    system.apply(&What::Crashes(host), Change::Ends);
+                    system.apply(&FaultKind::Crashes(host), Change::Ends);
                 }
                 self.switch_watcher(host, state_file, change);
                 self.switch_forwarder(host, state_file, change);
             }
             Fault::WatcherDies(host, state_file) => self.switch_watcher(host, state_file, change),
             Fault::ForwarderDies(host, state_file) => self.switch_forwarder(host, state_file, change),
-            Fault::Cut(one, other) => {
+            Fault::Partition(one, other) => {
                 // Cuts may overlap, and the link works again after the last.
-                let cuts = [Fault::Cut(one, other), Fault::Cut(other, one)];
+                let cuts = [Fault::Partition(one, other), Fault::Partition(other, one)];
                 if self.faults.iter().filter(|it| cuts.contains(it)).count() == usize::from(begins) {
-                    system.apply(&What::LinkLost(one, other, Block::Stalled), change);
+                    system.apply(&FaultKind::LinkLost(one, other, Block::Stalled), change);
                 }
             }
-            Fault::ReceiverRefusesOnce(receiver, status) if begins => {
-                self.refusals.extend(self.servers.all().map(|host| ((host, receiver), status)));
+            Fault::ReceiverFailsOnce(receiver, status) if begins => {
+                self.pending_failures.extend(self.servers.all().map(|host| ((host, receiver), status)));
             }
-            Fault::ReceiverRefusesOnce(receiver, _) => self.refusals.retain(|(_, at), _| *at != receiver),
+            Fault::ReceiverFailsOnce(receiver, _) => {
+                self.pending_failures.retain(|(_, at), _| *at != receiver)
+            }
             Fault::AlertmanagerRestarts => self.receivers.restart_alertmanager(),
-            Fault::ServerLacksJetStream(host) => {
-                system.apply(&What::Crashes(host), Change::Begins);
-                system.apply(&What::Crashes(host), Change::Ends);
+            Fault::JetStreamDisabled(host) => {
+                system.apply(&FaultKind::Crashes(host), Change::Begins);
+                system.apply(&FaultKind::Crashes(host), Change::Ends);
                 system.servers[host].jetstream = !begins;
             }
             Fault::MaintenanceWindow => self.receivers.is_in_maintenance = begins,
@@ -303,9 +310,9 @@ impl Site {
                 self.receivers.resolve_all_at_pagerduty();
                 self.judge.pagerduty_forgets();
             }
-            Fault::WatcherLacksRights(_)
-            | Fault::LeafIsDark(_)
-            | Fault::CutFromReceivers(_)
+            Fault::WatcherDenied(_)
+            | Fault::LeafIsUnreachable(_)
+            | Fault::PartitionFromReceivers(_)
             | Fault::ReceiverIsDown(_)
             | Fault::ReceiverIsUnreachable(_) => {}
         }

@@ -10,7 +10,7 @@ use metawatch::stamp::Stamp;
 
 use super::super::node::Pending;
 use super::faults::Fault;
-use super::network::{Connection, HostView, LinkChange, Message};
+use super::network::{Connection, ConnectionChange, HostView, Message};
 use super::site::Site;
 use crate::observe::asset_snapshot::AssetListReply;
 use crate::observe::inventory::InventoryRefresh;
@@ -19,7 +19,7 @@ use crate::simulation::virtual_system::replies::Replies;
 use crate::watcher::daemon::Input;
 
 /// An epoch shows that a watcher should move, and a search finds the better server.
-const MOVES_AFTER: i64 = 3_000;
+const FAILOVER_AFTER: i64 = 3_000;
 const MAX_PAYLOAD: usize = 1 << 20;
 
 /// The shell of one watcher.
@@ -55,17 +55,17 @@ impl Watcher {
 
 impl Site {
     pub(super) fn run_watcher(&mut self, host: usize) {
-        if !self.story.nodes[host].moves() && !self.watchers[host].is_starting {
+        if !self.story.nodes[host].is_responsive() && !self.watchers[host].is_starting {
             return;
         }
-        self.tend_watcher_connection(host);
+        self.maintain_watcher_connection(host);
         if self.watchers[host].is_starting {
             return;
         }
         let view = HostView { host, servers: &self.servers, faults: &self.faults };
         let mut from_peers = Vec::new();
-        for parcel in self.watchers[host].connection.receive(&view) {
-            match &*parcel.message {
+        for envelope in self.watchers[host].connection.receive(&view) {
+            match &*envelope.message {
                 Message::Peer(message) => from_peers.push((**message).clone()),
                 Message::Heartbeat(it, _) => {
                     self.story.wake(host, Wake::Heartbeat(it.monitor.instance.clone()))
@@ -98,54 +98,55 @@ impl Site {
     }
 
     /// Returns the server of a watcher, if that passes on its requests to `$SYS.>`.
-    fn server_to_ask(&self, host: usize) -> Option<usize> {
-        self.server_of_watcher(host).filter(|_| !self.faults.contains(&Fault::WatcherLacksRights(host)))
+    fn server_for_requests(&self, host: usize) -> Option<usize> {
+        self.server_of_watcher(host).filter(|_| !self.faults.contains(&Fault::WatcherDenied(host)))
     }
 
     /// Whether a watcher runs, and a member of the hosts' meta group would answer it.
     pub(super) fn watcher_sees(&self, host: usize) -> bool {
         let servers = &self.servers;
-        let hears_a_member =
-            |via| servers.all().any(|who| servers.answers(via, who) && servers.system.servers[who].jetstream);
-        self.story.nodes[host].moves() && self.server_to_ask(host).is_some_and(hears_a_member)
+        let reaches_a_peer = |via| {
+            servers.all().any(|who| servers.responds(via, who) && servers.system.servers[who].jetstream)
+        };
+        self.story.nodes[host].is_responsive() && self.server_for_requests(host).is_some_and(reaches_a_peer)
     }
 
     /// Follows `shell::nats::failover`: a watcher leaves a server that hears too little, and returns to its own.
     fn better_server(&self, host: usize) -> Option<usize> {
         let (view, servers) = (self.view(host), &self.servers);
         let own = self.watchers[host].connection.server?;
-        let here = self.server_of_watcher(host).map_or(0, |own| servers.count_answers(own));
-        if own != host && view.reaches(host) && servers.count_answers(host) >= here.max(2) {
+        let here = self.server_of_watcher(host).map_or(0, |own| servers.count_responding(own));
+        if own != host && view.reaches(host) && servers.count_responding(host) >= here.max(2) {
             return Some(host);
         }
-        let leader = servers.system.leader().filter(|leader| servers.answers(own, *leader));
-        let is_hidden = leader.is_some_and(|leader| servers.count_answers(leader) > here);
+        let leader = servers.system.leader().filter(|leader| servers.responds(own, *leader));
+        let is_hidden = leader.is_some_and(|leader| servers.count_responding(leader) > here);
         if servers.is_majority(here) && !is_hidden {
             return None;
         }
-        view.reachable().find(|there| servers.count_answers(*there) > here.max(1))
+        view.reachable().find(|there| servers.count_responding(*there) > here.max(1))
     }
 
-    fn tend_watcher_connection(&mut self, host: usize) {
+    fn maintain_watcher_connection(&mut self, host: usize) {
         let (better, now) = (self.better_server(host), self.story.now);
         let view = HostView { host, servers: &self.servers, faults: &self.faults };
         let watcher = &mut self.watchers[host];
         watcher.misplaced_since = better.map(|_| watcher.misplaced_since.unwrap_or(now));
         let better =
-            better.filter(|_| watcher.misplaced_since.is_some_and(|since| now >= since + MOVES_AFTER));
-        let Some(change) = watcher.connection.tend(&view, better, now) else { return };
+            better.filter(|_| watcher.misplaced_since.is_some_and(|since| now >= since + FAILOVER_AFTER));
+        let Some(change) = watcher.connection.maintain(&view, better, now) else { return };
         if std::mem::take(&mut watcher.is_starting) {
-            return self.story.start_again(host);
+            return self.story.restart_watcher(host);
         }
         let generation = self.story.nodes[host].generation;
         let link =
             |up| Wake::Delivery(DeliveryReport::Link(AlertLink { generation, up, max_payload: MAX_PAYLOAD }));
         match change {
-            LinkChange::Lost => {
+            ConnectionChange::Lost => {
                 self.story.nodes[host].generation += 1;
                 self.story.wake(host, link(false));
             }
-            LinkChange::Made => {
+            ConnectionChange::Made => {
                 self.story.wake(host, link(true));
                 self.story.wake(host, Wake::Connected(vec![LinkNews::Connected]));
             }
@@ -156,9 +157,9 @@ impl Site {
         match pending {
             Pending::Epoch(plan, _) => self.open_epoch(host, *plan),
             Pending::RefreshAssets(refresh) => self.refresh_assets(host, &refresh),
-            Pending::Ask(follow_up) => self.ask(host, *follow_up),
-            Pending::Say(_)
-            | Pending::Tell(_)
+            Pending::Ask(follow_up) => self.run_follow_up(host, *follow_up),
+            Pending::SendLatestToPeers(_)
+            | Pending::SendToPeers(_)
             | Pending::Heartbeat(_)
             | Pending::Publish(..)
             | Pending::Store(..) => {
@@ -174,7 +175,7 @@ impl Site {
             | Pending::WriteAuxState(..)
             | Pending::CheckHealth
             | Pending::Announcement(..)
-            | Pending::HearAll(_) => self.story.run_task(host, pending),
+            | Pending::SubscribeToAllPeers(_) => self.story.run_task(host, pending),
         }
     }
 
@@ -186,10 +187,10 @@ impl Site {
         }
         for pending in std::mem::take(&mut self.watchers[host].unsent) {
             let mut messages = Vec::new();
-            if let Pending::Say(message) = pending {
+            if let Pending::SendLatestToPeers(message) = pending {
                 messages.push(self.peer_message(host, *message));
-            } else if let Pending::Tell(told) = pending {
-                messages.extend(told.into_iter().map(|message| self.peer_message(host, message)));
+            } else if let Pending::SendToPeers(batch) = pending {
+                messages.extend(batch.into_iter().map(|message| self.peer_message(host, message)));
                 self.story.wake(host, Wake::SentToPeers(via.is_some()));
             } else if let Pending::Heartbeat(heartbeat) = pending {
                 let details = self.story.nodes[host].daemon.list_details().clone();
@@ -266,9 +267,9 @@ impl Site {
         for (at, subject, payload) in std::mem::take(&mut self.story.nodes[host].announcements) {
             epoch.receive(now, EpochInput::Event { at, subject: &subject, payload: payload.as_bytes() });
         }
-        if let Some(via) = self.server_to_ask(host) {
+        if let Some(via) = self.server_for_requests(host) {
             asked.retain(|(who, asks_statsz)| {
-                if !self.servers.answers(via, *who) {
+                if !self.servers.responds(via, *who) {
                     return self.servers.system.holds_route(via, *who);
                 }
                 epoch.receive(now, EpochInput::Jsz { epoch: number, payload: &self.servers.jsz(*who) });
@@ -309,7 +310,7 @@ impl Site {
     }
 
     fn refresh_assets(&mut self, host: usize, refresh: &InventoryRefresh) {
-        let (mut snapshot, via) = (refresh.begin(self.stamp(host)), self.server_to_ask(host));
+        let (mut snapshot, via) = (refresh.begin(self.stamp(host)), self.server_for_requests(host));
         for target in &refresh.targets {
             let via = via.ok_or_else(|| "no connection".to_owned());
             let reply = via.and_then(|via| {
@@ -322,11 +323,11 @@ impl Site {
         self.story.process(host, Input::AssetsRefreshed(refresh.clone().finish(&snapshot, &snapshot)));
     }
 
-    fn ask(&mut self, host: usize, follow_up: FollowUp) {
-        let (mut replies, via) = (diagnosis::Replies::default(), self.server_to_ask(host));
+    fn run_follow_up(&mut self, host: usize, follow_up: FollowUp) {
+        let (mut replies, via) = (diagnosis::Replies::default(), self.server_for_requests(host));
         for question in &follow_up.questions {
             for who in self.servers.all() {
-                let is_routed = via.is_some_and(|via| self.servers.answers(via, who));
+                let is_routed = via.is_some_and(|via| self.servers.responds(via, who));
                 let payload = match question {
                     Question::Raft if is_routed => self.servers.replies.raftz(&mut self.servers.system, who),
                     Question::Raft => None,

@@ -3,7 +3,7 @@
 use super::*;
 
 const FIRING: [(u64, &str); 1] = [(2, "firing")];
-const STRANGER: Watcher = Watcher(Some("one"), "stranger", 0);
+const FORGER: Watcher = Watcher(Some("one"), "stranger", 0);
 
 /// Returns a listener that has followed a firing incident until second 5.
 fn following() -> Incidents {
@@ -23,11 +23,11 @@ fn forgeries(state: State) -> impl Iterator<Item = AlertEvent> {
         [(3, 5), (3, 1 << 20), (SEQ_MAX, 5), (SEQ_MAX, 1 << 20)]
             .map(|(seq, epoch)| sender.event(seq, state, epoch))
     };
-    [A, STRANGER, OTHER, OLD].into_iter().flat_map(of)
+    [A, FORGER, OTHER, OLD].into_iter().flat_map(of)
 }
 
 #[test]
-fn an_end_that_heartbeats_contradict_is_taken_back_and_the_real_events_are_news() {
+fn heartbeats_undo_forged_resolution() {
     for forged in forgeries(State::Resolved) {
         let mut incidents = following();
         incidents.event(&forged, at(5));
@@ -38,7 +38,7 @@ fn an_end_that_heartbeats_contradict_is_taken_back_and_the_real_events_are_news(
 }
 
 #[test]
-fn a_forged_update_hides_neither_the_severity_nor_the_subject_nor_the_next_event() {
+fn heartbeats_correct_forged_update() {
     for forged in forgeries(State::Firing) {
         let milder = AlertEvent { severity: Severity::Warning, ..forged.clone() };
         let other = AlertEvent { check: "META_102".to_owned(), ..forged.clone() };
@@ -52,15 +52,15 @@ fn a_forged_update_hides_neither_the_severity_nor_the_subject_nor_the_next_event
 }
 
 #[test]
-fn an_event_from_the_future_does_not_keep_an_incident_open() {
+fn future_event_does_not_block_resolution() {
     let mut incidents = following();
     incidents.event(&A.event(SEQ_MAX, State::Firing, 1 << 20), at(5));
-    assert_eq!(changes(&mut incidents, "ok", &[]), OVER);
+    assert_eq!(changes(&mut incidents, "ok", &[]), RESOLUTION);
 }
 
 #[test]
-fn a_number_in_one_heartbeat_does_not_hide_the_next_event() {
-    for sender in [A, STRANGER, OTHER] {
+fn forged_seq_does_not_hide_next_event() {
+    for sender in [A, FORGER, OTHER] {
         let mut incidents = following();
         incidents.heartbeat(&sender.heartbeat("alerting", &[(SEQ_MAX, "firing")], 1 << 20), at(5));
         assert_eq!(changes(&mut incidents, "alerting", &FIRING), []);
@@ -69,7 +69,7 @@ fn a_number_in_one_heartbeat_does_not_hide_the_next_event() {
 }
 
 #[test]
-fn heartbeats_that_waited_behind_an_end_do_not_take_it_back() {
+fn delayed_heartbeats_do_not_reopen() {
     let mut incidents = following();
     incidents.event(&A.event(3, State::Resolved, 60), at(90));
     for second in 6..60 {
@@ -78,10 +78,10 @@ fn heartbeats_that_waited_behind_an_end_do_not_take_it_back() {
 }
 
 #[test]
-fn one_heartbeat_with_a_long_interval_does_not_hide_a_silence() {
+fn forged_interval_does_not_hide_silence() {
     let renamed = Watcher(Some("two"), "a", 0);
     for (sender, is_after_the_alarm) in
-        [A, STRANGER, OTHER, OLD, renamed].into_iter().flat_map(|it| [(it, false), (it, true)])
+        [A, FORGER, OTHER, OLD, renamed].into_iter().flat_map(|it| [(it, false), (it, true)])
     {
         let mut incidents = following();
         let sent = if is_after_the_alarm { 16 } else { 6 };
@@ -99,13 +99,13 @@ fn one_heartbeat_with_a_long_interval_does_not_hide_a_silence() {
 }
 
 #[test]
-fn another_interval_counts_from_its_second_heartbeat() {
+fn new_interval_needs_two_heartbeats() {
     let mut incidents = following();
     let slow = |second| Heartbeat { interval_ms: 60_000, ..B.heartbeat("ok", &[], second) };
     incidents.heartbeat(&slow(6), at(6));
     assert_eq!(incidents.quiet_at(), Some(at(16)));
     incidents.heartbeat(&slow(7), at(7));
     assert_eq!(incidents.quiet_at(), Some(at(247)));
-    receive(&mut incidents, STRANGER, "ok", &[], 8);
+    receive(&mut incidents, FORGER, "ok", &[], 8);
     assert_eq!(incidents.quiet_at(), Some(at(248)), "nor does one short interval raise a false alarm");
 }

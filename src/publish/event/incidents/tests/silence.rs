@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn silence_from_the_start_is_told_once_after_a_while() {
+fn missing_first_heartbeat_reported_once() {
     let mut incidents = Incidents::default();
     assert_eq!(incidents.quiet_at(), Some(at(15)));
     assert_eq!(incidents.quiet(at(14)), []);
@@ -15,7 +15,7 @@ fn silence_from_the_start_is_told_once_after_a_while() {
 }
 
 #[test]
-fn whoever_stood_still_hears_what_came_meanwhile_before_a_heartbeat_is_missed() {
+fn suspended_subscriber_gets_grace_period() {
     let mut incidents = Incidents::default();
     for watcher in [A, OTHER] {
         receive(&mut incidents, watcher, "ok", &[], 1);
@@ -32,29 +32,29 @@ fn whoever_stood_still_hears_what_came_meanwhile_before_a_heartbeat_is_missed() 
 }
 
 #[test]
-fn the_patience_follows_the_heartbeats_and_their_promise_within_bounds() {
+fn timeout_follows_heartbeat_interval() {
     let cases = [(1, 0, 10), (2, 0, 10), (10, 0, 30), (30, 0, 60), (600, 0, 60)];
     let promises = [(1, 2_000, 10), (1, 10_000, 40), (1, 3_600_000, 14_400), (1, u64::MAX, 14_400)];
-    for (spacing, promised, timeout) in cases.into_iter().chain(promises) {
+    for (gap, promised, timeout) in cases.into_iter().chain(promises) {
         let mut incidents = Incidents::default();
-        for second in [0, spacing] {
+        for second in [0, gap] {
             let beat = Heartbeat { interval_ms: promised, ..A.heartbeat("ok", &[], second) };
             incidents.heartbeat(&beat, at(second));
         }
-        let reported = Some(at(spacing + timeout));
-        assert_eq!(incidents.quiet_at(), reported, "every {spacing} s, {promised} ms promised");
+        let reported = Some(at(gap + timeout));
+        assert_eq!(incidents.quiet_at(), reported, "every {gap} s, {promised} ms promised");
     }
 }
 
 #[test]
-fn a_quiet_is_no_spacing_and_old_spacings_are_forgotten() {
+fn timeout_ignores_outages_and_old_gaps() {
     let mut incidents = Incidents::default();
     let beat = |incidents: &mut Incidents, second| {
         let beat = Heartbeat { interval_ms: 0, ..A.heartbeat("ok", &[], second) };
         incidents.heartbeat(&beat, at(second)).back
     };
     assert!(!beat(&mut incidents, 0) && !beat(&mut incidents, 5));
-    assert_eq!(quiet_at_last(&mut incidents, 60).len(), 1);
+    assert_eq!(quiet_after_suspension(&mut incidents, 60).len(), 1);
     assert!(beat(&mut incidents, 1_000));
     assert_eq!(incidents.quiet_at(), Some(at(1_015)), "three times 5 s still");
     for second in 1_001..=1_008 {
@@ -64,7 +64,7 @@ fn a_quiet_is_no_spacing_and_old_spacings_are_forgotten() {
 }
 
 #[test]
-fn an_upgrade_to_a_version_that_tells_its_system_is_no_quiet() {
+fn upgrade_adding_system_id_is_not_silence() {
     let mut incidents = Incidents::default();
     incidents.event(&OLD.event(1, State::Firing, 1), at(1));
     receive(&mut incidents, OLD, "alerting", &[(1, "firing")], 2);
@@ -73,7 +73,7 @@ fn an_upgrade_to_a_version_that_tells_its_system_is_no_quiet() {
         over.extend(receive(&mut incidents, A, "ok", &[], second));
         assert_eq!(incidents.quiet(at(second)), []);
     }
-    assert_eq!(over, OVER);
+    assert_eq!(over, RESOLUTION);
     // But another system that ends is silent, whoever starts in the meantime.
     receive(&mut incidents, OTHER, "ok", &[], 41);
     let quiet: Vec<_> = (41..60).flat_map(|second| incidents.quiet(at(second))).collect();
@@ -84,12 +84,12 @@ fn an_upgrade_to_a_version_that_tells_its_system_is_no_quiet() {
 }
 
 #[test]
-fn a_watcher_that_is_heard_again_under_another_id_ends_the_quiet() {
+fn watcher_returns_with_new_system_id() {
     let mut incidents = Incidents::default();
     for watcher in [A, B] {
         receive(&mut incidents, watcher, "ok", &[], 1);
     }
-    assert_eq!(quiet_at_last(&mut incidents, 30).len(), 1);
+    assert_eq!(quiet_after_suspension(&mut incidents, 30).len(), 1);
     let renamed = Watcher(Some("renamed"), "a", 0);
     assert!(incidents.heartbeat(&renamed.heartbeat("ok", &[], 31), at(31)).back);
     assert!(!incidents.heartbeat(&renamed.heartbeat("ok", &[], 32), at(32)).back);
@@ -101,7 +101,7 @@ fn also_known_as(alias: &str, heartbeat: Heartbeat) -> Heartbeat {
 }
 
 #[test]
-fn a_system_that_gets_another_id_is_not_quiet_and_keeps_its_incidents() {
+fn renamed_system_keeps_incidents() {
     // The new watcher knows the former id, or the old one knew the next, or both would generate the same.
     for (before, after) in [("none", "one"), ("two", "none"), ("three", "three")] {
         let mut incidents = Incidents::default();
@@ -121,22 +121,22 @@ fn a_system_that_gets_another_id_is_not_quiet_and_keeps_its_incidents() {
 }
 
 #[test]
-fn a_quiet_ends_when_the_system_is_heard_under_another_id() {
+fn heartbeat_with_alias_ends_silence() {
     let mut incidents = Incidents::default();
     receive(&mut incidents, A, "ok", &[], 1);
-    assert_eq!(quiet_at_last(&mut incidents, 30).len(), 1);
-    let mut hear_next = |second| {
+    assert_eq!(quiet_after_suspension(&mut incidents, 30).len(), 1);
+    let mut receive_next = |second| {
         let heartbeat = also_known_as("one", OTHER.heartbeat("ok", &[], second));
         let learned = incidents.heartbeat(&heartbeat, at(second));
         (learned.back, learned.formerly)
     };
-    assert_eq!(hear_next(31), (true, Some("one".to_owned())));
-    assert_eq!(hear_next(32), (false, None));
+    assert_eq!(receive_next(31), (true, Some("one".to_owned())));
+    assert_eq!(receive_next(32), (false, None));
     assert_eq!(incidents.quiet(at(33)), []);
 }
 
 #[test]
-fn a_system_that_was_heard_beside_another_does_not_continue_it() {
+fn concurrent_system_is_not_rename() {
     let mut incidents = Incidents::default();
     let mut quiet = Vec::new();
     for second in 1..90 {

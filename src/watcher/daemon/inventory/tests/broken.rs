@@ -26,7 +26,7 @@ fn warnings(events: &[Value]) -> Vec<String> {
 }
 
 #[test]
-fn what_does_not_come_back_whole_is_named_once_and_is_not_caught_up() {
+fn damaged_replica_after_restart_warns_once() {
     let cases: [(Edit, Edit, &str); 7] = [
         (|_| {}, |cluster| cluster.change(3, "R3", "", Value::Null), "META_107 firing APP/R3 degraded"),
         (|_| {}, |cluster| cluster.store(3, "R3", [1, 1000, 700]), "META_107 firing APP/R3 degraded"),
@@ -37,7 +37,7 @@ fn what_does_not_come_back_whole_is_named_once_and_is_not_caught_up() {
             "META_107 firing APP/R1 unavailable",
         ),
         (
-            |cluster| cluster.refuses_healthz = true,
+            |cluster| cluster.rejects_healthz = true,
             |cluster| cluster.change(3, "R1", "", Value::Null),
             "META_109 firing APP/R1 did not come back",
         ),
@@ -58,7 +58,7 @@ fn what_does_not_come_back_whole_is_named_once_and_is_not_caught_up() {
 }
 
 #[test]
-fn a_stream_with_too_few_servers_is_not_blamed_on_a_disk() {
+fn too_few_servers_not_blamed_on_disk() {
     let cases: [(Edit, bool); 2] = [
         (|cluster| cluster.change_all("R3", "/config/num_replicas", 5), true),
         (|cluster| cluster.change(3, "R3", "", Value::Null), false),
@@ -72,7 +72,7 @@ fn a_stream_with_too_few_servers_is_not_blamed_on_a_disk() {
 }
 
 #[test]
-fn what_keeps_its_sequence_or_was_deleted_or_made_anew_is_quiet() {
+fn purged_or_recreated_stream_does_not_warn() {
     let cases: [Edit; 6] = [
         |_| {},
         |cluster| {
@@ -89,13 +89,17 @@ fn what_keeps_its_sequence_or_was_deleted_or_made_anew_is_quiet() {
     ];
     for (number, meanwhile) in cases.into_iter().enumerate() {
         let (watcher, events) = restarted(|_| {}, meanwhile);
-        assert_eq!((warnings(&events), watcher.report().impact.words()), (vec![], None), "case {number}");
+        assert_eq!(
+            (warnings(&events), watcher.report().impact.description()),
+            (vec![], None),
+            "case {number}"
+        );
         assert_eq!(events[0]["catch_up"]["state"], "caught_up", "case {number}");
     }
 }
 
 #[test]
-fn the_warning_outlasts_an_outage_and_ends_with_the_repair() {
+fn warning_stays_open_until_repair() {
     let (mut watcher, _) = restarted(|_| {}, |cluster| cluster.change(3, "R3", "", Value::Null));
     assert_eq!(watcher.names(Availability::Degraded), ["APP/R3"]);
     watcher.cluster.dead.insert(2);
@@ -110,7 +114,7 @@ fn the_warning_outlasts_an_outage_and_ends_with_the_repair() {
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn a_loss_is_seen_by_the_next_watcher_and_without_names() {
+fn message_loss_detected_after_takeover() {
     let mut first = Watcher::new(world());
     first.run(2);
     let saved = serde_json::to_string(first.pipeline.keeper().inventories()).unwrap();
@@ -122,16 +126,18 @@ fn a_loss_is_seen_by_the_next_watcher_and_without_names() {
     let events = next.run(60);
     let checks: Vec<&Value> = events.iter().map(|event| &event["check"]).collect();
     assert_eq!(checks, ["META_109", "META_107"]);
-    let told = json!(events).to_string();
+    let reported = json!(events).to_string();
     assert!(
-        !told.contains("APP") && !told.contains("AKEY") && told.contains("from at least 1,000 to 0"),
-        "{told}"
+        !reported.contains("APP")
+            && !reported.contains("AKEY")
+            && reported.contains("from at least 1,000 to 0"),
+        "{reported}"
     );
     assert_eq!(next.run(600).iter().filter(|event| event["state"] == "resolved").count(), 1);
 }
 
 #[test]
-fn the_first_messages_of_a_new_stream_are_noticed() {
+fn message_loss_in_new_stream() {
     let mut watcher = Watcher::new(FakeCluster::new(3, &[("Q", &[3])]));
     watcher.cluster.change(3, "Q", "/created", watcher.cluster.ago(0));
     watcher.cluster.store(3, "Q", [0, 0, 0]);
@@ -144,7 +150,7 @@ fn the_first_messages_of_a_new_stream_are_noticed() {
 }
 
 #[test]
-fn an_empty_mirror_and_consumers_that_come_and_go_make_no_events() {
+fn empty_mirror_and_new_consumers_do_not_alert() {
     let mut watcher = Watcher::new(FakeCluster::new(3, &[("M", &[1, 2, 3]), ("S", &[1, 2, 3])]));
     watcher.cluster.change_all("M", "/config/mirror", json!({}));
     watcher.cluster.store(1, "M", [101, 100, 0]);

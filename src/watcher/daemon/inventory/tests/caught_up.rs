@@ -19,28 +19,30 @@ fn back_but_behind() -> (Watcher, Vec<Value>) {
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn one_more_end_says_that_the_replicas_have_caught_up() {
+fn catch_up_sends_second_resolution() {
     // The second is longer than the flap window.
     for wait in [0, 150] {
         let (mut watcher, mut events) = back_but_behind();
         assert_eq!(watcher.run(wait), [] as [Value; 0]);
         watcher.cluster.changes.clear();
-        let (end, [last]) = (events.last().unwrap(), &watcher.run(300)[..]) else { panic!("one event") };
+        let (resolution, [last]) = (events.last().unwrap(), &watcher.run(300)[..]) else {
+            panic!("one event")
+        };
         assert!(last["summary"].as_str().unwrap().starts_with("c: s3 caught up in "), "{last:#}");
         for same in ["incident", "state", "reason", "severity", "flaps"] {
-            assert_eq!(last[same], end[same], "{same}");
+            assert_eq!(last[same], resolution[same], "{same}");
         }
-        assert_eq!(last["seq"], end["seq"].as_u64().unwrap() + 1);
+        assert_eq!(last["seq"], resolution["seq"].as_u64().unwrap() + 1);
         assert_eq!(
             (&last["catch_up"]["state"], &last["recovered_at"]),
-            (&json!("caught_up"), &end["timestamp"])
+            (&json!("caught_up"), &resolution["timestamp"])
         );
 
-        let (ended, mut history) = (end["timestamp"].clone(), IncidentLog::default());
+        let (ended, mut history) = (resolution["timestamp"].clone(), IncidentLog::default());
         events.push(last.clone());
         for event in events {
             let (public, details) = (serde_json::from_value(event.clone()), serde_json::from_value(event));
-            history.take(&Outgoing::new(String::new(), public.unwrap(), details.unwrap()));
+            history.record(&Outgoing::new(String::new(), public.unwrap(), details.unwrap()));
         }
         let reply =
             json!(history.reply_to(&HistoryQuery::default(), 1 << 20, None, watcher.cluster.now).unwrap());
@@ -54,25 +56,28 @@ fn one_more_end_says_that_the_replicas_have_caught_up() {
 }
 
 #[test]
-fn a_missing_replica_gets_its_last_word_from_the_next_watcher_too() {
+fn catch_up_reported_after_takeover() {
     let (mut first, _) = Watcher::after_a_crash();
     first.cluster.dead.clear();
     first.cluster.change(3, "R3", "/state/messages", 0);
-    let end = first.run(5).pop().unwrap();
+    let resolution = first.run(5).pop().unwrap();
     assert!(
-        end["summary"].as_str().unwrap().contains(", but some of its replicas are incomplete"),
-        "{end:#}"
+        resolution["summary"].as_str().unwrap().contains(", but some of its replicas are incomplete"),
+        "{resolution:#}"
     );
     let state = serde_json::to_string(&first.pipeline.replicated_state([].iter())).unwrap();
     let mut next = Watcher::new(FakeCluster { now: first.cluster.now, ..world() });
     next.pipeline.adopt(serde_json::from_str(&state).unwrap(), first.cluster.now);
     let [last] = &next.run(20)[..] else { panic!("one event") };
-    assert_eq!((&last["incident"], &last["catch_up"]["state"]), (&end["incident"], &json!("caught_up")));
+    assert_eq!(
+        (&last["incident"], &last["catch_up"]["state"]),
+        (&resolution["incident"], &json!("caught_up"))
+    );
 }
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn nothing_follows_an_end_that_was_whole_or_a_new_outage() {
+fn no_catch_up_event_if_in_sync_or_offline() {
     let (mut watcher, _) = Watcher::after_a_crash();
     watcher.cluster.dead.clear();
     assert_eq!(watcher.run(300).len(), 1);
@@ -92,7 +97,7 @@ fn nothing_follows_an_end_that_was_whole_or_a_new_outage() {
 }
 
 #[test]
-fn a_loss_that_shows_only_after_the_end_is_the_last_word() {
+fn loss_found_after_resolution_is_reported() {
     let (mut watcher, _) = back_but_behind();
     watcher.cluster.changes.clear();
     watcher.cluster.store(3, "R1", [1, 4, 4]);
@@ -104,17 +109,17 @@ fn a_loss_that_shows_only_after_the_end_is_the_last_word() {
     watcher.cluster.dead.insert(3);
     watcher.run(20);
     watcher.cluster.dead.clear();
-    let end = watcher.run(60).into_iter().rfind(|it| it["check"] == "META_001").expect("an end");
+    let resolution = watcher.run(60).into_iter().rfind(|it| it["check"] == "META_001").expect("an end");
     assert_eq!(
-        (&end["state"], &end["catch_up"]["state"]),
+        (&resolution["state"], &resolution["catch_up"]["state"]),
         (&json!("resolved"), &json!("caught_up")),
-        "{end:#}"
+        "{resolution:#}"
     );
-    assert!(!end["summary"].as_str().unwrap().contains("lost"), "{end:#}");
+    assert!(!resolution["summary"].as_str().unwrap().contains("lost"), "{resolution:#}");
 }
 
 #[test]
-fn the_news_of_a_catch_up_is_not_copied_to_the_critical_subjects() {
+fn catch_up_event_has_no_critical_copy() {
     let (mut watcher, mut events) = back_but_behind();
     watcher.cluster.changes.clear();
     events.extend(watcher.run(60));
@@ -124,12 +129,12 @@ fn the_news_of_a_catch_up_is_not_copied_to_the_critical_subjects() {
         let subject = "m.alert.META_001.default.s3.resolved".to_owned();
         Outgoing::new(subject, public.unwrap(), details.unwrap()).critical_copy().is_some()
     };
-    let ends = events.iter().filter(|event| event["state"] == "resolved");
-    assert_eq!(ends.map(is_copied).collect::<Vec<_>>(), [true, false]);
+    let resolutions = events.iter().filter(|event| event["state"] == "resolved");
+    assert_eq!(resolutions.map(is_copied).collect::<Vec<_>>(), [true, false]);
 }
 
 #[test]
-fn a_leader_that_is_cut_off_has_caught_up_only_when_its_quorum_is_back() {
+fn catch_up_event_waits_for_quorum() {
     let mut watcher = Watcher::new(world());
     watcher.run(3);
     watcher.cluster.dead.insert(1);
@@ -144,11 +149,12 @@ fn a_leader_that_is_cut_off_has_caught_up_only_when_its_quorum_is_back() {
     while watcher.refreshes == refreshes {
         watcher.run(1);
     }
-    let news = |events: Vec<Value>| events.iter().filter(|it| it["recovered_at"].is_string()).count();
+    let catch_up_events =
+        |events: Vec<Value>| events.iter().filter(|it| it["recovered_at"].is_string()).count();
     watcher.cluster.mute.extend(2..=5);
-    assert_eq!(news(watcher.run(1)), 0);
+    assert_eq!(catch_up_events(watcher.run(1)), 0);
     assert!(watcher.report().catch_up.is_empty(), "only the quorum is missing");
-    assert_eq!(news(watcher.run(8)), 0);
+    assert_eq!(catch_up_events(watcher.run(8)), 0);
     watcher.cluster.mute.clear();
-    assert_eq!(news(watcher.run(30)), 1);
+    assert_eq!(catch_up_events(watcher.run(30)), 1);
 }

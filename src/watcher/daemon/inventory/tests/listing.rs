@@ -14,7 +14,7 @@ fn epoch(watcher: &mut Watcher, summaries: &mut ListedSummaries) -> (Vec<Value>,
 }
 
 #[test]
-fn a_critical_alert_is_listed_with_the_summary_of_its_page_until_it_ends() {
+fn heartbeat_lists_critical_summary() {
     let (mut watcher, mut summaries) = (Watcher::new(world()), ListedSummaries::default());
     watcher.run(3);
     watcher.cluster.dead.insert(3);
@@ -31,7 +31,7 @@ fn a_critical_alert_is_listed_with_the_summary_of_its_page_until_it_ends() {
 }
 
 #[test]
-fn heartbeats_and_events_agree_on_what_is_part_of_a_lost_quorum() {
+fn heartbeat_matches_events_in_quorum_loss() {
     let (mut watcher, _) = Watcher::after_a_crash();
     let (mut summaries, mut folded) = (ListedSummaries::default(), 0);
     watcher.cluster.dead.extend([1, 2]);

@@ -44,27 +44,28 @@ fn restart_all(watcher: &mut Watcher, meanwhile: Edit) -> Vec<Value> {
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn a_consumer_ahead_of_its_stream_is_named_until_it_is_mended() {
+fn consumer_ahead_of_stream_warns() {
     for stream in ["R1", "R3"] {
         let mut watcher = watched();
         deliver(&mut watcher.cluster, stream, 1500);
-        let told = losses(&watcher.run(310));
+        let reported = losses(&watcher.run(310));
         let words = format!("firing APP/{stream} lost messages, and APP/{stream}/c will skip new messages");
-        assert!(matches!(&told[..], [one] if one.starts_with(&words)), "{told:#?}");
+        assert!(matches!(&reported[..], [one] if one.starts_with(&words)), "{reported:#?}");
         assert_eq!(listed(&watcher), [format!("stream APP/{stream}"), format!("consumer APP/{stream}/c")]);
         // An offline server is no evidence that the consumer is well.
         watcher.cluster.dead.insert(3);
         assert!(!losses(&watcher.run(620)).concat().contains("resolved"));
         watcher.cluster.dead.clear();
         watcher.cluster.changes.clear();
-        let end = "resolved message loss alert expired for meta group default. Messages may still be missing";
-        assert_eq!(losses(&watcher.run(30)), [end]);
+        let resolution =
+            "resolved message loss alert expired for meta group default. Messages may still be missing";
+        assert_eq!(losses(&watcher.run(30)), [resolution]);
     }
 }
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn a_consumer_that_starts_later_or_reads_a_mirror_or_has_one_odd_replica_is_quiet() {
+fn no_false_consumer_ahead_warning() {
     let cases: [Edit; 4] = [
         |cluster| deliver(cluster, "R1", 1000),
         |cluster| {
@@ -85,7 +86,7 @@ fn a_consumer_that_starts_later_or_reads_a_mirror_or_has_one_odd_replica_is_quie
 }
 
 #[test]
-fn a_message_that_arrives_during_a_list_puts_no_consumer_ahead() {
+fn publish_during_refresh_is_not_loss() {
     let mut watcher = watched();
     let gathered = watcher.cluster.epoch(|number, now, timeout| watcher.pipeline.plan(number, now, timeout));
     let refresh = InventoryRefresh::new(&watcher.pipeline.step(&gathered).view.groups[0], None);
@@ -99,7 +100,7 @@ fn a_message_that_arrives_during_a_list_puts_no_consumer_ahead() {
 }
 
 #[test]
-fn streams_that_are_gone_after_all_servers_have_restarted_are_named() {
+fn stream_missing_after_full_restart() {
     let cases: [(Edit, &str); 3] = [
         (|cluster| delete(cluster, "R3"), "APP/R3"),
         (|cluster| delete(cluster, "R1"), "APP/R1"),
@@ -107,15 +108,15 @@ fn streams_that_are_gone_after_all_servers_have_restarted_are_named() {
     ];
     for (meanwhile, stream) in cases {
         let mut watcher = watched();
-        let told = losses(&restart_all(&mut watcher, meanwhile));
+        let reported = losses(&restart_all(&mut watcher, meanwhile));
         let words = format!("firing {stream} did not come back");
-        assert!(matches!(&told[..], [one] if one.starts_with(&words)), "{told:#?}");
+        assert!(matches!(&reported[..], [one] if one.starts_with(&words)), "{reported:#?}");
         assert_eq!(listed(&watcher), [format!("stream {stream}")]);
     }
 }
 
 #[test]
-fn a_stream_that_was_deleted_before_all_servers_restarted_is_quiet() {
+fn stream_deleted_before_restart_is_not_loss() {
     let cases: [(Edit, Edit); 4] = [
         (|_| {}, |_| {}),
         (|_| {}, |cluster| delete(cluster, "R3")),
@@ -138,7 +139,7 @@ fn a_stream_that_was_deleted_before_all_servers_restarted_is_quiet() {
 }
 
 #[test]
-fn the_copy_of_a_stream_that_was_created_again_while_its_server_was_away_is_no_loss() {
+fn stale_copy_of_recreated_stream_is_not_loss() {
     for (stream, copies, members) in [("R3", vec![1, 2, 3], vec![1, 2, 3]), ("R1", vec![1, 3], vec![1])] {
         let mut watcher = watched();
         watcher.cluster.dead.insert(3);

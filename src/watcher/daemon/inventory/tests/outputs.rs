@@ -47,12 +47,9 @@ fn assert_outputs(process: &Pipeline, result: &EpochResult, wanted: Status, chec
     let (Settings { rules, monitor, .. }, heard) = (process.settings(), &process.watcher_alerts);
     let (alerts, plain, since) = (process.alert_table(), Style::new(false), result.step.view.epoch.closed);
     let assessment = Assessment::new(result, alerts);
-    let [brief, whole, view] = [
-        CheckReport::brief(&assessment, 1),
-        CheckReport::whole(&assessment, 1),
-        table::problems(&assessment),
-    ]
-    .map(|report| report.with_alerts(heard, &assessment, rules));
+    let [brief, whole, view] =
+        [CheckReport::brief(&assessment, 1), CheckReport::full(&assessment, 1), table::problems(&assessment)]
+            .map(|report| report.with_alerts(heard, &assessment, rules));
     let [brief, whole] = [&brief, &whole].map(|check| Report { check, assets: AssetOverview::NONE });
     let (recent, totals) = &Default::default();
     let context = StatusContext {
@@ -103,7 +100,7 @@ fn compare(
     assert_eq!(Seen::of(&assessment, &LeaderChanges::default()).status, wanted, "the metrics of {checks:?}");
     assert_outputs(watcher, result, wanted, &checks);
     let mut command = pipeline(Duration::from_secs(1));
-    command.hear_watcher(alerts);
+    command.record_watcher_alerts(alerts);
     let gathered = poll(&command);
     let result = command.run_epoch(&gathered);
     assert_outputs(&command, &result, wanted, &checks);
@@ -122,7 +119,7 @@ fn compare_in_scenario(name: &str) -> BTreeSet<String> {
     for line in lines {
         let (time, clauses) = line.split_once(' ').unwrap_or((line, ""));
         let (pause, epochs) = script.time(time, at, number == 0).unwrap();
-        script.this_epoch_only();
+        script.reset_epoch_inputs();
         clauses.split_terminator(';').for_each(|clause| script.apply(clause).unwrap());
         for _ in 0..epochs {
             (at, number) = (at + pause, number + 1);
@@ -142,7 +139,7 @@ fn compare_in_scenario(name: &str) -> BTreeSet<String> {
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn all_outputs_agree_during_the_alert_of_each_check() {
+fn outputs_agree_for_every_check() {
     type Fault = fn(&mut Watcher);
     let mut checks: BTreeSet<String> = SCENARIOS.into_iter().flat_map(compare_in_scenario).collect();
     let faults: [(Fault, usize); 6] = [
@@ -150,7 +147,7 @@ fn all_outputs_agree_during_the_alert_of_each_check() {
         (|it| it.errors = vec![(3, "R3", "stream write error: no space left on device")], 60),
         (|it| it.cluster.change(3, "R3", "/state/last_seq", 200), 560),
         (|it| it.cluster.store(3, "R1", [0, 0, 0]), 310),
-        (|it| drop(gate::probe(it, 240, 11)), 0),
+        (|it| drop(stop_gate::probe(it, 240, 11)), 0),
         (|it| it.connect_error = Some("certificate expired"), 90),
     ];
     for (fault, seconds) in faults {

@@ -6,7 +6,7 @@ const NO_SPACE: &str = "stream write error: write /js/APP/streams/R3/msgs/1.blk:
 const UNHEALTHY: &str = "group node unhealthy";
 
 /// Returns a watcher that has seen a healthy cluster for a while.
-fn calm() -> Watcher {
+fn healthy_watcher() -> Watcher {
     let mut watcher =
         Watcher::new(FakeCluster::new(3, &[("R1", &[3]), ("R3", &[1, 2, 3]), ("R3/c", &[1, 2, 3])]));
     assert_eq!(watcher.run(21), [] as [Value; 0]);
@@ -14,14 +14,14 @@ fn calm() -> Watcher {
 }
 
 /// Returns the check, the state, the severity and the summary of each event.
-fn pages(events: &[Value]) -> Vec<String> {
+fn headlines(events: &[Value]) -> Vec<String> {
     let fields = ["check", "state", "severity", "summary"];
     events.iter().map(|event| fields.map(|it| event[it].as_str().unwrap()).join(" ")).collect()
 }
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn a_replica_that_cannot_write_is_named_within_a_minute_and_is_critical_if_its_stream_is_down() {
+fn write_error_critical_if_stream_unavailable() {
     let cases: [(&[_], &str); 6] = [
         (
             &[(3, "R1", NO_SPACE)],
@@ -43,20 +43,20 @@ fn a_replica_that_cannot_write_is_named_within_a_minute_and_is_critical_if_its_s
         ),
     ];
     for (errors, wanted) in cases {
-        let mut watcher = calm();
+        let mut watcher = healthy_watcher();
         watcher.errors = errors.to_vec();
-        assert_eq!(pages(&watcher.run(57)), [format!("META_107 firing {wanted}")]);
+        assert_eq!(headlines(&watcher.run(57)), [format!("META_107 firing {wanted}")]);
         assert_eq!(watcher.run(100), [] as [Value; 0], "{wanted}");
     }
 }
 
 #[test]
-fn a_leader_that_cannot_write_takes_its_stream_down_only_while_it_leads() {
-    let mut watcher = calm();
+fn leader_write_error_critical_until_replaced() {
+    let mut watcher = healthy_watcher();
     watcher.errors = vec![(1, "R3", NO_SPACE)];
-    assert!(pages(&watcher.run(40))[0].contains("critical c: APP/R3 unavailable"));
+    assert!(headlines(&watcher.run(40))[0].contains("critical c: APP/R3 unavailable"));
     // It goes on naming itself, and has long heard nobody.
-    let mut watcher = calm();
+    let mut watcher = healthy_watcher();
     watcher.errors = vec![(1, "R3", NO_SPACE)];
     for server in [2, 3] {
         watcher.cluster.change(server, "R3", "/cluster/leader", "s2");
@@ -64,12 +64,12 @@ fn a_leader_that_cannot_write_takes_its_stream_down_only_while_it_leads() {
     for row in ["/cluster/replicas/0/active", "/cluster/replicas/1/active"] {
         watcher.cluster.change(1, "R3", row, 20_000_000_000_u64);
     }
-    assert!(pages(&watcher.run(40))[0].contains("warning c: APP/R3 degraded"));
+    assert!(headlines(&watcher.run(40))[0].contains("warning c: APP/R3 degraded"));
 }
 
 #[test]
-fn the_reason_is_the_servers_own_and_holds_no_names() {
-    let mut watcher = calm();
+fn write_error_respects_hidden_names() {
+    let mut watcher = healthy_watcher();
     (watcher.errors, watcher.pipeline.keeper().options.names) = (vec![(2, "R3", NO_SPACE)], false);
     let event = watcher.run(40).remove(0);
     let because = "a stream: s2 cannot write its replica (stream write error: no space left on device)";
@@ -78,14 +78,14 @@ fn the_reason_is_the_servers_own_and_holds_no_names() {
 }
 
 #[test]
-fn a_complaint_that_passes_or_has_a_running_raft_node_is_quiet_and_costs_one_inventory() {
+fn transient_health_errors_do_not_alert() {
     for reason in [UNHEALTHY, "stream catching up"] {
-        let mut watcher = calm();
+        let mut watcher = healthy_watcher();
         (watcher.errors, watcher.cluster.voters) = (vec![(2, "R3", reason)], Some([("R3".into(), 3)].into()));
         assert_eq!(watcher.run(200), [] as [Value; 0]);
         assert_eq!(watcher.refreshes, if reason == UNHEALTHY { 2 } else { 1 });
     }
-    let mut watcher = calm();
+    let mut watcher = healthy_watcher();
     watcher.errors = vec![(2, "R3", "monitor goroutine not running")];
     let mut events = watcher.run(28);
     watcher.errors.clear();
@@ -94,35 +94,35 @@ fn a_complaint_that_passes_or_has_a_running_raft_node_is_quiet_and_costs_one_inv
 }
 
 #[test]
-fn a_write_error_outlasts_a_missing_health_check_and_ends_with_a_restart() {
-    let mut watcher = calm();
+fn write_error_stays_open_until_restart() {
+    let mut watcher = healthy_watcher();
     watcher.errors = vec![(3, "R1", NO_SPACE)];
     assert_eq!(watcher.run(40).len(), 1);
-    watcher.cluster.refuses_healthz = true;
+    watcher.cluster.rejects_healthz = true;
     assert_eq!(
         (watcher.run(400), watcher.names(Availability::Unavailable)),
         (vec![], vec!["APP/R1".to_owned()])
     );
     watcher.cluster.restarts.push(3);
-    assert!(pages(&watcher.run(10))[0].starts_with("META_107 resolved critical"));
+    assert!(headlines(&watcher.run(10))[0].starts_with("META_107 resolved critical"));
 }
 
 #[test]
-fn a_write_error_is_told_and_ends_while_another_peer_is_offline() {
-    let mut watcher = calm();
+fn write_error_while_other_peer_offline() {
+    let mut watcher = healthy_watcher();
     watcher.cluster.dead.insert(3);
     watcher.run(60);
     watcher.errors = vec![(2, "R3", NO_SPACE)];
     let wanted = "META_107 firing critical c: APP/R3 unavailable: s2 cannot write (no space left on device).";
-    assert_eq!(pages(&watcher.run(40)), [wanted]);
+    assert_eq!(headlines(&watcher.run(40)), [wanted]);
     watcher.errors.clear();
     watcher.cluster.restarts.push(2);
-    assert!(pages(&watcher.run(10))[0].starts_with("META_107 resolved"));
+    assert!(headlines(&watcher.run(10))[0].starts_with("META_107 resolved"));
 }
 
 #[test]
-fn a_peer_that_is_offline_although_it_answers_gets_one_alert_and_is_not_catching_up() {
-    let mut watcher = calm();
+fn offline_peer_with_write_error_alerts_once() {
+    let mut watcher = healthy_watcher();
     (watcher.cluster.unheard, watcher.errors) = (Some(3), vec![(3, "R1", NO_SPACE)]);
     watcher.cluster.store(3, "R3", [1, 200, 200]);
     let mut events = watcher.run(240);
@@ -131,20 +131,20 @@ fn a_peer_that_is_offline_although_it_answers_gets_one_alert_and_is_not_catching
     assert!(watcher.report().catch_up.is_empty());
     (watcher.cluster.unheard, watcher.errors, watcher.cluster.changes) = Default::default();
     events.extend(watcher.run(40));
-    assert!(events.iter().all(|event| event["check"] == "META_001"), "{:#?}", pages(&events));
+    assert!(events.iter().all(|event| event["check"] == "META_001"), "{:#?}", headlines(&events));
     assert_eq!(events.last().unwrap()["catch_up"]["state"], "caught_up");
 }
 
 #[test]
-fn servers_that_refuse_or_are_too_old_raise_nothing_and_are_asked_ever_less() {
-    let mut watcher = calm();
-    (watcher.cluster.refuses_healthz, watcher.health_checks) = (true, 0);
+fn rejected_health_checks_back_off() {
+    let mut watcher = healthy_watcher();
+    (watcher.cluster.rejects_healthz, watcher.health_checks) = (true, 0);
     assert_eq!(watcher.run(300), [] as [Value; 0]);
     assert_eq!(watcher.health_checks, 3 * 5);
 }
 
 #[test]
-fn a_watcher_that_keeps_failing_warns_with_the_reason_until_it_succeeds() {
+fn persistent_inventory_failure_warns() {
     type Edit = fn(&mut Watcher);
     let cases: [(Edit, &str); 2] = [
         (
@@ -152,23 +152,23 @@ fn a_watcher_that_keeps_failing_warns_with_the_reason_until_it_succeeds() {
             "cannot open a new connection: certificate expired.",
         ),
         (
-            |it| (it.refusing, it.cluster.restarts) = (Some(3), vec![3]),
+            |it| (it.ignores_refresh, it.cluster.restarts) = (Some(3), vec![3]),
             "cannot list the streams: s3 did not list its streams: no reply.",
         ),
     ];
     for (fail, wanted) in cases {
-        let mut watcher = calm();
+        let mut watcher = healthy_watcher();
         fail(&mut watcher);
-        assert_eq!(pages(&watcher.run(60)), [format!("META_111 firing warning c: metawatch {wanted}")]);
-        (watcher.connect_error, watcher.refusing) = (None, None);
-        let ended = pages(&watcher.run(60));
+        assert_eq!(headlines(&watcher.run(60)), [format!("META_111 firing warning c: metawatch {wanted}")]);
+        (watcher.connect_error, watcher.ignores_refresh) = (None, None);
+        let ended = headlines(&watcher.run(60));
         assert!(matches!(&ended[..], [one] if one.starts_with("META_111 resolved")), "{ended:?}");
     }
 }
 
 #[test]
-fn a_watcher_that_fails_to_connect_for_a_moment_is_quiet() {
-    let mut watcher = calm();
+fn brief_connect_failure_does_not_warn() {
+    let mut watcher = healthy_watcher();
     for _ in 0..5 {
         watcher.connect_error = Some("connection refused");
         assert_eq!(watcher.run(25), [] as [Value; 0]);
@@ -178,19 +178,19 @@ fn a_watcher_that_fails_to_connect_for_a_moment_is_quiet() {
 }
 
 /// Returns a watcher that has warned of a hole in R3, and then paged for a write error of R1 on s3.
-fn with_a_hole_and_a_write_error() -> Watcher {
-    let mut watcher = calm();
+fn with_gap_and_write_error() -> Watcher {
+    let mut watcher = healthy_watcher();
     watcher.cluster.store(2, "R3", [1, 1000, 700]);
     watcher.cluster.restarts.push(2);
-    assert!(pages(&watcher.run(60))[0].starts_with("META_107 firing warning"));
+    assert!(headlines(&watcher.run(60))[0].starts_with("META_107 firing warning"));
     watcher.errors = vec![(3, "R1", NO_SPACE)];
-    assert!(pages(&watcher.run(40))[0].starts_with("META_107 firing critical"));
+    assert!(headlines(&watcher.run(40))[0].starts_with("META_107 firing critical"));
     watcher
 }
 
 #[test]
-fn the_page_for_a_write_error_ends_although_a_hole_stays_and_the_next_one_pages_again() {
-    let mut watcher = with_a_hole_and_a_write_error();
+fn write_error_resolves_while_gap_remains() {
+    let mut watcher = with_gap_and_write_error();
     for _ in 0..2 {
         watcher.errors.clear();
         watcher.cluster.restarts.push(3);
@@ -198,25 +198,26 @@ fn the_page_for_a_write_error_ends_although_a_hole_stays_and_the_next_one_pages_
             "META_107 resolved critical c: no longer critical: APP/R3 degraded with all peers online.",
             "META_107 firing warning c: APP/R3 degraded with all peers online.",
         ];
-        assert_eq!(pages(&watcher.run(60)), wanted);
+        assert_eq!(headlines(&watcher.run(60)), wanted);
         watcher.errors = vec![(3, "R1", NO_SPACE)];
-        let again = pages(&watcher.run(40));
+        let again = headlines(&watcher.run(40));
         assert!(matches!(&again[..], [one] if one.starts_with("META_107 firing critical")), "{again:?}");
     }
 }
 
 #[test]
-fn the_page_for_a_write_error_needs_the_word_of_its_own_server_and_of_no_other() {
-    let ends =
-        |events: Vec<Value>| pages(&events).iter().filter(|it| it.starts_with("META_107 resolved")).count();
-    let mut watcher = with_a_hole_and_a_write_error();
+fn resolution_needs_affected_server_online() {
+    let resolutions = |events: Vec<Value>| {
+        headlines(&events).iter().filter(|it| it.starts_with("META_107 resolved")).count()
+    };
+    let mut watcher = with_gap_and_write_error();
     watcher.cluster.dead.insert(3);
-    assert_eq!(ends(watcher.run(60)), 0);
+    assert_eq!(resolutions(watcher.run(60)), 0);
 
-    let mut watcher = with_a_hole_and_a_write_error();
+    let mut watcher = with_gap_and_write_error();
     watcher.cluster.dead.insert(2);
-    assert_eq!(ends(watcher.run(60)), 0);
+    assert_eq!(resolutions(watcher.run(60)), 0);
     watcher.errors.clear();
     watcher.cluster.restarts.push(3);
-    assert_eq!(ends(watcher.run(10)), 1);
+    assert_eq!(resolutions(watcher.run(10)), 1);
 }

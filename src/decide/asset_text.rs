@@ -1,0 +1,101 @@
+//! The words about streams and consumers that the impact, the checks and the gate share.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crate::base::name::{PeerId, elided, join_some, printable, thousands};
+use crate::observe::replication::{AssetCondition, Difference, ReplicaState};
+
+pub(crate) fn counted(count: u64, noun: &str) -> String {
+    format!("{} {noun}{}", thousands(count), if count == 1 { "" } else { "s" })
+}
+
+/// Returns `2 streams and 1 consumer`; `None` if there are none.
+pub(crate) fn describe_asset_counts(streams: u64, consumers: u64) -> Option<String> {
+    let kinds = [(streams, "stream"), (consumers, "consumer")].into_iter().filter(|(count, _)| *count > 0);
+    kinds.map(|(count, noun)| counted(count, noun)).reduce(|one, other| format!("{one} and {other}"))
+}
+
+/// Returns `APP/ORDERS and 2 more` for the first of so many assets, short enough for a headline.
+pub(super) fn some_names(first: &str, count: u64) -> String {
+    let more = (count > 1).then(|| format!(" and {} more", thousands(count - 1)));
+    elided(first, 48) + &more.unwrap_or_default()
+}
+
+/// Returns the state of the replica on a server as a sentence.
+pub(super) fn describe_replica(server: &str, state: ReplicaState) -> String {
+    let text = match state {
+        ReplicaState::InSync => "is current",
+        ReplicaState::Offline => "is offline",
+        ReplicaState::Missing => "has not created its replica",
+        ReplicaState::NoRaftNode => "is not running a Raft node for it",
+        ReplicaState::WriteFailed => "cannot write its replica",
+        ReplicaState::Stopped => "has stopped its Raft node for it, possibly after a failed write",
+        ReplicaState::Full => "is at its storage limit",
+        ReplicaState::Behind => "is behind",
+        ReplicaState::Holes => "is missing messages that another replica has",
+        ReplicaState::Lagging => "is not keeping up with the leader",
+        ReplicaState::Leaderless => return "it has no leader".to_owned(),
+    };
+    format!("{server} {text}")
+}
+
+/// Adds the server's own error, if it gave one, to the words about its replica.
+pub(super) fn with_error(text: String, error: Option<&Arc<str>>) -> String {
+    text + &error.map(|error| format!(" ({})", printable(error))).unwrap_or_default()
+}
+
+/// Returns a sentence for each reason why these servers gave no health check.
+pub(crate) fn describe_unchecked<'a>(servers: impl Iterator<Item = (String, &'a str)>) -> Vec<String> {
+    let mut by_reason = BTreeMap::<&str, BTreeSet<String>>::new();
+    for (name, why) in servers {
+        by_reason.entry(why).or_default().insert(name);
+    }
+    let text = |(why, names)| format!("cannot check {} for write errors: {why}", join_some(names));
+    by_reason.into_iter().map(text).collect()
+}
+
+/// Returns what is wrong with the members of an asset as a whole.
+pub(super) fn describe_membership(
+    members: usize,
+    unassigned: usize,
+    stale_voters: usize,
+) -> impl Iterator<Item = String> {
+    let voters = members.saturating_add(stale_voters);
+    let missing = (unassigned > 0).then(|| format!("only {members} of its replicas exist"));
+    let stale =
+        (stale_voters > 0).then(|| format!("its Raft group has {voters} voters for {members} replicas"));
+    missing.into_iter().chain(stale)
+}
+
+/// Returns what is wrong with an asset besides offline servers; `None` if nothing is.
+pub(super) fn describe_condition(
+    condition: &AssetCondition,
+    members: usize,
+    label: impl Fn(PeerId) -> String,
+) -> Option<String> {
+    let leader = condition.leaderless.then(|| describe_replica("", ReplicaState::Leaderless));
+    let flaws = condition
+        .flaws
+        .iter()
+        .map(|(peer, state)| with_error(describe_replica(&label(*peer), *state), condition.errors.get(peer)));
+    let mut parts: Vec<String> = flaws.collect();
+    parts.sort();
+    parts.extend(describe_membership(members, condition.unassigned, condition.stale_voters));
+    leader.into_iter().chain(parts).reduce(|all, part| all + "; " + &part)
+}
+
+/// Returns a clause about a stream whose replicas differ, with what that can mean.
+pub(crate) fn describe_difference(difference: Difference) -> String {
+    let (messages, meaning) = match difference {
+        Difference::InQueue(messages) => (messages, "one may have kept messages that no consumer needs"),
+        Difference::UnderLimits(messages) => (messages, "one may have kept deleted or expired messages"),
+        Difference::Unclear => {
+            return "its message counts change too fast to rule out a few missing messages".to_owned();
+        }
+    };
+    format!(
+        "its replicas differ by {}, so {meaning}, or another may be missing some",
+        counted(messages, "message")
+    )
+}

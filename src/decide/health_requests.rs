@@ -1,0 +1,107 @@
+//! Which servers to ask about their own health, and when. The replies are evidence in the next epoch, which
+//! never waits for them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::base::name::Name;
+use crate::base::rules::{HEALTH_REQUEST_INTERVAL, HEALTH_REQUEST_INTERVAL_MAX};
+use crate::base::stamp::Stamp;
+use crate::decide::check::{self, Finding, Verdict};
+use crate::decide::diagnosis::{QUESTIONS_MAX, Question, Replies, health_of};
+use crate::observe::view::{Answer, ClusterView, GroupView, MESH_MAX, Part, PeerView, Route};
+use crate::observe::wire::hides_write_error_from_healthz;
+
+/// A server logs each request that it refuses, so `RAFTZ` is repeated this seldom while nobody answers it.
+const RAFTZ_BACKOFF_MAX: Duration = Duration::from_secs(300);
+/// A question is asked this often before the pauses begin to grow.
+const TIMES_BEFORE_BACKOFF: u32 = 3;
+
+/// The questions that are wanted now, and when each was last asked.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct HealthRequests(BTreeMap<Question, RequestBackoff>);
+
+#[derive(Clone, Copy, Debug)]
+struct RequestBackoff {
+    at: Stamp,
+    /// How often it was asked without news.
+    times: u32,
+}
+
+impl HealthRequests {
+    /// Returns the questions that are due, and counts them as asked.
+    pub(crate) fn due(&mut self, view: &ClusterView, findings: &[Finding]) -> BTreeSet<Question> {
+        let (wanted, now) = (wanted(view, findings), view.epoch.closed);
+        self.0.retain(|question, _| wanted.contains(question));
+        let is_due = |question: &Question| {
+            self.0.get(question).is_none_or(|asked| now.since(asked.at) >= asked.pause(question))
+        };
+        let due: BTreeSet<Question> = wanted.into_iter().filter(is_due).take(QUESTIONS_MAX).collect();
+        for question in &due {
+            let times = self.0.get(question).map_or(0, |asked| asked.times).saturating_add(1);
+            self.0.insert(question.clone(), RequestBackoff { at: now, times });
+        }
+        due
+    }
+
+    /// Ends the backoff of the questions that have brought news, and that of a `RAFTZ` that is answered.
+    pub(crate) fn handle_responses(
+        &mut self,
+        questions: &BTreeSet<Question>,
+        replies: &Replies,
+        has_changed: bool,
+    ) {
+        for (question, asked) in self.0.iter_mut().filter(|(question, _)| questions.contains(question)) {
+            if has_changed || (*question == Question::Raft && replies.has_raft()) {
+                asked.times = 0;
+            }
+        }
+    }
+}
+
+impl RequestBackoff {
+    fn pause(self, question: &Question) -> Duration {
+        let longest = match question {
+            Question::Health(_) => HEALTH_REQUEST_INTERVAL_MAX,
+            Question::Raft => RAFTZ_BACKOFF_MAX,
+        };
+        let factor = 2_u32.saturating_pow(self.times.saturating_sub(TIMES_BEFORE_BACKOFF));
+        HEALTH_REQUEST_INTERVAL.saturating_mul(factor).min(longest)
+    }
+}
+
+fn wanted(view: &ClusterView, findings: &[Finding]) -> BTreeSet<Question> {
+    // Such a leader goes on sending heartbeats after a write error, so nothing else would raise a doubt.
+    let mut members = view.servers.iter().filter(|server| server.part == Part::Member);
+    let needs_raftz = view.servers.len() <= MESH_MAX
+        && members.any(|server| hides_write_error_from_healthz(server.version.as_str()));
+    let mut wanted: BTreeSet<Question> = needs_raftz.then_some(Question::Raft).into_iter().collect();
+    for (group, findings) in check::by_group(view, findings) {
+        let has_majority = group.has_majority();
+        for finding in check::peers_of(findings) {
+            let is_uncertain =
+                |peer: &&PeerView| finding.verdict != Verdict::Clear || (peer.leader && !has_majority);
+            let Some(peer) = finding.peer.and_then(|id| group.peer(id)).filter(is_uncertain) else {
+                continue;
+            };
+            if peer.answer == Answer::Member || peer.symptoms.answers_statsz {
+                wanted.extend(health_of(peer));
+            } else if finding.verdict == Verdict::Fault && has_majority {
+                wanted.extend(without_routes(group, peer));
+            }
+        }
+    }
+    wanted
+}
+
+/// Returns the question to a peer that has lost its routes. If it still runs, it can be asked at its own address.
+fn without_routes(group: &GroupView, peer: &PeerView) -> Option<Question> {
+    let routes = &peer.symptoms.routes;
+    // Nobody reports on the routes to a peer whose cluster is unknown, unless it holds one.
+    let is_reported = !routes.is_empty() || peer.cluster.is_empty();
+    let is_lost = is_reported && routes.values().all(|route| *route == Route::Lost);
+    // Its present run is unknown. No server has a peer's id, so this request finds no responder over the routes.
+    let is_asked =
+        is_lost && peer.answer == Answer::None && peer.id.is_valid() && group.peers.len() <= MESH_MAX;
+    is_asked.then(|| Question::Health(Name::new(peer.id.as_str())))
+}

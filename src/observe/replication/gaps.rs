@@ -1,0 +1,320 @@
+//! Whether a replica of a stream has a hole: it lastingly has fewer messages than another replica, and less than the
+//! stream is known to [`need`]. Any other lasting difference is only named.
+//!
+//! Servers only give counts, and those of a busy stream change between two replies. So where the two snapshots settle
+//! nothing, the replicas are compared in samples, most of which must agree.
+
+mod need;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::base::name::PeerId;
+use crate::observe::asset_snapshot::{
+    Asset, AssetSnapshot, ListDetail, ReplicaCounts, Retention, SampleScope, StreamSample,
+};
+
+/// The most samples that are taken.
+const SAMPLES_MAX: usize = 12;
+/// How many more samples must speak against a hole than for it. In a busy queue, about 3 in 100 hide a small hole,
+/// and `--wait` keeps trying until one call misses it.
+const NO_GAP_MARGIN: usize = 3;
+/// How many samples must show a hole. About 1 in 10 shows a difference in a healthy, busy queue.
+const GAP_SAMPLES_MIN: usize = 5;
+/// A server removes the messages whose own time to live is over at most four times a second.
+const TTL_STEP: Duration = Duration::from_millis(300);
+/// A message this close to its `max_age` may already be gone on a server whose clock is ahead.
+const EXPIRY_MARGIN_NS: i64 = 60_000_000_000;
+
+/// Returns what the next sample must cover; `None` if no more is needed, or none can be had.
+pub(crate) fn sample_wanted(earlier: &AssetSnapshot, later: &AssetSnapshot) -> Option<SampleScope> {
+    if later.samples >= SAMPLES_MAX || !later.failures.is_empty() {
+        return None;
+    }
+    let mut scope = SampleScope::default();
+    for (key, asset) in later.assets.iter().filter(|(key, _)| key.consumer.is_none()) {
+        let Some(before) = earlier.assets.get(key) else { continue };
+        if let Some(detail) = Comparison::of(before, asset, later.began.since(earlier.began)).next_sample {
+            scope.add(&key.account, asset.replicas.iter().map(|replica| replica.server), detail);
+        }
+    }
+    (!scope.servers.is_empty()).then_some(scope)
+}
+
+/// How the replicas of one stream differ.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Comparison {
+    /// What the first replica of each pair lastingly has fewer than the second.
+    shortfalls: BTreeMap<(PeerId, PeerId), Shortfall>,
+    /// What another sample must list, if one could change the result.
+    next_sample: Option<ListDetail>,
+    pub(crate) difference: Option<Difference>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Shortfall {
+    messages: u64,
+    is_gap: bool,
+}
+
+/// A difference between replicas that proves no hole.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Difference {
+    /// A replica of a queue has so many messages fewer, but as many as the consumers wait for.
+    InQueue(u64),
+    /// A replica of another stream has so many messages fewer, which may have been purged or have expired.
+    UnderLimits(u64),
+    /// The samples disagree.
+    Unclear,
+}
+
+impl Comparison {
+    /// Compares each replica with each other one. `asset` was listed `apart` after `before`, or is `before` again.
+    pub(super) fn of(before: &Asset, asset: &Asset, apart: Duration) -> Self {
+        let servers = || asset.replicas.iter().map(|replica| replica.server);
+        let pairs = servers()
+            .flat_map(|peer| servers().filter_map(move |other| Pair::new(before, asset, apart, peer, other)));
+        let (mut shortfalls, mut unsettled) = (BTreeMap::new(), Vec::new());
+        for pair in pairs.filter(|pair| !pair.is_clearly_complete()) {
+            let (votes, is_settled) = pair.votes();
+            shortfalls.extend(votes.shortfall().map(|shortfall| ((pair.peer, pair.other), shortfall)));
+            let wants_consumers = before.settings.retention != Retention::Limits && !votes.fewer.is_empty();
+            let detail = if wants_consumers { ListDetail::Consumers } else { ListDetail::Streams };
+            unsettled.extend((!is_settled).then_some((pair.peer, pair.other, detail)));
+        }
+        // The replica that has more never shows as equal, and needs no samples of its own.
+        unsettled.retain(|(peer, other, _)| !shortfalls.contains_key(&(*other, *peer)));
+        let next_sample = unsettled.into_iter().map(|(.., detail)| detail).max();
+        let largest = shortfalls.values().filter(|it| !it.is_gap).map(|it| it.messages).max();
+        let difference = match before.settings.retention {
+            Retention::Interest | Retention::WorkQueue => largest.map(Difference::InQueue),
+            Retention::Limits => largest.map(Difference::UnderLimits),
+        };
+        let is_unclear = next_sample.is_some() && !asset.samples.is_empty();
+        Self { shortfalls, next_sample, difference: difference.or(is_unclear.then_some(Difference::Unclear)) }
+    }
+
+    /// Returns how many messages the replica on this server lacks, if it has a hole.
+    pub(super) fn gap(&self, peer: PeerId) -> Option<u64> {
+        let gaps = self.shortfalls.iter().filter(|((own, _), it)| *own == peer && it.is_gap);
+        gaps.map(|(_, it)| it.messages).max()
+    }
+
+    /// Returns how many messages the replica on `peer` lastingly has fewer than that on `other`.
+    pub(crate) fn shortfall(&self, peer: PeerId, other: PeerId) -> Option<u64> {
+        self.shortfalls.get(&(peer, other)).map(|it| it.messages)
+    }
+
+    /// Whether the replica on this server persistently has fewer messages than another, needed or not.
+    pub(crate) fn is_short(&self, peer: PeerId) -> bool {
+        self.shortfalls.keys().any(|(own, _)| *own == peer)
+    }
+
+    /// Whether more samples could still show a hole, or that there is none.
+    pub(crate) fn is_unsettled(&self) -> bool {
+        self.next_sample.is_some()
+    }
+}
+
+/// What the samples show of a [`Pair`]. A sample in which traffic could hide a hole counts only in `samples`.
+#[derive(Default)]
+struct Votes {
+    samples: usize,
+    equal: usize,
+    /// How many messages the replica has fewer, for each sample in which it has.
+    fewer: Vec<u64>,
+    /// How many of those show less than the stream needs, and how many show enough. The rest list no consumers.
+    below_need: usize,
+    enough: usize,
+    is_gap: bool,
+}
+
+impl Votes {
+    fn proves_gap(&self) -> bool {
+        let against = self.samples - self.fewer.len() + self.enough;
+        self.below_need >= GAP_SAMPLES_MIN && self.below_need > against
+    }
+
+    fn rules_out_gap(&self) -> bool {
+        self.equal >= self.fewer.len() + NO_GAP_MARGIN
+            || (self.show_fewer() && self.enough >= self.below_need + NO_GAP_MARGIN)
+    }
+
+    fn show_fewer(&self) -> bool {
+        2 * self.fewer.len() > self.samples
+    }
+
+    fn shortfall(&self) -> Option<Shortfall> {
+        let mut sizes = self.fewer.clone();
+        sizes.sort_unstable();
+        self.show_fewer().then(|| Shortfall { messages: sizes[sizes.len() / 2], is_gap: self.is_gap })
+    }
+}
+
+/// Two replicas: that on `peer` may lack messages, and that on `other` may have them.
+struct Pair<'a> {
+    before: &'a Asset,
+    samples: &'a [StreamSample],
+    apart: Duration,
+    peer: PeerId,
+    other: PeerId,
+    /// The counts of both in the two snapshots.
+    listed: [(ReplicaCounts, ReplicaCounts); 2],
+    is_listed_twice: bool,
+    /// The age of the oldest message on `peer` in the later snapshot.
+    oldest_age_ns: i64,
+}
+
+impl<'a> Pair<'a> {
+    /// Returns `None` if either replica is not in both snapshots, or is still catching up.
+    fn new(
+        before: &'a Asset,
+        asset: &'a Asset,
+        apart: Duration,
+        peer: PeerId,
+        other: PeerId,
+    ) -> Option<Self> {
+        let counts = |asset: &Asset| Some((asset.replica(peer)?.counts(), asset.replica(other)?.counts()));
+        let listed @ [then, now] = [counts(before)?, counts(asset)?];
+        let is_listed_twice = !std::ptr::eq(before, asset);
+        let oldest_age_ns = asset.replica(peer)?.oldest_age_ns;
+        let pair = Self {
+            before,
+            samples: &asset.samples,
+            apart,
+            peer,
+            other,
+            listed,
+            is_listed_twice,
+            oldest_age_ns,
+        };
+        (peer != other && now.1.last >= then.0.last && now.0.last >= then.1.last).then_some(pair)
+    }
+
+    fn counts(&self, sample: &StreamSample) -> Option<(ReplicaCounts, ReplicaCounts)> {
+        Some((*sample.replicas.get(&self.peer)?, *sample.replicas.get(&self.other)?))
+    }
+
+    /// Whether the counts leave no room for a hole, however far apart the replies were.
+    fn is_clearly_complete(&self) -> bool {
+        let all = || self.listed.into_iter().chain(self.samples.iter().filter_map(|it| self.counts(it)));
+        let other_front = all().map(|(_, other)| other.front()).max().unwrap_or(0);
+        let twice = |equal: fn(&(ReplicaCounts, ReplicaCounts)) -> bool| {
+            self.is_listed_twice && self.listed.iter().all(equal)
+        };
+        let holds_the_rest = |(own, _): &(ReplicaCounts, ReplicaCounts)| {
+            !own.has_interior_deletes() && (self.front_is_expiring() || other_front >= own.front())
+        };
+        // In a queue, acknowledgements that only the other has applied can make up for a hole.
+        let agree = self.before.settings.retention == Retention::Limits
+            && all().any(|(own, other)| (own.last, own.messages) == (other.last, other.messages));
+        agree
+            || other_front > self.listed[0].0.last
+            || self.listed.iter().any(holds_the_rest)
+            || twice(|(own, other)| own.messages == other.messages)
+            || twice(|(own, other)| own.removed() == other.removed())
+    }
+
+    /// Returns the votes, and whether they settle the comparison.
+    fn votes(&self) -> (Votes, bool) {
+        let mut votes = Votes::default();
+        // Replicas that do not change show the same at any moment.
+        if self.is_listed_twice && self.listed[0] == self.listed[1] {
+            let list = self.before.as_sample();
+            self.vote(&mut votes, [&list, &list]);
+            return (Votes { is_gap: votes.below_need > 0, ..votes }, true);
+        }
+        for samples in self.samples.windows(2) {
+            self.vote(&mut votes, [&samples[0], &samples[1]]);
+            votes.is_gap = votes.proves_gap();
+            // Any later samples were taken for other streams.
+            if votes.is_gap || votes.rules_out_gap() {
+                return (votes, true);
+            }
+        }
+        (votes, false)
+    }
+
+    /// Adds the vote of the first of two successive samples.
+    fn vote(&self, votes: &mut Votes, samples: [&StreamSample; 2]) {
+        let [Some((own, other)), Some((_, next))] = samples.map(|sample| self.counts(sample)) else { return };
+        let in_front = own.front().saturating_sub(other.front());
+        let expired = |at_front: u64| self.expired_in_a_step().saturating_add(at_front);
+        let passing = expired(in_front.min(self.about_to_be_removed()));
+        let fewer =
+            expected_count(own, [other, next].map(|it| (it.messages, it.last))).saturating_sub(own.messages);
+        votes.samples += 1;
+        if fewer > passing {
+            votes.fewer.push(fewer - passing);
+            let is_beyond_expiry =
+                fewer > expired(if self.limits_explain_front(other) { in_front } else { 0 });
+            match need::is_below_need(self.before, self.peer, self.other, samples) {
+                Some(true) if is_beyond_expiry => votes.below_need += 1,
+                Some(_) => votes.enough += 1,
+                None => {}
+            }
+        } else {
+            // Each message that only one of the two has received either adds to its count or replaces another.
+            let differences =
+                [own.messages.abs_diff(other.messages), own.removed().abs_diff(other.removed())];
+            votes.equal += usize::from(differences.iter().any(|difference| *difference <= passing));
+        }
+    }
+
+    /// Whether the other replica is about to remove its first messages. After a crash, it can keep messages whose own
+    /// time to live is over.
+    fn front_is_expiring(&self) -> bool {
+        let (settings, [(_, then), (_, now)]) = (self.before.settings, self.listed);
+        settings.has_ttls && !(self.apart > TTL_STEP && then.front() == now.front())
+    }
+
+    /// Returns how many sequences at the front the other replica is about to remove. A difference of that size is
+    /// normal while a limit is being enforced, and isn't worth a note.
+    fn about_to_be_removed(&self) -> u64 {
+        let [(_, then), (_, now)] = self.listed;
+        if self.front_is_expiring() {
+            u64::MAX
+        } else if self.before.settings.has_limit && self.before.settings.retention == Retention::Limits {
+            now.front().saturating_sub(then.front())
+        } else {
+            0
+        }
+    }
+
+    /// Whether the stream's limits can explain why the replica starts at a later sequence than the `other` one.
+    fn limits_explain_front(&self, other: ReplicaCounts) -> bool {
+        let settings = self.before.settings;
+        // Everything before the replica's own oldest message is older still. The other replica's oldest message
+        // would prove nothing, because a whole backlog of recent messages can follow it.
+        let is_expiring =
+            settings.max_age_ns > 0 && self.oldest_age_ns >= settings.max_age_ns - EXPIRY_MARGIN_NS;
+        // A raised limit must not excuse a queue, where every gap moves to the front just as a consumer needs it.
+        let may_have_raised_limit =
+            settings.retention == Retention::Limits && settings.has_limit && other.front() > 1;
+        settings.has_ttls || is_expiring || may_have_raised_limit
+    }
+
+    /// Returns how many messages with their own time to live one server may have removed before the other.
+    fn expired_in_a_step(&self) -> u64 {
+        let [(then, _), (now, _)] = self.listed;
+        let removed =
+            if self.before.settings.has_ttls { now.removed().saturating_sub(then.removed()) } else { 0 };
+        let in_a_step =
+            (u128::from(removed) * TTL_STEP.as_millis()).div_ceil(self.apart.max(TTL_STEP).as_millis());
+        u64::try_from(in_a_step).unwrap_or(u64::MAX)
+    }
+}
+
+/// Returns how much a replica must have of a count that was taken on other servers. The count is given with the last
+/// sequence at that moment, for the replica's own sample and for the next.
+///
+/// The replica is credited with the sequences that it has yet to receive. What is gone by the next sample is not due
+/// either: in a queue that drains, the server that answers last always has the fewest messages.
+fn expected_count(own: ReplicaCounts, [same, next]: [(u64, u64); 2]) -> u64 {
+    let received = |(count, last): (u64, u64)| count.saturating_sub(last.saturating_sub(own.last));
+    // If the replica is ahead of the others, only their next count covers all its sequences.
+    let counted = if own.last > same.1 { received(same).max(received(next)) } else { received(same) };
+    counted.min(next.0)
+}

@@ -1,0 +1,107 @@
+//! How much a stream is known to need. Servers keep messages that nobody needs, so the fullest replica does not tell.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use super::expected_count;
+use crate::base::name::PeerId;
+use crate::observe::asset_snapshot::{Asset, ReplicaCounts, Retention, StreamSample};
+
+/// How many tokens of a filter are compared.
+const TOKENS_MAX: usize = 32;
+
+/// Whether the replica on `peer`, which has fewer messages than that on `other`, has less than the stream needs in the
+/// first of two successive samples. Returns `None` if that depends on consumers, and the samples do not list them.
+pub(super) fn is_below_need(
+    stream: &Asset,
+    peer: PeerId,
+    other: PeerId,
+    [sample, next]: [&StreamSample; 2],
+) -> Option<bool> {
+    let (settings, own) = (stream.settings, *sample.replicas.get(&peer)?);
+    let depends_on_consumers = match settings.retention {
+        Retention::Limits => false,
+        Retention::Interest => true,
+        Retention::WorkQueue => !sample.backlogs.as_ref()?.is_empty(),
+    };
+    if depends_on_consumers {
+        return Some(own.messages < expected_count(own, [awaited(stream, sample)?, awaited(stream, next)?]));
+    }
+    // A crash can bring back the revisions of a purged key. Without a number of subjects, every message counts.
+    let count = |it: &ReplicaCounts| {
+        if settings.limits_each_subject && it.subjects > 0 { it.subjects } else { it.messages }
+    };
+    let of_other = [sample.replicas.get(&other)?, next.replicas.get(&other)?].map(|it| (count(it), it.last));
+    // A replica that has lost a block can keep its old number of subjects.
+    let missing = expected_count(own, of_other).saturating_sub(count(&own).min(own.messages));
+
+    // In these streams a crash can bring back whole subjects, but hardly the same ones on two servers.
+    let may_undo_deletes = settings.limits_each_subject && settings.allows_deletes;
+    let others_must_agree = may_undo_deletes || settings.has_ttls || settings.may_undo_rollups;
+    let others = || sample.replicas.iter().filter(|(server, _)| **server != peer).map(|(_, it)| count(it));
+    let spread = others().max()? - others().min()?;
+    let others_agree = others().count() > 1 && spread <= if may_undo_deletes { 0 } else { missing / 4 };
+    Some(missing > 0 && (others_agree || !others_must_agree))
+}
+
+/// Returns how many different messages the consumers wait for at least, and the last sequence that they can include.
+fn awaited(stream: &Asset, sample: &StreamSample) -> Option<(u64, u64)> {
+    let mut backlogs: Vec<_> =
+        sample.backlogs.as_ref()?.iter().filter(|(_, backlog)| **backlog > 0).collect();
+    backlogs.sort_by_key(|(_, backlog)| Reverse(**backlog));
+    let (mut counted, mut total) = (Filters::default(), 0_u64);
+    for (name, backlog) in backlogs {
+        // A consumer that is younger than the list of the configurations may want any subject.
+        let filters = stream.consumer_filters.get(name).map_or(">", |filters| filters).split(' ');
+        if !filters.clone().any(|filter| counted.overlap(filter)) {
+            filters.for_each(|filter| counted.insert(filter));
+            total = total.saturating_add(*backlog);
+        }
+    }
+    Some((total, sample.replicas.values().map(|it| it.last).max()?))
+}
+
+/// Filters as a tree of their tokens, because a queue can have thousands of consumers.
+#[derive(Default)]
+struct Filters<'a> {
+    ends_here: bool,
+    next: BTreeMap<&'a str, Self>,
+}
+
+impl<'a> Filters<'a> {
+    fn insert(&mut self, filter: &'a str) {
+        // The depth is limited for the stack. A filter that is cut short overlaps more, which only lowers the need.
+        let tokens =
+            filter.splitn(TOKENS_MAX, '.').map(|token| if token.contains('.') { ">" } else { token });
+        tokens.fold(self, |node, token| node.next.entry(token).or_default()).ends_here = true;
+    }
+
+    /// Whether a subject can match both this filter and one in the tree.
+    fn overlap(&self, filter: &str) -> bool {
+        let (token, rest) =
+            filter.split_once('.').map_or((filter, None), |(token, rest)| (token, Some(rest)));
+        let continues = |node: &Self| rest.map_or(node.ends_here, |rest| node.overlap(rest));
+        match token {
+            _ if self.next.contains_key(">") => true,
+            ">" => !self.next.is_empty(),
+            "*" => self.next.values().any(continues),
+            _ => [token, "*"].iter().filter_map(|token| self.next.get(token)).any(continues),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Filters;
+
+    #[test]
+    fn subject_filter_overlap() {
+        for (index, other) in ["a.b", "a.*", ">", "*.>", "a", "a.c", "a.b.>", "b.*"].into_iter().enumerate() {
+            for (counted, asked) in [("a.b", other), (other, "a.b")] {
+                let mut filters = Filters::default();
+                filters.insert(counted);
+                assert_eq!(filters.overlap(asked), index < 4, "{counted} and {asked}");
+            }
+        }
+    }
+}

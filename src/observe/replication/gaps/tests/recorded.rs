@@ -1,0 +1,67 @@
+//! The rule against counts that real servers gave. `tests/data/counts/README.md` describes them.
+
+use std::fs::File;
+use std::io::{BufRead, BufReader};
+
+use flate2::read::GzDecoder;
+use serde_json::{Value, json};
+
+use crate::base::stamp::parse_wall_ns;
+use crate::decide::stop_gate::fixture::{answer, gather};
+use crate::decide::stop_gate::{GateRequest, Safety, StopRequest};
+use crate::observe::asset_snapshot::fixture::FakeCluster;
+use crate::support::{one_in, path};
+
+fn recordings(name: &str) -> impl Iterator<Item = Value> {
+    let file = File::open(path(&format!("counts/{name}.ndjson.gz"))).unwrap();
+    BufReader::new(GzDecoder::new(file)).lines().map(|line| serde_json::from_str(&line.unwrap()).unwrap())
+}
+
+/// Lets the servers report one list of a recording.
+fn report(cluster: &mut FakeCluster, stream: &Value, list: &Value) {
+    let name = stream["stream"].as_str().unwrap();
+    let replicas = list["replicas"].as_object().unwrap();
+    cluster.changes.clear();
+    cluster.change_all(name, "/config", stream["config"].clone());
+    for (server, state) in (1..).zip(replicas.values()) {
+        let first_ns = state["first_ts"].as_str().and_then(parse_wall_ns).unwrap_or(0).max(0);
+        let age = list["time"].as_f64().unwrap() - first_ns as f64 / 1e9;
+        cluster.change(server, name, "/state", state.clone());
+        cluster.change(server, name, "/state/first_ts", cluster.ago(age as u64));
+    }
+    // The rule does not ask which server leads a consumer.
+    let consumers = list["consumers"].as_object().unwrap().iter().map(|(name, it)| {
+        json!({"name": name, "cluster": {"leader": "s1"}, "config": {"filter_subjects": it["filters"]},
+            "num_pending": it["num_pending"], "num_ack_pending": it["num_ack_pending"]})
+    });
+    cluster.change(1, name, "/consumer_detail", consumers.collect::<Value>());
+}
+
+/// Asks whether any one server may stop. Where the gate wants more samples than were recorded, they are repeated.
+fn ask(stream: &Value, strict: bool) -> Safety {
+    let mut cluster = FakeCluster::new(3, &[(stream["stream"].as_str().unwrap(), &[1, 2, 3])]);
+    let (snapshots, samples) = stream["lists"].as_array().unwrap().split_at(2);
+    let mut lists = snapshots.iter().chain(samples.iter().cycle());
+    let stop = StopRequest { any: true, strict, ..StopRequest::default() };
+    let evidence = gather(&mut cluster, &stop, |cluster, request| {
+        if matches!(request, GateRequest::Lists(..) | GateRequest::Sample(..)) {
+            report(cluster, stream, lists.next().unwrap());
+        }
+        answer(cluster, request);
+    });
+    evidence.decision(&stop).safety()
+}
+
+#[test]
+fn ok_to_stop_on_recorded_counts() {
+    for stream in one_in(3, recordings("holes")) {
+        if stream["situation"] == "hole-on-the-consumers-leader" {
+            assert_eq!([ask(&stream, false), ask(&stream, true)], [Safety::Safe, Safety::Unknown]);
+        } else {
+            assert_eq!(ask(&stream, false), Safety::Unsafe, "{stream}");
+        }
+    }
+    for stream in one_in(40, recordings("leftovers")) {
+        assert_eq!(ask(&stream, false), Safety::Safe, "{stream}");
+    }
+}

@@ -1,0 +1,150 @@
+//! Takes in the answers of an epoch: when each server was last heard, in which run, and how long it takes to
+//! answer.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::time::Duration;
+
+use super::{History, LATENESS_MAX, ServerHistory};
+use crate::base::name::Name;
+use crate::base::stamp::Stamp;
+use crate::observe::epoch::{EpochData, REPLIES_MAX, Respondent, ServerKey};
+use crate::observe::view::load::RunHistory;
+use crate::observe::wire::{JetStream, Server};
+
+impl ServerHistory {
+    fn of(server: &Server, last_heard: Stamp, delay: Duration, member: bool) -> Self {
+        Self {
+            name: server.name.clone(),
+            id: server.id.clone(),
+            cluster: server.cluster.clone(),
+            first_heard: Some(last_heard),
+            last_heard,
+            missed: 0,
+            answered: 1,
+            delay,
+            stopped: false,
+            member,
+            member_run: if member { server.id.clone() } else { Name::default() },
+            runs: RunHistory::of(server),
+        }
+    }
+
+    /// Takes in an answer from the same run or from another one.
+    fn receive(&mut self, server: &Server, closed: Stamp, delay: Duration, member: bool) {
+        let same_cluster = self.cluster == server.cluster;
+        if self.member && !member && !same_cluster {
+            // This is another server with the same name.
+            return;
+        }
+        if same_cluster {
+            self.runs.receive(&self.id, server, self.last_heard, closed);
+        }
+        let (of_a_member, member) = (member, member || (self.member && same_cluster));
+        let delay = delay.max(self.delay * 3 / 4);
+        if (&self.name, &self.id, &self.cluster) == (&server.name, &server.id, &server.cluster) {
+            (self.last_heard, self.missed, self.delay, self.stopped) = (closed, 0, delay, false);
+            self.member = member;
+            if of_a_member && self.member_run != server.id {
+                self.member_run = server.id.clone();
+            }
+        } else {
+            let (answered, run) = (self.answered, std::mem::take(&mut self.member_run));
+            let runs = std::mem::take(&mut self.runs);
+            let first_heard = self.first_heard;
+            *self = Self { answered, first_heard, ..Self::of(server, closed, delay, member) };
+            if same_cluster {
+                self.runs = runs;
+            }
+            if !of_a_member {
+                self.member_run = run;
+            }
+        }
+        self.answered = self.answered.saturating_add(1);
+    }
+}
+
+impl History {
+    /// Takes in the replies. The replies, the respondents and the known servers are all ordered by key, so
+    /// one pass over the three is enough.
+    pub(super) fn receive_all(&mut self, epoch: &EpochData) {
+        let mut known = self.servers.iter_mut().peekable();
+        let mut replies = epoch.replies.iter();
+        let mut new_servers = Vec::new();
+        for Respondent { key, delay, .. } in &epoch.respondents {
+            while known.next_if(|(before, _)| *before < key).is_some() {}
+            let mut known = known.next_if(|(known, _)| *known == key).map(|(_, server)| &mut **server);
+            let Some(delay) = *delay else { continue };
+            let mut new_server: Option<ServerHistory> = None;
+            while let Some(reply) =
+                replies.as_slice().first().filter(|reply| key.compare(&reply.server).is_eq())
+            {
+                replies.next();
+                let (server, member) = (&reply.server, matches!(reply.jetstream, JetStream::Member(_)));
+                match known.as_deref_mut().or(new_server.as_mut()) {
+                    Some(known) => known.receive(server, epoch.closed, delay, member),
+                    None => new_server = Some(ServerHistory::of(server, epoch.closed, delay, member)),
+                }
+            }
+            new_servers.extend(new_server.map(|server| (key.clone(), Box::new(server))));
+        }
+        new_servers.truncate(REPLIES_MAX.saturating_sub(self.servers.len()));
+        // Servers that are added one by one, in order, leave half of the map's memory empty.
+        self.servers.append(&mut new_servers.into_iter().collect());
+    }
+
+    fn heard(&mut self, server: &Server, closed: Stamp, delay: Duration, member: bool) {
+        let full = self.servers.len() >= REPLIES_MAX;
+        match self.servers.entry(ServerKey::of(server)) {
+            Entry::Occupied(entry) => entry.into_mut().receive(server, closed, delay, member),
+            Entry::Vacant(entry) if !full => {
+                entry.insert(Box::new(ServerHistory::of(server, closed, delay, member)));
+            }
+            Entry::Vacant(_) => {}
+        }
+    }
+
+    /// Takes in late answers. A server that answers too late is alive and needs more time, so the next epochs
+    /// wait for it.
+    ///
+    /// A server that was frozen answers all waiting requests at once. The delay of the latest request comes
+    /// closest to the time that it really needs.
+    pub(super) fn receive_late(&mut self, epoch: &EpochData) {
+        let mut latest: BTreeMap<ServerKey, (&Server, Stamp, Duration)> = BTreeMap::new();
+        for late in &epoch.late {
+            let opened =
+                self.openings.iter().find(|(number, _)| *number == late.epoch).map(|(_, opened)| *opened);
+            let Some(opened) = opened else { continue };
+            self.was_alive(&late.server, opened);
+            let delay = late.heard.since(opened).min(LATENESS_MAX);
+            let entry =
+                latest.entry(ServerKey::of(&late.server)).or_insert((&late.server, late.heard, delay));
+            entry.2 = entry.2.min(delay);
+        }
+        for (key, (server, heard, delay)) in latest {
+            match self.servers.get_mut(&key) {
+                None => self.heard(server, heard, delay, false),
+                Some(server) => {
+                    server.missed = 0;
+                    // A member is awaited at once. Otherwise epochs in quick succession would never hear it.
+                    server.answered = server.answered.saturating_add(1 + u32::from(server.member));
+                    server.delay = server.delay.max(delay);
+                }
+            }
+        }
+    }
+
+    /// Takes in that a server was alive at this moment: it answered a question that was sent then, however
+    /// late. Its silence cannot have begun before, an earlier stop may be over, and its group is heard.
+    fn was_alive(&mut self, server: &Server, at: Stamp) {
+        let group_of = self.group_of.get(&server.domain);
+        let Some(group) = group_of.and_then(|group_of| group_of.get(&server.peer)) else { return };
+        let Some(group) = self.groups.get_mut(group) else { return };
+        group.unheard = None;
+        let Some(peer) = group.peers.get_mut(&server.peer) else { return };
+        peer.trackers.change(|trackers| {
+            trackers.silence.on_late_response(at);
+            trackers.announcement.on_response(at, Some(&server.id));
+        });
+    }
+}

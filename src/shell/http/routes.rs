@@ -1,0 +1,223 @@
+//! Chooses the answer to a request.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
+use hyper::{Method, Request, Response, StatusCode, Version};
+use sha2::{Digest, Sha256};
+use tokio::sync::{Semaphore, watch};
+
+use super::body::{ResponseBody, StatusSnapshot};
+use crate::base::stamp::Stamp;
+use crate::present::report::exposition::Format;
+use crate::present::status::vitals::{self, Vitals};
+use crate::present::status::{access, page};
+use crate::shell::clock::Clock;
+
+/// The longest path with its query, in bytes.
+const PATH_MAX: usize = 1_024;
+/// How many event streams may be open at once. The other connections stay free for single requests.
+const STREAMS_MAX: usize = 128;
+
+const TEXT: &str = "text/plain; charset=utf-8";
+
+/// What is served at a path.
+struct Route {
+    path: &'static str,
+    response: fn(&Site, &HeaderMap) -> Response<ResponseBody>,
+    /// Whether it is for programs, which may use any name for this host, such as that of a service or a pod.
+    any_host: bool,
+}
+
+/// All paths.
+const ROUTES: [Route; 6] = [
+    Route { path: "/", response: Site::page, any_host: false },
+    Route { path: "/status.json", response: Site::document, any_host: false },
+    Route { path: "/events", response: Site::events, any_host: false },
+    Route { path: "/metrics", response: Site::metrics, any_host: true },
+    Route { path: "/healthz", response: Site::health, any_host: true },
+    Route { path: "/readyz", response: Site::readiness, any_host: true },
+];
+
+/// What is served, and under which names of this host.
+#[derive(Debug)]
+pub(super) struct Site {
+    snapshots: watch::Receiver<Arc<StatusSnapshot>>,
+    vitals: watch::Receiver<Option<(Stamp, Vitals)>>,
+    hosts: Vec<String>,
+    streams: Arc<Semaphore>,
+    policy: HeaderValue,
+    clock: Clock,
+}
+
+impl Site {
+    pub(super) fn new(
+        snapshots: watch::Receiver<Arc<StatusSnapshot>>,
+        vitals: watch::Receiver<Option<(Stamp, Vitals)>>,
+        hosts: Vec<String>,
+        clock: Clock,
+    ) -> Self {
+        let streams = Arc::new(Semaphore::new(STREAMS_MAX));
+        Self { snapshots, vitals, hosts, streams, policy: policy(), clock }
+    }
+
+    /// Waits until nothing will be published any more.
+    pub(super) async fn closed(&self) {
+        let mut snapshots = self.snapshots.clone();
+        while snapshots.changed().await.is_ok() {}
+    }
+
+    /// Answers a request. Its body is not read.
+    pub(super) fn response<B>(&self, request: &Request<B>) -> Response<ResponseBody> {
+        let mut response = self.choose(request);
+        let secure = [
+            (header::CONTENT_SECURITY_POLICY, self.policy.clone()),
+            (header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff")),
+            (header::X_FRAME_OPTIONS, HeaderValue::from_static("DENY")),
+            (header::REFERRER_POLICY, HeaderValue::from_static("no-referrer")),
+            (header::CACHE_CONTROL, HeaderValue::from_static("no-store")),
+            (
+                HeaderName::from_static("cross-origin-resource-policy"),
+                HeaderValue::from_static("same-origin"),
+            ),
+            (HeaderName::from_static("cross-origin-opener-policy"), HeaderValue::from_static("same-origin")),
+        ];
+        response.headers_mut().extend(secure);
+        response
+    }
+
+    fn choose<B>(&self, request: &Request<B>) -> Response<ResponseBody> {
+        let uri = request.uri();
+        if uri.path_and_query().is_some_and(|path| path.as_str().len() > PATH_MAX) {
+            return plain(StatusCode::URI_TOO_LONG, "this path is too long\n");
+        }
+        let route = ROUTES.iter().find(|route| route.path == uri.path());
+        let named = request.headers().get(header::HOST).map(|host| host.to_str().unwrap_or_default());
+        let named = uri.authority().map(|authority| authority.as_str()).or(named);
+        match named {
+            // Only browsers are open to DNS rebinding, and they always send the name of the host.
+            _ if route.is_some_and(|route| route.any_host) && !is_from_browser(request.headers()) => {}
+            None if request.version() == Version::HTTP_10 => {}
+            Some(host) if access::is_our_host(host, &self.hosts) => {}
+            _ => {
+                let text = "this host name is not allowed. Use the IP address or localhost, or allow the name with --listen-host\n";
+                return plain(StatusCode::MISDIRECTED_REQUEST, text);
+            }
+        }
+        let Some(route) = route else {
+            let paths = ROUTES.map(|route| route.path).join(" ");
+            return plain(StatusCode::NOT_FOUND, format!("not found. Available paths: {paths}\n"));
+        };
+        match *request.method() {
+            Method::GET => (route.response)(self, request.headers()),
+            Method::HEAD => {
+                let mut response = (route.response)(self, request.headers());
+                if matches!(response.body(), ResponseBody::Events(_)) {
+                    *response.body_mut() = ResponseBody::Full(None);
+                }
+                response
+            }
+            _ => {
+                let mut response = plain(StatusCode::METHOD_NOT_ALLOWED, "GET and HEAD only\n");
+                response.headers_mut().insert(header::ALLOW, HeaderValue::from_static("GET, HEAD"));
+                response
+            }
+        }
+    }
+
+    fn page(&self, _: &HeaderMap) -> Response<ResponseBody> {
+        let snapshot = Arc::clone(&self.snapshots.borrow());
+        let now_ns = self.clock.now().wall_ns();
+        let page = snapshot.page(now_ns);
+        full_response(StatusCode::OK, "text/html; charset=utf-8", page)
+    }
+
+    fn document(&self, _: &HeaderMap) -> Response<ResponseBody> {
+        let document = self.snapshots.borrow().document();
+        full_response(StatusCode::OK, "application/json", document)
+    }
+
+    fn metrics(&self, headers: &HeaderMap) -> Response<ResponseBody> {
+        let accepted = headers.get_all(header::ACCEPT).iter().filter_map(|accept| accept.to_str().ok());
+        let format = Format::accepted(&accepted.collect::<Vec<_>>().join(","));
+        let ready = self.check_vitals(vitals::readiness).is_ok();
+        let snapshot = Arc::clone(&self.snapshots.borrow());
+        full_response(StatusCode::OK, format.content_type(), snapshot.metrics(format, ready))
+    }
+
+    fn health(&self, _: &HeaderMap) -> Response<ResponseBody> {
+        probe_response(self.check_vitals(vitals::health))
+    }
+
+    fn readiness(&self, _: &HeaderMap) -> Response<ResponseBody> {
+        let rejection = self.snapshots.borrow().rejection();
+        let reason = |why| rejection.map_or(why, |rejection| rejection.headline("metawatch"));
+        probe_response(self.check_vitals(vitals::readiness).map_err(reason))
+    }
+
+    /// Returns the state of the watcher now, judged by its last report and the age of that.
+    fn check_vitals(&self, check: fn(Option<&Vitals>, Duration) -> Result<(), String>) -> Result<(), String> {
+        let last = *self.vitals.borrow();
+        let age = last.map(|(at, _)| self.clock.now().since(at)).unwrap_or_default();
+        check(last.as_ref().map(|(_, vitals)| vitals), age)
+    }
+
+    fn events(&self, _: &HeaderMap) -> Response<ResponseBody> {
+        let Ok(permit) = Arc::clone(&self.streams).try_acquire_owned() else {
+            let mut response = plain(StatusCode::SERVICE_UNAVAILABLE, "too many status pages are open\n");
+            response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("5"));
+            return response;
+        };
+        let mut response = Response::new(ResponseBody::events(self.snapshots.clone(), permit));
+        response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
+        response
+    }
+}
+
+/// Whether a browser may have sent this. Every browser sends its preferred language, and a page cannot
+/// prevent that; scrapers and probes do not send one.
+fn is_from_browser(headers: &HeaderMap) -> bool {
+    headers.contains_key(header::ACCEPT_LANGUAGE)
+        || headers.get(header::USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Mozilla/"))
+}
+
+/// Returns the answer to a probe.
+fn probe_response(result: Result<(), String>) -> Response<ResponseBody> {
+    match result {
+        Ok(()) => plain(StatusCode::OK, "ok\n"),
+        Err(why) => plain(StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")),
+    }
+}
+
+fn plain(status: StatusCode, text: impl Into<Bytes>) -> Response<ResponseBody> {
+    full_response(status, TEXT, text)
+}
+
+fn full_response(
+    status: StatusCode,
+    content_type: &'static str,
+    body: impl Into<Bytes>,
+) -> Response<ResponseBody> {
+    let mut response = Response::new(ResponseBody::Full(Some(body.into())));
+    *response.status_mut() = status;
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
+    response
+}
+
+/// Returns the content security policy: the page may run its own script and style, identified by their
+/// hashes, and send requests to this server.
+fn policy() -> HeaderValue {
+    let hash = |text: &str| STANDARD.encode(Sha256::digest(text.as_bytes()));
+    let policy = format!(
+        "default-src 'none'; script-src 'sha256-{}'; style-src 'sha256-{}'; img-src data:; connect-src 'self'; base-uri \
+         'none'; form-action 'none'; frame-ancestors 'none'",
+        hash(page::SCRIPT),
+        hash(page::STYLE)
+    );
+    // The policy is plain ASCII, so this works. The fallback allows nothing, which is safe.
+    HeaderValue::try_from(policy).unwrap_or(HeaderValue::from_static("default-src 'none'"))
+}

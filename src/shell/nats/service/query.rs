@@ -1,0 +1,135 @@
+//! The requests that need a fresh list of streams and consumers, and their answers.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::micro::ServiceError;
+use super::{BODY_MAX, service_error, to_json};
+use crate::base::name::shortened;
+use crate::decide::impact::{AssetFilter, AssetReports};
+use crate::decide::stop_gate::StopRequest;
+use crate::observe::view::ClusterView;
+use crate::tools::asset_reports::ImpactList;
+
+/// What an entry of a list may say of an asset that must not be named. Reasons can quote names.
+const ANONYMOUS_FIELDS: [&str; 8] =
+    ["group", "state", "replicas", "online", "in_sync", "needed", "loses_messages", "broken"];
+
+/// What is asked.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum AssetQuery {
+    Impact(AssetFilter),
+    OkToStop(StopRequest),
+}
+
+impl AssetQuery {
+    pub(super) fn impact(body: &[u8]) -> Result<Self, ServiceError> {
+        let body = if body.trim_ascii().is_empty() { b"{}" } else { body };
+        read(body, r#"{} or {"account":"APP","stream":"ORDERS"}"#).map(Self::Impact)
+    }
+
+    pub(super) fn ok_to_stop(body: &[u8]) -> Result<Self, ServiceError> {
+        let example = r#"{"servers":["s2"]}"#;
+        let stop: StopRequest = read(body, example)?;
+        if stop.any && !stop.servers.is_empty() {
+            return Err(malformed("`any` takes no servers", example));
+        }
+        if (stop.servers.is_empty() && !stop.any) || stop.ignore.iter().any(String::is_empty) {
+            return Err(malformed("a name is missing", example));
+        }
+        Ok(Self::OkToStop(stop))
+    }
+
+    /// Whether its answer would show that an account or a stream exists.
+    pub(super) fn names_assets(&self) -> bool {
+        match self {
+            Self::Impact(filter) => *filter != AssetFilter::default(),
+            Self::OkToStop(stop) => !stop.ignore.is_empty(),
+        }
+    }
+}
+
+fn read<'a, T: Deserialize<'a>>(body: &'a [u8], example: &str) -> Result<T, ServiceError> {
+    if body.len() > BODY_MAX {
+        return Err(malformed(&format!("the request has more than {BODY_MAX} bytes"), example));
+    }
+    // A struct can be read from an array, too.
+    if !body.trim_ascii().starts_with(b"{") {
+        return Err(malformed("the request is not a JSON object", example));
+    }
+    serde_json::from_slice(body).map_err(|error| malformed(&error.to_string(), example))
+}
+
+fn malformed(why: &str, example: &str) -> ServiceError {
+    ServiceError { code: 400, why: format!("{}; for example, send {example}", shortened(why, 200)) }
+}
+
+/// Returns the answer of `metawatch impact` for a selection.
+pub(super) fn impact(
+    filter: &AssetFilter,
+    view: &ClusterView,
+    reports: &AssetReports,
+    names: bool,
+) -> Result<Bytes, ServiceError> {
+    if reports.is_empty() {
+        return service_error(503, "no peer has listed its streams; try again");
+    }
+    // An empty list for a mistyped name would be an all-clear.
+    if *filter != AssetFilter::default() && !reports.values().any(|report| report.holds(filter)) {
+        let why =
+            "unknown account or stream; check the spelling, or send {} to list everything that is affected";
+        return service_error(404, why);
+    }
+    response(&ImpactList::new(view, reports).only(filter), names)
+}
+
+/// Writes an answer, with or without the names of assets.
+pub(super) fn response(document: &impl Serialize, names: bool) -> Result<Bytes, ServiceError> {
+    if names {
+        return to_json(document);
+    }
+    let mut document = serde_json::to_value(document).unwrap_or_default();
+    remove_names(&mut document);
+    to_json(&document)
+}
+
+fn remove_names(value: &mut Value) {
+    match value {
+        Value::Object(asset) if asset.contains_key("account") => {
+            asset.retain(|key, _| ANONYMOUS_FIELDS.contains(&key.as_str()));
+        }
+        Value::Object(fields) => fields.values_mut().for_each(remove_names),
+        Value::Array(entries) => entries.iter_mut().for_each(remove_names),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn malformed_request_error_shows_example() {
+        let long = format!(r#"{{"servers":["{}"]}}"#, "s".repeat(BODY_MAX));
+        for (body, why) in [
+            ("", "not a JSON object"),
+            ("s2", "not a JSON object"),
+            (r#"[["s2"]]"#, "not a JSON object"),
+            ("{}", "a name is missing"),
+            (r#"{"servers":["s2"],"any":true}"#, "takes no servers"),
+            (r#"{"servers":"s2"}"#, "expected a sequence"),
+            (r#"{"servers":["s2"],"ignore":[""]}"#, "a name is missing"),
+            (r#"{"servers":["s2"],"keep-messages":true}"#, "`keep_messages`"),
+            (&long, "more than 1024 bytes"),
+        ] {
+            let refused = AssetQuery::ok_to_stop(body.as_bytes()).expect_err("an error");
+            let is_clear = refused.why.contains(why) && refused.why.ends_with(r#"send {"servers":["s2"]}"#);
+            assert!(refused.code == 400 && is_clear, "{body}: {refused:?}");
+        }
+        assert!(
+            AssetQuery::impact(br#"{"steam":"A"}"#).is_err_and(|refused| refused.why.contains("`stream`"))
+        );
+        assert_eq!(AssetQuery::impact(b" "), Ok(AssetQuery::Impact(AssetFilter::default())));
+    }
+}

@@ -1,0 +1,425 @@
+//! What is reported: labels and annotations for an Alertmanager, JSON for a webhook.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::OpenIncident;
+use super::identity::{AlertIdentity, NAME_MAX};
+use super::message::{INCIDENT_TYPE, Message, QUIET, QUIET_ADVICE, QUIET_TYPE, TEST_TYPE, advice_text};
+use super::silence_cause::SilenceCause;
+use crate::base::code;
+use crate::base::name::{printable, shortened};
+use crate::base::stamp::{Stamp, human_duration, parse_wall_ns};
+use crate::decide::alert::{Reason, State};
+use crate::decide::check::{self, CauseKind, Severity};
+use crate::publish::event::heartbeat::{ActiveIncident, EntryDetails, ListDetails};
+use crate::publish::event::summary_parts::{HEADLINE_MAX, SummaryParts, clipped};
+use crate::publish::event::{AlertEvent, Details, Heartbeat};
+use crate::publish::system::looks_generated;
+
+const TEXT_MAX: usize = 8 << 10;
+
+/// The texts of an alert at an Alertmanager.
+pub(super) type Annotations = BTreeMap<Cow<'static, str>, String>;
+
+/// Something to report.
+#[derive(Clone, Debug)]
+pub(super) struct Notification {
+    /// Its id, the same for every attempt.
+    pub(super) id: String,
+    /// The id of the incident. Notices with the same one are delivered in order.
+    pub(super) incident: String,
+    pub(super) state: State,
+    pub(super) system: Option<String>,
+    pub(super) since: Stamp,
+    /// Its check, its severity, and the lost quorum that it is folded into.
+    pub(super) identity: AlertIdentity,
+    pub(super) annotations: Annotations,
+    /// The body for a webhook.
+    pub(super) body: Arc<str>,
+    /// The seq of its event; 0 if it has none.
+    pub(super) seq: u64,
+    /// The run of the watcher that wrote it; empty if it is no event.
+    pub(super) writer: String,
+    /// Whether earlier events of its incident may have been missed.
+    pub(super) has_gap: bool,
+    /// From when another forwarder may have posted it, in nanoseconds since 1970.
+    pub(super) written_ns: i64,
+    /// Whether no other post has its id.
+    pub(super) has_own_key: bool,
+    /// Whether it is the second end of an incident, which says that the replicas have caught up.
+    pub(super) is_catch_up: bool,
+    /// Whether a watcher repeats that the alert is still open.
+    pub(super) is_reminder: bool,
+    /// Whether it comes from the history of an incident that is over.
+    pub(super) is_already_over: bool,
+    /// Whether its server is known to have crashed or stopped, so that no cut is behind it.
+    pub(super) is_known_down: bool,
+}
+
+/// A time without heartbeats.
+pub(super) struct HeartbeatGap {
+    pub(super) system: Option<String>,
+    /// What people call it; empty if that is not known.
+    pub(super) name: String,
+    /// The time in the last heartbeat before it, in milliseconds since 1970.
+    pub(super) after_ms: i64,
+}
+
+/// A change of an incident that only a heartbeat reported.
+#[derive(Serialize)]
+struct IncidentDocument<'a> {
+    #[serde(rename = "type")]
+    kind: &'static str,
+    id: &'a str,
+    timestamp: &'a str,
+    summary: &'a str,
+    #[serde(flatten)]
+    incident: &'a ActiveIncident,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    quorum_incident: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    system: Option<&'a str>,
+}
+
+/// Nobody is watching, or somebody is watching again; or a test.
+#[derive(Serialize)]
+struct QuietDocument<'a> {
+    #[serde(rename = "type")]
+    kind: &'static str,
+    id: &'a str,
+    timestamp: String,
+    state: State,
+    severity: Severity,
+    summary: &'a str,
+    since: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    system: Option<&'a str>,
+}
+
+impl Notification {
+    /// Creates a notice that no watcher has written, and that begins now.
+    fn new(
+        id: String,
+        incident: String,
+        state: State,
+        identity: AlertIdentity,
+        title: &str,
+        body: &str,
+        now: Stamp,
+    ) -> Self {
+        Self {
+            annotations: annotations(body, title, &incident),
+            body: body.into(),
+            system: None,
+            since: now,
+            seq: 0,
+            writer: String::new(),
+            has_gap: false,
+            written_ns: now.wall_ns(),
+            has_own_key: false,
+            is_catch_up: false,
+            is_reminder: false,
+            is_known_down: false,
+            is_already_over: false,
+            id,
+            incident,
+            state,
+            identity,
+        }
+    }
+
+    /// Creates the notice for an event. A webhook gets the event unchanged.
+    pub(super) fn of_event(event: &AlertEvent, raw: &str, now: Stamp) -> Self {
+        let peer = event.peer.as_ref().map(|peer| peer.name.as_deref().unwrap_or(&peer.id));
+        let system = event.system.clone();
+        let mut annotations = annotations(raw, &event.title, &event.incident);
+        annotations.insert("summary".into(), clipped(&printable(&event.summary), HEADLINE_MAX));
+        let because = event.cause.iter().flat_map(|cause| &cause.because).map(|because| printable(because));
+        let because: Vec<_> = because.collect();
+        if !because.is_empty() {
+            annotations.insert("because".into(), shortened(&because.join("; "), TEXT_MAX));
+        }
+        let advice: Vec<String> = event.advice.iter().map(advice_text).collect();
+        if !advice.is_empty() {
+            annotations.insert("description".into(), shortened(&advice.join("\n"), TEXT_MAX));
+        }
+        let details = Details::of_payload(raw.as_bytes());
+        let identity =
+            AlertIdentity::new(&event.check, event.severity, &event.group.name, peer, system.as_deref())
+                .folded_into(details.quorum_incident.as_deref())
+                .after_flaps(event.flaps);
+        Self {
+            seq: event.seq,
+            writer: event.monitor.instance.clone(),
+            has_gap: false,
+            written_ns: now.wall_ns(),
+            has_own_key: false,
+            is_catch_up: details.recovered_at.is_some(),
+            is_reminder: event.reason == Reason::Reminder,
+            is_known_down: event
+                .cause
+                .as_ref()
+                .is_some_and(|cause| [CauseKind::Crashed, CauseKind::Stopping].contains(&cause.kind)),
+            is_already_over: false,
+            id: event.id.clone(),
+            incident: event.incident.clone(),
+            state: event.state,
+            since: parse_time_or_now(&event.since, now),
+            identity,
+            annotations,
+            body: raw.into(),
+            system,
+        }
+    }
+
+    /// Creates the notice for an incident known only from heartbeats: it is older than this process, or its
+    /// event was missed.
+    pub(super) fn of_incident(
+        incident: &ActiveIncident,
+        heartbeat: &Heartbeat,
+        details: &ListDetails,
+        now: Stamp,
+    ) -> Self {
+        let system = heartbeat.system.clone();
+        // An open one stands in for its last event, which another forwarder may have posted.
+        let end = if incident.state == State::Resolved { ".resolved" } else { "" };
+        let id = format!("{}.{}{end}", incident.incident, incident.seq);
+        let peer = (incident.name != "_").then_some(incident.name.as_str());
+        let about = peer.map_or_else(|| format!("group {}", incident.group), str::to_owned);
+        let title = check::by_code(&incident.check).map_or(incident.check.as_str(), |check| check.title);
+        let headline = match (incident.check.as_str(), incident.state) {
+            (code::META_001, State::Suspected) => format!("{about} may be offline"),
+            (_, State::Suspected) => format!("possible {title} for {about}"),
+            (_, State::Firing) => format!("{title} is firing for {about}"),
+            (_, State::Resolved) => format!("{title} is resolved for {about}"),
+        };
+        let headline = printable(&headline).into_owned();
+        let (name, server) = (system_name(heartbeat), peer.map(printable));
+        let summary = SummaryParts {
+            system: &name,
+            headline: &headline,
+            server: server.as_deref(),
+            ..SummaryParts::default()
+        }
+        .line();
+        let listed = details.entries.get(&incident.incident).filter(|_| incident.state != State::Resolved);
+        let summary = listed.and_then(|listed| listed.summary.clone()).unwrap_or(summary);
+        let quorum_incident = lost_quorum(incident, heartbeat, details);
+        let document = IncidentDocument {
+            kind: INCIDENT_TYPE,
+            id: &id,
+            timestamp: &heartbeat.timestamp,
+            summary: &summary,
+            incident,
+            quorum_incident,
+            system: system.as_deref(),
+        };
+        // Strings and numbers can always be serialized.
+        let body = serde_json::to_string(&document).unwrap_or_default();
+        let identity = AlertIdentity::of_incident(incident, heartbeat)
+            .folded_into(quorum_incident)
+            .after_flaps(listed.and_then(|listed| listed.flaps).unwrap_or(0));
+        let notification =
+            Self::new(id, incident.incident.clone(), incident.state, identity, &incident.check, &body, now);
+        Self { seq: incident.seq, since: parse_time_or_now(&incident.since, now), system, ..notification }
+    }
+
+    /// Creates the end of an incident whose system nobody has watched for too long. `name` is that of the system.
+    pub(super) fn of_expired(known: &ActiveIncident, open: &OpenIncident, name: &str, now: Stamp) -> Self {
+        let ActiveIncident { incident, seq, check, group, .. } = known;
+        let about = open.identity.peer.clone().unwrap_or_else(|| format!("group {group}"));
+        let headline = format!("recovery not confirmed. Monitoring is down, so {check} expired for {about}");
+        let id = format!("{incident}.{seq}.resolved");
+        let document = IncidentDocument {
+            kind: INCIDENT_TYPE,
+            id: &id,
+            timestamp: &now.to_string(),
+            summary: &SummaryParts {
+                system: name,
+                headline: &printable(&headline),
+                ..SummaryParts::default()
+            }
+            .line(),
+            incident: &ActiveIncident { state: State::Resolved, ..known.clone() },
+            quorum_incident: open.identity.quorum_incident.as_deref(),
+            system: open.system.as_deref(),
+        };
+        let body = serde_json::to_string(&document).unwrap_or_default();
+        let notification =
+            Self::new(id, incident.clone(), State::Resolved, open.identity.clone(), check, &body, now);
+        Self { seq: *seq, system: open.system.clone(), ..notification }.with_unique_id(now)
+    }
+
+    /// Creates the notice that no heartbeat has arrived since `last`.
+    pub(super) fn of_quiet(
+        gap: HeartbeatGap,
+        cause: SilenceCause,
+        host: &str,
+        last: Stamp,
+        now: Stamp,
+    ) -> Self {
+        let mut notification = Self::about_quiet(gap, State::Firing, &cause.headline(host), last, now);
+        if let Some(rejection) = cause.rejection() {
+            notification.body = with_field(&notification.body, "credentials_rejected", rejection.as_str());
+            notification.annotations.insert("description".into(), rejection.advice().to_owned());
+        }
+        notification
+    }
+
+    /// Gives it an id of its own, because it replaces a notice that receivers already have.
+    pub(super) fn with_unique_id(self, now: Stamp) -> Self {
+        let (id, body) = unique_id_and_body(&self.id, &self.body, now);
+        Self { id, body, has_own_key: true, ..self }
+    }
+
+    /// Returns the same notice about an incident of another name.
+    pub(super) fn with_incident(&self, incident: String) -> Self {
+        Self { body: self.body_with_incident(&incident), incident, ..self.clone() }
+    }
+
+    pub(super) fn body_with_incident(&self, incident: &str) -> Arc<str> {
+        if incident == self.incident {
+            self.body.clone()
+        } else {
+            with_field(&self.body, "incident", incident)
+        }
+    }
+
+    /// Creates the end of any lost quorum of a group, for PagerDuty and Alertmanagers.
+    pub(super) fn of_quorum_resolution(system: Option<String>, group: &str, now: Stamp) -> Self {
+        let identity = AlertIdentity::new(code::META_006, Severity::Critical, group, None, system.as_deref());
+        let incident = identity.quorum_key();
+        let id = format!("{incident}.resolved.{}", now.wall_ns() / 1_000_000);
+        let summary = format!("meta group {group} has a quorum");
+        let body = json!({
+            "id": id, "incident": incident, "check": code::META_006, "state": State::Resolved, "summary": summary,
+        });
+        let notification =
+            Self::new(id, incident, State::Resolved, identity, code::META_006, &body.to_string(), now);
+        Self { has_own_key: true, system, ..notification }
+    }
+
+    /// Creates the notice that somebody is watching again.
+    pub(super) fn of_heartbeats_resumed(gap: HeartbeatGap, now: Stamp) -> Self {
+        Self::about_quiet(gap, State::Resolved, "heartbeats from metawatch have resumed", now, now)
+    }
+
+    /// Creates the notice that a system has long been silent while another one is heard.
+    pub(super) fn of_gone(gap: HeartbeatGap, last: Stamp, now: Stamp) -> Self {
+        let lasted = human_duration(now.since(last));
+        let summary = format!("no heartbeats for {lasted}. This system was probably renamed or removed");
+        Self::about_quiet(gap, State::Resolved, &summary, now, now)
+    }
+
+    /// Creates a test. It looks like a critical alert about a peer, so that an Alertmanager sends it to the
+    /// same people.
+    pub(super) fn of_test(now: Stamp) -> Self {
+        let summary = "this is a test alert from metawatch. No action is needed";
+        let id = format!("test.{}", now.wall_ns() / 1_000_000);
+        let document = QuietDocument {
+            kind: TEST_TYPE,
+            id: &id,
+            timestamp: now.to_string(),
+            state: State::Firing,
+            severity: Severity::Critical,
+            summary,
+            since: now.to_string(),
+            system: None,
+        };
+        let body = serde_json::to_string(&document).unwrap_or_default();
+        let identity = AlertIdentity::new(code::META_001, Severity::Critical, "test", Some("test"), None);
+        Self::new(id.clone(), id, State::Firing, identity, "a test", &body, now)
+    }
+
+    /// Returns one sentence about what happened.
+    pub(super) fn summary(&self) -> &str {
+        self.annotations.get("summary").map_or("", String::as_str)
+    }
+
+    fn about_quiet(gap: HeartbeatGap, state: State, headline: &str, since: Stamp, now: Stamp) -> Self {
+        let HeartbeatGap { system, name, after_ms } = gap;
+        let summary = &SummaryParts { system: &name, headline, ..SummaryParts::default() }.line();
+        let incident = format!("quiet.{}", system.as_deref().unwrap_or_default());
+        let id = format!("{incident}.{}.{after_ms}", state.as_str());
+        let document = QuietDocument {
+            kind: QUIET_TYPE,
+            id: &id,
+            timestamp: now.to_string(),
+            state,
+            severity: Severity::Critical,
+            summary,
+            since: since.to_string(),
+            system: system.as_deref(),
+        };
+        let identity = AlertIdentity::new(QUIET, Severity::Critical, "", None, system.as_deref());
+        let body = serde_json::to_string(&document).unwrap_or_default();
+        let mut notification =
+            Self::new(id, incident, state, identity, "no heartbeats arrive from metawatch", &body, now);
+        notification.annotations.insert("description".into(), QUIET_ADVICE.to_owned());
+        Self { since, system, ..notification }
+    }
+}
+
+/// Returns an id that no other post has, and the body with that id.
+pub(super) fn unique_id_and_body(id: &str, body: &Arc<str>, now: Stamp) -> (String, Arc<str>) {
+    let id = format!("{id}.{}", now.wall_ns() / 1_000_000);
+    let body = with_field(body, "id", &id);
+    (id, body)
+}
+
+fn with_field(body: &Arc<str>, name: &str, value: &str) -> Arc<str> {
+    let Ok(Value::Object(mut fields)) = serde_json::from_str(body) else { return body.clone() };
+    fields.insert(name.to_owned(), value.into());
+    Value::Object(fields).to_string().into()
+}
+
+/// Returns the incident of the lost quorum that an alert in a heartbeat is part of.
+pub(super) fn lost_quorum<'a>(
+    incident: &ActiveIncident,
+    heartbeat: &'a Heartbeat,
+    details: &'a ListDetails,
+) -> Option<&'a str> {
+    if let Some(entry) =
+        details.entries.get(&incident.incident).filter(|entry| **entry != EntryDetails::default())
+    {
+        return entry.quorum_incident.as_deref();
+    }
+    // Watchers before 0.4.0 do not say it, so every offline peer counts.
+    let is_it = |other: &&ActiveIncident| {
+        other.check == code::META_006 && other.group == incident.group && other.state == State::Firing
+    };
+    let quorum = heartbeat.active.iter().find(is_it).filter(|_| incident.check == code::META_001);
+    quorum.map(|quorum| quorum.incident.as_str())
+}
+
+/// Returns what people call the system of a heartbeat: its given name, or else its clusters, or else its id.
+pub(super) fn system_name(heartbeat: &Heartbeat) -> String {
+    let id = heartbeat.system.as_deref().unwrap_or_default();
+    let clusters = heartbeat.groups.first().map(|group| group.clusters.join("+")).unwrap_or_default();
+    let is_given = !id.is_empty() && !looks_generated(id);
+    shortened(&printable(if is_given || clusters.is_empty() { id } else { &clusters }), NAME_MAX)
+}
+
+fn annotations(document: &str, title: &str, incident: &str) -> Annotations {
+    let Message { summary, description, impact, explain, .. } = &Message::of(document);
+    let given = [
+        ("summary", summary.as_str()),
+        ("details", description),
+        ("impact", impact),
+        ("explain", explain),
+        ("title", title),
+        ("incident", incident),
+    ];
+    let given = given.into_iter().filter(|(_, value)| !value.is_empty());
+    given.map(|(name, value)| (name.into(), shortened(&printable(value), TEXT_MAX))).collect()
+}
+
+/// Parses a time, or returns the current one if it cannot be read.
+pub(super) fn parse_time_or_now(text: &str, now: Stamp) -> Stamp {
+    parse_wall_ns(text).map_or(now, |wall_ns| Stamp::at_wall(wall_ns, now))
+}

@@ -1,0 +1,231 @@
+//! A page ends only after the pages that take its place are open.
+//!
+//! Two pages stand for other faults: a lost quorum, and missing heartbeats. When the quorum or the heartbeats return,
+//! servers may still be out, and their own pages take some seconds. The end waits for them, so that a pager never
+//! shows nothing during an outage. It waits for the page of a critical alert as long as that takes, and for a verdict
+//! only for a while. The end of a lost quorum looks at its own group alone.
+
+use std::time::Duration;
+
+use super::held::LATE_WAIT;
+use super::notification::Notification;
+use super::systems::evidence::{AlertSubject, VERDICT_WAIT, count_listed, has_peer_without_verdict};
+use super::{Forward, OpenIncident};
+use crate::base::code;
+use crate::base::stamp::Stamp;
+use crate::decide::alert::State;
+use crate::decide::check::Severity;
+use crate::publish::event::heartbeat::Status;
+use crate::publish::event::{EventGroup, Heartbeat};
+use crate::watcher::daemon::Line;
+
+/// An end that waits.
+#[derive(Clone, Debug)]
+pub(super) struct DeferredResolution {
+    pub(super) resolution: Notification,
+    /// The late notices of its incident, each with the state before it. Passed on alone, they would page.
+    earlier: Vec<(Notification, Option<State>)>,
+    /// For how long current heartbeats have supported it.
+    waited: Duration,
+}
+
+impl DeferredResolution {
+    fn concerns(&self, group: Option<&str>) -> bool {
+        self.resolution.identity.group.as_deref().is_none_or(|own| Some(own) == group)
+    }
+}
+
+impl Forward {
+    /// Passes a notice on, unless it ends a page that stands for other faults. `before` is the previous state of its
+    /// incident.
+    pub(super) fn defer_resolution(
+        &mut self,
+        notification: Notification,
+        before: Option<State>,
+        now: Stamp,
+    ) -> Vec<Line> {
+        self.defer_resolution_after(Vec::new(), notification, before, now)
+    }
+
+    /// The same, for a notice that follows earlier ones which were held.
+    pub(super) fn defer_resolution_after(
+        &mut self,
+        earlier: Vec<(Notification, Option<State>)>,
+        notification: Notification,
+        before: Option<State>,
+        now: Stamp,
+    ) -> Vec<Line> {
+        let mut lines = self.send_deferred_resolution(&notification.incident, now);
+        // Another forwarder may have opened the page.
+        let may_be_open = self.is_page(&notification.incident) || notification.identity.is_critical();
+        if notification.state == State::Resolved
+            && notification.identity.check.covers_other_faults()
+            && may_be_open
+        {
+            self.revision += 1;
+            self.deferred_resolutions.insert(
+                notification.incident.clone(),
+                DeferredResolution { resolution: notification, earlier, waited: Duration::ZERO },
+            );
+        } else {
+            lines.extend(self.fan_out_after(earlier, notification, before, now));
+        }
+        lines
+    }
+
+    fn fan_out_after(
+        &mut self,
+        earlier: Vec<(Notification, Option<State>)>,
+        last: Notification,
+        before: Option<State>,
+        now: Stamp,
+    ) -> Vec<Line> {
+        let identity =
+            |forward: &Self| forward.open_incidents.get(&last.incident).map(|open| open.identity.clone());
+        let posted = identity(self);
+        let mut lines: Vec<Line> = earlier
+            .into_iter()
+            .flat_map(|(notification, before)| self.fan_out(notification, before, now))
+            .collect();
+        let unposted =
+            identity(self).filter(|identity| last.is_already_over && posted.as_ref() != Some(identity));
+        lines.extend(self.fan_out(last, before, now));
+        if let Some(identity) = unposted {
+            self.fire_as_brief_warning(&identity, now);
+        }
+        lines
+    }
+
+    /// Adds the time since the last heartbeat to the wait of the ends that this one supports.
+    pub(super) fn count_wait(&mut self, heartbeat: &Heartbeat, watched: Duration, now: Stamp) {
+        for DeferredResolution { resolution, waited, .. } in self.deferred_resolutions.values_mut() {
+            let subject = AlertSubject::of(&resolution.identity);
+            if self.systems.applies_to(heartbeat, &resolution.system)
+                && self.systems.allows_resolution(&subject, now)
+            {
+                *waited = waited.saturating_add(watched);
+            }
+        }
+    }
+
+    /// Passes on the ends whose pages are no longer needed. `heartbeat` is one that has just arrived in time.
+    pub(super) fn send_due_resolutions(&mut self, heartbeat: Option<&Heartbeat>, now: Stamp) -> Vec<Line> {
+        let lines =
+            self.send_resolutions_if(|forward, deferred| forward.is_due(deferred, heartbeat, now), now);
+        self.pause_repetitions(now);
+        lines
+    }
+
+    /// Stops repeating the pages whose ends wait for late news. A forwarder that got this news in time has ended them
+    /// already, so a repetition would page again at an Alertmanager.
+    fn pause_repetitions(&mut self, now: Stamp) {
+        for (incident, deferred) in &self.deferred_resolutions {
+            if self
+                .held_identities()
+                .any(|held| held.is_critical() && deferred.concerns(held.group.as_deref()))
+                && let Some(open) = self.open_incidents.get(incident)
+                && let Some(alert) = self.alerts.get_mut(&open.identity)
+                && alert.incidents.iter().all(|incident| self.deferred_resolutions.contains_key(incident))
+            {
+                alert.paused_until = Some(now.plus(LATE_WAIT));
+            }
+        }
+    }
+
+    /// Passes on the ends for which no heartbeat will come. The others wait for the next message of a watcher,
+    /// because the quorum may be lost again since the last one.
+    pub(super) fn send_unwatched_resolutions(&mut self, now: Stamp) -> Vec<Line> {
+        let is_due = |forward: &Self, deferred: &DeferredResolution| {
+            !forward.systems.expects_heartbeats(&AlertSubject::of(&deferred.resolution.identity))
+                && forward.is_due(deferred, None, now)
+        };
+        self.send_resolutions_if(is_due, now)
+    }
+
+    fn send_resolutions_if(
+        &mut self,
+        is_due: impl Fn(&Self, &DeferredResolution) -> bool,
+        now: Stamp,
+    ) -> Vec<Line> {
+        let due = self.deferred_resolutions.iter().filter(|(_, deferred)| is_due(self, deferred));
+        let due: Vec<String> = due.map(|(incident, _)| incident.clone()).collect();
+        due.iter().flat_map(|incident| self.send_deferred_resolution(incident, now)).collect()
+    }
+
+    pub(super) fn send_deferred_resolution(&mut self, incident: &str, now: Stamp) -> Vec<Line> {
+        let Some(DeferredResolution { resolution, earlier, .. }) = self.deferred_resolutions.remove(incident)
+        else {
+            return Vec::new();
+        };
+        self.fan_out_after(earlier, resolution, Some(State::Firing), now)
+    }
+
+    fn is_due(&self, deferred: &DeferredResolution, heartbeat: Option<&Heartbeat>, now: Stamp) -> bool {
+        let DeferredResolution { resolution, waited, .. } = deferred;
+        let subject = AlertSubject::of(&resolution.identity);
+        let heartbeat = heartbeat.filter(|heartbeat| self.systems.applies_to(heartbeat, &resolution.system));
+        let awaits_a_verdict = match heartbeat {
+            _ if resolution.identity.is_quorum() => self.systems.expects_a_peer_alert(&subject),
+            Some(heartbeat) => self.awaits_a_verdict(heartbeat),
+            // Only a heartbeat shows that the watchers are back.
+            None => return false,
+        };
+        self.systems.allows_resolution(&subject, now)
+            && !self.awaits_a_page(deferred, heartbeat)
+            && (!awaits_a_verdict || *waited >= VERDICT_WAIT)
+    }
+
+    /// Whether a critical alert that the page stands for has none of its own yet.
+    fn awaits_a_page(&self, deferred: &DeferredResolution, heartbeat: Option<&Heartbeat>) -> bool {
+        let Some(heartbeat) = heartbeat else {
+            let open = self
+                .open_incidents
+                .values()
+                .filter(|open| open.identity.is_critical() && !self.is_covered(open));
+            let mut unpaged = open.map(|open| &open.identity).chain(self.held_identities());
+            return unpaged.any(|identity| deferred.concerns(identity.group.as_deref()));
+        };
+        heartbeat.active.iter().any(|listed| {
+            listed.severity == Severity::Critical
+                && deferred.concerns(Some(&listed.group))
+                && self.incidents.state_of(&listed.incident) != Some(State::Resolved)
+                && !self.open_incidents.get(&listed.incident).is_some_and(|open| self.is_covered(open))
+        })
+    }
+
+    /// A watcher that has just started sees the servers for some seconds before it has a verdict. A page about one
+    /// server does not stand for others that are silent.
+    fn awaits_a_verdict(&self, heartbeat: &Heartbeat) -> bool {
+        let is_undecided = |group: &EventGroup| {
+            let has_lost_quorum = count_listed(heartbeat, group, code::META_006, State::Firing) > 0;
+            !self.has_page_in(group) || (!has_lost_quorum && has_peer_without_verdict(heartbeat, group))
+        };
+        let mut unhealthy = heartbeat.groups.iter().filter(|group| {
+            !heartbeat.is_unreachable_without_suspects(group) && !heartbeat.is_calm_in(&group.name)
+        });
+        heartbeat.status != Status::Ok && unhealthy.any(is_undecided)
+    }
+
+    pub(super) fn has_page_in(&self, group: &EventGroup) -> bool {
+        self.lasting_pages().any(|page| page.identity.group.as_ref() == Some(&group.name))
+    }
+
+    /// Whether an alert has a page that goes on: its own, or that of the lost quorum of its group.
+    fn is_covered(&self, open: &OpenIncident) -> bool {
+        open.is_page() || (open.identity.is_folded() && self.has_quorum_page(&open.identity.quorum_key()))
+    }
+
+    /// Whether a lost quorum with this key has a page that goes on.
+    pub(super) fn has_quorum_page(&self, key: &str) -> bool {
+        self.lasting_pages().any(|page| page.identity.is_quorum() && page.identity.quorum_key() == key)
+    }
+
+    /// Returns the open pages, without those whose end waits.
+    pub(super) fn lasting_pages(&self) -> impl Iterator<Item = &OpenIncident> {
+        let lasting = self
+            .open_incidents
+            .iter()
+            .filter(|(incident, _)| !self.deferred_resolutions.contains_key(*incident));
+        lasting.map(|(_, open)| open).filter(|open| open.is_page())
+    }
+}

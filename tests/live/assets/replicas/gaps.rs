@@ -1,0 +1,386 @@
+//! Replicas whose counts differ. One system has both harmless leftovers and real holes, because a rule that is
+//! judged by only one of them drifts towards refusing everything, or nothing.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use async_nats::{HeaderMap, Request};
+use futures_util::future::join_all;
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use super::{Site, set};
+use crate::cluster::Layout;
+use crate::cluster::application::{Application, names};
+use crate::fixtures::commands::{ADMIN, allowed, connect, eventually, next_event, refused, run_json};
+
+const SERVERS: [&str; 3] = ["s1", "s2", "s3"];
+/// An interest stream whose readers come and go. Its replicas differ by a race, so not at every moment.
+const NOTICES: &str = "NOTICES";
+/// A bucket with history, in which a crash brings purged revisions back.
+const BUCKET: &str = "KV_PRICES";
+/// The servers' own stream, in which a crash brings ended sessions back.
+const SESSIONS: &str = "$MQTT_sess";
+/// A log of which s2 and s3 lose the same block.
+const TRACKS: &str = "TRACKS";
+/// A log that has not reached its limit, of which s2 loses the first block.
+const LEDGER: &str = "LEDGER";
+/// A stream with one message per subject, in which a crash brings deleted tasks back.
+const TASKS: &str = "TASKS";
+/// A busy stream whose `max_age` was raised, which each server applied at its own moment.
+const RAISED: &str = "RAISED";
+/// For how many messages the durable consumer of an interest stream waits.
+const BACKLOG: u64 = 50;
+
+#[tokio::test]
+async fn only_real_gaps_block_stops_and_alert() {
+    let extra = "mqtt { host: 127.0.0.1, port: -1, stream_replicas: 3 }\n".to_owned();
+    let mut site = Site::start(Layout { extra, ..Layout::cluster(3) }, "2.12.8").await;
+    // Only s1 never stops.
+    site.app = Application(connect(&site.cluster.url("s1"), "app").await);
+    let mut clients = site.busy_interest_stream(NOTICES, "file").await;
+    clients.spawn(churn_consumers(site.app.clone()));
+    site.revive_deleted_messages_on_s2().await;
+    let _readings = site.raise_max_age().await;
+
+    join_all(SERVERS.map(|server| site.expect_stop_allowed(server))).await;
+    site.expect_impact(&[], &[]).await;
+    site.expect_strict_unknown().await;
+
+    site.stream_with_small_blocks(TRACKS, 3).await;
+    site.stream_with_small_blocks(LEDGER, 3).await;
+    site.lose_blocks("s3", &[(TRACKS, 2)]).await;
+    site.lose_blocks("s2", &[(TRACKS, 2), (LEDGER, 1)]).await;
+    let (orders, _publisher) = site.empty_a_replica_on_s2().await;
+    let orders = orders.as_str();
+    let [complete, second, third] = site.counts(TRACKS).await;
+    assert!(
+        second < complete && second == third,
+        "the servers made other holes: {complete}, {second}, {third}"
+    );
+
+    // The watcher sees leftovers and holes for equally long, so a false alert would come no later than the right one.
+    let (_watcher, mut events) = site.watch("s1", orders).await;
+    site.expect_blocking("s1", TRACKS, &format!("s3 is missing {} messages", complete - third)).await;
+    site.expect_gaps("s1", &[orders, TRACKS, LEDGER]).await;
+    site.expect_gaps("s3", &[orders, LEDGER]).await;
+    let impact = site.expect_impact(&[], &[orders, TRACKS, LEDGER]).await;
+    let on_s2 = names_where(&impact["no_margin"], |it| it["reason"].to_string().contains("s2"));
+    assert_eq!(on_s2, set(&[orders, TRACKS, LEDGER]), "{impact:#}");
+    let ignored = [orders, TRACKS, LEDGER].map(|stream| format!("--ignore APP/{stream}")).join(" ");
+    allowed(&site.urls, ADMIN, &format!("s1 {ignored}")).await;
+    next_event(&mut events, |event| {
+        let blames = |stream| event["check"] == "META_107" && event.to_string().contains(stream);
+        assert!(![NOTICES, BUCKET, SESSIONS, TASKS, RAISED].into_iter().any(blames), "{event:#}");
+        // The advice must lead to the repair.
+        [orders, TRACKS, LEDGER, "explain rebuild"].into_iter().all(blames)
+    })
+    .await;
+    // A rebuild needs this stop: s1 is whole, and s3 still votes.
+    site.expect_stop_allowed("s2").await;
+}
+
+#[tokio::test]
+async fn r5_gap_blocks_stopping_other_servers() {
+    let mut site = Site::start(Layout::cluster(5), "2.12.8").await;
+    site.app = Application(connect(&site.cluster.url("s1"), "app").await);
+    site.stream_with_small_blocks(TRACKS, 5).await;
+    allowed(&site.urls, ADMIN, "s5").await;
+    site.lose_blocks("s2", &[(TRACKS, 2)]).await;
+    allowed(&site.urls, ADMIN, "s2").await;
+    site.expect_blocking("s5", TRACKS, "s2 is missing").await;
+}
+
+#[tokio::test]
+async fn work_queue_gap_blocks_stop_until_consumed() {
+    const JOBS: &str = "JOBS";
+    let mut site = Site::start(Layout::cluster(3), "2.12.8").await;
+    site.app = Application(connect(&site.cluster.url("s3"), "app").await);
+    let config = json!({"num_replicas": 3, "retention": "workqueue", "max_bytes": 120_000,
+        "max_age": 604_800_000_000_000_u64});
+    site.stream(JOBS, config, 800).await;
+    let config = json!({"durable_name": "worker", "ack_policy": "explicit"});
+    site.api(&format!("CONSUMER.CREATE.{JOBS}.worker"), json!({"stream_name": JOBS, "config": config})).await;
+    site.lose_blocks("s2", &[(JOBS, 2)]).await;
+    site.move_consumer_off_s2(JOBS).await;
+    let [total, incomplete, _] = site.counts(JOBS).await;
+    let block = total - incomplete;
+    site.expect_blocking("s1", JOBS, &format!("s2 is missing {block} messages")).await;
+
+    // With the worker inside the second block, s2 merely starts at a later sequence.
+    site.consume(JOBS, 1..=2 * block - 20).await;
+    site.expect_blocking("s1", JOBS, "s2 is missing 20 messages").await;
+
+    site.consume(JOBS, 2 * block - 19..=2 * block).await;
+    allowed(&site.urls, ADMIN, "s1").await;
+    site.restart("s1").await;
+    allowed(&site.urls, ADMIN, "s2").await;
+    site.consume(JOBS, 2 * block + 1..=total).await;
+}
+
+/// What metawatch must answer.
+impl Site {
+    async fn expect_stop_allowed(&self, server: &str) {
+        let response = allowed(&self.urls, ADMIN, server).await;
+        assert!(names(&response["differing"]).contains(RAISED), "{response:#}");
+        // These streams differ at first. After further restarts, only the servers can tell whether they still do.
+        for stream in [BUCKET, SESSIONS, TASKS] {
+            let counts = self.counts(stream).await;
+            let differs = counts.iter().any(|count| *count != counts[0]);
+            assert_eq!(
+                names(&response["differing"]).contains(stream),
+                differs,
+                "{stream} has {counts:?}: {response:#}"
+            );
+        }
+    }
+
+    /// Counts cannot prove that nobody needs what only s2 has, so its copy must not be discarded.
+    async fn expect_strict_unknown(&self) {
+        eventually(async || {
+            let (code, response) = run_json(&self.urls, ADMIN, "ok-to-stop s2 --strict").await;
+            assert_ne!(code, 0, "{response:#}");
+            let uncertain = names_where(&response["changing"], |it| it["may_have_holes"] == true);
+            (code == 3 && uncertain.is_superset(&set(&[BUCKET, SESSIONS, TASKS])), response)
+        })
+        .await;
+        allowed(&self.urls, ADMIN, &format!("s3 --strict --ignore APP/{NOTICES} --ignore APP/{RAISED}"))
+            .await;
+    }
+
+    /// Waits until exactly these streams block a stop, each for a hole on s2.
+    async fn expect_gaps(&self, server: &str, streams: &[&str]) {
+        eventually(async || {
+            let response = refused(&self.urls, ADMIN, server).await;
+            let with_gaps =
+                names_where(&response["blocking"], |it| it["because"].to_string().contains("s2 is missing"));
+            (with_gaps == set(streams) && with_gaps == names(&response["blocking"]), response)
+        })
+        .await;
+    }
+}
+
+fn names_where(list: &Value, is_expected: impl Fn(&&Value) -> bool) -> BTreeSet<String> {
+    names(&list.as_array().into_iter().flatten().filter(is_expected).cloned().collect())
+}
+
+/// The workloads and the faults. The servers' own counts tell whether a fault has had its effect.
+impl Site {
+    /// Creates a stream with a backlog, and sends it 60 messages a second that its consumer does not want.
+    async fn busy_interest_stream(&self, name: &str, storage: &str) -> JoinSet<()> {
+        let config = json!({"num_replicas": 3, "retention": "interest", "storage": storage,
+            "subjects": [format!("{name}.*")]});
+        self.stream(name, config, 0).await;
+        let wanted = format!("{name}.wanted");
+        let config = json!({"durable_name": "worker", "ack_policy": "explicit", "filter_subject": wanted});
+        self.api(&format!("CONSUMER.CREATE.{name}.worker"), json!({"stream_name": name, "config": config}))
+            .await;
+        // A replica that does not know the consumer yet would skip messages.
+        eventually(async || {
+            let states = self.states(name).await;
+            (states.iter().all(|state| state["consumer_count"] == 1), json!(states))
+        })
+        .await;
+        for number in 0..BACKLOG {
+            self.app.request_with_retry(&wanted, &json!(number)).await.unwrap();
+        }
+        self.keep_publishing(format!("{name}.other"))
+    }
+
+    /// Expects the worker to receive exactly these sequences next, and acknowledges them.
+    async fn consume(&self, stream: &str, sequences: RangeInclusive<u64>) {
+        let next = format!("$JS.API.CONSUMER.MSG.NEXT.{stream}.worker");
+        for sequence in sequences {
+            let request = Request::new().inbox(self.app.0.new_inbox());
+            let ack = self.app.0.send_request(next.clone(), request).await.unwrap().reply.unwrap();
+            assert_eq!(ack.split('.').nth(5), Some(&*sequence.to_string()), "{ack}");
+            self.app.0.request(ack, "".into()).await.unwrap();
+        }
+    }
+
+    fn keep_publishing(&self, subject: String) -> JoinSet<()> {
+        let (client, mut clients) = (self.app.0.clone(), JoinSet::new());
+        clients.spawn(async move {
+            loop {
+                client.publish(subject.clone(), "x".into()).await.unwrap();
+                sleep(Duration::from_millis(16)).await;
+            }
+        });
+        clients
+    }
+
+    async fn revive_deleted_messages_on_s2(&mut self) {
+        let config = json!({"num_replicas": 3, "subjects": ["$KV.PRICES.>"], "max_msgs_per_subject": 5,
+            "discard": "new", "allow_rollup_hdrs": true, "deny_delete": true});
+        self.stream(BUCKET, config, 0).await;
+        self.app.request_with_retry("$KV.PRICES.kept", &json!(0)).await.unwrap();
+        let config = json!({"num_replicas": 3, "subjects": ["task.*"], "max_msgs_per_subject": 1});
+        self.stream(TASKS, config, 0).await;
+        self.app.request_with_retry("task.open", &json!(0)).await.unwrap();
+        eventually(async || (self.mqtt_session("kept", false).await, json!("no MQTT session"))).await;
+        eventually(async || {
+            for number in 0..6 {
+                self.mqtt_session(&format!("brief{number}"), true).await;
+                self.write_and_purge(&format!("$KV.PRICES.{number}")).await;
+                self.update_and_delete(&format!("task.{number}")).await;
+            }
+            join_all([BUCKET, SESSIONS, TASKS].map(|stream| self.counts(stream))).await;
+            // The end of a session takes no sequence, so the counts do not wait for it.
+            sleep(Duration::from_secs(1)).await;
+            self.cluster.kill("s2").unwrap();
+            self.cluster.boot("s2").unwrap();
+            self.cluster.wait_until_healthy().await.unwrap();
+            let counts = join_all([BUCKET, SESSIONS, TASKS].map(|stream| self.counts(stream))).await;
+            (counts.iter().all(|[s1, s2, s3]| s2 > s1 && s1 == s3), json!({"no leftovers": counts}))
+        })
+        .await;
+    }
+
+    /// Raises `max_age` on a busy stream until its replicas start at different sequences. Returns the publisher.
+    async fn raise_max_age(&self) -> JoinSet<()> {
+        let config =
+            |seconds: u64| json!({"name": RAISED, "num_replicas": 3, "max_age": seconds * 1_000_000_000});
+        self.stream(RAISED, config(1), 0).await;
+        let (publisher, update) =
+            (self.keep_publishing(RAISED.to_owned()), format!("STREAM.UPDATE.{RAISED}"));
+        eventually(async || {
+            self.api(&update, config(1)).await;
+            sleep(Duration::from_millis(1_500)).await;
+            self.api(&update, config(3_600)).await;
+            sleep(Duration::from_millis(500)).await;
+            let states = self.states(RAISED).await;
+            (states.iter().any(|state| state["first_seq"] != states[0]["first_seq"]), json!(states))
+        })
+        .await;
+        publisher
+    }
+
+    /// Below a `max_bytes` of 128 kB, a block file has 32 kB.
+    async fn stream_with_small_blocks(&self, name: &str, replicas: usize) {
+        self.stream(name, json!({"num_replicas": replicas, "max_bytes": 120_000}), 800).await;
+    }
+
+    /// It is the first revision that a crash brings back, because the one that replaced it is gone.
+    async fn update_and_delete(&self, task: &str) {
+        self.app.request_with_retry(task, &json!("queued")).await.unwrap();
+        let ack = self.app.request_with_retry(task, &json!("running")).await.unwrap();
+        self.api(&format!("STREAM.MSG.DELETE.{TASKS}"), json!({"seq": ack["seq"], "no_erase": true})).await;
+    }
+
+    async fn write_and_purge(&self, key: &str) {
+        for revision in 0..5 {
+            self.app.request_with_retry(key, &json!(revision)).await.unwrap();
+        }
+        let mut headers = HeaderMap::new();
+        headers.insert("KV-Operation", "PURGE");
+        headers.insert("Nats-Rollup", "sub");
+        self.app.0.publish_with_headers(key.to_owned(), headers, "".into()).await.unwrap();
+    }
+
+    /// Connects with MQTT 3.1.1, subscribes, and disconnects, which ends a clean session. Returns whether that worked.
+    async fn mqtt_session(&self, client: &str, is_clean: bool) -> bool {
+        const CONNECT: u8 = 0x10;
+        const WITH_CREDENTIALS: u8 = 0xc0;
+        const ACCEPTED: [u8; 4] = [0x20, 2, 0, 0];
+        const RESUMED: [u8; 4] = [0x20, 2, 1, 0];
+        const SUBSCRIBE: [u8; 8] = [0x82, 6, 0, 1, 0, 1, b'a', 0];
+        const DISCONNECT: [u8; 2] = [0xe0, 0];
+        let log = fs::read_to_string(self.cluster.dir().join("s1/log")).unwrap();
+        let (_, address) = log.lines().find_map(|line| line.split_once("mqtt://")).unwrap();
+        let text = |text: &str| [&[0, text.len() as u8], text.as_bytes()].concat();
+        let options = vec![4, WITH_CREDENTIALS | (u8::from(is_clean) << 1), 0, 0];
+        let body = [text("MQTT"), options, text(client), text("app"), text("app")].concat();
+        let (mut socket, mut reply) = (TcpStream::connect(address).await.unwrap(), [0; 4]);
+        socket.write_all(&[vec![CONNECT, body.len() as u8], body].concat()).await.unwrap();
+        socket.read_exact(&mut reply).await.is_ok()
+            && [ACCEPTED, RESUMED].contains(&reply)
+            && socket.write_all(&SUBSCRIBE).await.is_ok()
+            && socket.read_exact(&mut [0; 5]).await.is_ok()
+            && socket.write_all(&DISCONNECT).await.is_ok()
+            && socket.read_to_end(&mut Vec::new()).await.is_ok()
+    }
+
+    async fn lose_blocks(&mut self, server: &str, blocks: &[(&str, u32)]) {
+        join_all(blocks.iter().map(|(stream, _)| self.counts(stream))).await;
+        self.cluster.stop(server).await.unwrap();
+        for (stream, block) in blocks {
+            fs::remove_file(self.cluster.stream_dir(server, stream).join(format!("msgs/{block}.blk")))
+                .unwrap();
+        }
+        self.cluster.boot(server).unwrap();
+        self.cluster.wait_until_healthy().await.unwrap();
+    }
+
+    /// Returns a busy interest stream in memory that a restart has emptied on s2, and its publisher. That happens to
+    /// most followers of a new stream, and not to its leader.
+    async fn empty_a_replica_on_s2(&mut self) -> (String, JoinSet<()>) {
+        for name in (0..20).map(|number| format!("ORDERS{number}")) {
+            let publisher = self.busy_interest_stream(&name, "memory").await;
+            if self.holders(&name).await[0] != "s2" {
+                self.restart("s2").await;
+                self.cluster.wait_until_healthy().await.unwrap();
+                if self.counts(&name).await[1] == 0 {
+                    self.move_consumer_off_s2(&name).await;
+                    return (name, publisher);
+                }
+            }
+            self.api(&format!("STREAM.DELETE.{name}"), json!({})).await;
+        }
+        panic!("no restart has emptied a replica");
+    }
+
+    /// A consumer's leader counts in its own store, so a hole there cannot be seen.
+    async fn move_consumer_off_s2(&self, stream: &str) {
+        eventually(async || {
+            let info = self.api(&format!("CONSUMER.INFO.{stream}.worker"), json!({})).await;
+            if info["cluster"]["leader"] == "s2" {
+                self.api(&format!("CONSUMER.LEADER.STEPDOWN.{stream}.worker"), json!({})).await;
+            }
+            (info["num_pending"].as_u64() >= Some(BACKLOG), info)
+        })
+        .await;
+    }
+
+    /// Waits until each replica has reached the stream's present sequence, and returns their numbers of messages.
+    async fn counts(&self, stream: &str) -> [u64; 3] {
+        self.holders(stream).await;
+        let last = self.states(stream).await.iter().filter_map(|state| state["last_seq"].as_u64()).max();
+        let states = eventually(async || {
+            let states = self.states(stream).await;
+            (states.iter().all(|state| state["last_seq"].as_u64() >= last.or(Some(1))), json!(states))
+        });
+        let states = states.await;
+        [0, 1, 2].map(|index| states[index]["messages"].as_u64().unwrap())
+    }
+
+    /// Returns what each server says of its own replica, or null.
+    async fn states(&self, stream: &str) -> Vec<Value> {
+        let admin = Application(connect(&self.cluster.url("s1"), "admin").await);
+        let state = async |server| {
+            let request = json!({"server_name": server, "account": "APP", "streams": true});
+            let reply = admin.request_with_retry("$SYS.REQ.SERVER.PING.JSZ", &request).await.unwrap();
+            let mut listed =
+                reply["data"]["account_details"][0]["stream_detail"].as_array().into_iter().flatten();
+            listed.find(|it| it["name"] == stream).map_or(Value::Null, |it| it["state"].clone())
+        };
+        join_all(SERVERS.map(&state)).await
+    }
+}
+
+/// Lets readers come that read nothing, and expire.
+async fn churn_consumers(app: Application) {
+    let config = json!({"ack_policy": "explicit", "deliver_policy": "new",
+        "filter_subject": format!("{NOTICES}.other"), "inactive_threshold": 300_000_000});
+    let request = json!({"stream_name": NOTICES, "config": config}).to_string();
+    loop {
+        app.request(&format!("$JS.API.CONSUMER.CREATE.{NOTICES}"), request.clone(), Duration::from_secs(2))
+            .await
+            .ok();
+        sleep(Duration::from_millis(700)).await;
+    }
+}

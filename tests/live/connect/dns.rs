@@ -1,0 +1,196 @@
+//! Host names with several addresses, and look-ups that fail. The program gets a hosts file of its own, and asks no
+//! name server.
+
+use std::process::Command;
+use std::sync::{Arc, Mutex};
+
+use metawatch::shell::demo::process::free_port;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, copy};
+use tokio::net::{TcpListener, TcpStream};
+
+use super::failover::{start, wait_for_text};
+use super::{Server, tested_version};
+use crate::cluster::{Cluster, Layout, Mode, User};
+use crate::support::skipped;
+
+const HOSTS: &str = "127.0.0.11 s1.test all.test\n127.0.0.12 s2.test all.test\n127.0.0.13 s3.test all.test\n";
+
+/// Passes the connections to one address on to a server, and records a line for each: its `CONNECT`, or
+/// nothing if the client only reads the greeting.
+#[derive(Clone, Default)]
+struct Relay {
+    target: Arc<Mutex<String>>,
+    connects: Arc<Mutex<String>>,
+}
+
+impl Relay {
+    async fn start(address: &str, url: &str) -> Self {
+        let (listener, relay) = (TcpListener::bind(address).await.unwrap(), Self::default());
+        relay.lead_to(url);
+        let this = relay.clone();
+        tokio::spawn(async move {
+            while let Ok((client, _)) = listener.accept().await {
+                tokio::spawn(this.clone().pass_on(client));
+            }
+        });
+        relay
+    }
+
+    async fn pass_on(self, mut client: TcpStream) -> std::io::Result<u64> {
+        let target = self.target.lock().unwrap().clone();
+        let mut server = TcpStream::connect(target).await?;
+        let ((from_client, mut to_client), (mut from_server, mut to_server)) =
+            (client.split(), server.split());
+        let sending = async {
+            let (mut from_client, mut line) = (BufReader::new(from_client), String::new());
+            from_client.read_line(&mut line).await?;
+            *self.connects.lock().unwrap() += &format!("{}\n", line.trim_end());
+            to_server.write_all(line.as_bytes()).await?;
+            copy(&mut from_client, &mut to_server).await
+        };
+        tokio::select! {
+            sent = sending => sent,
+            received = copy(&mut from_server, &mut to_client) => received,
+        }
+    }
+
+    /// Sends new connections to this server, and starts a new record.
+    fn lead_to(&self, url: &str) {
+        *self.target.lock().unwrap() = url.replace("nats://", "");
+        self.connects.lock().unwrap().clear();
+    }
+
+    fn connects(&self) -> String {
+        self.connects.lock().unwrap().clone()
+    }
+}
+
+fn layout() -> Layout {
+    // A login that needs the shipped inbox connects twice.
+    let subscribe = ["_METAWATCH.>", "$SYS.>", "$JS.>", "metawatch.>"].map(str::to_owned).into();
+    let user = User { account: "SYS", name: "watch", publish: Vec::new(), subscribe };
+    Layout::cluster(3).user(user).version(tested_version().as_deref())
+}
+
+/// Starts three servers that advertise nothing. Returns the port that they have at the addresses of [`HOSTS`], and
+/// the relays at those addresses.
+async fn three_hosts(layout: Layout) -> Option<(Cluster, u16, Vec<Relay>)> {
+    if !with_hosts(&Server::new(), "--help").output().is_ok_and(|output| output.status.success()) {
+        skipped("host names of our own take the rights to mount");
+        return None;
+    }
+    let (cluster, port, mut relays) =
+        (Cluster::start(layout).await.unwrap(), free_port().unwrap(), Vec::new());
+    for host in 1..=3 {
+        relays
+            .push(Relay::start(&format!("127.0.0.1{host}:{port}"), &cluster.url(&format!("s{host}"))).await);
+    }
+    Some((cluster, port, relays))
+}
+
+fn with_hosts(place: &Server, words: &str) -> Command {
+    let script =
+        r#"mount --bind "$0" /etc/hosts && mount --bind "$1" /etc/nsswitch.conf && shift && exec "$@""#;
+    let mut command = Command::new("unshare");
+    command.args(["--map-root-user", "--mount", "sh", "-c", script]);
+    command.args([place.write("hosts", HOSTS), place.write("nsswitch.conf", "hosts: files\n")]);
+    command.arg(env!("CARGO_BIN_EXE_metawatch")).args(words.split(' '));
+    command.args(["--no-context", "--user", "watch", "--password", "watch"]).env("RESOLV_MULTI", "on");
+    command
+}
+
+#[tokio::test]
+async fn check_meets_deadline_with_frozen_first_address() {
+    let Some((mut cluster, port, _)) = three_hosts(layout()).await else { return };
+    cluster.freeze("s1").unwrap();
+    let mut place = Server::new();
+    // Two whole timeouts at the first address would be too long.
+    let check = with_hosts(&place, &format!("check --server all.test:{port} --timeout 15s --deadline 30s"));
+    let output = start(&mut place, check);
+    wait_for_text(&output, "CRITICAL").await;
+}
+
+#[tokio::test]
+async fn reconnects_to_cached_addresses_without_dns() {
+    let Some((mut cluster, port, _)) = three_hosts(layout()).await else { return };
+    let (mut places, mut logs) = ([Server::new(), Server::new()], Vec::new());
+    for (place, servers) in
+        places.iter_mut().zip([format!("s1.test:{port},s2.test:{port}"), format!("s1.test:{port}")])
+    {
+        let listen = with_hosts(place, &format!("listen -v --server {servers}"));
+        let log = start(place, listen);
+        wait_for_text(&log, "metawatch.alert.>").await;
+        logs.push(log);
+    }
+    // Nothing shows when a subscriber has looked up the names beside the one that it is connected to.
+    tokio::time::sleep(std::time::Duration::from_secs(3)).await;
+    for place in &places {
+        place.write("hosts", "");
+    }
+    cluster.stop("s1").await.unwrap();
+    wait_for_text(&logs[0], "reconnected").await;
+    cluster.boot("s1").unwrap();
+    wait_for_text(&logs[1], "reconnected").await;
+}
+
+/// Starts a watcher for `all.test` with this hosts file. Returns what reads its log.
+fn watcher(place: &mut Server, port: u16, hosts: &str) -> impl Fn() -> String + use<> {
+    let state = place.home.path().join("state");
+    let run =
+        with_hosts(place, &format!("run --interval 1s --server all.test:{port} --state {}", state.display()));
+    place.write("hosts", hosts);
+    start(place, run)
+}
+
+#[tokio::test]
+async fn address_removed_from_dns_is_not_used() {
+    let (hosts, theirs) = tokio::join!(three_hosts(layout()), Cluster::start(layout()));
+    let (Some((mut ours, port, _)), theirs, mut place) = (hosts, theirs.unwrap(), Server::new()) else {
+        return;
+    };
+    let log = watcher(&mut place, port, &format!("{HOSTS}127.0.0.14 all.test\n"));
+    wait_for_text(&log, "3 of 3 peers online").await;
+    place.write("hosts", HOSTS);
+    // It has the same cluster name and the same credentials.
+    let stranger = Relay::start(&format!("127.0.0.14:{port}"), &theirs.url("s1")).await;
+    for (killed, logged) in [(&["s2", "s3"][..], "META_006"), (&["s1"], "still not connected")] {
+        killed.iter().for_each(|name| ours.kill(name).unwrap());
+        wait_for_text(&log, logged).await;
+        assert_eq!(stranger.connects(), "", "{}", log());
+    }
+    let saved = std::fs::read_to_string(place.home.path().join("state.servers")).unwrap();
+    assert!(!saved.contains("127.0.0.1"), "{saved}");
+}
+
+#[tokio::test]
+async fn no_password_sent_to_reassigned_address() {
+    let Some((mut cluster, port, relays)) = three_hosts(layout()).await else { return };
+    let stranger = Server::with("cluster { name: other, listen: \"127.0.0.1:-1\" }").await;
+    cluster.freeze("s1").unwrap();
+    let mut place = Server::new();
+    let log = watcher(&mut place, port, "127.0.0.11 all.test\n127.0.0.12 all.test\n");
+    wait_for_text(&log, "s1 is offline").await;
+    // Without DNS, only the server's greeting shows that the address has changed hands.
+    place.write("hosts", "");
+    cluster.kill("s2").unwrap();
+    wait_for_text(&log, "still not connected").await;
+    relays[1].lead_to(&format!("127.0.0.1:{}", stranger.port));
+    wait_for_text(|| relays[1].connects(), "\n\n").await;
+    assert!(!relays[1].connects().contains("CONNECT"), "{}", log());
+}
+
+#[tokio::test]
+async fn inventory_connection_follows_failover() {
+    let Some((cluster, port, relays)) = three_hosts(layout().proxied()).await else { return };
+    let (silent, mut place) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Server::new());
+    relays[0].lead_to(&silent.local_addr().unwrap().to_string());
+    // Only the second address answers at first.
+    relays[2].lead_to(&silent.local_addr().unwrap().to_string());
+    let log = watcher(&mut place, port, HOSTS);
+    wait_for_text(&log, "3 of 3 peers online").await;
+    relays[0].lead_to(&cluster.url("s2"));
+    relays[2].lead_to(&cluster.url("s3"));
+    cluster.routes("s2", Mode::Reset);
+    wait_for_text(&log, "partitioned from other servers").await;
+    wait_for_text(|| relays[2].connects(), "metawatch-inventory").await;
+}

@@ -1,0 +1,371 @@
+//! The gate against the real messages of a queue of three replicas. It sees only the counts that follow from them.
+//!
+//! `SEEDS=10000 cargo test --lib simulation::gaps -- --nocapture` prints how often each outcome occurs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+
+use super::seeds;
+use crate::base::name::PeerId;
+use crate::decide::stop_gate::fixture::{answer, gather};
+use crate::decide::stop_gate::{GateDecision, GateRequest, Safety, StopRequest};
+use crate::observe::asset_snapshot::fixture::FakeCluster;
+use crate::support::{Random, print_line};
+
+/// The first tokens of the subjects. No filter names the last one.
+const TOPICS: [&str; 3] = ["order", "mail", "debug"];
+/// The gate is asked about the first of the three servers.
+const STOPPING: usize = 0;
+/// Limits that no queue here comes near, so they explain no missing message.
+const LIMITS: [(&str, u64); 3] = [
+    ("/config/max_age", 604_800_000_000_000),
+    ("/config/max_msgs", 1_000_000),
+    ("/config/max_bytes", 1 << 30),
+];
+
+#[derive(Clone, Debug)]
+struct Consumer {
+    /// `None` if it has no filter.
+    topic: Option<usize>,
+    leader: usize,
+    /// It has acknowledged all its messages up to this sequence.
+    ack_floor: u64,
+    /// Whether it reads as fast as messages arrive, however far behind it is. Otherwise its backlog grows.
+    keeps_up: bool,
+}
+
+#[derive(Clone, Debug)]
+struct Queue {
+    is_work_queue: bool,
+    limit: Option<(&'static str, u64)>,
+    /// Whether each message has a subject of its own, as `order.17`. The filters then have a wildcard.
+    has_numbered_subjects: bool,
+    /// The topics of the messages, which repeat.
+    topics: Vec<usize>,
+    last: u64,
+    /// How many messages are published each second.
+    rate: u64,
+    /// By how many messages the reply of one server can be ahead of another's.
+    skew: usize,
+    consumers: Vec<Consumer>,
+    /// The sequences that each replica has skipped.
+    gaps: [BTreeSet<u64>; 3],
+    /// The sequences that each replica keeps although nobody waits for them.
+    leftovers: [BTreeSet<u64>; 3],
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Outcome {
+    Allowed,
+    RefusedForGap,
+    /// With `--strict`, the stopping replica has more messages than both others.
+    FullestKept,
+    /// The manual states these four kinds of hole that pass. A consumer's leader lacks the messages too.
+    GapOnLeader,
+    /// Messages that no consumer waits for make up for the hole.
+    GapOffsetByLeftovers,
+    /// No count includes the messages: they have no consumer yet, or its filter overlaps that of a larger backlog.
+    GapOutsideBacklogs,
+    /// The hole is smaller than the traffic between two replies.
+    GapWithinTraffic,
+    FalseOk,
+    CompleteReplicaBlamed,
+    NotAllowedWithoutReason,
+    DifferenceNotNamed,
+}
+
+fn up_to(random: &mut Random, limit: u64) -> u64 {
+    random.next() % (limit + 1)
+}
+
+impl Queue {
+    fn random(random: &mut Random) -> Self {
+        let (is_work_queue, last) = (random.one_in(5), 40 + up_to(random, 160));
+        let filters: [&[Option<usize>]; 5] =
+            [&[None], &[Some(0)], &[Some(0), Some(1)], &[Some(0), Some(0)], &[Some(0), None]];
+        // The filters of a work queue must not overlap.
+        let filters = filters[random.below(if is_work_queue { 3 } else { 5 })];
+        let consumer = |topic: &Option<usize>| {
+            let keeps_up = random.one_in(2);
+            let is_current = keeps_up && random.one_in(2);
+            let ack_floor = if is_current { last } else { up_to(random, last) * up_to(random, 1) };
+            Consumer { topic: *topic, leader: random.below(3), ack_floor, keeps_up }
+        };
+        let consumers = filters.iter().map(consumer).collect();
+        let (kinds, rate) = (1 + random.below(TOPICS.len()), [0, 10, 100][random.below(3)]);
+        let mut queue = Self {
+            limit: LIMITS.get(random.below(LIMITS.len() + 1)).copied(),
+            has_numbered_subjects: random.one_in(2),
+            topics: (0..17).map(|_| random.below(kinds)).collect(),
+            skew: if rate == 100 { 3 * random.below(2) } else { 0 },
+            gaps: Default::default(),
+            leftovers: Default::default(),
+            is_work_queue,
+            last,
+            rate,
+            consumers,
+        };
+        (queue.gaps, queue.leftovers) = (queue.damage(true, random), queue.damage(false, random));
+        queue
+    }
+
+    /// Picks a run of awaited or of unwanted messages for up to two replicas. They often get the same one.
+    fn damage(&self, is_awaited: bool, random: &mut Random) -> [BTreeSet<u64>; 3] {
+        let (mut runs, mut run): ([BTreeSet<u64>; 3], _) = (Default::default(), BTreeSet::new());
+        for replica in runs.iter_mut().take(random.below(3)) {
+            if run.is_empty() || random.one_in(3) {
+                let from = 1 + up_to(random, self.last) * up_to(random, 2) / 2;
+                let to = self.last.min(from + up_to(random, self.last / 2));
+                run = (from..=to).filter(|seq| self.is_awaited(*seq) == is_awaited).collect();
+            }
+            replica.clone_from(&run);
+        }
+        random.shuffle(&mut runs);
+        runs
+    }
+
+    fn topic(&self, seq: u64) -> usize {
+        self.topics[seq as usize % self.topics.len()]
+    }
+
+    fn matches(&self, consumer: &Consumer, seq: u64) -> bool {
+        consumer.topic.is_none_or(|topic| topic == self.topic(seq))
+    }
+
+    fn is_awaited(&self, seq: u64) -> bool {
+        let readers = || self.consumers.iter().filter(|consumer| self.matches(consumer, seq));
+        readers().any(|consumer| seq > consumer.ack_floor) || (self.is_work_queue && readers().count() == 0)
+    }
+
+    fn stored(&self, server: usize) -> Vec<u64> {
+        let is_kept = |seq: &u64| {
+            (self.is_awaited(*seq) && !self.gaps[server].contains(seq))
+                || self.leftovers[server].contains(seq)
+        };
+        (1..=self.last).filter(is_kept).collect()
+    }
+
+    /// Returns the queue after so many further messages.
+    fn after(&self, published: u64) -> Self {
+        let mut later = Self { last: self.last + published, ..self.clone() };
+        for consumer in later.consumers.iter_mut().filter(|consumer| consumer.keeps_up) {
+            consumer.ack_floor += published.saturating_sub(2);
+        }
+        // A missing message stops mattering once every consumer has acknowledged it.
+        later.gaps = self
+            .gaps
+            .each_ref()
+            .map(|gap| gap.iter().copied().filter(|seq| later.is_awaited(*seq)).collect());
+        later
+    }
+
+    /// Lets a server report what it stores.
+    fn report(&self, server: usize, world: &mut FakeCluster) {
+        let (stored, number) = (self.stored(server), server as u8 + 1);
+        let subjects: BTreeSet<_> =
+            stored.iter().map(|seq| (self.topic(*seq), self.has_numbered_subjects.then_some(seq))).collect();
+        world.store(
+            number,
+            "S",
+            [stored.first().copied().unwrap_or(self.last + 1), self.last, stored.len() as u64],
+        );
+        world.change(number, "S", "/state/num_subjects", subjects.len());
+        world.change(
+            number,
+            "S",
+            "/config/retention",
+            if self.is_work_queue { "workqueue" } else { "interest" },
+        );
+        if let Some((limit, value)) = self.limit {
+            world.change(number, "S", limit, value);
+        }
+        let name = |server: usize| format!("s{}", server + 1);
+        let row = |other: usize| json!({"peer": PeerId::of_server(&name(other)), "active": 1});
+        let consumer = |(index, consumer): (usize, &Consumer)| {
+            let wildcard = if self.has_numbered_subjects { ".*" } else { "" };
+            let filter = consumer.topic.map(|topic| format!("{}{wildcard}", TOPICS[topic]));
+            let pending =
+                stored.iter().filter(|seq| **seq > consumer.ack_floor && self.matches(consumer, **seq));
+            // Only the leader counts, and a floor stays at the consumer's own last message.
+            let pending = if consumer.leader == server { pending.count() } else { 0 };
+            let floor = (1..=consumer.ack_floor).rfind(|seq| self.matches(consumer, *seq)).unwrap_or(0);
+            let others: Value = (0..3).filter(|other| *other != server).map(row).collect();
+            json!({
+                "name": format!("c{index}"), "num_pending": pending,
+                "delivered": {"stream_seq": floor}, "ack_floor": {"stream_seq": floor},
+                "config": {"durable_name": "c", "deliver_policy": "all", "filter_subject": filter},
+                "cluster": {"leader": name(consumer.leader), "raft_group": "c", "replicas": others},
+            })
+        };
+        world.change(
+            number,
+            "S",
+            "/consumer_detail",
+            self.consumers.iter().enumerate().map(consumer).collect::<Value>(),
+        );
+    }
+
+    fn ok_to_stop(&self, strict: bool, random: &mut Random) -> GateDecision {
+        let mut world = FakeCluster::new(3, &[("S", &[1, 2, 3])]);
+        let stop = StopRequest {
+            servers: vec!["s1".to_owned()],
+            keep_messages: true,
+            strict,
+            ..StopRequest::default()
+        };
+        let mut ms = 0;
+        let evidence = gather(&mut world, &stop, |world, request| {
+            world.changes.clear();
+            if matches!(request, GateRequest::Lists(..) | GateRequest::Sample(..)) {
+                for server in 0..3 {
+                    self.after(ms * self.rate / 1_000 + random.below(self.skew + 1) as u64)
+                        .report(server, world);
+                }
+                ms = (ms + 50).max(1_100);
+            }
+            answer(world, request);
+        });
+        evidence.decision(&stop)
+    }
+
+    /// Returns the stated reason why the hole of a replica can pass.
+    fn undetected_gap(&self, server: usize) -> Outcome {
+        let gap = &self.gaps[server];
+        let backlog = |consumer: &Consumer| {
+            (consumer.ack_floor + 1..=self.last)
+                .filter(|seq| self.matches(consumer, *seq))
+                .collect::<Vec<_>>()
+        };
+        let on_leader = |consumer: &Consumer| {
+            backlog(consumer).into_iter().filter(|seq| self.gaps[consumer.leader].contains(seq)).count()
+        };
+        let sizes = self.consumers.iter().map(|consumer| backlog(consumer).len());
+        let are_apart = self.consumers.iter().any(|consumer| consumer.topic == Some(1));
+        let counted = if are_apart { sizes.sum() } else { sizes.max().unwrap_or(0) };
+        let uncounted = (1..=self.last).filter(|seq| self.is_awaited(*seq)).count() - counted;
+        // Each reason hides so many messages, and together they must cover the hole.
+        let reasons = [
+            (self.consumers.iter().map(on_leader).sum(), Outcome::GapOnLeader),
+            (self.leftovers[server].len(), Outcome::GapOffsetByLeftovers),
+            (uncounted, Outcome::GapOutsideBacklogs),
+            (self.skew, Outcome::GapWithinTraffic),
+        ];
+        let is_fullest =
+            (0..3).all(|other| self.stored(other).len() <= self.stored(server).len() + self.skew);
+        let is_hidden = is_fullest || reasons.iter().map(|(hidden, _)| hidden).sum::<usize>() >= gap.len();
+        reasons.into_iter().max().filter(|_| is_hidden).map_or(Outcome::FalseOk, |(_, reason)| reason)
+    }
+
+    /// An OK passes a hole if a replica that stays lacks an awaited message which the stopping one has. That is stricter
+    /// than asking for one copy, because either replica that stays can be elected.
+    fn judge(&self, strict: bool, decision: &GateDecision) -> Outcome {
+        // What the backlogs leave out changes with each message, so this looks at the first samples and the last.
+        let sampled = [1_200, 1_500].map(|ms| self.after(self.rate * ms / 1_000));
+        let undetected_gap =
+            |server| sampled[0].undetected_gap(server).min(sampled[1].undetected_gap(server));
+        let is_complete = |server: usize| self.gaps[server].is_empty();
+        // Consumers advance during the call, so a refusal may rest on any moment, but an OK only on what lasts.
+        let fewer_at = |server: usize| {
+            [self, &sampled[0], &sampled[1]]
+                .map(|it| it.stored(STOPPING).len().saturating_sub(it.stored(server).len()))
+        };
+        let was_short = |server: usize| fewer_at(server).iter().any(|fewer| *fewer > 0);
+        let stays_short = |server: usize| fewer_at(server).iter().all(|fewer| *fewer > self.skew);
+        let gaps = &sampled[1].gaps;
+        let incomplete = || (1..3).filter(|server| !gaps[*server].is_subset(&gaps[STOPPING]));
+        let reasons = || decision.blocking.iter().flat_map(|it| &it.quorum.because);
+        let is_blamed =
+            |server: usize| reasons().any(|why| why.starts_with(&format!("s{} is missing", server + 1)));
+        match decision.safety() {
+            _ if (1..3).any(|server| is_complete(server) && is_blamed(server)) => {
+                Outcome::CompleteReplicaBlamed
+            }
+            Safety::Unsafe if (1..3).any(is_blamed) => Outcome::RefusedForGap,
+            Safety::Unknown if strict && (1..3).all(was_short) => Outcome::FullestKept,
+            Safety::Unsafe | Safety::Unknown => Outcome::NotAllowedWithoutReason,
+            Safety::Safe if strict && (1..3).all(stays_short) => Outcome::FalseOk,
+            // A replica with a hole may stop if a whole one stays.
+            Safety::Safe if !is_complete(STOPPING) && (1..3).any(is_complete) => Outcome::Allowed,
+            Safety::Safe if decision.diverged.is_empty() && (1..3).any(stays_short) => {
+                Outcome::DifferenceNotNamed
+            }
+            Safety::Safe => incomplete().map(undetected_gap).max().unwrap_or(Outcome::Allowed),
+        }
+    }
+}
+
+#[test]
+fn only_documented_gaps_go_undetected() {
+    let mut wrong = Vec::new();
+    for strict in [false, true] {
+        let mut counts = BTreeMap::new();
+        for seed in seeds(15, 600) {
+            let mut random = Random::new(seed);
+            let queue = Queue::random(&mut random);
+            let outcome = queue.judge(strict, &queue.ok_to_stop(strict, &mut random));
+            *counts.entry(outcome).or_insert(0) += 1;
+            if outcome >= Outcome::FalseOk {
+                wrong.push(format!("seed {seed}, strict {strict}: {outcome:?} for {queue:?}"));
+            }
+        }
+        print_line(&format!("strict {strict}: {counts:?}"));
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+/// Returns an interest stream whose one consumer of `order.*` is away.
+fn orders(topics: &[usize], last: u64, rate: u64, leader: usize) -> Queue {
+    Queue {
+        is_work_queue: false,
+        limit: None,
+        has_numbered_subjects: true,
+        topics: topics.to_vec(),
+        skew: 0,
+        consumers: vec![Consumer { topic: Some(0), leader, ack_floor: 0, keeps_up: false }],
+        gaps: Default::default(),
+        leftovers: Default::default(),
+        last,
+        rate,
+    }
+}
+
+#[test]
+fn gaps_block_despite_growing_backlog() {
+    for rate in [10, 100, 1_000] {
+        let gaps = [BTreeSet::new(), (300..405).collect(), (300..405).collect()];
+        assert_eq!(
+            Queue { gaps, ..orders(&[0], 906, rate, 0) }.ok_to_stop(false, &mut Random::new(0)).safety(),
+            Safety::Unsafe,
+            "{rate}"
+        );
+    }
+}
+
+#[test]
+fn lagging_consumer_blocks_until_past_gap() {
+    for limit in LIMITS {
+        let mut queue = Queue { limit: Some(limit), ..orders(&[0], 800, 10, 0) };
+        queue.consumers[0].keeps_up = true;
+        queue.gaps[2] = (100..200).collect();
+        // The consumer is before the gap, reaches it during the call, is inside it, and has passed it.
+        let results =
+            [0, 95, 150, 210].map(|read| queue.after(read).ok_to_stop(false, &mut Random::new(0)).safety());
+        assert_eq!(results, [Safety::Unsafe, Safety::Unsafe, Safety::Unsafe, Safety::Safe], "{limit:?}");
+    }
+}
+
+#[test]
+fn gap_detected_if_complete_replica_leads_consumer() {
+    let unwanted: BTreeSet<u64> = [1, 3, 5].into();
+    let queue = |leader, gap: &[u64]| Queue {
+        has_numbered_subjects: false,
+        gaps: [BTreeSet::new(), gap.iter().copied().collect(), BTreeSet::new()],
+        leftovers: [unwanted.clone(), BTreeSet::new(), unwanted.clone()],
+        ..orders(&[0, 2], 74, 0, leader)
+    };
+    let gap = [10, 12, 14, 16, 18];
+    let results = [queue(1, &gap), queue(1, &[]), queue(0, &gap), queue(0, &[])]
+        .map(|queue| queue.ok_to_stop(false, &mut Random::new(0)).safety());
+    assert_eq!(results, [Safety::Safe, Safety::Safe, Safety::Unsafe, Safety::Safe]);
+}

@@ -1,0 +1,206 @@
+//! A watcher restarts, and a group that it knew shows in no reply.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use metawatch::alert::State;
+use metawatch::check::Severity;
+use metawatch::pipeline::Pipeline;
+use metawatch::stamp::Stamp;
+
+use super::model::{Group, ReplyMode, Server, server};
+use super::player::{BEGIN_NS, Script, play};
+use crate::support::pipeline;
+
+fn new_watcher() -> Pipeline {
+    pipeline(Duration::from_secs(1))
+}
+
+fn at(second: u64) -> Stamp {
+    Stamp::new(0, BEGIN_NS).plus(Duration::from_secs(second))
+}
+
+/// Plays 20 epochs, and returns whether any event is critical.
+fn pages(script: &mut Script, watcher: &mut Pipeline, from: u64) -> bool {
+    let mut events = Vec::new();
+    for second in from..from + 20 {
+        script.world.epoch = second;
+        events.extend(play(script, watcher, second, at(second)).0.events);
+    }
+    events.iter().any(|it| it.event.severity == Severity::Critical)
+}
+
+/// Changes the servers of the group `edge` while the watcher is down. `outsider` answers all the time.
+fn pages_after_a_restart(outsider: Option<Server>, change: fn(&mut Server)) -> bool {
+    let (mut script, mut before, mut after) = (Script::default(), new_watcher(), new_watcher());
+    assert!(script.header("group h1 h2 h3 leader h1 version 2.15 domain hub cluster hub"));
+    assert!(script.header("group e1 e2 e3 leader e1 version 2.15 domain edge cluster edge"));
+    let mut outside = Group::default();
+    outside.servers.extend(outsider);
+    script.world.groups.push(outside);
+    assert!(!pages(&mut script, &mut before, 1));
+    let saved = serde_json::to_string(&before.history().save_runs(true, at(21))).unwrap();
+    script.world.groups[1].servers.iter_mut().for_each(change);
+    after.history().restore_runs(serde_json::from_str(&saved).unwrap(), at(60));
+    pages(&mut script, &mut after, 60)
+}
+
+#[test]
+fn jetstream_disabled_on_all_peers_pages() {
+    assert!(pages_after_a_restart(None, |it| (it.reply_mode, it.run) = (ReplyMode::Disabled, 9)));
+    assert!(pages_after_a_restart(None, |it| (it.reply_mode, it.run, it.domain) =
+        (ReplyMode::Disabled, 9, String::new())));
+}
+
+#[test]
+fn healthy_group_in_new_domain_does_not_page() {
+    assert!(!pages_after_a_restart(None, |it| (it.run, it.domain) = (9, "eu".to_owned())));
+}
+
+#[test]
+fn same_named_server_not_mistaken_for_peer() {
+    for cluster in ["edge", "shop"] {
+        let namesake = Server { reply_mode: ReplyMode::Disabled, run: 7, ..server("e1", cluster, "", 15) };
+        assert!(!pages_after_a_restart(Some(namesake), |it| it.reply_mode = ReplyMode::Silent), "{cluster}");
+    }
+}
+
+const HUB: &str = "group h1 h2 h3 leader h1 version 2.15 domain hub cluster hub";
+const EDGE: &str = "group e1 e2 e3 leader e1 version 2.15 domain edge cluster edge";
+const EDGE_WITHOUT_DOMAIN: &str = "group e1 e2 e3 leader e1 version 2.15 cluster edge";
+const EDGE_IS_LOST: &str = "all 3 servers in cluster edge are unreachable";
+const DAY: u64 = 86_400;
+
+/// Two sites, and a watcher that has seen both of them healthy.
+struct Sites {
+    script: Script,
+    watcher: Pipeline,
+    second: u64,
+    /// The summaries of the open pages, by incident ID.
+    pages: BTreeMap<String, String>,
+}
+
+impl Sites {
+    fn new(headers: [&str; 2]) -> Self {
+        let mut script = Script::default();
+        assert!(headers.iter().all(|header| script.header(header)));
+        let mut sites = Self { script, watcher: new_watcher(), second: 0, pages: BTreeMap::new() };
+        sites.expect_pages(&[]);
+        sites
+    }
+
+    fn change(&mut self, site: usize, change: impl Fn(&mut Server)) {
+        self.script.world.groups[site].servers.iter_mut().for_each(change);
+    }
+
+    fn lose(&mut self, site: usize) {
+        self.change(site, |it| it.reply_mode = ReplyMode::Silent);
+    }
+
+    fn start(&mut self, site: usize) {
+        self.change(site, |it| (it.reply_mode, it.run) = (server("", "", "", 15).reply_mode, it.run + 100));
+    }
+
+    fn restart_watcher(&mut self, downtime: u64) {
+        let runs = serde_json::to_string(&self.watcher.history().save_runs(true, at(self.second))).unwrap();
+        let state = self.watcher.replicated_state(std::iter::empty());
+        self.second += downtime;
+        self.watcher = new_watcher();
+        self.watcher.adopt(state, at(self.second));
+        self.watcher.history().restore_runs(serde_json::from_str(&runs).unwrap(), at(self.second));
+    }
+
+    fn poll(&mut self) {
+        self.second += 1;
+        self.script.world.epoch = self.second;
+        let step = play(&self.script, &mut self.watcher, self.second, at(self.second)).0;
+        // A site that returns with new server IDs also raises META_108, which is not the subject here.
+        for event in step.events.iter().map(|it| &it.event).filter(|it| it.check != "META_108") {
+            if event.state == State::Firing && event.severity == Severity::Critical {
+                self.pages.insert(event.incident.clone(), event.summary.clone());
+            } else {
+                self.pages.remove(&event.incident);
+            }
+        }
+    }
+
+    /// Polls for 40 s, after which exactly these pages must be open.
+    #[track_caller]
+    fn expect_pages(&mut self, expected: &[&str]) {
+        (0..40).for_each(|_| self.poll());
+        let are_expected = self.pages.values().zip(expected).all(|(summary, part)| summary.contains(part));
+        assert!(self.pages.len() == expected.len() && are_expected, "{:?}", self.pages);
+    }
+}
+
+#[test]
+fn site_stays_down_after_power_cut() {
+    let same_names = "group e1 e2 e3 leader e1 version 2.15 domain north cluster edge";
+    let no_domain = "group h1 h2 h3 leader h1 version 2.10 cluster hub";
+    for headers in [[HUB, EDGE], [same_names, EDGE], [no_domain, EDGE], [no_domain, EDGE_WITHOUT_DOMAIN]] {
+        for downtime in [60, 3 * DAY] {
+            let mut sites = Sites::new(headers);
+            sites.lose(1);
+            sites.start(0);
+            for _ in 0..2 {
+                sites.restart_watcher(downtime);
+                sites.expect_pages(&[EDGE_IS_LOST]);
+            }
+            sites.start(1);
+            sites.expect_pages(&[]);
+        }
+    }
+}
+
+#[test]
+fn only_jetstream_site_stays_down() {
+    let mut sites = Sites::new([HUB, EDGE]);
+    sites.change(0, |it| (it.reply_mode, it.domain) = (ReplyMode::Disabled, String::new()));
+    sites.watcher = new_watcher();
+    sites.expect_pages(&[]);
+    sites.lose(1);
+    sites.restart_watcher(60);
+    sites.expect_pages(&[EDGE_IS_LOST]);
+}
+
+#[test]
+fn saved_site_expires_after_one_week() {
+    let mut sites = Sites::new([HUB, EDGE]);
+    sites.lose(1);
+    sites.restart_watcher(8 * DAY);
+    sites.expect_pages(&[]);
+}
+
+/// The site returns under another domain, either before or after the watcher's second restart.
+#[test]
+fn new_domain_resolves_page() {
+    for (edge, restarts_again) in
+        [(EDGE, false), (EDGE, true), (EDGE_WITHOUT_DOMAIN, false), (EDGE_WITHOUT_DOMAIN, true)]
+    {
+        let mut sites = Sites::new([HUB, edge]);
+        sites.lose(1);
+        sites.restart_watcher(60);
+        sites.expect_pages(&[EDGE_IS_LOST]);
+        if restarts_again {
+            sites.restart_watcher(60);
+            // A sidecar can poll before its own server is up.
+            sites.lose(0);
+            sites.poll();
+            sites.start(0);
+        }
+        sites.change(1, |it| it.domain = "eu".to_owned());
+        sites.start(1);
+        sites.expect_pages(&[]);
+    }
+}
+
+#[test]
+fn old_domain_stays_forgotten_in_later_outage() {
+    let mut sites = Sites::new([HUB, EDGE]);
+    sites.restart_watcher(60);
+    sites.change(1, |it| it.domain = "eu".to_owned());
+    sites.start(1);
+    sites.expect_pages(&[]);
+    sites.lose(1);
+    sites.expect_pages(&[EDGE_IS_LOST]);
+}
