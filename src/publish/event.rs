@@ -39,33 +39,33 @@ pub use summary::{GROUPS_NAMED_MAX, WORST_NAMED_MAX, more_unwell, peers_online, 
 pub(crate) use summary::{failures_survived, group_headline, peers_online_briefly};
 pub use truncate::{Fit, fit_to, header_bytes};
 
-/// The beginning of the type of every alert event. The word of the check follows.
+/// The prefix of every alert event's `type`, which ends with the check's event name.
 pub const EVENT_TYPE: &str = "io.metawatch.meta.alert.v1";
 /// The default of `--prefix`.
 pub const PREFIX: &str = "metawatch";
-/// The highest seq that is believed. JSON readers represent no higher number exactly.
+/// The highest valid `seq`. JSON parsers that use floating point can't represent higher numbers exactly.
 pub const SEQ_MAX: u64 = (1 << 53) - 1;
-/// The largest number of entries in a list of an event. The rest is counted.
+/// The maximum length of a list in an event. Further entries are counted in `left_out`.
 pub const LIST_MAX: usize = 16;
-/// The largest number of notes in an event or a heartbeat.
+/// The maximum number of notes in an event or a heartbeat.
 pub const NOTES_MAX: usize = 4;
-/// The largest size of an event as JSON, in bytes. Its lists are cut until it fits. Only names of more than a
-/// hundred bytes each can make it larger.
+/// The largest size of an event as JSON, in bytes. Its lists are truncated until it fits. Only names of more
+/// than a hundred bytes each can make it larger.
 pub const EVENT_BYTES_MAX: usize = 4_000;
 
 /// The watcher that sent an event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Monitor {
-    /// The name of this watcher: the connection's name.
+    /// The watcher's name, which is also the name of its NATS connection.
     pub name: String,
     /// The version of metawatch.
     pub version: String,
-    /// The id of this run, different after every start.
+    /// The ID of the watcher's process, which changes at every restart.
     pub instance: String,
 }
 
-/// One step in the life of an alert. Subject: `<prefix>.alert.<check>.<group>.<peer>.<state>`; where the
-/// severity is critical, a copy has `critical` in the place of `alert`.
+/// A change to an alert, published on `<prefix>.alert.<check>.<group>.<peer>.<state>`. A critical event is
+/// also published with `critical` in place of `alert`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(title = "metawatch alert event", description = "A change to an alert (version 1).")]
 pub struct AlertEvent {
@@ -73,74 +73,74 @@ pub struct AlertEvent {
     /// `quorum_lost`, `leader_disagreement` …
     #[serde(rename = "type")]
     pub event_type: String,
-    /// The incident and the seq: the same for every delivery of the same event.
+    /// The incident ID and `seq`. A redelivered event has the same ID, so use it to detect duplicates.
     pub id: String,
-    /// When the epoch that caused it ended, or when the answer to a follow-up request came. RFC 3339, UTC.
+    /// When the poll that caused the event ended, or when the response to a follow-up request arrived. RFC
+    /// 3339, UTC.
     pub timestamp: String,
     /// The code of the check, as in `META_001`.
     pub check: String,
     /// The title of the check.
     pub title: String,
-    /// What the check is about.
+    /// The category of the check.
     pub category: String,
-    /// How bad it is; for a resolved alert, how bad it was.
+    /// The alert's severity. A resolution has the severity of the alert that it resolves.
     pub severity: Severity,
     /// The current state of the alert.
     pub state: State,
     /// Why this event was sent.
     #[serde(deserialize_with = "schema::any_reason")]
     pub reason: Reason,
-    /// The id of the incident. A fault that returns within the flap window reopens it, so `resolved` may be
+    /// The ID of the incident. A fault that returns within the flap window reopens it, so `resolved` may be
     /// followed by further events.
     pub incident: String,
-    /// Counts the events of the incident, from 1, also after it is reopened. It has no gaps on the alert
-    /// subjects. The critical subjects carry only some of the events.
+    /// The event's sequence number within its incident. It starts at 1 and continues if the incident reopens.
+    /// It has no gaps on the alert subjects, but the critical subjects carry only some of the events.
     pub seq: u64,
     /// When the first evidence was seen, by the watcher's clock. RFC 3339, UTC.
     pub since: String,
     /// How often the alert came back shortly after it was resolved; absent if never.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub flaps: u32,
-    /// Ids of incidents about the same fault that another watcher opened while the two could not hear each
-    /// other; they end with this one.
+    /// The IDs of incidents that another watcher opened for the same fault while the two watchers couldn't
+    /// reach each other. They resolve together with this incident.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub merged: Vec<String>,
-    /// One line for people, of at most 120 characters.
+    /// A human-readable summary: one line of at most 120 characters.
     pub summary: String,
     /// The peer; absent for an alert about a whole group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer: Option<EventPeer>,
     /// The meta group.
     pub group: EventGroup,
-    /// Why it counts as a fault: the servers report it, or two independent witnesses agree.
+    /// Why the alert fired: either the servers report the fault, or two independent signals agree.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub basis: Option<Grounds>,
     /// What the servers report about the peer; absent for alerts about a whole group, and for checks that use
-    /// only the peer's own numbers.
+    /// only the peer's own metrics.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub evidence: Option<Evidence>,
     /// The measured value and its limits; absent if the check has none.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "crate::base::if_known")]
     pub measure: Option<Measure>,
-    /// The best guess at what happened.
+    /// The probable cause.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<Cause>,
-    /// What servers answered to requests after the alert; absent until they have answered.
+    /// The servers' responses to the follow-up requests for this alert; absent until they have responded.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub diagnosis: Vec<Diagnosis>,
     /// What to do next.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub advice: Vec<Advice>,
-    /// Contradictions between the replies of the epoch, and other remarks; only the first ones.
+    /// Up to four remarks about the poll, such as contradictions between the servers' replies.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
-    /// How many entries were left out of its lists, by the name of the list, as in `{"missing":3}`; absent if
-    /// none.
+    /// How many entries were omitted from each truncated list, as in `{"missing":3}`; absent if none were.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub left_out: BTreeMap<String, u64>,
-    /// The epoch that caused the event; for a diagnosis, the last one before it.
+    /// The poll that caused the event or, for a diagnosis, the most recent poll.
     pub epoch: EventEpoch,
-    /// The id of the system, the same for all its watchers. Absent in events of older versions.
+    /// The ID of the system, the same for all its watchers. Absent in events of older versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub system: Option<String>,
     /// The watcher that sent the event.
@@ -150,45 +150,45 @@ pub struct AlertEvent {
 /// The peer an alert is about.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct EventPeer {
-    /// Its peer id, which never changes.
+    /// The Raft peer ID, which stays the same across restarts.
     pub id: String,
-    /// Its name; absent if not known.
+    /// The server name; absent if unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// The cluster it last answered from.
+    /// The cluster that the peer was in when it last responded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<String>,
-    /// When it last answered us. RFC 3339, UTC.
+    /// When the peer last responded to metawatch. RFC 3339, UTC.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_heard: Option<String>,
 }
 
-/// A meta group, in numbers.
+/// A meta group's identity, leader and peer counts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct EventGroup {
     /// The group's name in subjects.
     #[serde(default)]
     pub name: String,
-    /// Its JetStream domain; empty for none.
+    /// The JetStream domain; empty if there is none.
     pub domain: String,
-    /// The clusters its members answered from.
+    /// The clusters from which the group's peers responded.
     pub clusters: Vec<String>,
-    /// The leader whose list counts; absent if there is none.
+    /// The meta leader, whose peer list metawatch relies on; absent if there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<String>,
-    /// How many peers it has, including dead ones.
+    /// The number of peers, including dead peers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub size: Option<u64>,
     /// How many peers are needed for a quorum.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quorum: Option<u64>,
-    /// How many are online; absent if not known.
+    /// How many peers are online; absent if unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub online: Option<u64>,
     /// How many more peers can fail before the quorum is lost; negative if it is lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failures_left: Option<i64>,
-    /// How many members with JetStream on answered.
+    /// How many peers responded with JetStream enabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub answering: Option<u64>,
     /// An operator lowered the quorum (`rescue`).
@@ -199,60 +199,62 @@ pub struct EventGroup {
 /// What the servers report about a peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Evidence {
-    /// The evidence against it: `flag`, `contact`, `silence`, `disconnected`, `disabled`, `announced`,
-    /// `hearsay`, `unlisted`, `standstill`, `out_of_storage`.
+    /// The evidence that the peer is offline: `flag`, `contact`, `silence`, `disconnected`, `disabled`,
+    /// `announced`, `hearsay`, `unlisted`, `standstill`, `out_of_storage`.
     #[serde(default)]
     pub witnesses: Vec<String>,
-    /// The offline flag in the leader's list; absent if there is no such list.
+    /// The peer's `offline` flag in the leader's peer list; absent if that list is unavailable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub flag: Option<bool>,
-    /// How long ago the leader last heard from it, in nanoseconds; 0 means not in this term. Absent if there
-    /// is no such list.
+    /// How long ago the leader last heard from the peer, in nanoseconds; 0 means not in this term. Absent if
+    /// the leader's peer list is unavailable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub contact_ns: Option<i64>,
-    /// Whether the leader lists it as current; absent if there is no such list.
+    /// Whether the leader lists the peer as current; absent if the leader's peer list is unavailable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub current: Option<bool>,
-    /// How many epochs in a row it has not answered while others of its group did.
+    /// In how many consecutive polls the peer has not responded while other peers of its group did.
     #[serde(default)]
     pub silent_epochs: u32,
-    /// Whether it answers that its JetStream is off.
+    /// Whether the peer reports that JetStream is disabled.
     #[serde(default)]
     pub disabled: bool,
-    /// How it announced its stop: `SHUTDOWN` or `LAMEDUCK`.
+    /// How the peer announced its shutdown: `SHUTDOWN` or `LAMEDUCK`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub announced: Option<String>,
-    /// Whether it answered this epoch in any way.
+    /// Whether the peer sent any response in this poll.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub answers: bool,
-    /// Whether it answered the request for its routes (`STATSZ`) in this epoch.
+    /// Whether the peer responded to the request for its routes (`STATSZ`) in this poll.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub answers_statsz: bool,
-    /// Whether the leader has heard from it since it stopped answering metawatch.
+    /// Whether the leader has heard from the peer since the peer stopped responding to metawatch.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub leader_still_hears: bool,
-    /// Which servers of its cluster have a route to it (`held`) and which do not (`lost`).
+    /// Which servers in the peer's cluster have a route to it (`held`) and which do not (`lost`).
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub routes: BTreeMap<String, String>,
-    /// What each member that lists it says: `offline`, `online`, or, for the leader, `current` and `not_current`.
+    /// The peer's status according to each server that lists it: `offline`, `online` or, from the leader,
+    /// `current` or `not_current`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub reporters: BTreeMap<String, String>,
 }
 
-/// An epoch, in numbers.
+/// Statistics for one poll of all servers, which JSON calls an epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct EventEpoch {
-    /// Its id: the watcher's instance and a number.
+    /// The poll's ID, made of the watcher's instance ID and a counter.
     pub id: String,
-    /// Why it ended: `all_heard`, `quiet`, `deadline`, `full`, `no_responders`, `denied`, `disconnected`.
+    /// Why the poll ended: `all_heard`, `quiet`, `deadline`, `full`, `no_responders`, `denied`,
+    /// `disconnected`.
     pub ended: String,
-    /// How many servers should have answered.
+    /// How many servers were expected to respond.
     pub expected: u64,
-    /// How many did.
+    /// How many servers responded.
     pub heard: u64,
-    /// The names of those that did not; only the first ones.
+    /// The names of up to 16 servers that did not respond.
     pub missing: Vec<String>,
-    /// How long it took, in milliseconds.
+    /// How long the poll took, in milliseconds.
     pub elapsed_ms: u64,
 }
 
@@ -315,10 +317,11 @@ pub struct Outgoing {
 
 impl Outgoing {
     /// Returns a copy of a critical event for the subject `<prefix>.critical.<check>.<group>.<peer>.<state>`,
-    /// or `None` if the event is not critical. The copy has its own message id, so that a stream that takes
-    /// both does not drop it as a duplicate.
+    /// or `None` if the event is not critical. The copy has its own message ID, so that a stream that
+    /// captures both does not drop it as a duplicate.
     ///
-    /// The news that a peer has caught up gets no copy. Its page has ended before, so it could only end a later one.
+    /// The event that reports that a peer has caught up gets no copy. Its page is already resolved, so a copy
+    /// could only resolve a later page by mistake.
     #[must_use]
     pub fn critical_copy(&self) -> Option<Self> {
         if self.event.severity != Severity::Critical || self.details().recovered_at.is_some() {
@@ -339,7 +342,7 @@ impl Outgoing {
     }
 }
 
-// Names of release ae79cf5.
+// Deprecated aliases for the names in release ae79cf5.
 #[doc(hidden)]
 #[deprecated(note = "use `EventContext`")]
 pub type Scene<'a> = EventContext<'a>;

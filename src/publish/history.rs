@@ -1,7 +1,7 @@
-//! The history of incidents, which watchers save, share and tell on request.
+//! The history of incidents, which watchers save, share and serve on request.
 //!
 //! Copies can be merged in any order and any number of times, and still list each incident once. The events
-//! of open and recent incidents are kept whole, for subscribers that have missed them.
+//! of open and recent incidents are kept in full, for subscribers that have missed them.
 
 mod record;
 
@@ -17,18 +17,18 @@ use crate::decide::check::Severity;
 use crate::publish::event::Outgoing;
 pub(crate) use record::{Description, IncidentRecord};
 
-/// How many incidents are kept ...
+/// The maximum number of incidents in the history.
 const RECORDS_MAX: usize = 1_000;
-/// ... and for how long after their last event.
+/// How long an incident is kept after its last event.
 const KEPT_FOR: Duration = Duration::from_secs(30 * 24 * 3_600);
-/// Of how many open incidents, and of how many closed ones, whole events are kept ...
+/// Full events are kept for this many open incidents, and for as many resolved ones.
 const WITH_EVENTS_MAX: usize = 64;
-/// ... and for how long after their end.
+/// How long the full events of a resolved incident are kept.
 pub(crate) const EVENTS_KEPT_FOR: Duration = Duration::from_secs(7 * 24 * 3_600);
 /// The size of a reply without its incidents, at most.
 const ENVELOPE_BYTES: usize = 256;
 
-/// The open and closed incidents, by their ids.
+/// The open and closed incidents, by their IDs.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct IncidentLog {
     incidents: BTreeMap<String, IncidentRecord>,
@@ -38,9 +38,9 @@ pub(crate) struct IncidentLog {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct HistoryQuery {
-    /// Leave out what ended before this: an RFC 3339 time, or a duration such as `24h`.
+    /// Omit incidents that resolved before this time: an RFC 3339 time, or a duration such as `24h`.
     pub(crate) since: Option<String>,
-    /// List only incidents whose events are kept, with these.
+    /// Include the full events, and omit incidents whose events were not kept.
     pub(crate) events: bool,
 }
 
@@ -48,25 +48,25 @@ pub(crate) struct HistoryQuery {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct HistoryReply {
     pub(crate) v: u32,
-    /// The clock of the watcher.
+    /// The current time on the watcher's clock.
     pub(crate) timestamp: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) system: Option<String>,
     /// How often the watcher polls, and so how long the next heartbeat can take.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) interval_ms: Option<u64>,
-    /// The oldest first.
+    /// The matching incidents, oldest first.
     pub(crate) incidents: Vec<IncidentRecord>,
     /// How many of the least severe incidents did not fit into the message.
     pub(crate) left_out: usize,
 }
 
-/// The text names no moment.
+/// The text is neither a timestamp nor a duration.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("expected a duration like 24h, or a time like 2026-01-31T22:00:00Z")]
 pub(crate) struct InvalidTime;
 
-/// Returns the moment that [`HistoryQuery::since`] names, in nanoseconds since 1970.
+/// Parses [`HistoryQuery::since`] into nanoseconds since 1970.
 pub(crate) fn since_ns(text: &str, now: Stamp) -> Result<i64, InvalidTime> {
     let ago = || humantime::parse_duration(text).ok().map(|duration| ago_ns(duration, now));
     parse_wall_ns(text).or_else(ago).ok_or(InvalidTime)
@@ -78,7 +78,7 @@ pub(crate) fn ago_ns(duration: Duration, now: Stamp) -> i64 {
 }
 
 impl IncidentLog {
-    /// Adds an event. Returns whether it was news.
+    /// Adds an event. Returns whether it was new.
     pub(crate) fn record(&mut self, outgoing: &Outgoing) -> bool {
         let known = self.incidents.get(&outgoing.event.incident);
         let is_new = known.is_none_or(|known| known.seq < outgoing.event.seq);
@@ -88,7 +88,7 @@ impl IncidentLog {
         is_new
     }
 
-    /// Adds what another watcher, or an earlier run, knows.
+    /// Merges in a history from another watcher or from the saved file.
     pub(crate) fn merge(&mut self, other: Self) {
         other.incidents.into_values().for_each(|record| self.add(record));
     }
@@ -101,12 +101,13 @@ impl IncidentLog {
         self.incidents.insert(record.incident.clone(), record);
     }
 
-    /// Adds the open incidents that it lacks, because its file was lost. Returns whether there were any.
+    /// Adds open incidents that are missing because the history file was lost. Returns whether there were
+    /// any.
     pub(crate) fn add_missing_open(&mut self, alerts: &AlertTable, now: Stamp) -> bool {
         let mut changed = false;
         for alert in alerts.active() {
             let known = self.incidents.get(&alert.incident);
-            // In a full history, it may have been dropped on purpose.
+            // If the history is full, the incident may have been evicted, so don't add it back.
             let is_missing = known.map_or(self.incidents.len() < RECORDS_MAX, |known| {
                 known.ended.is_some() && known.seq < alert.open_sequence()
             });
@@ -118,8 +119,8 @@ impl IncidentLog {
         changed
     }
 
-    /// Marks incidents that have no end and are not `open` either, because a state was lost. Returns whether
-    /// that has changed anything.
+    /// Sets `end_unknown` on incidents that are neither resolved nor in `open`, which happens when the
+    /// watchers' state is lost. Returns whether any record changed.
     pub(crate) fn mark_untracked(&mut self, open: &BTreeSet<&str>) -> bool {
         let mut changed = false;
         for record in self.incidents.values_mut().filter(|record| record.ended.is_none()) {
@@ -129,12 +130,12 @@ impl IncidentLog {
         changed
     }
 
-    /// Drops incidents that have become part of another one, and everything beyond the limits.
+    /// Drops incidents that were merged into another one, and everything beyond the limits.
     pub(crate) fn prune(&mut self, now: Stamp) {
         let parents = self.worst_first().into_iter().filter(|record| !record.merged.is_empty());
         let mut parts = BTreeSet::new();
         for parent in parents {
-            // Two incidents may name each other.
+            // Two incidents may each list the other as merged. Keep the more important one.
             if !parts.contains(&parent.incident) {
                 parts.extend(parent.merged.iter().filter(|part| **part != parent.incident).cloned());
             }
@@ -196,7 +197,7 @@ impl IncidentLog {
     }
 }
 
-/// How much is lost with an incident.
+/// Ranks incidents for eviction and truncation, which drop the lowest first.
 fn importance(record: &IncidentRecord) -> (Severity, bool, bool, Option<i64>) {
     (record.worst.severity, record.is_open(), record.worst.fired, parse_wall_ns(&record.updated))
 }

@@ -1,10 +1,12 @@
-//! The outbox: events that are decided but not known to have arrived.
+//! The outbox, which holds events until their delivery is confirmed.
 //!
-//! Every event has one [`Stage`] here until it has arrived. **Invariants:** an event leaves the outbox only
-//! when it is delivered, when another watcher is active and delivers it instead ([`Outbox::replace`]), or
-//! when it is dropped, which is counted and reported ([`Outbox::take_losses`]). The events of one incident
-//! leave in order. No operation takes longer than the logarithm of the number of events, because the outbox
-//! fills up during a mass failure.
+//! An alert is often published just as the watcher's own server fails, so the event must survive a lost
+//! connection and be sent again. Each event has a [`Stage`], and a sequence number called its *place*.
+//!
+//! **Invariants:** an event leaves the outbox only when it is delivered, when another watcher is active and
+//! delivers it instead ([`Outbox::replace`]), or when it is dropped, which is counted and reported
+//! ([`Outbox::take_losses`]). The events of one incident leave in order. Operations on a single event take
+//! logarithmic time, because the outbox fills up during a mass failure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,10 +29,10 @@ pub enum Loss {
     /// Too many events were waiting.
     #[error("too many events are waiting")]
     NoRoom,
-    /// It was refused, and a newer event of its incident has replaced it.
+    /// A stream rejected the event, and a newer event of its incident has replaced it.
     #[error("it was rejected, and a newer event for the same incident has replaced it")]
     Superseded,
-    /// No server or stream can ever accept it.
+    /// No server or stream can ever accept the event.
     #[error("it cannot be published: {0}")]
     Impossible(String),
 }
@@ -38,13 +40,13 @@ pub enum Loss {
 /// An event to be published, with its number in the outbox.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dispatched {
-    /// Its number.
+    /// The event's sequence number in the outbox.
     pub place: u64,
     /// The event.
     pub outgoing: Outgoing,
 }
 
-/// How much is lost with an event.
+/// Ranks events for eviction from a full outbox, which drops the lowest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct DropPriority {
     severity: Severity,
@@ -62,23 +64,23 @@ impl DropPriority {
 struct Entry {
     outgoing: Outgoing,
     stage: Stage,
-    /// When to publish it a second time after it has arrived.
+    /// When to publish the event a second time, for subscribers that were reconnecting.
     repeat_at: Option<Stamp>,
-    /// How often it was not accepted.
+    /// How many attempts to store the event in a stream have failed.
     failures: u32,
-    /// Whether a stream has refused it. Then a newer event of its incident replaces it.
+    /// Whether a stream rejected the event, in which case a newer event of its incident replaces it.
     rejected: bool,
 }
 
-/// The events that are decided but have not arrived.
+/// The events whose delivery is not confirmed yet.
 ///
-/// When it is full, events are removed in this order: those that have arrived and only wait to be repeated,
+/// When it is full, events are removed in this order: those that were delivered and only wait to be repeated,
 /// warnings, and then critical events. Of the same severity, those with a newer event of the same incident go
 /// first, then those of resolved incidents, and then all others, always the oldest first. So the newest state
 /// of a critical firing alert goes last.
 #[derive(Clone, Debug)]
 pub struct Outbox {
-    /// By their place in the order of arrival.
+    /// The events by their place, which is a sequence number assigned on insertion.
     entries: BTreeMap<u64, Entry>,
     next_place: u64,
     by_id: BTreeMap<String, u64>,
@@ -86,7 +88,7 @@ pub struct Outbox {
     incidents: BTreeMap<String, BTreeSet<u64>>,
     /// The places of events with a newer event of the same incident.
     superseded: BTreeSet<u64>,
-    /// The places of all events, in the order in which they are given up.
+    /// The places of all events, in the order in which they are evicted.
     by_drop_priority: BTreeSet<(DropPriority, u64)>,
     stages: Stages,
     /// Queued events without an earlier event of the same incident.
@@ -132,8 +134,7 @@ impl Outbox {
         }
     }
 
-    /// Adds events that another watcher has decided but not delivered. Events of the same incident are
-    /// ordered by their numbers.
+    /// Adds another watcher's undelivered events, keeping each incident's events in `seq` order.
     pub fn merge(&mut self, events: Vec<Outgoing>) {
         for event in events {
             let (incident, seq) = (event.event.incident.clone(), event.event.seq);
@@ -164,8 +165,9 @@ impl Outbox {
         }
     }
 
-    /// Holds the events, because this watcher is no longer active. Those in flight can still be confirmed: a watcher
-    /// that loses its lease in every slow epoch would otherwise publish the same first events for ever.
+    /// Holds the events, because this watcher is no longer active. Those in flight can still be confirmed: a
+    /// watcher that loses its lease in every slow epoch would otherwise publish the same first events for
+    /// ever.
     pub fn hold(&mut self) {
         let unsent = self.entries.keys().filter(|place| !self.stages.in_flight.contains(place));
         for place in unsent.copied().collect::<Vec<_>>() {
@@ -211,8 +213,8 @@ impl Outbox {
         }
     }
 
-    /// Records that everything has arrived that the client accepted for this connection until `before`.
-    /// Returns the number of these events.
+    /// Marks as delivered every event that the client had accepted on this connection by `before`. Returns
+    /// their number.
     pub fn confirm(&mut self, generation: u64, before: Stamp) -> usize {
         let arrived = |place: &u64| {
             matches!(self.entries[place].stage, Stage::InFlight { generation: of, accepted: Some(at) }
@@ -243,7 +245,7 @@ impl Outbox {
         }
     }
 
-    /// Handles a new connection: events in flight on others, and parked events, will be published again.
+    /// Handles a reconnect by requeuing the parked events and those in flight on earlier connections.
     pub fn reconnected(&mut self, generation: u64) {
         let again = |(place, entry): (&u64, &Entry)| match entry.stage {
             Stage::InFlight { generation: of, .. } => (of != generation).then_some(*place),
@@ -255,15 +257,15 @@ impl Outbox {
         }
     }
 
-    /// Records that the server refuses the subject, so that no event in flight has arrived.
+    /// Requeues all events in flight, because the server denied permission to publish them.
     pub fn requeue_in_flight(&mut self) {
         for place in std::mem::take(&mut self.stages.in_flight) {
             self.set_stage(place, Stage::Queued);
         }
     }
 
-    /// Records that no stream has acknowledged an event, which is tried again at `until`. If a stream has
-    /// `rejected` the event, a newer one of its incident replaces it.
+    /// Schedules a retry at `until` for an event that no stream acknowledged. If a stream `rejected` the
+    /// event, a newer event of its incident replaces it.
     pub fn park(&mut self, place: u64, until: Stamp, rejected: bool) {
         if rejected && self.superseded.contains(&place) {
             return self.drop_one(place, Loss::Superseded);
@@ -275,7 +277,7 @@ impl Outbox {
         }
     }
 
-    /// Returns how often an event was not accepted.
+    /// Returns how many attempts to store an event have failed.
     pub fn failures(&self, place: u64) -> u32 {
         self.entries.get(&place).map_or(0, |entry| entry.failures)
     }
@@ -314,12 +316,12 @@ impl Outbox {
         self.entries.values().map(|entry| &entry.outgoing)
     }
 
-    /// Returns the id and stage of each event, in order.
+    /// Returns the ID and stage of each event, in order.
     pub fn stages(&self) -> impl Iterator<Item = (&str, Stage)> {
         self.entries.values().map(|entry| (entry.outgoing.event.id.as_str(), entry.stage))
     }
 
-    /// Returns how many events have not arrived yet.
+    /// Returns the number of undelivered events.
     pub fn waiting(&self) -> usize {
         self.entries.len() - self.stages.repeats.len()
     }
@@ -344,7 +346,7 @@ impl Outbox {
         self.entries.is_empty()
     }
 
-    /// Returns how many deliveries have arrived since the start.
+    /// Returns the number of confirmed deliveries since startup.
     pub fn delivered(&self) -> u64 {
         self.delivered
     }
@@ -354,7 +356,7 @@ impl Outbox {
         self.dropped
     }
 
-    /// Returns the ids of the first events dropped since the last call, with the reasons.
+    /// Returns the IDs of the first events dropped since the last call, with the reasons.
     pub fn take_losses(&mut self) -> Vec<(String, Loss)> {
         std::mem::take(&mut self.losses)
     }
@@ -388,11 +390,11 @@ impl Outbox {
         }
     }
 
-    /// Handles a newer event of the same incident.
+    /// Updates or removes the event at `place` because its incident now has a newer event.
     fn supersede(&mut self, place: u64) {
         let entry = &self.entries[&place];
         match entry.stage {
-            // It has arrived. Repeated now, it would come after the newer one.
+            // The event was already delivered, and a repeat would arrive after the newer event.
             Stage::Repeat { .. } => {
                 self.remove(place);
             }

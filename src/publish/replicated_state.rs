@@ -2,7 +2,7 @@
 //!
 //! A [`ReplicatedState`] is the content of the state file, and what the active watcher replicates to the
 //! others, so that any of them can continue from it. It is replicated *before* its events are published. A
-//! watcher that takes over publishes them again with the same ids. A state is always validated, wherever it
+//! watcher that takes over publishes them again with the same IDs. A state is always validated, wherever it
 //! comes from.
 
 use std::collections::BTreeMap;
@@ -15,13 +15,13 @@ use crate::decide::alert::{Alert, AlertTable, SavedAlert};
 use crate::observe::view::{SavedHistory, read_leniently};
 use crate::publish::event::{AlertEvent, Details, Extended, Outgoing, SEQ_MAX};
 
-/// The largest number of events in a state. The newest ones are kept.
+/// The maximum number of events in a state. The newest ones are kept.
 const WAITING_MAX: usize = 10_000;
-/// The longest subject that is believed, in bytes.
+/// The maximum length of a saved event's subject, in bytes.
 const SUBJECT_MAX: usize = 1_024;
-/// The limit for terms and revisions. Nobody reaches higher numbers by counting.
+/// The limit for terms and revisions. Normal operation never reaches it, so a higher value is invalid.
 pub const COUNT_MAX: u64 = 1 << 48;
-/// The longest instance or name that is believed, in bytes.
+/// The maximum length of an instance ID or name, in bytes.
 pub const NAME_MAX: usize = 128;
 /// How many versions of earlier writers a state remembers.
 pub const MERGED_VERSIONS_MAX: usize = 32;
@@ -33,7 +33,7 @@ pub struct StateVersion {
     pub term: u64,
     /// The number of changes in that term.
     pub revision: u64,
-    /// The instance that was active.
+    /// The instance ID of the active watcher that wrote this version.
     pub writer: String,
 }
 
@@ -50,7 +50,7 @@ impl StateVersion {
     }
 }
 
-/// The open alerts and waiting events as a document.
+/// The open alerts and undelivered events, as they are saved and replicated.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicatedState {
     /// All open alerts, and those resolved a short time ago.
@@ -58,16 +58,16 @@ pub struct ReplicatedState {
     /// The undelivered events, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub waiting: Vec<SavedEvent>,
-    /// The id of the system.
+    /// The ID of the system.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub system: Option<String>,
-    /// The ids that the system had before, each with the time until when, in nanoseconds since 1970.
+    /// The system's former IDs, each with the time it was last used, in nanoseconds since 1970.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub former_systems: BTreeMap<String, i64>,
-    /// The version of the state; absent in files of metawatch versions that did not count it.
+    /// The version of the state; absent in files from releases that had no versioning.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<StateVersion>,
-    /// The last versions of earlier writers that are included.
+    /// The latest version from each earlier active watcher that this state includes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub merged_versions: Vec<StateVersion>,
     /// What the active watcher remembers of the servers. It is sent to other watchers but not saved, because
@@ -79,7 +79,7 @@ pub struct ReplicatedState {
 /// A waiting event, as it is saved.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedEvent {
-    /// Its subject without the prefix.
+    /// The event's subject, without the prefix.
     subject: String,
     event: Extended<AlertEvent, Details>,
 }
@@ -126,7 +126,7 @@ impl ReplicatedState {
         restored
     }
 
-    /// Whether it contains no alerts and no events.
+    /// Whether the state contains no alerts and no events.
     pub fn is_empty(&self) -> bool {
         self.alerts.is_empty() && self.waiting.is_empty()
     }
@@ -139,18 +139,18 @@ impl ReplicatedState {
             && self.former_systems == other.former_systems
     }
 
-    /// Whether its versions are valid.
+    /// Whether `version` and `merged_versions` are within their limits.
     pub fn is_valid(&self) -> bool {
         self.merged_versions.len() <= MERGED_VERSIONS_MAX
             && self.version.iter().chain(&self.merged_versions).all(StateVersion::is_valid)
     }
 
-    /// Whether this version is included.
+    /// Whether this state already contains the changes up to `version`.
     pub fn includes(&self, version: &StateVersion) -> bool {
         self.version.iter().chain(&self.merged_versions).any(|known| known.includes(version))
     }
 
-    /// Records that a version is included.
+    /// Records that `version` has been merged into this state.
     pub fn remember(&mut self, version: StateVersion) {
         self.merged_versions.retain(|known| !version.includes(known));
         self.merged_versions.push(version);
@@ -166,7 +166,8 @@ impl SavedEvent {
         Some(Self { subject: subject.to_owned(), event })
     }
 
-    /// Returns `None` unless the subject is that of the alert itself, so that nothing is published elsewhere.
+    /// Validates a saved event. Its subject must match the alert, so that a forged state can't make us
+    /// publish on other subjects.
     fn restore(self, prefix: &str) -> Option<Outgoing> {
         let Extended { base: event, extra_fields: details } = self.event;
         let tokens: Vec<&str> = self.subject.split('.').collect();

@@ -1,9 +1,13 @@
-//! Types for a service that subscribes to metawatch: [`Event`], [`Heartbeat`], and a [`Pager`] that decides when to
-//! page.
+//! Types for a service that subscribes to metawatch: [`Event`], [`Heartbeat`], and a [`Pager`] that decides
+//! when to page.
 //!
-//! Decode a message with `serde_json::from_slice`. These types accept the messages of every release, and tolerate
-//! the fields and enum values that later releases add. [`State`], [`Severity`] and [`Status`] never gain new
-//! values.
+//! To page someone, subscribe to `metawatch.heartbeat` and pass each [`Heartbeat`] to a [`Pager`]. Events add
+//! the cause, the advice and the affected streams, but they can be missed or repeated. The [crate
+//! documentation](crate) has the dependencies and a complete program.
+//!
+//! Decode a message with `serde_json::from_slice`. These types accept the messages of every release, and
+//! tolerate the fields and enum values that later releases add. [`State`], [`Severity`] and [`Status`] never
+//! gain new values.
 
 mod display;
 mod pager;
@@ -48,7 +52,8 @@ pub struct Event {
 pub struct Heartbeat {
     /// The state of the system and of its watchers.
     pub base: event::Heartbeat,
-    /// The most severe open alerts. These are the same alerts as in `base.active`, with all their fields.
+    /// Up to 16 open alerts, the most severe first. These are the same alerts as in `base.active`, with all
+    /// their fields.
     pub active: Vec<ActiveAlert>,
 }
 
@@ -70,7 +75,7 @@ impl Event {
     /// Returns the streams and consumers that the event lists as unavailable. The list can be incomplete:
     /// [`AssetImpact`] has the counts, and says whether they are complete.
     pub fn unavailable(&self) -> impl Iterator<Item = &AffectedAsset> {
-        // Watchers of 0.4.0 send no `impact` beside `local_impact`.
+        // Version 0.4.0 omits `impact` when it sends `local_impact`.
         let impact = self.details.impact.as_ref().or(self.details.local_impact.as_ref());
         impact.into_iter().flat_map(|impact| &impact.worst).filter(|asset| asset.is_unavailable())
     }

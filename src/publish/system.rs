@@ -1,17 +1,17 @@
-//! The id of the monitored system. Subscribers that receive messages from several systems use it to tell them
+//! The ID of the monitored system. Subscribers that receive messages from several systems use it to tell them
 //! apart.
 //!
-//! NATS has no such id. The names of clusters, accounts and servers repeat from system to system (`nats-0` in
+//! NATS has no such ID. The names of clusters, accounts and servers repeat from system to system (`nats-0` in
 //! every Kubernetes cluster), the system account of one operator can belong to several systems, and server
-//! ids change with every start. So the first watcher creates an id from the ids of the servers that it sees.
-//! From then on, the id is part of the [`ReplicatedState`](crate::replicated_state::ReplicatedState): it is
-//! stored in the state file and sent to the other watchers, so it outlives those servers. An id that the user
+//! IDs change with every start. So the first watcher creates an ID from the IDs of the servers that it sees.
+//! From then on, the ID is part of the [`ReplicatedState`](crate::replicated_state::ReplicatedState): it is
+//! stored in the state file and sent to the other watchers, so it outlives those servers. An ID that the user
 //! gives (`--system`) takes precedence.
 //!
-//! So a system can get another id: a new `--system`, or a new generated one when the last watcher was lost
-//! together with its state. Heartbeats therefore also tell the ids under which the system was heard before or
-//! might be heard next ([`KnownSystem::aliases`]). Receivers take a system that falls silent as continued by
-//! one that begins then and shares an id with it.
+//! So a system can get another ID: a new `--system`, or a new generated one when the last watcher was lost
+//! together with its state. Heartbeats therefore also list the IDs that the system had before or might get
+//! next ([`KnownSystem::aliases`]). If one system's heartbeats stop just as another's start, and the two
+//! share an ID, subscribers treat them as the same system.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -23,43 +23,44 @@ use crate::base::name::{Name, base62};
 use crate::base::stamp::Stamp;
 use crate::observe::view::ClusterView;
 
-/// The longest id, in bytes.
+/// The longest ID, in bytes.
 pub const SYSTEM_MAX: usize = 64;
-/// The length of a generated id.
 const GENERATED_ID_LEN: usize = 16;
-/// A system without a name is known again by the ids of this many runs, if one of them outlives all state files.
+/// An unnamed system announces aliases derived from this many server IDs. If all state files are lost,
+/// subscribers can then recognize it by one of those servers that is still running.
 const RUN_ALIASES_MAX: usize = 3;
-/// How many former ids are remembered ...
+/// The maximum number of former IDs that are kept.
 const FORMER_MAX: usize = 4;
-/// ... and for how long they are told. By then every receiver knows, and another system may get such an id.
+/// How long heartbeats list a former ID. By then every subscriber has seen the change, and another system may
+/// reuse the ID.
 const FORMER_FOR: Duration = Duration::from_secs(3_600);
 
-/// The id of a system: up to [`SYSTEM_MAX`] letters, digits, dots, hyphens and underscores.
+/// The ID of a system: up to [`SYSTEM_MAX`] letters, digits, dots, hyphens and underscores.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SystemId(String);
 
-/// The text is not a valid system id.
+/// The text is not a valid system ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expected 1 to {SYSTEM_MAX} letters, digits, dots, hyphens and underscores")]
 pub struct NoSystemId;
 
 impl SystemId {
-    /// Parses an id that was given by the user or another watcher.
+    /// Parses an ID that was given by the user or another watcher.
     pub fn parse(text: &str) -> Result<Self, NoSystemId> {
         let fits = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
         let valid = (1..=SYSTEM_MAX).contains(&text.len()) && text.bytes().all(fits);
         valid.then(|| Self(text.to_owned())).ok_or(NoSystemId)
     }
 
-    /// Generates an id for the system of this view; `None` if nothing was seen of it.
+    /// Generates an ID for the system of this view; `None` if no meta group was seen.
     ///
-    /// It depends only on the server with the lowest id. So all watchers that see the same servers generate
-    /// the same id, and a watcher that restarts without saved state generates it again.
+    /// It depends only on the server with the lowest ID. So all watchers that see the same servers generate
+    /// the same ID, and a watcher that restarts without saved state generates it again.
     pub fn of_view(view: &ClusterView) -> Option<Self> {
         if !view.epoch.informative || view.groups.is_empty() {
             return None;
         }
-        // Real servers always send the id of their run. The name is used if that is missing.
+        // Real servers always send their server ID. Fall back to the name if it is missing.
         let run = view.smallest_run.as_ref();
         let name = || view.servers.iter().map(|server| &server.name).min();
         run.or_else(name).map(Self::of_run)
@@ -70,7 +71,7 @@ impl SystemId {
         Self(base62(&hash.finalize()).take(GENERATED_ID_LEN).map(char::from).collect())
     }
 
-    /// Returns the id as text.
+    /// Returns the ID as text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -82,42 +83,42 @@ impl fmt::Display for SystemId {
     }
 }
 
-/// Whether an id has the form of a generated one, which means nothing to people.
+/// Whether an ID looks generated, and is therefore not worth showing to users.
 pub(crate) fn looks_generated(id: &str) -> bool {
     id.len() == GENERATED_ID_LEN
         && id.bytes().all(|byte| byte.is_ascii_alphanumeric())
         && id.bytes().any(|byte| byte.is_ascii_uppercase())
 }
 
-/// What a watcher knows about the id of its system.
+/// What a watcher knows about the ID of its system.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KnownSystem {
     id: Option<SystemId>,
     given: bool,
-    /// The id that another watcher uses, if this one was given an id by the user.
+    /// A learned ID that conflicts with this watcher's `--system`.
     other: Option<SystemId>,
     unreported: bool,
-    /// The ids that the system had before, and until when.
+    /// The system's former IDs, and when each was last used.
     former: BTreeMap<SystemId, Stamp>,
 }
 
 impl KnownSystem {
-    /// Uses an id from the user (`--system`). It takes precedence over every learned id.
+    /// Uses an ID from the user (`--system`). It takes precedence over every learned ID.
     pub fn given(id: SystemId) -> Self {
         Self { id: Some(id), given: true, ..Self::default() }
     }
 
-    /// Returns the id, once it is known.
+    /// Returns the ID, once it is known.
     pub fn id(&self) -> Option<&str> {
         self.id.as_ref().map(SystemId::as_str)
     }
 
-    /// Returns the id if the user chose it, for this watcher or for another one.
+    /// Returns the ID if the user chose it, for this watcher or for another one.
     pub(crate) fn name(&self) -> Option<&str> {
         self.id().filter(|id| self.given || !looks_generated(id))
     }
 
-    /// Learns the id that the active watcher uses or that the last run used.
+    /// Records the system ID from the active watcher or from the state file.
     pub fn learn(&mut self, id: &str, now: Stamp) -> Result<(), NoSystemId> {
         let id = SystemId::parse(id)?;
         if self.given {
@@ -132,7 +133,7 @@ impl KnownSystem {
         Ok(())
     }
 
-    /// Learns an id that the system had until this time, in nanoseconds since 1970.
+    /// Learns an ID that the system had until this time, in nanoseconds since 1970.
     pub fn learn_former(&mut self, id: &str, until_ns: i64, now: Stamp) -> Result<(), NoSystemId> {
         let id = SystemId::parse(id)?;
         self.remember(Some(id), Stamp::at_wall(until_ns.min(now.wall_ns()), now));
@@ -150,12 +151,12 @@ impl KnownSystem {
         }
     }
 
-    /// Returns the ids that the system had before, each with the time until when, in nanoseconds since 1970.
+    /// Returns the system's former IDs, each with the time it was last used, in nanoseconds since 1970.
     pub fn former(&self) -> BTreeMap<String, i64> {
         self.former.iter().map(|(id, until)| (id.to_string(), until.wall_ns())).collect()
     }
 
-    /// Returns the other ids of the system: those that it had until recently, and the one that a watcher
+    /// Returns the other IDs of the system: those that it had until recently, and the one that a watcher
     /// without any saved state would generate now. A system without a name adds those that would be generated
     /// after some servers have restarted.
     pub fn aliases(&self, view: &ClusterView) -> Vec<String> {
@@ -169,13 +170,13 @@ impl KnownSystem {
         aliases.iter().filter(|id| self.id.as_ref() != Some(id)).map(ToString::to_string).collect()
     }
 
-    /// Returns a different id that was learned although the user gave one. Each is returned once.
+    /// Returns a different ID that was learned although the user gave one. Each is returned once.
     pub fn take_other(&mut self) -> Option<SystemId> {
         self.other.clone().filter(|_| std::mem::take(&mut self.unreported))
     }
 
-    /// Generates the id from an epoch if none is known. Only the active watcher may do this; the others wait
-    /// for its id.
+    /// Generates the ID from an epoch if none is known. Only the active watcher may do this; the others wait
+    /// for its ID.
     pub fn see(&mut self, view: &ClusterView) {
         if self.id.is_none() {
             self.id = SystemId::of_view(view);

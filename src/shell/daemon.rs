@@ -1,5 +1,5 @@
-//! Carries out the effects that the daemon ([`crate::daemon`]) asks for. Each effect runs in its own task or
-//! thread and reports back with a wake. The loop itself waits only for the next wake.
+//! Runs the watcher's state machine ([`crate::daemon`]) and performs its I/O. Each effect runs in its own
+//! task or thread and reports its result as a new input, so the main loop only ever waits for the next input.
 
 mod aux_state_files;
 mod epochs;
@@ -48,29 +48,28 @@ use aux_state_files::AuxStateFiles;
 use epochs::{EpochReport, EpochTask};
 use page::{LOOP_WAIT_MAX, StatusPage};
 
-/// How long it may take to close the recording and the connection at the end, and to offer the micro service
-/// on one connection.
+/// The timeout for closing the recording and the connection at shutdown.
 const CLOSE_MAX: Duration = Duration::from_millis(500);
 /// The capacity of each report channel. When one is full, its sender waits; the loop never waits for a
 /// sender.
 const REPORTS_MAX: usize = 1_024;
 
-/// The options of one run.
+/// The options of `metawatch run`.
 #[derive(Clone, Debug)]
 pub struct RunOptions {
     /// The checks, the alert settings, and the identity of this watcher.
     pub settings: Settings,
     /// The name of the watched system, if one is configured.
     pub system: Option<SystemId>,
-    /// Where open incidents are saved for the next run.
+    /// Where open incidents are saved, so that they survive a restart.
     pub state: StateLocation,
-    /// The connection that alerts and heartbeats are published on; `None` for the observing connection.
+    /// The connection that alerts and heartbeats are published on; `None` for the polling connection.
     pub alerts: Option<ConnectConfig>,
     /// When an alert counts as delivered.
     pub mode: Mode,
     /// The file that every epoch is recorded to.
     pub record: Option<PathBuf>,
-    /// Where the status page is served, and under which names of this host.
+    /// The status page's listen address and allowed host names.
     pub page: Option<HttpOptions>,
     /// The service manager to notify of progress, if there is one.
     pub notify: Option<NotifyOptions>,
@@ -119,9 +118,8 @@ pub(crate) async fn watch(
     let alerts = alerts.map(|alerts| alerts.with_state_file(state_path.as_deref()));
     let (saved, saves) = mpsc::channel(REPORTS_MAX);
     let writer = state.map(|state| writer_of(state, saved)).transpose()?;
-    let Some(connection) =
-        first_connection(config, shutdown.as_mut(), &mut service_manager, &page, clock).await?
-    else {
+    let connection = first_connection(config, shutdown.as_mut(), &mut service_manager, &page, clock).await?;
+    let Some(connection) = connection else {
         tracing::info!("stopped before connecting");
         return Ok(());
     };
@@ -136,7 +134,7 @@ pub(crate) async fn watch(
     log_startup(&settings, &poller.collector.server_name());
     let (shared, persistent) = (alerts.is_none(), writer.is_some());
     let (prefix, instance) = (settings.prefix.clone(), settings.monitor.instance.clone());
-    let client = poller.collector.client().clone();
+    let (client, inbox_prefix) = (poller.collector.client().clone(), config.inbox_prefix.clone());
     let (peer_limit, timeout) = (client.server_info().max_payload, config.timeout);
     let options = Options { settings, system, mode, shared, timeout, persistent, peer_limit };
     let watcher = Config { options, planned_grace: run.planned_grace, inventory: run.inventory };
@@ -144,7 +142,6 @@ pub(crate) async fn watch(
     let daemon = Daemon::start(watcher, held.flatten(), aux_states, clock.now());
     let alert_connection = connection_of(alerts, &client, interval, &poller);
     let (published, publications) = mpsc::channel(REPORTS_MAX);
-    let inbox_prefix = config.inbox_prefix.clone();
     let (task, plans, epochs) = EpochTask { poller, recorder, clock, inbox_prefix }.start();
     let mut driver = Driver {
         publisher: Publisher::start(alert_connection, clock, &prefix, published),
@@ -177,7 +174,8 @@ pub(crate) async fn watch(
     run_and_stop(driver, task, shutdown).await
 }
 
-/// Runs the watcher until it is shut down or fails. Then stops polling, and waits for what is still being written.
+/// Runs the watcher until it is shut down or fails. Then stops polling, and waits for what is still being
+/// written.
 async fn run_and_stop(
     mut driver: Driver,
     task: tokio::task::JoinHandle<EpochTask>,
@@ -212,7 +210,7 @@ async fn first_connection(
     }
 }
 
-/// The connection that alerts are published on.
+/// Returns the connection for alerts: a separate one if configured, or else the polling connection.
 fn connection_of(
     own: Option<ConnectConfig>,
     shared: &Client,
@@ -287,19 +285,19 @@ struct Driver {
     rounds: Rounds,
     /// The connections that the micro service is offered on.
     clients: Vec<Client>,
-    /// The service on each of `clients`, by index. Empty while this watcher does not answer requests.
+    /// The service on each of `clients`, by index. Empty while this watcher does not serve requests.
     services: Vec<Service>,
     prefix: String,
     page: StatusPage,
-    /// The id of this run of the watcher, for the log.
+    /// The watcher's instance ID, for the log.
     instance: String,
-    /// The inputs that the daemon takes next, in this order.
+    /// Inputs that are queued for the daemon, oldest first.
     pending_inputs: VecDeque<Input>,
     service_manager: ServiceManager,
     rejection: watch::Receiver<Option<Rejection>>,
 }
 
-/// What the loop received.
+/// What woke the main loop.
 enum LoopEvent {
     Wake(Wake),
     Input(Input),
@@ -460,7 +458,7 @@ impl Driver {
         }
     }
 
-    /// Handles events of the observing connection. Returns those that the daemon needs.
+    /// Handles events of the polling connection. Returns those that the daemon needs.
     fn handle_connection_events(&mut self, news: &[LinkEvent]) -> Vec<LinkNews> {
         for news in news {
             self.requests.receive_link_news(news, "the polling connection", &self.prefix);
@@ -468,8 +466,7 @@ impl Driver {
         news.iter().filter_map(to_daemon_event).collect()
     }
 
-    /// Returns what all parts have lost since the start, as one total for each kind. `in_epochs` is what the
-    /// epochs lost.
+    /// Sums the loss counters of all tasks by kind. `in_epochs` holds the polling task's counters.
     fn lost(&self, in_epochs: Vec<(LossKind, u64)>) -> Vec<(LossKind, u64)> {
         let unsynced = self.writer.as_ref().map_or(0, StateWriter::unsynced);
         let own = [
@@ -507,7 +504,7 @@ impl Driver {
         None
     }
 
-    /// Offers the micro service while this watcher sees the servers, and withdraws it otherwise.
+    /// Starts the micro service while this watcher polls the servers, and stops it otherwise.
     fn update_service(&mut self) {
         let answers = self.daemon.answers_requests(self.clock.now());
         self.requests.stand_by(!answers);
@@ -521,8 +518,8 @@ impl Driver {
     }
 }
 
-/// The failure for a task that ended early. The rest of the process would watch nothing without it, so the
-/// process ends and can be started again.
+/// Returns the error for an essential task that ended early. Monitoring can't continue without the task, so
+/// the process exits and can be restarted.
 fn task_failure(part: &str) -> Failure {
     let message = format!("the task that {part} has stopped unexpectedly");
     let hint = "restart metawatch. This is a bug, so please report it with the log lines above";

@@ -1,12 +1,12 @@
-//! The decisions of a running watcher: `Daemon::process` takes an input and returns what to do next. No other
-//! method changes the daemon; the status, the metrics and the history are read from it.
+//! A watcher's state machine: `Daemon::process` takes an input and returns what to do next. No other method
+//! changes the daemon; the status, the metrics and the history are read from it.
 //!
 //! It is a pure function of its state, the input and the time, and never waits. The shell (`shell::daemon`)
 //! carries out each output in a task of its own and reports the result with another input. So no disk,
-//! connection or flood of messages can delay an epoch, the lease or the shutdown.
-//! **Invariants:** an epoch that is due opens in the first call after its time. A decided event is in the
-//! outbox before the call returns. It is published only when the other watchers and the state file have it
-//! (or the line or the disk takes longer than a second).
+//! connection or flood of messages can delay an epoch, the lease or the shutdown. **Invariants:** an epoch
+//! that is due opens in the first call after its time. A new event is in the outbox before the call returns.
+//! It is published only when the other watchers and the state file have it (or the network or the disk takes
+//! longer than a second).
 
 mod aux_state;
 mod coordinator;
@@ -53,20 +53,21 @@ use runs::KeptRuns;
 use status::StatusHistory;
 pub use supervision::{Progress, Supervision};
 
-/// An announcement brings the next epoch forward, but never closer than this to the last one.
+/// The minimum time between two epochs when a server's announcement triggers an early one.
 pub(crate) const EPOCHS_APART_MIN: Duration = Duration::from_millis(100);
 /// Epochs opened on request are at least this far apart, so a flood of requests cannot flood the servers.
 const CHECKS_APART_MIN: Duration = Duration::from_millis(250);
 /// An epoch that exceeds its timeout by this much means that this process did not run for a while (the host
 /// slept, or the process was stopped). Replies may be lost, so silence in that epoch proves nothing.
 const SUSPENSION_MIN: Duration = Duration::from_secs(1);
-/// An epoch that has not ended this long after its timeout never will: this watcher sees nothing.
+/// An epoch that is still running this long after its timeout is considered stuck.
 const STUCK_AFTER: Duration = Duration::from_secs(2);
-/// Subscribers believe a longer interval than that of the last active watcher only when it is repeated.
+/// How soon a newly active watcher polls again. Subscribers accept a longer interval only from its second
+/// heartbeat, so that heartbeat must arrive before their old timeout.
 const SECOND_HEARTBEAT_WITHIN: Duration = Duration::from_secs(2);
-/// The longest time for a shutdown, including the last events and the last state.
+/// The time limit for a shutdown, including publishing the last events and saving the state.
 const SHUTDOWN_MAX: Duration = Duration::from_millis(1_500);
-/// The part of that time reserved for the last events.
+/// The part of `SHUTDOWN_MAX` that may be spent on publishing the last events.
 const LAST_EVENTS_MAX: Duration = Duration::from_secs(1);
 
 /// The settings of a daemon, fixed at its start.
@@ -74,17 +75,17 @@ const LAST_EVENTS_MAX: Duration = Duration::from_secs(1);
 pub struct Options {
     /// The checks, the alert rules, and the identity of this watcher.
     pub settings: Settings,
-    /// The id of the monitored system, if it was configured.
+    /// The ID of the monitored system, if it was configured.
     pub system: Option<SystemId>,
     /// When an alert counts as delivered.
     pub mode: Mode,
-    /// Whether alerts are published on the observing connection.
+    /// Whether alerts are published on the polling connection.
     pub shared: bool,
     /// How long an epoch may take.
     pub timeout: Duration,
     /// Whether there is a state file.
     pub persistent: bool,
-    /// The largest message that the server of the observing connection accepts, in bytes.
+    /// The largest message that the server of the polling connection accepts, in bytes.
     pub peer_limit: usize,
 }
 
@@ -92,7 +93,7 @@ pub struct Options {
 #[derive(Clone, Debug)]
 pub(crate) struct Config {
     pub(crate) options: Options,
-    /// For how long an announced stop is only a warning.
+    /// How long an announced server shutdown stays a warning before it becomes critical.
     pub(crate) planned_grace: Option<Duration>,
     pub(crate) inventory: InventoryOptions,
 }
@@ -100,15 +101,15 @@ pub(crate) struct Config {
 /// What the daemon is waiting for.
 #[derive(Clone, Copy, Debug)]
 enum Phase {
-    /// For the end of the epoch that opened at this time and has this timeout.
+    /// Collecting replies for the epoch with this start time and timeout.
     Gathering(Stamp, Duration),
-    /// For the next epoch, which is due at this time.
+    /// Waiting for the next epoch, which is due at this time.
     Idle(Stamp),
-    /// For the end of the shutdown, at this time at the latest.
+    /// Shutting down, with this deadline.
     ShuttingDown(Stamp),
 }
 
-/// The state and the decisions of one watcher.
+/// The state machine of one watcher.
 #[derive(Clone, Debug)]
 pub struct Daemon {
     pipeline: Pipeline,
@@ -121,36 +122,35 @@ pub struct Daemon {
     /// When the last epoch opened.
     opened: Stamp,
     number: u64,
-    /// The result of the last epoch, needed to judge the answers to follow-up questions.
+    /// The result of the last epoch, needed to evaluate the responses to follow-up requests.
     last: Option<Box<EpochResult>>,
     follow_up_pending: bool,
     /// Whether this watcher was active at the end of the last epoch.
     was_active: bool,
     status: Option<Status>,
     loss_counters: LossCounters,
-    /// Whether the alerts or the outbox may have changed since the state was last kept.
+    /// Whether the alerts or the outbox may have changed since the replicated state was last updated.
     changed: bool,
-    /// The largest message that the server of the observing connection accepts, in bytes.
+    /// The largest message that the server of the polling connection accepts, in bytes.
     peer_limit: usize,
     /// Whether this watcher subscribes to the subjects of all other watchers, or only to the common one and
     /// its own.
     subscribes_to_all: bool,
-    /// Whether the last message to the other watchers was sent.
+    /// Whether this watcher has announced its shutdown to the other watchers.
     farewell_sent: bool,
-    /// What is remembered for the status page and the metrics.
     status_history: StatusHistory,
     incident_log: IncidentLog,
     kept_runs: KeptRuns,
     summaries: ListedSummaries,
-    /// What the last heartbeat lists beyond the fields of its public type.
+    /// The last heartbeat's JSON fields that the public `Heartbeat` type doesn't have.
     list_details: ListDetails,
-    /// Which servers reject the credentials of the observing connection. It only changes what is reported.
+    /// Which servers reject the credentials of the polling connection. It only changes what is reported.
     pub(crate) rejection: Option<Rejection>,
     lines: Vec<Line>,
 }
 
 impl Daemon {
-    /// Creates a daemon that continues from what its files hold.
+    /// Creates a daemon from its configuration and the contents of its state files.
     pub(crate) fn start(
         config: Config,
         restored: Option<ReplicatedState>,
@@ -204,7 +204,7 @@ impl Daemon {
         daemon
     }
 
-    /// Continues from the state of the last run.
+    /// Restores the alerts and undelivered events from the state file.
     fn restore(&mut self, state: ReplicatedState, now: Stamp) {
         let (waiting, _) = self.pipeline.adopt(state, now);
         let (open, events) = (self.pipeline.alert_table().active().count(), waiting.len());
@@ -229,7 +229,7 @@ impl Daemon {
         &self.pipeline
     }
 
-    /// What the heartbeat of the last [`Order::Heartbeat`] lists beyond its fields. They are published together.
+    /// The additional JSON fields to publish with the last [`Order::Heartbeat`].
     pub(crate) fn list_details(&self) -> &ListDetails {
         &self.list_details
     }
@@ -244,12 +244,12 @@ impl Daemon {
         self.coordinator.role()
     }
 
-    /// Whether this watcher may publish: it is the active one and has not sent its last message.
+    /// Whether this watcher may publish: it is the active one and has not announced its shutdown.
     pub fn is_active(&self, now: Stamp) -> bool {
         self.coordinator.is_active(now) && !self.farewell_sent
     }
 
-    /// Whether this watcher answers service requests. It does when it collects epochs itself.
+    /// Whether this watcher serves requests to the micro service, which it does while it polls the servers.
     pub fn answers_requests(&self, now: Stamp) -> bool {
         self.coordinator.collects(now)
     }
@@ -309,8 +309,8 @@ impl Daemon {
         let times = [self.persistence.next_due(), self.dispatcher.next_due(now)].into_iter().flatten();
         let earlier = |one: Stamp, other: Stamp| if other.has_reached(one) { one } else { other };
         let next = times.chain([phase]).filter(|time| !now.has_reached(*time)).fold(tick, earlier);
-        // The last call has already dealt with everything that is due. What is still due waits for another event,
-        // not for time.
+        // Past deadlines are skipped above: the last call handled what it could, and the rest is waiting for
+        // an input.
         if self.is_due(now) { now } else { next }
     }
 
@@ -445,7 +445,7 @@ impl Daemon {
         self.dispatcher.heartbeat_with(heartbeat, &mut self.list_details, now)
     }
 
-    /// Evaluates the answers to follow-up questions and puts the resulting events into the outbox.
+    /// Evaluates the responses to follow-up requests and puts the resulting events into the outbox.
     fn handle_follow_up_replies(
         &mut self,
         follow_up: &FollowUp,
@@ -527,7 +527,7 @@ impl Daemon {
         }
     }
 
-    /// Keeps the current state, if it has changed, and asks for it to be saved.
+    /// Updates the replicated state if anything has changed, and requests a write of the state file.
     fn keep(&mut self, now: Stamp, effects: &mut Vec<Effect>) {
         self.keep_history(now);
         self.confirm_shared_runs(now);
@@ -560,7 +560,8 @@ impl Daemon {
         }
     }
 
-    /// Stops once the last events, the last files and the last message are out, or when the time is up.
+    /// Stops once the last events are published, the files are saved and the other watchers are notified, or
+    /// at the deadline.
     fn advance_shutdown(&mut self, until: Stamp, now: Stamp, effects: &mut Vec<Effect>) {
         let late = now.plus(SHUTDOWN_MAX.saturating_sub(LAST_EVENTS_MAX)).has_reached(until);
         let settled = self.dispatcher.is_settled() && !self.dispatcher.outbox.has_held();

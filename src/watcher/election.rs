@@ -1,13 +1,16 @@
-//! Coordinates any number of watchers of one system: which one is active, which stand by, and how the others
-//! learn what it has published.
+//! Elects the active watcher of a system, and replicates its state to the other watchers.
+//!
+//! Without an election, three watchers would report one crash as three incidents. Without replication, a
+//! watcher that takes over would open those incidents again under new IDs.
 //!
 //! # The roles
 //!
-//! One watcher is *active*: it collects epochs, publishes alerts, and sends a message to all others twice per
-//! lease unit. It names two *standbys*, on other servers if possible. They collect epochs, too, send a
-//! message twice per unit, and take over if the active watcher is lost. All others are *reserves*: they
-//! listen to the active watcher, do not query the servers, and rarely send a message (the more reserves, the
-//! more rarely). A watcher that is taking over is first a *candidate*. A new one is *joining*.
+//! One watcher is *active*: it polls the servers, publishes alerts, and sends a message to all others twice
+//! per *lease unit* (the poll interval, clamped to between 0.5 and 2 seconds). It names two *standbys*, on
+//! other servers if possible. They poll the servers, too, send a message twice per unit, and take over if the
+//! active watcher is lost. All others are *reserves*: they listen to the active watcher, do not query the
+//! servers, and rarely send a message (the more reserves, the more rarely). A watcher that is taking over is
+//! first a *candidate*. A new one is *joining*.
 //!
 //! | subject | sender | receivers |
 //! |---|---|---|
@@ -19,27 +22,27 @@
 //!
 //! # What is replicated
 //!
-//! The alerts, the waiting events, and the active watcher's memory of the servers: which exist, when each was
-//! last heard, and which are silent. Standbys collect epochs themselves; a reserve keeps this memory until it
-//! starts to collect. Times are sent as ages, because clocks differ. The memory stays valid as long as the
+//! The alerts, the waiting events, and the active watcher's memory of the servers: which exist, when each
+//! last responded, and which are silent. Standbys poll for themselves; a reserve keeps this memory until it
+//! starts to poll. Times are sent as ages, because clocks differ. The memory stays valid as long as the
 //! active watcher announces the same version of the state. A change of the memory alone makes a new version
 //! only if more than the ages has changed, and at most once in three intervals.
 //!
 //! # Guarantees
 //!
 //! **Invariants:** a watcher is active only while its own messages come back to it. So one that was frozen or
-//! cut off stops before another takes over. Before the active watcher publishes an event, the standbys have
-//! it (and all others, where that costs little). On a slow line, no event waits for that longer than two
-//! seconds. If two watchers are active, the one with the higher term stays active, as in Raft, and merges
+//! partitioned stops before another takes over. Before the active watcher publishes an event, the standbys
+//! have it (and all others, where that costs little). On a slow network, no event waits for that longer than
+//! two seconds. If two watchers are active, the one with the higher term stays active, as in Raft, and merges
 //! what the other announced. There is no vote: it would need a majority, and the few watchers on the small
 //! side of a partition would be silent. Here, duplicate alerts are better than none. JetStream is not used.
-//! `election::competing` covers watchers that hear each other only in part.
+//! `election::competing` covers watchers that can reach only some of the others.
 //!
 //! The membership protocol SWIM was considered. It finds the members at a constant cost per member, but not
 //! the leader. So terms, leases and states would still be needed, and every member would have to send, while
 //! reserves here mostly listen.
 //!
-//! `election::timing` has the times and the bounds for takeovers. All of this is a pure state machine: the
+//! `election::timing` has the timeouts and the bounds for takeovers. All of this is a pure state machine: the
 //! time and random numbers are passed in as values.
 
 mod aux_state;
@@ -76,43 +79,44 @@ use timing::{ISOLATED_UNITS, SeededRng, Timing};
 
 /// How many standbys an active watcher names.
 pub const STANDBYS: usize = 2;
-/// The largest number of other candidates that are tracked.
+/// The maximum number of other candidates that are tracked.
 const CANDIDATES_MAX: usize = 16;
-/// After this many units without an active watcher, a candidate no longer waits for other candidates.
+/// After this many lease units without an active watcher, a candidate no longer waits for other candidates.
 const LEADERLESS_UNITS_MAX: u32 = 8;
-/// How often a reserve reports that it lacks the state, or holds one that nobody has merged, in units.
+/// How often a reserve reports that it is missing the state or holds an unmerged one, in lease units.
 const UNMERGED_UNITS: u32 = 2;
-/// If only the memory of the servers changes, it makes a new version at most once in this many intervals.
+/// Changes to the server history alone create a new state version at most once in this many intervals.
 const HISTORY_INTERVALS: u32 = 3;
 
 /// The role of a watcher among the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
-    /// It listens for others.
+    /// The watcher is listening to find out whether another is active.
     Joining,
-    /// Another watcher is active, and others stand by.
+    /// The watcher follows the active one without polling, and takes over only if the standbys fail too.
     Reserve,
     /// Another watcher is active and has named this one to take over.
     Standby,
-    /// It becomes active in a moment, unless a better candidate appears.
+    /// The watcher is about to become active, unless a better candidate appears.
     Candidate,
-    /// It watches and publishes alerts.
+    /// The watcher polls the servers and publishes alerts.
     Active,
 }
 
 /// What to do after a message from another watcher.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StateUpdate {
-    /// Nothing.
+    /// Leave our state unchanged.
     Nothing,
     /// Replace our state with this one.
     Adopt(ReplicatedState),
-    /// Merge this state into ours: its sender was active while we did not hear it.
+    /// Merge this state into ours, because it has changes from a watcher that was active while we couldn't
+    /// reach it.
     Merge(ReplicatedState),
 }
 
-/// An event worth a log line.
+/// An election event that should be logged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notice {
     /// The watcher with this name claims to be active but sends no heartbeats. It is not followed any more.
@@ -125,13 +129,13 @@ pub enum Notice {
 /// The identity of this watcher.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WatcherIdentity {
-    /// The id of this run of the watcher.
+    /// The ID of the watcher's process, which changes at every restart.
     pub instance: String,
     /// The name of the watcher.
     pub name: String,
-    /// When it started, in nanoseconds since 1970.
+    /// When the watcher started, in nanoseconds since 1970.
     pub started_ns: i64,
-    /// The seed of its random numbers, different for each watcher.
+    /// The seed for randomized delays, which differs for each watcher.
     pub seed: u64,
 }
 
@@ -140,12 +144,12 @@ impl WatcherIdentity {
     pub fn new(instance: String, name: String, started_ns: i64) -> Self {
         let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
         let seed = instance.bytes().fold(0xcbf2_9ce4_8422_2325, mix);
-        // No watcher believes a message with a longer name, not even the one that sent it.
+        // Shorten the name, because every watcher, including this one, rejects messages with a longer name.
         Self { instance, name: shortened(&name, NAME_MAX), started_ns, seed }
     }
 }
 
-/// The watchers of one system, as seen by one of them.
+/// One watcher's election state machine.
 #[derive(Clone, Debug)]
 pub struct Election {
     me: WatcherIdentity,
@@ -154,34 +158,34 @@ pub struct Election {
     rng: SeededRng,
     role: Role,
     sees_servers: bool,
-    /// Whether its disk stores the state, and no server has refused its alerts lately.
+    /// Whether this watcher can save its state, and no server has rejected its alerts recently.
     fit: bool,
-    /// Since when it has seen the servers.
+    /// Since when this watcher has seen the servers without interruption.
     seeing_since: Option<Stamp>,
-    /// Whether the server refuses messages to or from other watchers. Then this one must act as if alone.
+    /// Whether we have no permission for the watchers' subjects, and must therefore act as the only watcher.
     denied: bool,
     /// The server that our messages go through.
     server: String,
-    /// When the first of our messages came back on this connection.
+    /// When the server first echoed one of our messages on this connection.
     joined: Option<Stamp>,
-    /// When the last message that came back was sent.
+    /// The send time of our latest echoed message, from which the lease runs.
     echoed: Option<Stamp>,
-    /// When to become a candidate unless an active watcher is heard.
+    /// When to become a candidate, unless a message from an active watcher arrives first.
     takeover_due: Option<Stamp>,
     candidate_since: Option<Stamp>,
     /// Since when no watcher has been active.
     leaderless_since: Option<Stamp>,
-    /// Whether it has had no other role than joining.
+    /// Whether this watcher has been `Joining` ever since it started.
     fresh: bool,
     /// The role of this candidate before its candidacy.
     role_before: Role,
-    /// When the next message is due. State messages are sent apart from it.
+    /// When the next periodic message is due. State messages have their own schedule.
     next_message: Option<Stamp>,
-    /// The instance that was followed last.
+    /// The instance ID of the active watcher that we last followed.
     followed: Option<String>,
     /// The best estimate of the number of watchers.
     watchers: u64,
-    /// The highest term heard of so far.
+    /// The highest term seen so far.
     term: u64,
     claims: Claims,
     competing: CompetingWatchers,
@@ -198,7 +202,7 @@ pub struct Election {
 }
 
 impl Election {
-    /// Creates a watcher that knows of no others yet and continues from the state of an earlier run.
+    /// Creates a watcher that knows of no others yet and continues from its saved state.
     pub fn new(me: WatcherIdentity, interval: Duration, restored: ReplicatedState, now: Stamp) -> Self {
         let replication = Replication::restored(restored, &me.instance);
         let term = replication.version().map_or(0, |version| version.term);
@@ -243,35 +247,38 @@ impl Election {
         self.timing.pace()
     }
 
-    /// Records whether the disk stores the state and no server has refused the alerts lately. If not, the
+    /// Records whether the state can be saved and no server has rejected the alerts lately. If not, the
     /// watcher resigns to a standby for which both are true.
     pub fn set_fit(&mut self, fit: bool) {
         self.fit = fit;
     }
 
-    /// Records whether the server refuses messages to or from other watchers.
+    /// Records whether the server denies us permission for the watchers' subjects.
     pub fn set_denied(&mut self, denied: bool) {
         self.denied = denied;
     }
 
-    /// No heartbeats can arrive, until one does. Until then, an active watcher is believed without them.
+    /// Records that we can't receive heartbeats. Until one arrives, a claim to be active is trusted without
+    /// them.
     pub fn set_heartbeats_denied(&mut self) {
         self.claims.expect_no_heartbeats();
     }
 
-    /// The connection was replaced. Messages may have been missed in between.
+    /// Handles a reconnect, during which messages may have been missed.
     pub fn reconnected(&mut self, now: Stamp) {
         if matches!(self.role, Role::Standby | Role::Reserve) {
-            // If the new connection is lost at once, the epochs need their time again to show that.
+            // Restart the isolation timer too. If the new connection fails at once, the polls need time to
+            // detect that.
             (self.joined, self.echoed, self.seeing_since) = (None, None, None);
             self.restart_takeover_timer(now);
         }
     }
 
-    /// Whether we cannot know if other watchers exist: our messages are refused, or do not come back although
-    /// we see the servers and follow nobody. Then we publish anyway: better duplicate alerts than none.
+    /// Whether we can't know if other watchers exist: our messages are denied, or aren't echoed although we
+    /// see the servers and follow no active watcher. An isolated watcher publishes anyway, because duplicate
+    /// alerts are better than none.
     pub fn is_isolated(&self, now: Stamp) -> bool {
-        // If the connection is lost, two epochs show it.
+        // Wait for at least two epochs, which is how long it takes to rule out a lost connection.
         let limit = (self.timing.unit * ISOLATED_UNITS).max(self.interval * 2 + self.timing.unit);
         let waited = self.seeing_since.is_some_and(|since| now.since(since) > limit);
         let follows = matches!(self.role, Role::Standby | Role::Reserve);
@@ -288,13 +295,13 @@ impl Election {
         self.role == Role::Active && (self.is_leased(now) || self.is_isolated(now))
     }
 
-    /// Whether this watcher collects epochs. The active one does, those that may soon take over, and one that
-    /// has listened for others and heard nobody.
+    /// Whether this watcher polls the servers. The active watcher, standbys and candidates do, and so does a
+    /// joining watcher once it has listened and found no active one.
     pub fn collects(&self, now: Stamp) -> bool {
         match self.role {
             Role::Standby | Role::Candidate | Role::Active => true,
             Role::Reserve => false,
-            // Otherwise a thousand watchers that start together would all query the servers.
+            // Listen first, or a thousand watchers that start together would all poll the servers.
             Role::Joining => {
                 let listened = |since: Stamp| now.since(since) >= self.timing.listening();
                 !self.fresh || self.leaderless_since.is_some_and(listened)
@@ -315,7 +322,8 @@ impl Election {
         self.claims.leader(self.timing, self.interval, now).map(|claim| claim.message.name.as_str())
     }
 
-    /// Returns the server to which another active watcher is connected. Sidecars differ in that, and share a name.
+    /// Returns the server to which another active watcher is connected. This distinguishes sidecars, which
+    /// share a name.
     pub(crate) fn active_server(&self, now: Stamp) -> Option<&str> {
         let claim = self.claims.leader(self.timing, self.interval, now)?;
         Some(claim.message.server.as_str()).filter(|server| !server.is_empty())
@@ -332,12 +340,12 @@ impl Election {
         if self.subscribes_to_all() { self.others.len() as u64 + 1 } else { self.watchers }
     }
 
-    /// How many messages were not believed or not understood.
+    /// How many messages were rejected because they were invalid or exceeded a limit.
     pub fn refused(&self) -> u64 {
         self.refused
     }
 
-    /// Returns the events worth a log line since the last call.
+    /// Returns and clears the events that should be logged.
     pub fn take_notices(&mut self) -> Vec<Notice> {
         std::mem::take(&mut self.notices)
     }
@@ -371,12 +379,12 @@ impl Election {
         &mut self.replication.aux_states
     }
 
-    /// Returns, once, the active watcher's memory of the servers, for use when this one starts collecting.
+    /// Returns, once, the active watcher's memory of the servers, for use when this one starts polling.
     pub fn take_inherited(&mut self, now: Stamp) -> Option<(SavedHistory, HistoryTimes)> {
         self.replication.take_inherited(now)
     }
 
-    /// The state that a restart continues from.
+    /// The state to write to the state file.
     pub fn to_be_saved(&self) -> &ReplicatedState {
         self.replication.to_be_saved()
     }
@@ -405,7 +413,8 @@ impl Election {
         let seeing = sees_servers && self.role != Role::Reserve;
         self.seeing_since = if seeing { self.seeing_since.or(Some(now)) } else { None };
         if stalled && self.role == Role::Reserve {
-            // We heard nothing because this process did not run.
+            // This process was suspended, so the lack of messages doesn't mean that the active watcher is
+            // gone.
             self.restart_takeover_timer(now);
         }
         self.expire(now);
@@ -466,7 +475,8 @@ impl Election {
         self.standbys.iter().position(|name| *name == self.me.instance)
     }
 
-    /// Restarts the wait for the active watcher, because it was heard or should get as much time again.
+    /// Restarts the takeover timeout, after a message from the active watcher or a time in which we couldn't
+    /// receive any.
     fn restart_takeover_timer(&mut self, now: Stamp) {
         let timing = self.claims.timing(self.timing);
         let wait = match self.standby_index() {

@@ -1,10 +1,7 @@
 //! Elections among any number of watchers: only the pure state machine, with delayed messages, in virtual
 //! time.
 //!
-//! The deliveries are counted that the servers of a real system would make.
-//!
-//! `cargo bench --bench bench -- elections` runs them with a thousand watchers and any number of
-//! seeds.
+//! The tests also count the message deliveries that real servers would make.
 
 pub(crate) mod fleet;
 
@@ -14,13 +11,15 @@ use metawatch::election::{Notice, PeerMessage, Role};
 
 use fleet::{Fleet, INTERVAL, stamp};
 
-/// Returns the highest number of deliveries per second in a healthy system: a beat to every watcher each
-/// second, four signs of life of reserves in two seconds with three receivers each, and the messages of the
-/// standbys with three receivers each.
+/// Returns the maximum deliveries per second in a healthy system. The active watcher sends one message a
+/// second to every watcher. The reserves together send two keepalives a second, which reach three watchers
+/// each, as do the standbys' messages.
 fn healthy_rate(count: u64) -> u64 {
     count + count / 8 + 30
 }
 
+/// One watcher is active, up to two are standbys, and the message rate grows linearly with the number of
+/// watchers.
 #[test]
 fn roles_and_message_rate_at_scale() {
     let fleets = [(1, 1), (2, 2), (3, 3), (4, 8), (5, 30), (6, 150), (7, 400)];
@@ -73,7 +72,8 @@ fn reserve_takes_over_if_standbys_fail() {
             let mut fleet = Fleet::new(seed + round, count, 500);
             fleet.pass(40_000);
             fleet.lose_electors();
-            // 3 units of the lease, the spread, 1 more unit, and the settling.
+            // The bound is 3 lease units, the reserves' random delay, 1 more unit, and the candidate's wait
+            // for a better one.
             let (took, delivered) = fleet.takeover(4 * INTERVAL + spread + 400);
             assert!(delivered <= 60 * count as u64 + 1_000, "{count}: {delivered} deliveries, {took} ms");
             fleet.pass(60_000);
@@ -126,7 +126,7 @@ fn blind_or_silent_active_watcher_is_replaced() {
 fn blind_watchers_cause_no_standby_churn() {
     let mut fleet = Fleet::new(45, 6, 500);
     fleet.pass(30_000);
-    // All watchers of one server see nothing, so the standbys cannot be on servers of their own.
+    // The watchers on one server see no servers, so the standbys can't all be on separate servers.
     let server = (fleet.watchers[fleet.active()[0]].server + 1) % 3;
     for watcher in fleet.watchers.iter_mut().filter(|watcher| watcher.server == server) {
         watcher.blind = true;
@@ -136,7 +136,7 @@ fn blind_watchers_cause_no_standby_churn() {
     assert!(rate <= healthy_rate(6), "{rate} deliveries a second");
 }
 
-/// Returns the message of a stranger.
+/// Forges a message from an unknown watcher, using `like` as a template.
 fn claim(instance: &str, term: u64, like: &PeerMessage) -> PeerMessage {
     PeerMessage {
         instance: instance.into(),
@@ -220,8 +220,8 @@ fn forged_standbys_do_not_block_takeover() {
     }
 }
 
-/// Each seed gives random losses, partitions and messages of strangers. Each must end with one active
-/// watcher.
+/// Each seed produces random crashes, partitions and watchers that see no servers. Exactly one watcher must
+/// be active afterwards.
 #[test]
 fn one_active_watcher_after_random_faults() {
     for seed in super::seeds(1, 12) {

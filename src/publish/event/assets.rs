@@ -1,4 +1,4 @@
-//! Adds to an event what the inventory knows: the impact and the catch-up.
+//! Adds the impact and the catch-up progress from the inventory to an event.
 
 use super::Details;
 use crate::decide::alert::{Reason, Transition};
@@ -13,7 +13,7 @@ impl Details {
         reports: &AssetReports,
     ) -> Self {
         let identity = &alert.identity;
-        // After a removal the servers place the assets anew, so the inventory is outdated.
+        // After a peer is removed, the servers reassign its replicas, so the inventory is out of date.
         let applies = carries_impact(identity.check) && *reason != Reason::Removed;
         let Some(report) = reports.get(&identity.group).filter(|_| applies) else { return Self::default() };
         let catch_up = peer.filter(|_| *reason == Reason::Recovered).and_then(|peer| {

@@ -22,24 +22,24 @@ use crate::observe::view::{self, Answer, ClusterView, EpochFacts, GroupView, Opi
 
 /// What all events of one epoch have in common.
 pub struct EventContext<'a> {
-    /// The view.
+    /// The merged view of all meta groups.
     pub view: &'a ClusterView,
-    /// The findings.
+    /// The check results for that view.
     pub findings: &'a [Finding],
-    /// What the findings mean for the groups that events are about, by group key.
+    /// The number of online peers and tolerable failures in each group that has an event, by group key.
     pub impacts: BTreeMap<Name, Impact>,
-    /// The id of the system, if known.
+    /// The ID of the system, if known.
     pub system: Option<&'a str>,
     /// The identity of this watcher.
     pub monitor: &'a Monitor,
     /// The prefix of the subjects.
     pub prefix: &'a str,
-    /// The time of the events: the end of the epoch, or later if an answer arrived after it.
+    /// The time of the events: the end of the epoch, or later if they result from a follow-up response.
     pub now: Stamp,
 }
 
-/// Builds the event for a transition, whose finding has this check result. Returns `None` if the transition does not
-/// belong to this epoch. `system_name` is the name that the user gave to the system.
+/// Builds the event for a transition, whose finding has this check result. Returns `None` if the transition
+/// does not belong to this epoch. `system_name` is the name that the user gave to the system.
 pub(crate) fn build(
     transition: &Transition,
     result: Option<&CheckResult>,
@@ -51,7 +51,7 @@ pub(crate) fn build(
     let unshown;
     let group = match context.view.group(&alert.identity.group) {
         Some(group) => group,
-        // No server shows the group any more, and that is what the event reports.
+        // The event is about a group that no server reports any more, so use a placeholder.
         None if transition.finding.is_none() => {
             unshown = GroupView::unshown(alert.identity.group.clone(), alert.domain.clone());
             &unshown
@@ -60,7 +60,7 @@ pub(crate) fn build(
     };
     let check = check::by_code(alert.identity.check)?;
     let peer = alert.identity.peer.and_then(|id| group.peer(id));
-    // A group that no server shows has no numbers.
+    // A group that no server reports has no entry in `impacts`.
     let impact = context.impacts.get(&group.key).copied().unwrap_or_else(|| check::impact(group, &[]));
     let condition = check.about == check::Subject::Condition;
     let is_resolved = !alert.is_open();
@@ -118,7 +118,7 @@ pub(crate) fn build(
     Some(Outgoing::new(subject, event, details))
 }
 
-/// Returns the summary that a firing alert would be paged with now.
+/// Returns the summary that a notification for this firing alert would have now.
 pub(crate) fn page_summary(
     alert: &Alert,
     result: &CheckResult,
@@ -162,7 +162,7 @@ fn event_text(
     })
 }
 
-/// Returns the summary, and puts the same in full into the details.
+/// Returns the one-line summary, and stores the full description in `details`.
 fn summarize(
     Transition { alert, .. }: &Transition,
     EventText { mut headline, peers, mut description }: EventText,
@@ -204,7 +204,7 @@ fn summarize(
     .line()
 }
 
-/// The names in a summary, which it shortens if it has no room for them.
+/// The names that a summary may contain, which are shortened if it is too long.
 struct Labels {
     system: String,
     server: Option<String>,
@@ -236,12 +236,13 @@ impl Labels {
     }
 }
 
-/// Whether what is down may still work for clients on the other side of a partition.
+/// Whether the unavailable assets may still work for clients on the other side of a partition.
 fn is_impact_local(group: &GroupView, result: Option<&CheckResult>) -> bool {
     may_work_elsewhere(group) || result.is_some_and(|result| result.is_impact_local)
 }
 
-/// Returns what people call the system: its given name or else its cluster, and the group if that has a name.
+/// Returns the prefix for a summary: the configured system name, or else the cluster name, followed by the
+/// group's name unless that is `default` or the same.
 fn system_label(given: Option<&str>, group: &GroupView, peer: Option<&PeerView>) -> String {
     let clusters = || group.clusters.iter().map(Name::as_str).collect::<Vec<_>>().join("+");
     let system = given.map(str::to_owned).or_else(|| non_empty(&peer?.cluster)).unwrap_or_else(clusters);
@@ -276,7 +277,7 @@ fn event_peer(id: PeerId, subject_name: &Name, peer: Option<&PeerView>) -> Event
     }
 }
 
-/// Counts the entries that the lists of an event lack from the start.
+/// Counts the entries that exceed the length limits of an event's lists, before any truncation for size.
 fn left_out(group: &GroupView, peer: Option<&PeerView>, view: &ClusterView) -> BTreeMap<String, u64> {
     let (routes, opinions) = peer.map_or((0, 0), |peer| {
         (peer.symptoms.routes.len() + peer.symptoms.more_routes, peer.opinions.len() + peer.more_opinions)
@@ -294,7 +295,7 @@ fn left_out(group: &GroupView, peer: Option<&PeerView>, view: &ClusterView) -> B
     truncated.map(|(list, entries, max)| (list.to_owned(), (entries - max) as u64)).collect()
 }
 
-/// Returns the numbers of a group as events carry them.
+/// Returns the `group` field of an event.
 pub fn event_group(group: &GroupView, impact: Impact) -> EventGroup {
     EventGroup {
         name: text(&group.key),
@@ -310,15 +311,15 @@ pub fn event_group(group: &GroupView, impact: Impact) -> EventGroup {
     }
 }
 
-/// Returns the numbers of a group for an alert. If the online peers could not be counted in this epoch, the
-/// last count is used, minus the peers that the alerts are about.
+/// Returns the `group` field for an alert. If the online peers could not be counted in this epoch, the last
+/// count is used, minus the peers that the alerts are about.
 fn group_of_event(group: &GroupView, impact: Impact) -> EventGroup {
     let numbers = event_group(group, impact);
     let online = impact.online.or(impact.last_online);
     EventGroup { online, failures_left: Impact::failures_left(group, online), ..numbers }
 }
 
-/// Returns the numbers of an epoch as events carry them.
+/// Returns the `epoch` field of an event.
 pub(crate) fn event_epoch(epoch: &EpochFacts, monitor: &Monitor) -> EventEpoch {
     EventEpoch {
         id: format!("{}-{}", monitor.instance, epoch.number),
@@ -333,7 +334,7 @@ pub(crate) fn event_epoch(epoch: &EpochFacts, monitor: &Monitor) -> EventEpoch {
     }
 }
 
-/// Returns what the servers say about a peer.
+/// Returns what the servers report about a peer.
 pub(crate) fn evidence(peer: &PeerView, finding: Option<&Finding>) -> Evidence {
     let row = peer.row.as_ref();
     let routes = peer.symptoms.routes.iter().map(|(name, route)| {
@@ -361,7 +362,7 @@ pub(crate) fn evidence(peer: &PeerView, finding: Option<&Finding>) -> Evidence {
     }
 }
 
-/// Returns the word for an opinion that events and views use.
+/// Returns the JSON value for the status that one server reports for a peer.
 pub(crate) fn opinion(opinion: Opinion) -> &'static str {
     match opinion {
         Opinion::Offline => "offline",

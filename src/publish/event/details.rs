@@ -13,11 +13,12 @@ use crate::decide::impact::{AssetImpact, CatchUp};
 /// The entry of [`Outgoing::headers`] that holds the details, as JSON.
 pub(super) const DETAILS_HEADER: &str = "Metawatch-Details";
 
-/// The further fields of an event. Each is optional.
+/// The optional fields of an event that are not part of `AlertEvent`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct Details {
-    /// The summary in full, with the failures that are left, what servers answered and what is degraded.
+    /// A longer form of the summary, which adds how many more failures the group can tolerate, the servers'
+    /// follow-up responses, and the degraded streams.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub description: Option<String>,
     /// The command that explains the check and what to do; absent once the alert is resolved.
@@ -26,36 +27,40 @@ pub struct Details {
     /// The row of the check's rule table that gave the verdict, as in `crashed`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rule: Option<String>,
-    /// What the offline peers of the group mean for its streams and consumers; absent without an inventory.
+    /// How the group's offline peers affect its streams and consumers; absent if the watcher has no inventory
+    /// of them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub impact: Option<AssetImpact>,
-    /// Repeats `impact` while offline servers may still serve their own clients, behind a partition or in another
-    /// cluster of a supercluster. The impact may then be true only on the watcher's side.
+    /// Repeats `impact` while offline servers may still serve their own clients, behind a partition or in
+    /// another cluster of a supercluster. The impact may then be true only on the watcher's side.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub local_impact: Option<AssetImpact>,
-    /// The incident of the lost quorum (META_006) that this alert is part of. Page for that one alone. If the peer stays
-    /// away when the quorum is back, an event without this field follows.
+    /// The incident ID of the lost quorum (META_006) that this alert is part of. Page only for the lost
+    /// quorum. If the peer is still offline once the quorum is restored, an event without this field follows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quorum_incident: Option<String>,
-    /// Whether the replicas of a peer that is back have caught up; absent without an inventory.
+    /// Whether the replicas on a recovered peer have caught up; absent if the watcher has no inventory of the
+    /// streams.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub catch_up: Option<CatchUp>,
-    /// Only in the second `resolved` event, which says that the replicas of a peer have caught up: the time of the first.
+    /// The time of the first `resolved` event. Present only in the second one, which reports that the peer's
+    /// replicas have caught up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovered_at: Option<String>,
-    /// Only in the end of an alert that stayed open in case its fault came back: when the outage ended.
+    /// When the outage really ended. Present only in the resolution of an alert that was kept open in case
+    /// its fault returned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub well_since: Option<String>,
 }
 
 impl Details {
-    /// Reads the details from the JSON of an event. If they cannot be read, there are none.
+    /// Parses the details from an event's JSON. Returns empty details if they are invalid.
     pub(crate) fn of_payload(payload: &[u8]) -> Self {
         serde_json::from_slice(payload).unwrap_or_default()
     }
 
-    /// Removes the description, which repeats other fields, or else the last entry of a list. Returns the name
-    /// under which `left_out` counts it.
+    /// Removes the description, which repeats other fields, or else the last entry of a list. Returns the
+    /// name under which `left_out` counts it.
     pub(super) fn drop_entry(&mut self) -> Option<&'static str> {
         let description = self.description.take().map(|_| "description");
         description.or_else(|| {
@@ -65,7 +70,7 @@ impl Details {
     }
 }
 
-/// One JSON object with the fields of a public type and further ones.
+/// Serializes a public type and additional fields as one flat JSON object.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Extended<B, M> {
     #[serde(flatten)]

@@ -1,14 +1,14 @@
-//! A check result in words, for reports without an alert.
+//! Describes a check result for reports that have no alert to take their text from.
 
 use super::summary;
 use crate::base::code;
 use crate::decide::advice::{self, Advice, AdviceContext};
 use crate::decide::check::{self, CheckResult, Verdict};
 
-/// A finding in words, for reports without an alert.
+/// The headline and advice for a finding, for reports that have no alert.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Explained {
-    /// What is wrong, without the numbers of the group: `s3 is offline (stopped)`.
+    /// What is wrong, without the group's peer counts: `s3 is offline (stopped)`.
     pub headline: String,
     /// What to do next.
     pub advice: Vec<Advice>,

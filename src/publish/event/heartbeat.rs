@@ -1,4 +1,5 @@
-//! The heartbeat, published after every epoch on `<prefix>.heartbeat`. If it stays away, nobody is watching.
+//! The heartbeat, published after every epoch on `<prefix>.heartbeat`. If the heartbeats stop, the servers
+//! are no longer being monitored.
 
 pub(in crate::publish) mod details;
 pub(super) mod fit;
@@ -22,11 +23,11 @@ use crate::observe::view::{ClusterView, GroupView};
 pub(crate) use details::{EntryDetails, ListDetails};
 pub(crate) use reading::BLIND_MAX;
 
-/// The overall result of the last epoch.
+/// The overall result of the last poll.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Status {
-    /// There is positive evidence that every peer of every group is well.
+    /// There is positive evidence that every peer of every group is healthy.
     Ok,
     /// An alert is suspected or firing.
     Alerting,
@@ -35,7 +36,7 @@ pub enum Status {
 }
 
 impl Status {
-    /// Returns the word that heartbeats use.
+    /// Returns the status as it appears in JSON.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Ok => "ok",
@@ -45,77 +46,79 @@ impl Status {
     }
 }
 
-/// A heartbeat.
+/// The message that the active watcher publishes after every poll. It lists the open alerts.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Heartbeat {
-    /// The version of this document.
+    /// The version of the heartbeat format.
     pub v: u32,
-    /// When the epoch ended. RFC 3339, UTC.
+    /// When the poll ended. RFC 3339, UTC.
     pub timestamp: String,
-    /// The overall result of the epoch.
+    /// The overall result of the poll.
     pub status: Status,
-    /// One line for people.
+    /// A human-readable summary, on one line.
     pub summary: String,
-    /// The numbers of the epoch.
+    /// Statistics for the poll.
     pub epoch: EventEpoch,
-    /// The numbers of the groups; only the first ones if there are many.
+    /// Up to 16 meta groups. If there are more, the unhealthy groups come first.
     pub groups: Vec<EventGroup>,
     /// The next heartbeat follows after about this many milliseconds, or sooner. If none arrives for four
-    /// times as long, or for 10 s if that is longer, nobody is watching.
+    /// times as long, or for 10 s if that is longer, assume that monitoring has stopped.
     #[serde(default)]
     pub interval_ms: u64,
     /// Whether there is positive evidence that nothing is critical. Then any critical incident that is not in
-    /// `active` is over, but warnings may be open. Always true with `ok`. Absent in old heartbeats.
+    /// `active` is resolved, but warnings may be open. Always true with `ok`. Absent in old heartbeats.
     #[serde(default)]
     pub calm: bool,
     /// The number of open incidents.
     pub incidents: u64,
-    /// The worst open incidents: firing before suspected, and a lost quorum first. In JSON, a critical one also
-    /// has its `summary`, and `quorum_incident` if it is part of a lost quorum.
+    /// Up to 16 open incidents, the most severe first: firing before suspected, and a lost quorum before
+    /// other alerts. In JSON, a critical incident also has its `summary`, and `quorum_incident` if it is part
+    /// of a lost quorum.
     pub active: Vec<ActiveIncident>,
-    /// Contradictions between the replies of the epoch, and other remarks; only the first ones.
+    /// Up to four remarks about the poll, such as contradictions between the servers' replies.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
-    /// How many entries this heartbeat lacks, by name, as in `{"active":3}`; absent if it is complete.
-    /// `active`, `missing`, `groups` and `notes` are its lists, and `summaries` are those of `active`.
-    /// `announcements` counts those of unknown servers that the epoch had no room for.
+    /// How many entries were omitted, as in `{"active":3}`; absent if none were. The keys `active`,
+    /// `missing`, `groups` and `notes` refer to those lists, and `summaries` to the summaries in `active`.
+    /// `announcements` counts the announcements from unknown servers that exceeded the poll's limit.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub left_out: BTreeMap<String, u64>,
-    /// The id of the system, the same for all its watchers. Absent until it is known, and in heartbeats of
+    /// The ID of the system, the same for all its watchers. Absent until it is known, and in heartbeats of
     /// older versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub system: Option<String>,
-    /// Other ids of the same system: those that it had within the last hour, and the one that it would get if
-    /// its watchers started again without their state. If a system falls silent, and one that shares an id
-    /// with it begins then, it is the same system.
+    /// Other IDs of the same system: those that it had within the last hour, and the one that it would get if
+    /// its watchers started again without their state. If one system's heartbeats stop just as another's
+    /// start, and the two share an ID, treat them as the same system.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub system_aliases: Vec<String>,
-    /// The name of the watcher that sends this heartbeat.
+    /// The name of the active watcher, which sent this heartbeat.
     pub speaker: String,
     /// The number of watchers, including this one. The others stand by.
     #[serde(default)]
     pub watchers: u64,
-    /// Watcher messages and service requests that were not understood, not believed or not answered.
+    /// How many watcher messages and service requests were invalid, were rejected or got no response.
     #[serde(default)]
     pub refused: u64,
-    /// Alert events that could not be delivered and were dropped.
+    /// How many alert events could not be delivered and were dropped.
     pub undelivered: u64,
-    /// Alert events that wait for delivery.
+    /// How many alert events are waiting for delivery.
     pub waiting: u64,
-    /// Alert events that were shortened to the size that the server accepts.
+    /// How many alert events were truncated to fit the server's `max_payload`.
     #[serde(default)]
     pub shortened: u64,
-    /// Alerts that are not tracked because there are too many.
+    /// How many alerts are not tracked because too many are open.
     #[serde(default)]
     pub overflow: u64,
     /// How often the state was too large to be sent to the other watchers.
     #[serde(default)]
     pub unreplicated: u64,
-    /// What this watcher has lost since its start, by kind, as in `{"requests":3}`; absent if nothing.
+    /// How many messages and other items this watcher has dropped since it started, by kind, as in
+    /// `{"requests":3}`; absent if none.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub lost: BTreeMap<String, u64>,
-    /// The number of current contradictions and doubts that concern no particular peer, such as two servers
-    /// with the same name. `metawatch check` reports them as a warning, and `notes` has the first ones.
+    /// The number of current inconsistencies that concern no particular peer, such as two servers with the
+    /// same name. `metawatch check` reports them as a warning, and `notes` has the first ones.
     #[serde(default)]
     pub warnings: u64,
     /// Whether the state file cannot be written. Then open incidents would not survive a restart.
@@ -132,7 +135,7 @@ pub struct ActiveIncident {
     pub check: String,
     /// The name of the group.
     pub group: String,
-    /// The peer's id; absent for a whole group.
+    /// The peer's ID; absent for a whole group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer: Option<String>,
     /// The name of the peer at the incident's first event; `_` for a whole group.
@@ -141,9 +144,9 @@ pub struct ActiveIncident {
     pub state: State,
     /// The severity.
     pub severity: Severity,
-    /// The id of the incident.
+    /// The ID of the incident.
     pub incident: String,
-    /// The number of its events so far.
+    /// The number of events in the incident so far.
     pub seq: u64,
     /// When the first evidence was seen, by the watcher's clock.
     pub since: String,
@@ -182,7 +185,7 @@ impl ActiveIncident {
     }
 }
 
-/// Returns the overall result of the last epoch. `Ok` needs positive evidence that every peer is well.
+/// Returns the overall result of the last epoch. `Ok` needs positive evidence that every peer is healthy.
 pub fn status(view: &ClusterView, findings: &[Finding], table: &AlertTable) -> Status {
     if !view.epoch.informative || view.groups.is_empty() {
         return Status::Unknown;
@@ -216,7 +219,7 @@ impl Heartbeat {
         monitor: &Monitor,
     ) -> Self {
         let status = status(view, findings, table);
-        // Only needed if there are many groups.
+        // Ranking the groups is necessary only if there are too many to name them all.
         let unhealthy = if view.groups.len() > GROUPS_NAMED_MAX.min(LIST_MAX) {
             check::unhealthy_groups(view, findings)
         } else {
@@ -282,7 +285,8 @@ fn left_out(view: &ClusterView, table: &AlertTable) -> BTreeMap<String, u64> {
         .collect()
 }
 
-/// Returns the groups with problems first, so that only healthy ones are cut from the list.
+/// Returns the unhealthy groups first if the list will be truncated, so that healthy groups are omitted
+/// first.
 fn worst_groups_first<'a>(view: &'a ClusterView, unhealthy: &[&'a GroupView]) -> Vec<&'a GroupView> {
     if view.groups.len() <= LIST_MAX {
         return view.groups.iter().collect();
@@ -315,8 +319,8 @@ fn summary(
     )
 }
 
-/// Returns a summary such as
-/// `alerting: 1,112 groups, 9,999 of 10,001 servers answered; d0: 8 of 9 meta peers online, …; 2 more …`.
+/// Returns a summary such as `alerting: 1,112 groups, 9,999 of 10,001 servers responded; d0: 8 of 9 peers
+/// online, …; 2 more …`.
 fn summary_of_many(
     view: &ClusterView,
     findings: &[Finding],

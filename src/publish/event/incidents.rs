@@ -1,17 +1,20 @@
-//! What a listener knows about incidents: from events, from heartbeats if an event did not arrive, and from
-//! missing heartbeats.
+//! Tracks incidents on the subscriber's side, from events and heartbeats, and detects missing heartbeats.
 //!
-//! Core NATS delivers a message only to clients that are connected at that moment. The alert about a stopping
-//! server is sent just while the clients of that server reconnect. Heartbeats list the open incidents, so a
-//! listener soon learns what it missed.
+//! Suppose that s3 shuts down. The alert about it is published just while its clients are reconnecting, and
+//! core NATS delivers only to connected clients, so a subscriber on s3 misses the event. Heartbeats list the
+//! open incidents, which lets the subscriber recover a missed alert or resolution.
 //!
-//! Several systems may use the same subjects, and several watchers of one system may not know of each other.
-//! **Invariants:** an incident that is no longer listed is over only if the watcher that reported it last
-//! says so, or another one of the same system that is active since that one fell silent. Times of different
-//! watchers are never compared. Silence is measured on the receiver's own clock. A system that gets another
-//! id goes on under it ([`Heartbeat::system_aliases`]). No single message hides what the next heartbeats show:
-//! after a few seconds they outweigh its numbers, and a new interval counts from its second heartbeat. Heartbeats
-//! that a stalled connection delivers late open no incident.
+//! Several systems may share the same subjects, and watchers of one system may be unaware of each other.
+//! These invariants keep one sender from wrongly resolving or hiding another's incident:
+//!
+//! - An incident that is no longer listed is resolved only by the watcher that last reported it, or by a
+//!   watcher of the same system that took over after that one went silent.
+//! - Messages from different watchers are never ordered by their timestamps. Silence is measured on the
+//!   subscriber's own clock.
+//! - A system whose ID changes keeps its incidents ([`Heartbeat::system_aliases`]).
+//! - No single message can hide what later heartbeats show. They override its `seq` after a few seconds, and
+//!   a new interval applies only from its second heartbeat.
+//! - Heartbeats that a stalled connection delivers late open no incident.
 
 mod delay;
 mod renaming;
@@ -32,20 +35,21 @@ pub(crate) use senders::SavedSystem;
 use senders::System;
 pub use silence::Quiet;
 
-/// How many incidents are remembered. Resolved ones are forgotten first, then warnings, and of those the one
-/// reported longest ago.
+/// The maximum number of tracked incidents. Resolved incidents are evicted first, then warnings, and in each
+/// class the least recently reported.
 const KNOWN_MAX: usize = 1_000;
-/// How many systems are followed.
+/// The maximum number of tracked systems.
 pub(crate) const SYSTEMS_MAX: usize = 64;
 /// For this long after an event, heartbeats that were written before it may still arrive.
 const REORDER_WINDOW: Duration = Duration::from_secs(5);
-/// A watcher that takes over may lack the last events: for this long, and at most this many.
+/// A watcher that takes over may be missing the last events, so our `seq` can be ahead of its heartbeats.
+/// Such a lead is plausible for this long, and up to `SEQ_LEAD_MAX` events.
 const SEQ_LEAD_TIMEOUT: Duration = Duration::from_secs(3);
 const SEQ_LEAD_MAX: u64 = 64;
 
 /// The known incidents and systems.
 ///
-/// Every `now` is the time since the listener started, on its own steady clock.
+/// Every `now` is the time since the subscriber started, on its own monotonic clock.
 ///
 /// ```
 /// use std::time::Duration;
@@ -72,19 +76,19 @@ const SEQ_LEAD_MAX: u64 = 64;
 #[derive(Clone, Debug, Default)]
 pub struct Incidents {
     known: BTreeMap<String, KnownIncident>,
-    /// By their ids. All watchers of versions without system ids count as one system.
+    /// The tracked systems, by ID. All watchers that send no system ID count as one system.
     systems: BTreeMap<Option<String>, System>,
-    /// Whether it was reported that no heartbeat was ever received.
+    /// Whether we have reported that no heartbeat has arrived since startup.
     initial_silence_reported: bool,
-    /// The system of a blind watcher that does not know its id.
+    /// Tracks the heartbeats of a watcher that has seen no servers, and so has no system ID yet.
     unidentified: Option<System>,
     /// No heartbeat is reported as missing before this time.
     caught_up_at: Duration,
-    /// How many heartbeats came from systems that are not followed.
+    /// How many heartbeats were ignored because `SYSTEMS_MAX` was reached.
     unfollowed: u64,
     /// How much longer than usual to wait for a heartbeat.
     pub(crate) extra_wait: Duration,
-    /// The interval that a watcher has told before any heartbeat arrived.
+    /// The poll interval from a watcher's history reply, which extends the wait for the first heartbeat.
     pub(crate) announced_interval: Duration,
 }
 
@@ -94,23 +98,24 @@ struct KnownIncident {
     /// The seq of the last event received, 0 for none.
     heard: u64,
     system: Option<String>,
-    /// The instance that reported it last.
+    /// The instance ID of the watcher that last reported the incident.
     by: String,
-    /// The epoch and time of that report.
+    /// The epoch number and timestamp of the last report.
     order: MessageOrder,
-    /// Whether it became part of another incident, which has ended.
+    /// Whether the incident was merged into another incident, which has since resolved.
     #[serde(default)]
     ended_as_part: bool,
-    /// When it last began again after an end, by the watcher's clock. Its `since` stays that of its first beginning.
+    /// When the incident last reopened after a resolution, by the watcher's clock. Its `since` is still the
+    /// time when it first opened.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     reopened_at: Option<String>,
-    /// When that report was received.
+    /// When the last report was received.
     #[serde(skip)]
     at: Duration,
 }
 
 impl KnownIncident {
-    /// Whether this report was written after a heartbeat that arrives now.
+    /// Whether the last report is at least as new as `heartbeat`, which has therefore arrived out of order.
     fn is_newer_than(&self, heartbeat: &Heartbeat, shown: &ActiveIncident, now: Duration) -> bool {
         self.by == heartbeat.monitor.instance
             && self.order >= MessageOrder::of(&heartbeat.epoch, &heartbeat.timestamp)
@@ -128,44 +133,45 @@ impl KnownIncident {
         shown.state != own.state || shown.severity > own.severity || shown.check != own.check
     }
 
-    /// Returns the seq of the last event received. One beyond what the watcher has sent was not its own.
+    /// Returns the `seq` of the last event received. A `seq` above the heartbeat's can't have come from that
+    /// watcher, so it is lowered.
     fn last_received_seq(&self, shown: &ActiveIncident) -> u64 {
         if self.heard > shown.seq { shown.seq.saturating_sub(1) } else { self.heard }
     }
 }
 
-/// The known incidents, to be kept over a restart. The senders of heartbeats, and when the next one is
-/// overdue, are learned again.
+/// The known incidents, saved across a restart. Heartbeat senders and their deadlines are not saved, because
+/// the next heartbeats supply them.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct SavedIncidents(Vec<KnownIncident>);
 
-/// What a received event means.
+/// Whether a received event is new, a duplicate or invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Novelty {
     /// This event, or a later one of its incident, was received before.
     Duplicate,
-    /// It is news.
+    /// The event is new.
     News {
         /// The previous state of the incident; `None` if it was not known.
         before: Option<State>,
     },
-    /// Its numbers are invalid: no watcher sends them. The event is ignored.
+    /// The event's `seq` is out of range, so the event is ignored.
     Invalid,
 }
 
-/// What a heartbeat reveals.
+/// The result of handling a heartbeat.
 #[derive(Clone, Debug, Default)]
 pub struct Learned {
     /// Changes that this heartbeat and the previous one of the same watcher report, but no event did.
     pub missed: Vec<Missed>,
-    /// Whether its system is heard again after [`Incidents::quiet`] reported its silence.
+    /// Whether the system's heartbeats have resumed after [`Incidents::quiet`] reported them missing.
     pub back: bool,
-    /// The id under which that silence was reported, if the system has another id now.
+    /// The ID under which the missing heartbeats were reported, if the system's ID has changed since.
     pub formerly: Option<String>,
     /// Another sender on the same subjects. Reported once.
     pub other_sender: Option<OtherSender>,
-    /// Whether too many systems are followed already, so that this one is ignored. Reported once.
+    /// Whether this system is ignored because too many are tracked already. Reported once.
     pub too_many: bool,
 }
 
@@ -181,30 +187,30 @@ pub struct Missed {
 /// Another sender on the same subjects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OtherSender {
-    /// Watchers of another system. Heartbeats of one system end no incidents of the other.
+    /// Watchers of another system. One system's heartbeats never resolve the other's incidents.
     System {
-        /// The one that was heard later; `None` for watchers of versions without system ids.
+        /// The system whose heartbeats started later; `None` for older watchers, which send no system ID.
         system: Option<String>,
-        /// The one that was heard first.
+        /// The system whose heartbeats started first.
         other: Option<String>,
     },
-    /// Another watcher of the same system, and neither knows of the other. Heartbeats of one end no incidents
-    /// of the other.
+    /// A second active watcher of the same system, unaware of the first. One watcher's heartbeats never
+    /// resolve the other's incidents.
     Watcher {
-        /// The names of both.
+        /// The names of both watchers.
         names: [String; 2],
     },
 }
 
 impl Incidents {
-    /// Continues with the incidents of an earlier run.
+    /// Restores the incidents that were saved before a restart.
     pub fn restore(saved: SavedIncidents) -> Self {
         let mut incidents = Self::default();
         saved.0.into_iter().take(KNOWN_MAX).for_each(|known| incidents.store(known));
         incidents
     }
 
-    /// Returns what should be saved.
+    /// Returns the incidents in the form that [`Self::restore`] accepts.
     pub fn save(&self) -> SavedIncidents {
         SavedIncidents(self.known.values().cloned().collect())
     }
@@ -215,12 +221,12 @@ impl Incidents {
         heard.map(|(id, system)| (id.clone(), system.save())).collect()
     }
 
-    /// Whether this system is known, and does not go on under another id.
+    /// Whether a system is tracked under this ID. A renamed system is tracked only under its new ID.
     pub(crate) fn follows(&self, system: &Option<String>) -> bool {
         self.systems.contains_key(system)
     }
 
-    /// Expects the heartbeats of a system that an earlier run has heard.
+    /// Expects heartbeats from a system that was tracked before the restart.
     pub(crate) fn expect(&mut self, id: Option<String>, saved: SavedSystem) {
         if self.has_room() {
             let system = self.systems.entry(id.clone()).or_insert_with(|| System::restore(saved));
@@ -233,12 +239,11 @@ impl Incidents {
         self.known.get(incident).map(|known| known.incident.state)
     }
 
-    /// Returns what is known of an incident.
     pub(crate) fn get(&self, incident: &str) -> Option<&ActiveIncident> {
         self.known.get(incident).map(|known| &known.incident)
     }
 
-    /// Returns when an incident last began again after an end.
+    /// Returns when an incident last reopened after a resolution.
     pub(crate) fn reopened_at(&self, incident: &str) -> Option<&str> {
         self.known.get(incident)?.reopened_at.as_deref()
     }
@@ -248,8 +253,8 @@ impl Incidents {
         self.known.get(incident).filter(|known| known.system == *system).map(|known| &known.incident)
     }
 
-    /// Returns the incidents of which a heartbeat shows that an event has not arrived, each with its seq. That
-    /// of an end is not known, and given as 0.
+    /// Returns the ID and `seq` of each incident for which the heartbeat reveals a missed event. The `seq` of
+    /// a missed resolution is unknown, and is returned as 0.
     pub(crate) fn gaps(&self, heartbeat: &Heartbeat) -> BTreeSet<(String, u64)> {
         let heard =
             |incident: &ActiveIncident| self.known.get(&incident.incident).map_or(0, |known| known.heard);
@@ -265,13 +270,14 @@ impl Incidents {
             .collect()
     }
 
-    /// Whether an event belongs to an incident that is known to be over, and does not open it again.
+    /// Whether an event belongs to a resolved incident and does not reopen it.
     pub(crate) fn is_past(&self, event: &AlertEvent) -> bool {
         let over = self.known.get(&event.incident).filter(|known| known.incident.state == State::Resolved);
         over.is_some_and(|known| event.seq <= known.incident.seq || event.state == State::Resolved)
     }
 
-    /// Whether a message that this watcher wrote at `timestamp` took much longer than its heartbeats usually do.
+    /// Whether a message that this watcher wrote at `timestamp` took much longer than its heartbeats usually
+    /// do.
     pub(crate) fn is_late(
         &self,
         system: &Option<String>,
@@ -282,14 +288,15 @@ impl Incidents {
         self.systems.get(system).is_some_and(|system| system.delay_of(instance).is_late(timestamp, now))
     }
 
-    /// Whether the event before this one has not arrived, and no earlier one has shown its incident to be open.
+    /// Whether we missed the event just before this one, and had no earlier report that the incident is open.
     pub(crate) fn missed_start_of(&self, event: &AlertEvent) -> bool {
         let Some(KnownIncident { incident, heard, .. }) = self.known.get(&event.incident) else {
             return event.seq > 1;
         };
         match incident.state {
             State::Resolved => event.seq > incident.seq + 1,
-            // Heartbeats have overtaken this very event, which makes up for none before it.
+            // Heartbeats reported this same `seq` before the event arrived, but the earlier events are still
+            // missing.
             State::Suspected | State::Firing => event.seq == incident.seq && event.seq > heard + 1,
         }
     }
@@ -306,7 +313,7 @@ impl Incidents {
         let before = known.map(|known| known.incident.state);
         let (system, by) = (&event.system, &event.monitor.instance);
         let order = MessageOrder::of(&event.epoch, &event.timestamp);
-        // This watcher now answers for what the other one reported while the two could not hear each other.
+        // The sender is now responsible for the incidents that it merged from another watcher.
         for merged in &event.merged {
             if let Some(known) = self.known.get_mut(merged) {
                 known.system.clone_from(system);
@@ -333,10 +340,10 @@ impl Incidents {
     /// Handles a heartbeat. Returns the changes that this one and the previous one of the same watcher
     /// report, but no event did. One heartbeat is not enough, because the event may still be on its way.
     ///
-    /// An incident that is not listed is over only if the status is `ok`, if it is critical and the heartbeat
-    /// is `calm`, if the list is complete, or if it became part of another incident that has ended. A lost quorum
-    /// is also over if every peer is online. An incident that stays listed for seconds after an event has ended
-    /// it is open again, whatever the seq of that event.
+    /// An incident that is not listed is resolved only if the status is `ok`, if it is critical and the
+    /// heartbeat is `calm`, if the list is complete, or if it was merged into an incident that has resolved.
+    /// A lost quorum is also resolved if every peer is online. An incident that stays listed for seconds
+    /// after an event resolved it is reopened, whatever the seq of that event.
     pub fn heartbeat(&mut self, heartbeat: &Heartbeat, now: Duration) -> Learned {
         let instance = &heartbeat.monitor.instance;
         let left = self.reassign_watcher(instance, &heartbeat.system);
@@ -366,7 +373,7 @@ impl Incidents {
         let renamed = self.follow_renaming(|system| system.quiet);
         back |= renamed.is_some();
         for alias in aliases.cloned().map(Some) {
-            // Incidents from an earlier run of this listener.
+            // Incidents that were restored after a restart may still be filed under the alias.
             if !self.systems.contains_key(&alias) {
                 self.reassign_incidents(&alias, &heartbeat.system);
             }
@@ -389,12 +396,13 @@ impl Incidents {
         Learned { missed, back, formerly, other_sender: competitor.or(other_sender), too_many: false }
     }
 
-    /// How many heartbeats were ignored because 64 other systems were followed already.
+    /// How many heartbeats were ignored because 64 other systems were tracked already.
     pub fn unfollowed(&self) -> u64 {
         self.unfollowed
     }
 
-    /// Whether another system can be followed. A silent one may be forgotten for it.
+    /// Whether another system can be tracked. At the limit, this evicts the system that has been silent
+    /// longest, if any.
     fn has_room(&mut self) -> bool {
         if self.systems.len() < SYSTEMS_MAX {
             return true;
@@ -404,7 +412,7 @@ impl Incidents {
         oldest.is_some_and(|oldest| self.systems.remove(&oldest).is_some())
     }
 
-    /// Returns the incidents whose state in this heartbeat is not the known one.
+    /// Returns the incidents that have opened, changed or resolved according to this heartbeat.
     fn changes_in(&self, heartbeat: &Heartbeat, now: Duration) -> Vec<ActiveIncident> {
         let instance = &heartbeat.monitor.instance;
         let is_changed = |incident: &&ActiveIncident| {
@@ -446,8 +454,8 @@ impl Incidents {
         reported
     }
 
-    /// Whether what a heartbeat shows of an incident replaces what is known of it: it is newer, or the other
-    /// report only claims to be, and no watcher stands behind that.
+    /// Whether a heartbeat's entry replaces the known state of an incident. It does if it is at least as new,
+    /// or if the known `seq` is implausibly ahead and no other live watcher reported it.
     fn overrides_known(&self, heartbeat: &Heartbeat, shown: &ActiveIncident, now: Duration) -> bool {
         let Some(known) = self.known.get(&shown.incident) else { return true };
         let is_backed = known.by != heartbeat.monitor.instance
@@ -490,7 +498,8 @@ impl Incidents {
         Missed { incident, before }
     }
 
-    /// Returns another system that was heard since this one's last heartbeat: both use the same subjects.
+    /// Detects, once, that another system shares our subjects: it has sent a heartbeat since the last one
+    /// from `system`.
     fn other_sender(&mut self, system: &Option<String>, now: Duration) -> Option<OtherSender> {
         let before = self.systems.get(system).filter(|system| now <= system.quiet_at())?.last;
         let other = |(id, other): &(&Option<String>, &mut System)| {
@@ -524,8 +533,9 @@ impl Incidents {
     }
 }
 
-/// Whether the list of a heartbeat is complete and has no incident about the same subject. An incident that
-/// became part of another one is not listed itself, but goes on as long as that one.
+/// Whether the heartbeat's list is complete and has no incident with the same check, group and peer. IDs
+/// aren't compared, because a merged incident is not listed itself but stays open as long as the incident
+/// that absorbed it.
 fn is_absent_from_complete_list(heartbeat: &Heartbeat, incident: &ActiveIncident) -> bool {
     let is_same = |one: &ActiveIncident| {
         one.check == incident.check && one.group == incident.group && one.peer == incident.peer
@@ -533,8 +543,8 @@ fn is_absent_from_complete_list(heartbeat: &Heartbeat, incident: &ActiveIncident
     heartbeat.active.len() as u64 == heartbeat.incidents && !heartbeat.active.iter().any(is_same)
 }
 
-/// Tells which of two messages of the same watcher was written later: by the epoch number, which grows even
-/// if its clock is changed, then by the time. Messages of different watchers cannot be compared.
+/// Orders the messages of one watcher: first by epoch number, which is immune to clock changes, and then by
+/// timestamp. Messages from different watchers cannot be compared.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct MessageOrder(u64, String);
 
@@ -545,7 +555,7 @@ impl MessageOrder {
     }
 }
 
-// Names of release ae79cf5.
+// Deprecated alias for the name in release ae79cf5.
 #[doc(hidden)]
 #[deprecated(note = "use `Novelty`")]
 pub type Heard = Novelty;

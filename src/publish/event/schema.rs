@@ -1,4 +1,4 @@
-//! The JSON Schema of the event, and its lists of words that later versions may add to.
+//! The event's JSON Schema, which allows later releases to add values to some enums.
 
 use schemars::Schema;
 use schemars::generate::SchemaSettings;
@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 use super::{AlertEvent, Details, Extended};
 use crate::decide::alert::Reason;
 
-/// `State` and `Severity` stay closed: a reader cannot act without understanding them.
+/// The enums that may gain values. `State` and `Severity` may not, because a subscriber must understand them
+/// to act.
 const OPEN_LISTS: [&str; 5] = ["CauseKind", "DiagnosisKind", "Grounds", "Reason", "Unit"];
 
 impl AlertEvent {
@@ -29,7 +30,8 @@ impl AlertEvent {
     }
 }
 
-/// Reads an unknown reason as `updated`, which claims nothing: the state says whether the alert is open.
+/// Parses an unknown reason as the neutral `updated`. That is safe because `state` shows whether the alert is
+/// open.
 pub(super) fn any_reason<'de, D: Deserializer<'de>>(field: D) -> Result<Reason, D::Error> {
     String::deserialize(field).map(|word| Reason::deserialize(Value::String(word)).unwrap_or(Reason::Updated))
 }

@@ -61,7 +61,7 @@ struct SnapshotGroup {
     conditions: Vec<SnapshotCondition>,
 }
 
-/// A problem of the group, or of a member that takes part in it.
+/// A problem with the group, or with a peer that is still online.
 #[derive(Clone, Debug, Serialize)]
 struct SnapshotCondition {
     check: &'static str,
@@ -108,7 +108,7 @@ impl Snapshot {
         })
     }
 
-    /// The same for some of the groups. `verdict` returns what to show for a finding.
+    /// Creates a snapshot of only these groups. `verdict` returns the verdict to show for a finding.
     pub(crate) fn of_groups<'a>(
         groups: impl Iterator<Item = &'a GroupView>,
         view: &ClusterView,
@@ -179,7 +179,7 @@ fn conditions(findings: &[Finding]) -> Vec<SnapshotCondition> {
     .collect()
 }
 
-/// Returns the word for a server's part in JetStream that views use.
+/// Returns the JSON value for a server's role in JetStream.
 pub fn part(part: Part) -> &'static str {
     match part {
         Part::Member => "member",

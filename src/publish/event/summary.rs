@@ -1,4 +1,4 @@
-//! What has happened, in words for people.
+//! Generates the headlines and descriptions of events.
 
 use std::collections::BTreeSet;
 
@@ -15,18 +15,18 @@ use crate::decide::check::{
 use crate::decide::diagnosis::{Diagnosis, DiagnosisKind};
 use crate::observe::view::{Answer, EpochFacts, GroupView, PeerView, Run};
 
-/// How many answers of servers a description quotes ...
+/// The maximum number of server responses that a description quotes.
 const QUOTED_MAX: usize = 2;
-/// ... and how many bytes of them, because events have a size limit.
+/// The maximum total size of the quoted responses, because events have a size limit.
 const QUOTED_BYTES_MAX: usize = 400;
 
-/// What an event says.
+/// The human-readable text of an event.
 pub(super) struct EventText {
     /// What has happened, for the summary. It does not name the group.
     pub(super) headline: String,
     /// How many peers are online, for the summary.
     pub(super) peers: Option<String>,
-    /// The same in full.
+    /// The long form of the headline and the peer count.
     pub(super) description: String,
 }
 
@@ -52,7 +52,7 @@ fn sentence(text: &str, group: &GroupView) -> String {
     sentence
 }
 
-/// Returns the words for an alert that ends without evidence; `None` for any other reason.
+/// Returns the text for an alert that resolves without evidence of a recovery; `None` for any other reason.
 pub(super) fn of_unconfirmed_resolution(reason: Reason, subject: &str) -> Option<EventText> {
     let (headline, description) = if reason == Reason::Forgotten {
         let gone = format!("no server reports {subject} any more");
@@ -74,7 +74,7 @@ fn has_restarted(alert: &Alert, group: &GroupView) -> bool {
     load.is_some_and(|load| matches!(load.run, Run::Restarted(restart) if restart.at >= alert.since))
 }
 
-/// Returns the words of an event about a peer, which is called `name`.
+/// Returns the text of an event about the peer `name`.
 pub(super) fn of_peer(
     alert: &Alert,
     reason: Reason,
@@ -105,7 +105,8 @@ pub(super) fn of_peer(
                 (false, false) => (what.clone(), what),
             };
             let confirmed = if is_confirmed { ", now confirmed by the servers" } else { "" };
-            // A leader that cannot write may stop listing its peers. It still answers, so that number would mislead.
+            // A leader that cannot write may stop listing its peers. It still responds, so the number of
+            // responding peers would mislead. Use the last online count instead.
             let cannot_write =
                 result.is_some_and(|result| result.probable_cause == Some(ProbableCause::CannotWrite));
             let online = impact.online.or(impact.last_online.filter(|_| cannot_write));
@@ -131,7 +132,7 @@ pub(super) fn of_peer(
     EventText::with_peers(headline.clone(), &headline, group, impact)
 }
 
-/// Returns the words of an event about a whole group.
+/// Returns the text of an event about a whole group.
 pub(super) fn of_group(
     alert: &Alert,
     reason: Reason,
@@ -184,7 +185,7 @@ pub(super) fn of_group(
     EventText::with_peers(headline, &in_full, group, impact)
 }
 
-/// Returns the words of an event for a check with words of its own ([`Subject::Condition`]). `subject` is
+/// Returns the event text for a check that supplies its own wording (`Subject::Condition`). `subject` names
 /// the peer or the group.
 pub(super) fn of_condition(
     alert: &Alert,
@@ -212,18 +213,18 @@ pub(super) fn of_condition(
     })
 }
 
-/// Returns what is wrong, in the words of the check.
+/// Returns the check's own description of the problem, or a generic one if it gave none.
 pub(super) fn condition(check: &Check, subject: &str, result: Option<&CheckResult>) -> String {
     let words = result.and_then(|result| result.problem.words.clone());
     words.unwrap_or_else(|| format!("the alert for {subject} is still open ({})", check.title))
 }
 
-/// Returns what the check says if all is well: `s3 is healthy`.
+/// Returns the check's text for a healthy subject, such as `s3 is healthy`.
 pub fn well(check: &Check, subject: &str) -> String {
     check.well.replace("{}", subject)
 }
 
-/// Returns the most important answers, as far as they fit into one line: `. s3 says: JetStream not enabled`.
+/// Returns the first follow-up responses as sentences to append to a description, truncated if necessary.
 pub(super) fn diagnosis(diagnosis: &[Diagnosis]) -> String {
     let quoted = |quoted: &Diagnosis| format!(". {}", quoted.in_words());
     let mut quoted: String = diagnosis.iter().take(QUOTED_MAX).map(quoted).collect();
@@ -238,7 +239,8 @@ pub(super) fn diagnosis(diagnosis: &[Diagnosis]) -> String {
     quoted
 }
 
-/// Whether the peer will probably never come back. That shows with time, long after the servers reported it.
+/// Whether the peer is probably dead or replaced. Those causes emerge long after the servers have reported it
+/// offline.
 fn is_gone_for_good(result: Option<&CheckResult>) -> bool {
     matches!(result.and_then(|result| result.cause()), Some(CauseKind::Ghost | CauseKind::Replaced))
 }
@@ -264,15 +266,15 @@ pub(super) fn suspected(name: &str, result: Option<&CheckResult>) -> String {
     }
 }
 
-/// Whether the members say that they have had no leader since they started, and miss nobody. Then the group
-/// is probably new, and has lost nothing.
+/// Whether the peers report that they have had no leader since they started, and that no peer is missing. The
+/// group is then probably new, and never had a quorum to lose.
 fn is_new(diagnosis: &[Diagnosis]) -> bool {
     diagnosis.iter().any(|quoted| quoted.kind == Some(DiagnosisKind::NeverHadLeader))
         && diagnosis.iter().all(|quoted| quoted.missing.is_empty())
 }
 
-/// Returns a headline such as `meta group default has lost its quorum: …`, depending on the cause and on what
-/// its members answered to further questions.
+/// Returns a headline such as `meta group default has lost its quorum: …`, depending on the cause and on the
+/// peers' responses to follow-up requests.
 pub(super) fn group_fault(
     check: &str,
     group: &GroupView,
@@ -332,7 +334,7 @@ fn lost_clusters(result: Option<&CheckResult>) -> &[Name] {
     result.and_then(|result| result.attribution.as_ref()).map_or(&[], Attribution::names)
 }
 
-/// Returns what is wrong with a group: briefly, and as it follows the name of the group.
+/// Describes a group's fault in two forms: a short headline, and a phrase that follows the group's name.
 fn group_phrases(
     check: &str,
     group: &GroupView,
@@ -422,7 +424,7 @@ pub fn more_unwell(more: u64) -> String {
     }
 }
 
-/// Returns why no complete peer list shows how many peers are online.
+/// Explains why there is no complete peer list from which to count the online peers.
 pub fn without_a_list(group: &GroupView) -> String {
     if group.authority.is_some() {
         return "the leader's peer list is incomplete".to_owned();
@@ -456,7 +458,7 @@ pub(crate) fn peers_online_briefly(group: &GroupView, impact: Impact) -> String 
     numbers(group, impact).0
 }
 
-/// Returns how many peers are online or, if no list shows that for sure, how many answer.
+/// Returns how many peers are online or, if the leader's peer list can't be relied on, how many respond.
 fn peers_in_summary(group: &GroupView, impact: Impact) -> Option<String> {
     let size = group.size?;
     if group.answering == 0 {

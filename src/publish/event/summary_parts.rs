@@ -1,4 +1,5 @@
-//! The summary of an event, which fits a lock screen: `prod: s3 crashed. Down: LOGS. 2 of 3 peers online.`
+//! Builds an event's summary, which is short enough for a phone's lock screen:
+//! `prod: s3 crashed. Down: LOGS. 2 of 3 peers online.`
 
 use std::cmp::Reverse;
 
@@ -6,11 +7,11 @@ use crate::base::name::{ShortNames, elided, printable, thousands};
 use crate::decide::asset_text::describe_asset_counts;
 use crate::decide::impact::AssetImpact;
 
-/// The most characters in the first line of a page.
+/// The maximum length of a notification's first line, in characters.
 pub(crate) const HEADLINE_MAX: usize = 120;
-/// Chat messages put the status before the summary.
+/// Leaves room for the status that chat messages put before the summary.
 const SUMMARY_MAX: usize = HEADLINE_MAX - "SUSPECTED: ".len();
-/// The length of a name, in characters, if there is no room for all of it.
+/// The length to which names are shortened if the summary is too long, in characters.
 const NAME_SHORT: usize = 24;
 /// The lengths to which names shrink further if a headline also names clusters or other servers.
 const NAME_SHORTER: [usize; 2] = [16, 11];
@@ -20,7 +21,7 @@ const STREAMS_NAMED_MAX: usize = 3;
 /// The parts of a summary. All texts are printable.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SummaryParts<'a> {
-    /// The name of the system for people; empty if it has none.
+    /// The system's display name; empty if it has none.
     pub(crate) system: &'a str,
     /// What has happened.
     pub(crate) headline: &'a str,
@@ -31,7 +32,7 @@ pub(crate) struct SummaryParts<'a> {
     /// The clusters and other servers that the headline may name in a supercluster.
     pub(crate) places: &'a [String],
     pub(crate) impact: Option<&'a AssetImpact>,
-    /// Whether what is down may work on the other side of a partition.
+    /// Whether the unavailable assets may still work on the other side of a partition.
     pub(crate) is_local: bool,
     /// How many peers are online.
     pub(crate) peers: Option<&'a str>,
@@ -51,8 +52,8 @@ impl Form {
 }
 
 impl SummaryParts<'_> {
-    /// Returns the fullest summary that fits. It first drops the suffix that the peers' names share, then tries
-    /// the shorter [`Self::forms`], and as a last resort cuts the end of the headline.
+    /// Returns the fullest summary that fits. It first drops the suffix that the peers' names share, then
+    /// tries the shorter [`Self::forms`], and as a last resort truncates the headline.
     pub(crate) fn line(&self) -> String {
         let fits = |(head, rest): &(String, String)| length(head) + length(rest) <= SUMMARY_MAX;
         let mut parts = (self.head(self.headline.to_owned(), Form::FULL), self.rest(Form::FULL));
@@ -78,8 +79,8 @@ impl SummaryParts<'_> {
         clipped(&(head + "."), SUMMARY_MAX.saturating_sub(length(rest))) + rest
     }
 
-    /// Returns the forms to try. They give up further streams, then the middle of long names, then the number of
-    /// peers, and then the name of the first stream.
+    /// Returns the forms to try, longest first. They omit additional stream names, then the middle of long
+    /// names, then the peer count, and then the first stream's name.
     fn forms(&self, peers_mentioned: usize) -> Vec<Form> {
         let brief = |streams, name_max| Form { streams, name_max, has_peer_count: false };
         let mut forms: Vec<Form> = (1..=STREAMS_NAMED_MAX)
@@ -124,7 +125,8 @@ impl SummaryParts<'_> {
     }
 
     fn head(&self, headline: String, form: Form) -> String {
-        // A system without a name is called by its clusters, and the headline already names those that matter.
+        // A system without a name is called by its clusters, and the headline already names those that
+        // matter.
         let is_redundant = self.system.split('+').all(|part| self.places.iter().any(|place| place == part));
         if self.system.is_empty() || (is_redundant && !form.has_peer_count) {
             headline
@@ -161,7 +163,7 @@ fn length(text: &str) -> usize {
     text.chars().count()
 }
 
-/// Cuts the end of a text that has more than `max` characters.
+/// Truncates a text to `max` characters, including the ellipsis.
 pub(crate) fn clipped(text: &str, max: usize) -> String {
     if length(text) <= max {
         return text.to_owned();
@@ -175,7 +177,8 @@ mod tests {
 
     use super::*;
 
-    /// An impact with so many streams and consumers down, whose list has these entries.
+    /// Returns an impact with these counts of unavailable streams and consumers, which lists the streams in
+    /// `worst`.
     fn impact([streams, consumers]: [u64; 2], complete: bool, worst: &[&str]) -> AssetImpact {
         let entry = |name: &&str| {
             let (account, stream) = name.split_once('/').unwrap_or(("APP", name));

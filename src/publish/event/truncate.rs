@@ -1,4 +1,4 @@
-//! Keeps messages small: cuts their lists and counts the removed entries.
+//! Truncates events to a size limit, and counts the removed entries in `left_out`.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ pub(super) fn fit(event: &mut AlertEvent) {
 }
 
 impl Outgoing {
-    /// Changes the details, and cuts lists if the event has grown too large.
+    /// Changes the details, and truncates lists if the event has grown too large.
     pub(crate) fn update_details(&mut self, change: impl FnOnce(&mut Details)) {
         let mut details = self.details();
         change(&mut details);
@@ -23,7 +23,7 @@ impl Outgoing {
     }
 }
 
-/// Cuts lists until the payload has at most `limit` bytes, first those of the details.
+/// Truncates lists until the payload is at most `limit` bytes, starting with the details.
 fn truncate_to(event: &mut AlertEvent, details: &mut Details, limit: usize) {
     while bytes(&Extended { base: &*event, extra_fields: &*details }) > limit {
         let Some(list) = details.drop_entry().or_else(|| drop_entry(event)) else { return };
@@ -34,23 +34,23 @@ fn truncate_to(event: &mut AlertEvent, details: &mut Details, limit: usize) {
 /// What was done to a message to make it fit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fit {
-    /// Nothing: it fits.
+    /// The message fits unchanged.
     Whole,
     /// Some parts were left out.
     Shortened,
-    /// It is still too large, with this many bytes.
+    /// The message is still too large, at this many bytes.
     TooLarge(usize),
 }
 
-/// The headers that receivers depend on. The others repeat parts of the event.
+/// The headers that subscribers depend on. The others repeat parts of the event.
 const HEADERS_NEEDED: [&str; 3] = ["Nats-Msg-Id", "Content-Type", DETAILS_HEADER];
 /// The longest summary, in characters, if there is no room for the full one.
 const SUMMARY_SHORT: usize = 80;
 
 /// Shortens an event to the size that the server accepts. `limit` is the server's `max_payload` in bytes,
 /// which covers the payload and the headers (nats-server, `client.go`, `processInboundMsg`). First the lists
-/// are cut. Then the headers that repeat the event are left out, then the evidence, the cause and a part of
-/// the summary, and at last the details.
+/// are truncated. Then the headers that repeat the event are left out, then the evidence, the cause and a
+/// part of the summary, and finally the details.
 pub fn fit_to(outgoing: &mut Outgoing, limit: usize) -> Fit {
     if message_bytes(outgoing) <= limit {
         return Fit::Whole;
@@ -65,14 +65,15 @@ pub fn fit_to(outgoing: &mut Outgoing, limit: usize) -> Fit {
     }
     if too_large(outgoing) {
         let event = &mut outgoing.event;
-        // What was cut from lists inside of them is left out with them.
+        // The evidence and the cause are dropped entirely, so the counts for their lists are no longer
+        // needed.
         event.left_out.retain(|list, _| !["because", "reporters", "routes"].contains(&list.as_str()));
         let gone = [("evidence", event.evidence.take().is_some()), ("cause", event.cause.take().is_some())];
         event.left_out.extend(gone.iter().filter(|(_, gone)| *gone).map(|(part, _)| ((*part).to_owned(), 1)));
         event.summary = shortened(&event.summary);
     }
     if too_large(outgoing) {
-        // Even the counts can be too much: then only the greatest loss is named.
+        // Even `left_out` can be too large, so keep only its most important entry.
         outgoing.event.left_out = BTreeMap::from([("evidence".to_owned(), 1)]);
     }
     if too_large(outgoing) {
@@ -117,7 +118,7 @@ fn drop_entry(event: &mut AlertEvent) -> Option<&'static str> {
         None => (&mut none, &mut BTreeMap::new()),
     };
     let because = event.cause.as_mut().map_or(&mut nothing, |cause| &mut cause.because);
-    // From the most to the least important: of equally long lists, the last one is taken.
+    // Ordered from most to least important, because `max_by_key` picks the last of equally long lists.
     let mut lists: [(&'static str, &mut dyn TruncatableField); 8] = [
         ("because", because),
         ("diagnosis", &mut event.diagnosis),

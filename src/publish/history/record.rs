@@ -34,16 +34,16 @@ pub(crate) struct IncidentRecord {
     pub(crate) ended: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) duration_ms: Option<u64>,
-    /// No watcher follows it any more, and none has seen its end.
+    /// Whether the watchers lost track of the incident without seeing it resolve.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) end_unknown: bool,
-    /// Its last outages.
+    /// The incident's most recent outages.
     pub(crate) periods: Vec<OutagePeriod>,
     pub(crate) flaps: u32,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) merged: BTreeSet<String>,
 
-    // From its last event.
+    // These four fields come from the incident's last event.
     pub(crate) seq: u64,
     pub(crate) updated: String,
     pub(crate) state: State,
@@ -51,35 +51,37 @@ pub(crate) struct IncidentRecord {
 
     #[serde(flatten)]
     pub(crate) worst: Description,
-    /// The causes of the outage of a peer, until its end shows which one describes it.
+    /// The causes reported during a peer's current outage. When the outage ends, one is chosen to describe
+    /// it.
     #[serde(default, skip_serializing_if = "CauseHistory::is_empty")]
     causes: CauseHistory,
 
-    /// The largest impact, without names.
+    /// The largest impact, without stream or consumer names.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) impact: Option<AssetImpact>,
-    /// Its last event and those that describe it, as they were published, by their seq.
+    /// The last event and the events that describe the incident, as published, by `seq`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) events: BTreeMap<u64, Arc<RawValue>>,
 }
 
-/// What the event says that tells most about an incident, or about one of its periods.
+/// The severity, cause and summary from the most informative event of an incident or outage.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Description {
-    /// The seq of that event; 0 if it tells nothing of the fault, as an end.
+    /// The `seq` of the source event; 0 if that event doesn't describe the fault, as with a resolution.
     pub(super) described_by: u64,
-    /// The seq of the event at which it was chosen among the causes of its outage. No event before that replaces it.
+    /// The incident's `seq` when this description was chosen from the outage's causes, so that earlier events
+    /// don't replace it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     chosen_at: Option<u64>,
     pub(crate) severity: Severity,
-    /// Whether it was more than a suspicion.
+    /// Whether the alert fired, rather than only being suspected.
     pub(crate) fired: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) cause: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     rule: Option<String>,
     pub(crate) summary: String,
-    /// For a lost quorum: how many members answered.
+    /// For a lost quorum, how many peers responded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     answering: Option<u64>,
 }
@@ -89,8 +91,8 @@ impl Description {
         self.described_by > 0 && self.cause.is_some()
     }
 
-    /// The latest event tells most, unless it is milder. So a stop never hides a crash before it, and the
-    /// election that ends a lost quorum does not hide the loss.
+    /// Ranks descriptions: the latest wins unless it is less serious. A clean shutdown therefore never hides
+    /// an earlier crash, and the election after a lost quorum doesn't hide the loss.
     fn weight(&self) -> impl Ord + use<> {
         (self.seriousness(), self.chosen_at.unwrap_or(self.described_by), self.described_by)
     }
@@ -103,30 +105,32 @@ impl Description {
     }
 }
 
-/// One outage: a time in which an incident was open. In a crash loop, the alert stays open between them.
+/// One outage within an incident. In a crash loop, the alert stays open between outages.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct OutagePeriod {
     /// How often the incident had been reopened.
     flap: u32,
-    /// The seq of its first event.
+    /// The `seq` of the outage's first event.
     #[serde(default)]
     first_seq: u64,
-    /// The seq of the event that ended it while the alert stayed open.
+    /// The `seq` of the event that reported the server as running again while the alert stayed open.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     returned_seq: Option<u64>,
     pub(crate) since: String,
-    /// When it began if an earlier outage has the same `since`. Known only of a single event.
+    /// When the peer last responded. This becomes the start time if an earlier outage has the same `since`.
+    /// It is set only in a record made from a single event.
     #[serde(skip)]
     silent_since: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) ended: Option<String>,
-    /// Absent in the only period of an incident.
+    /// This outage's description. Absent if it is the only outage, which uses the incident's description.
     #[serde(flatten)]
     worst: Option<Description>,
-    /// Its largest impact, without names. Absent in the only period of an incident, too.
+    /// This outage's largest impact, without asset names. Absent if it is the incident's only outage.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     impact: Option<AssetImpact>,
-    /// For META_109: what was lost, with the sequences. Nothing else knows them once the alert has ended.
+    /// For META_109, the lost data and its sequence numbers. This is their only record once the alert has
+    /// resolved.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) lost: Vec<String>,
 }
@@ -142,13 +146,13 @@ impl OutagePeriod {
 }
 
 impl IncidentRecord {
-    /// Returns what one event tells of its incident.
+    /// Creates a record from a single event.
     pub(super) fn of(outgoing: &Outgoing) -> Self {
         let event = &outgoing.event;
         let ActiveIncident { check, group, peer, name, state, severity, incident, seq, since } =
             ActiveIncident::reported_by(event);
         let json = serde_json::to_value(outgoing.document()).unwrap_or_default();
-        // The impact in an end is what other faults leave.
+        // Ignore the impact in a resolution, because it is due to other faults.
         let Details { impact, recovered_at, well_since, .. } = outgoing.details();
         let impact = impact.filter(|_| state != State::Resolved);
         let word = |value: &Value| value.as_str().map(str::to_owned);
@@ -159,7 +163,7 @@ impl IncidentRecord {
         let answering = event.group.answering.filter(|_| check == code::META_006);
         let last_heard = event.peer.as_ref().and_then(|peer| peer.last_heard.clone());
         let worst = Description {
-            // An end describes an incident only if nothing else does.
+            // A resolution or restart describes an incident only if no other event does.
             described_by: if state == State::Resolved || runs_again { 0 } else { seq },
             chosen_at: None,
             severity,
@@ -207,7 +211,7 @@ impl IncidentRecord {
         }
     }
 
-    /// Returns what an open alert tells of its incident, whose events are lost.
+    /// Creates a record from an open alert whose events were lost.
     pub(super) fn of_alert(alert: &Alert, cause: Option<CauseKind>, now: Stamp) -> Self {
         let ActiveIncident { check, group, peer, name, state, severity, incident, seq, since } =
             ActiveIncident::of(alert);
@@ -266,7 +270,7 @@ impl IncidentRecord {
         newer.duration_ms = duration_ms(&newer.since, newer.ended.as_deref());
         newer.impact = larger(newer.impact, older.impact);
         newer.merged = newer.merged.union(&older.merged).take(LIST_MAX).cloned().collect();
-        // A watcher that did not hear of its end may have continued it.
+        // A watcher that missed the resolution may have kept the incident open, so the newer record decides.
         if let Some(last) = newer.periods.last_mut().filter(|last| last.returned_seq.is_none()) {
             last.ended.clone_from(&newer.ended);
         }
@@ -278,7 +282,8 @@ impl IncidentRecord {
         newer
     }
 
-    /// Adds the causes of another copy. If the last outage is over, one of them describes it from now on.
+    /// Merges in the causes from another copy of the record. If the last outage is over, chooses the cause
+    /// that describes it.
     fn choose_cause(&mut self, others: CauseHistory) {
         let Some(last) = self.periods.last_mut() else { return };
         self.causes.join(others, last.first_seq);
@@ -292,24 +297,24 @@ impl IncidentRecord {
         }
     }
 
-    /// Returns it without what only watchers need.
+    /// Returns a copy for history replies, without the candidate causes and their events.
     pub(super) fn published(&self) -> Self {
         let mut record = Self { causes: CauseHistory::default(), ..self.clone() };
         record.events.retain(|seq, _| [self.worst.described_by, self.seq].contains(seq));
         record
     }
 
-    /// Returns its periods, each with its own description.
+    /// Returns the incident's outages, each with its description.
     pub(crate) fn described_periods(&self) -> impl Iterator<Item = (&OutagePeriod, &Description)> {
         self.periods.iter().map(|period| (period, period.worst.as_ref().unwrap_or(&self.worst)))
     }
 
-    /// Returns the largest impact in one of its periods.
+    /// Returns the largest impact during one outage.
     pub(crate) fn impact_of<'a>(&'a self, period: &'a OutagePeriod) -> Option<&'a AssetImpact> {
         if period.worst.is_some() { period.impact.as_ref() } else { self.impact.as_ref() }
     }
 
-    /// Returns how many outages it had; at least that many if the oldest ones are not kept.
+    /// Returns the number of outages, which is a lower bound if the oldest were dropped.
     pub(crate) fn outages(&self) -> u64 {
         let further = self.periods.windows(2).filter(|pair| pair[0].flap == pair[1].flap).count();
         u64::from(self.flaps) + 1 + further as u64
@@ -319,7 +324,7 @@ impl IncidentRecord {
         self.ended.is_none() && !self.end_unknown
     }
 
-    /// Whether it is open, or had an event at this time or later, in nanoseconds since 1970.
+    /// Whether the incident is open, or had an event at this time or later, in nanoseconds since 1970.
     pub(crate) fn lasted_until(&self, wall_ns: i64) -> bool {
         self.is_open() || parse_wall_ns(&self.updated).is_some_and(|updated| updated >= wall_ns)
     }

@@ -11,7 +11,7 @@ fn at(seconds: u64) -> Stamp {
     Stamp::new(0, 1_795_380_222_000_000_000).plus(Duration::from_secs(seconds))
 }
 
-/// An event of an incident that began at second 0, sent at the second of its seq.
+/// Returns an event sent at second `seq`, for an incident that began at second 0.
 fn event(incident: &str, seq: u64, state: State) -> Outgoing {
     let mut event: AlertEvent = serde_json::from_str(FIRING).unwrap();
     (event.incident, event.seq, event.state) = (incident.to_owned(), seq, state);
@@ -125,8 +125,8 @@ fn keeps_worst_impact() {
     assert_eq!(log.incidents["a"].impact.as_ref().unwrap().streams.unavailable, 58);
 }
 
-/// Three outages in one alert, which says at each return that the server runs. Its last answer was a second before
-/// each crash was told.
+/// Returns an event from a crash loop with three outages in one alert. The cause is `restarted` whenever the
+/// server is back, and the server last responded one second before each event.
 fn crash_loop(seq: u64) -> Outgoing {
     let mut one = event("a", seq, if seq == 90 { Resolved } else { Firing });
     one.event.peer.as_mut().unwrap().last_heard = Some(at(seq - 1).to_string());
@@ -179,7 +179,7 @@ fn quorum_loss_keeps_worst_summary() {
     assert_eq!((worst.cause.as_deref(), worst.summary.as_str()), (Some("too_few_members"), "1 of 5 answer"));
 }
 
-/// Returns the events of an outage with these causes, each from its second on, which ends at the second `end`.
+/// Returns the events of an outage: one for each `(second, cause)`, and a resolution at second `end`.
 fn outage(causes: &[(u64, CauseKind)], end: u64) -> Vec<Outgoing> {
     let firing = causes.iter().map(|(second, cause)| {
         let mut one = event("a", *second, Firing);
@@ -199,7 +199,7 @@ fn outage_keeps_longest_lasting_cause() {
             300,
             FrozenOrPartitioned,
         ),
-        // An operator kills it and starts it again.
+        // An operator kills the frozen server and restarts it.
         (&[(4, FrozenOrPartitioned), (280, Crashed), (298, MonitoringStuck)], 300, FrozenOrPartitioned),
         (
             &[(4, Crashed), (290, JetstreamDisabled), (293, Unlisted), (295, HiddenFromUs), (298, Unlisted)],
@@ -208,7 +208,7 @@ fn outage_keeps_longest_lasting_cause() {
         ),
         (&[(4, CrashedOrUnreachable), (6, FrozenOrPartitioned)], 300, FrozenOrPartitioned),
         (&[(4, Stopping), (295, Crashed)], 300, Crashed),
-        // Corrections hold, however late they come.
+        // A correction replaces the earlier cause, however late it comes.
         (&[(4, Crashed), (299, PartlyCutOff)], 300, PartlyCutOff),
         (&[(4, Crashed), (200, PartlyCutOff), (295, Crashed)], 300, PartlyCutOff),
         (&[(4, Crashed), (290, Replaced)], 300, Replaced),

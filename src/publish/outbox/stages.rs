@@ -4,28 +4,28 @@ use std::collections::BTreeSet;
 
 use crate::base::stamp::Stamp;
 
-/// The stage of an event on its way.
+/// How far an event's delivery has progressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// It may not be published until the state file and the other watchers have it.
+    /// The event may not be published until the state file and the other watchers have it.
     Held,
-    /// It is ready to be published.
+    /// The event is ready to be published.
     Queued,
-    /// It is being sent over this connection.
+    /// The event is being sent, and its delivery is not confirmed yet.
     InFlight {
-        /// The number of the connection.
+        /// The connection's generation, which increases with every reconnect.
         generation: u64,
-        /// When the client accepted it.
+        /// When the NATS client accepted the event for sending.
         accepted: Option<Stamp>,
     },
-    /// A stream did not accept it. It is tried again at this time.
+    /// No stream acknowledged the event, so it is waiting for a retry.
     Parked {
-        /// The time.
+        /// When to retry.
         until: Stamp,
     },
-    /// It has arrived, and is published a second time at this time.
+    /// The event was delivered, and will be published again for subscribers that were reconnecting.
     Repeat {
-        /// The time.
+        /// When to publish the event again.
         at: Stamp,
     },
 }
@@ -37,7 +37,7 @@ pub(super) struct Stages {
     pub(super) queued: BTreeSet<u64>,
     pub(super) in_flight: BTreeSet<u64>,
     pub(super) repeats: BTreeSet<u64>,
-    /// Parked events and repetitions, by the time when they are due on the steady clock.
+    /// Parked events and repetitions, by the time when they are due on the monotonic clock.
     pub(super) timers: BTreeSet<(i64, u64)>,
 }
 

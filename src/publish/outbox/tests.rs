@@ -19,7 +19,7 @@ fn at(millis: u64) -> Stamp {
     Stamp::new(0, 0).plus(Duration::from_millis(millis))
 }
 
-/// An outbox with these events, released.
+/// Returns an outbox in which these events are ready to be published.
 fn filled(limit: usize, events: &[(&str, u64, State)]) -> Outbox {
     let mut outbox = Outbox::new(limit);
     for (incident, seq, state) in events {
@@ -88,7 +88,7 @@ fn unsaved_events_stay_held() {
     }
     let saved = outbox.next_place();
     outbox.enqueue(outgoing("a", 2, Resolved), None);
-    // This one comes before one that was saved.
+    // The merged b.1 must precede b.2, so b.2 has to wait although it was saved.
     outbox.merge(vec![outgoing("b", 1, Suspected)]);
     outbox.release(saved);
     assert_eq!(ids(&outbox.dispatch(9, 1, false)), ["a.1"]);
@@ -105,6 +105,7 @@ fn duplicate_event_is_enqueued_once() {
     assert_eq!(left(&outbox), ["a.1"]);
 }
 
+/// A confirmation covers only events that the client accepted before the request, on the same connection.
 #[test]
 fn confirms_only_earlier_accepted_events() {
     let mut outbox = filled(9, &[("a", 1, Firing), ("b", 1, Firing), ("c", 1, Firing)]);
@@ -257,13 +258,13 @@ fn overflow_drops_firing_events_last() {
     check(&outbox);
 }
 
-/// `bench growth` measures how long such a burst takes.
 #[test]
 fn overflow_keeps_newest_event_per_incident() {
     const LIMIT: usize = 10_000;
     let event = outgoing("", 1, Firing);
     let mut outbox = Outbox::new(LIMIT);
-    // No event is replaced and no incident resolved: the hardest case. Then each gets two more events.
+    // The first round fills the outbox with open incidents, which is the hardest case for eviction. Each
+    // incident then gets two more events.
     for round in 1..=3 {
         for number in 0..LIMIT {
             let mut event = event.clone();
@@ -277,14 +278,15 @@ fn overflow_keeps_newest_event_per_incident() {
     assert_eq!((outbox.waiting(), outbox.dropped()), (LIMIT, 2 * LIMIT as u64));
     assert!(outbox.iter().all(|event| event.event.seq == 3), "the newest state of each is there");
     assert!(outbox.take_losses().len() <= LOSSES_MAX);
-    // Store them one by one.
+    // Drain the outbox one event at a time.
     while let Some(event) = outbox.dispatch_to_stream(1, 1, 1).pop() {
         outbox.arrived(event.place, 1);
     }
     assert!(outbox.is_empty());
 }
 
-/// Does everything that can happen in random order: no event is lost without being counted.
+/// Applies operations in random order, and checks that every event is delivered, waiting or counted as
+/// dropped.
 #[test]
 #[ignore = "slow: tests/run runs it"]
 fn random_operations_account_for_all_events() {

@@ -105,7 +105,7 @@ fn event_with_wrong_subject_is_rejected() {
     let mut foreign_id = valid.clone();
     foreign_id["waiting"][0]["event"]["id"] = serde_json::json!("other.1");
     assert_eq!(read(&foreign_id.to_string()).refused, 1);
-    // The next run publishes under its own prefix.
+    // A watcher that restarts with another prefix publishes the saved event under that prefix.
     let elsewhere = serde_json::from_value::<ReplicatedState>(valid).unwrap().read("other", now());
     assert_eq!(elsewhere.waiting[0].subject, "other.alert.META_001.default.s3.firing");
 }

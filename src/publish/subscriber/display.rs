@@ -8,7 +8,7 @@ use super::{Availability, CatchUpState, Grounds, Reason, Severity, State, Status
 
 macro_rules! display_as_serialized {
     ($($name:ty),*) => {$(
-        /// Printed as the word that messages carry.
+        /// Formats the value as it appears in JSON, without quotes.
         impl fmt::Display for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 self.serialize(f)

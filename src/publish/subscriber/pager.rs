@@ -12,53 +12,63 @@ use crate::publish::event::incidents::SYSTEMS_MAX;
 
 /// Programs rely on the time at which `Pager::default()` first pages.
 const DEFAULT_STARTUP_GRACE: Duration = Duration::from_secs(10);
-/// Heartbeats are overdue after four of their intervals, within these bounds. The lower bound lets a client leave
-/// a frozen server: it waits for three pings, and may then try that server again under each of its addresses.
+/// Heartbeats are overdue after four of their intervals, within these bounds. The lower bound lets a client
+/// fail over from a frozen server: it waits for three pings, and may then try that server again under each of
+/// its addresses.
 const QUIET_MIN: Duration = Duration::from_secs(20);
 const QUIET_MAX: Duration = Duration::from_secs(4 * 3_600);
-/// A page ends only if no heartbeat has listed it for this long, because another watcher may still list it.
+/// A page is resolved only if no heartbeat has listed its alert for this long, because another watcher may
+/// still list it.
 const UNLISTED_FOR: Duration = Duration::from_secs(5);
 
 /// Decides from heartbeats when to open a page and when to resolve it.
 ///
 /// 1. It opens a page for each critical alert in a heartbeat, unless the alert is part of a quorum loss.
-/// 2. It resolves a page when a heartbeat shows that the alert is no longer open, and no heartbeat has listed it
-///    for 5 seconds.
-/// 3. It pages when the heartbeats stop for 20 seconds (or four of their intervals, if that is longer), or when their
-///    watcher has seen no meta group for a minute. The first heartbeat has [its own limit](Self::with_startup_grace).
+/// 2. It resolves a page when a heartbeat shows that the alert is no longer open, and no heartbeat has listed
+///    it for 5 seconds.
+/// 3. It pages when the heartbeats stop for 20 seconds (or four of their intervals, if that is longer), or
+///    when their watcher has seen no meta group for a minute. The first heartbeat has [its own
+///    limit](Self::with_startup_grace).
 ///
-/// Use the connection options of the example in the [crate documentation](crate), so that your client fails over
-/// from a frozen server in time.
+/// Use the connection options of the example in the [crate documentation](crate), so that your client fails
+/// over from a frozen server in time.
 ///
-/// A `Pager` never reads the clock. Pass the time elapsed since you created it as `now`, and create it before you
-/// connect.
+/// A `Pager` never reads the clock. Pass the time elapsed since you created it as `now`. Measure that time by
+/// counting one-second ticks, so that a pause of your process doesn't look like missing heartbeats. Don't
+/// wait for a connection before you call [`Self::poll_change`], or you won't be paged if every server is
+/// down.
+///
+/// Open pages are kept only in memory. After your service restarts, a new `Pager` opens a page again for each
+/// critical alert, but it doesn't resolve a page whose alert resolved in the meantime.
 ///
 /// ```
 /// use std::time::Duration;
 ///
 /// use metawatch::subscriber::{PageChange, Pager};
 ///
-/// let mut pager = Pager::default();
-/// // Pass each heartbeat to `handle_heartbeat`. Here, none has arrived.
-/// let change = pager.poll_change(Duration::from_secs(11));
+/// let mut pager = Pager::with_startup_grace(Duration::from_secs(20));
+/// // Pass each heartbeat to `handle_heartbeat`. Here, none arrives within the grace period.
+/// assert_eq!(pager.poll_change(Duration::from_secs(20)), None);
+/// let change = pager.poll_change(Duration::from_secs(21));
 /// assert!(matches!(change, Some(PageChange::Opened { .. })));
 /// ```
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Pager {
-    /// By their ids. The empty id stands for a system whose id is not known yet.
+    /// The tracked systems, by ID. The empty ID stands for a system whose ID is not known yet.
     systems: BTreeMap<String, System>,
     changes: VecDeque<PageChange>,
 }
 
-/// What to tell your paging service.
+/// An action for your paging service, returned by [`Pager::poll_change`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum PageChange {
     /// Open a page.
     #[non_exhaustive]
     Opened {
-        /// Identifies the page until it is resolved, for example `prod/META_001/default/3ahZoO2Q` or `prod/quiet`.
+        /// Identifies the page until it is resolved, for example `prod/META_001/default/3ahZoO2Q` or
+        /// `prod/quiet`.
         key: String,
         /// A human-readable summary, on one line.
         summary: String,
@@ -78,7 +88,7 @@ type Subject = (String, String, Option<String>);
 struct System {
     /// The key of each open page, and when its alert was last listed.
     pages: BTreeMap<Subject, (String, Duration)>,
-    /// The key of the open page that says that nobody is watching.
+    /// The key of the open page that reports that monitoring has stopped.
     quiet_key: Option<String>,
     heartbeat_due: Duration,
     last_interval_ms: Option<u64>,
@@ -93,16 +103,17 @@ impl Default for Pager {
 }
 
 impl Pager {
-    /// Creates a pager that waits this long for its first heartbeat. `Pager::default()` waits 10 seconds, which can be
-    /// too short to connect on a busy host.
+    /// Creates a pager that waits this long for its first heartbeat. Use 20 seconds: `Pager::default()` waits
+    /// only 10, which can be too short to connect on a busy host.
     pub fn with_startup_grace(grace: Duration) -> Self {
         let unknown = System { heartbeat_due: grace, ..System::default() };
         Self { systems: [(String::new(), unknown)].into(), changes: VecDeque::new() }
     }
 
-    /// Processes a heartbeat. A pager tracks up to 64 systems.
+    /// Processes a heartbeat. Call [`Self::poll_change`] afterwards for the resulting changes. A pager tracks
+    /// up to 64 systems, and ignores heartbeats from any more.
     pub fn handle_heartbeat(&mut self, heartbeat: &Heartbeat, now: Duration) {
-        // A watcher without its state tells no id until it has seen the servers.
+        // A watcher without saved state sends no system ID until it has seen the servers.
         let only = self.systems.keys().next().filter(|_| self.systems.len() == 1);
         let id = heartbeat.system.as_ref().or(only).cloned().unwrap_or_default();
         let mut ids = [&id].into_iter().chain(&heartbeat.system_aliases).map(String::as_str).chain([""]);
@@ -127,13 +138,13 @@ fn subject(alert: &ActiveAlert) -> Subject {
 
 impl System {
     fn handle_heartbeat(&mut self, id: &str, heartbeat: &Heartbeat, now: Duration) -> Vec<PageChange> {
-        // A longer interval counts only when two heartbeats in a row have it. Otherwise one wrong message could delay a
-        // page for hours.
+        // A longer interval counts only when two heartbeats in a row have it. Otherwise one wrong message
+        // could delay a page for hours.
         let last_interval_ms = self.last_interval_ms.replace(heartbeat.interval_ms).unwrap_or(u64::MAX);
         let timeout = Duration::from_millis(heartbeat.interval_ms.min(last_interval_ms)).saturating_mul(4);
         self.heartbeat_due = now.saturating_add(timeout.clamp(QUIET_MIN, QUIET_MAX));
         self.had_meta_group |= !heartbeat.groups.is_empty();
-        // Servers that answer, and have never had a meta group, are no reason to page.
+        // Don't page for servers that respond but have never had a meta group, such as a standalone server.
         if heartbeat.is_blind() && (self.had_meta_group || heartbeat.epoch.heard == 0) {
             self.blind_since.get_or_insert(now);
             return Vec::new();
@@ -160,8 +171,8 @@ impl System {
         opened
     }
 
-    /// Returns the keys of the pages that end. Those about a lost quorum and about missing heartbeats stand for other
-    /// faults, so they wait for the alerts that may be about to page.
+    /// Resolves pages and returns their keys. A page for a lost quorum or for missing heartbeats covers other
+    /// faults, so it stays open while related alerts may be about to page.
     fn resolve_pages(&mut self, heartbeat: &Heartbeat, now: Duration) -> Vec<String> {
         let alerts = || heartbeat.active.iter();
         let lists_all = heartbeat.status == Status::Alerting && alerts().len() as u64 == heartbeat.incidents;

@@ -1,4 +1,5 @@
-//! Saves each auxiliary state in a file of its own beside the state file, so that damage to one costs nothing else.
+//! Saves each auxiliary state in a file of its own beside the state file, so that a corrupt file doesn't
+//! affect the others.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -15,28 +15,28 @@ use crate::shell::nats::connect::LinkEvent;
 use crate::shell::nats::poller::{PollResult, Poller};
 use crate::watcher::daemon::{EpochEnd, LossKind};
 
-/// The longest single wait between two epochs. After it, the task just waits again.
+/// The timeout for one idle wait between epochs. When it expires, the task simply waits again.
 const IDLE: Duration = Duration::from_secs(3_600);
 
-/// What the task reports.
+/// A message from the polling task to the main loop.
 #[derive(Debug)]
 pub(super) enum EpochReport {
     /// An epoch has ended.
     Ended {
-        /// What was gathered.
+        /// The replies that the epoch collected.
         end: Box<EpochEnd>,
-        /// What happened to the connection.
+        /// The connection events since the last report.
         news: Vec<LinkEvent>,
-        /// What was lost since the start.
+        /// The polling task's loss counters, as totals since startup.
         lost: Vec<(LossKind, u64)>,
     },
-    /// An event was heard that the next epoch should see soon.
+    /// A server event arrived that calls for an early poll.
     Urgent,
-    /// The connection is back. Holds what happened to it since the last report.
+    /// The client has reconnected. Holds the connection events since the last report.
     Connected(Vec<LinkEvent>),
 }
 
-/// What the task works with. It is returned when the task ends.
+/// The polling task's resources, which it returns when it ends so that they can be closed.
 #[derive(Debug)]
 pub(super) struct EpochTask {
     pub(super) poller: Poller,
@@ -46,7 +46,8 @@ pub(super) struct EpochTask {
 }
 
 impl EpochTask {
-    /// Starts the task. Returns it with the channels for its plans and its reports. It ends when the first is closed.
+    /// Starts the task. Returns it with the channels for its plans and its reports. The task ends when the
+    /// plan channel is closed.
     pub(super) fn start(self) -> (JoinHandle<Self>, mpsc::Sender<Plan>, mpsc::Receiver<EpochReport>) {
         let (plans, planned) = mpsc::channel(1);
         let (ended, reports) = mpsc::channel(super::REPORTS_MAX);

@@ -1,4 +1,4 @@
-//! The status page of a watcher, and how often the loop shows that it is alive.
+//! Keeps a watcher's status page and health endpoints up to date.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -23,29 +23,29 @@ use crate::shell::nats::peer_channel::Roster;
 use crate::watcher::daemon::Daemon;
 use crate::watcher::election::Role;
 
-/// The loop runs at least this often, so that health checks can detect that it hangs. While this watcher
-/// collects no epochs, the page is updated as often.
+/// The main loop runs at least this often, so that health checks can detect a hang. While this watcher isn't
+/// polling, the status page is updated at the same rate.
 pub(super) const LOOP_WAIT_MAX: Duration = Duration::from_secs(2);
-/// How far the history on the page goes back, and its largest size in bytes.
+/// How far the history on the status page goes back, and its largest size in bytes.
 const HISTORY: (&str, usize) = ("7d", 48 << 10);
-/// A reserve rests this long for each watcher between two requests, so the active one answers at most 50 a
-/// second.
+/// Before a reserve requests the active watcher's status, it waits this long times the number of watchers.
+/// That limits the active watcher to 50 requests a second.
 const DELAY_PER_WATCHER: Duration = Duration::from_millis(20);
-/// How long the page of the active watcher is shown without a newer one: longer than a takeover.
+/// How long a status relayed from the active watcher is shown without an update. This outlasts a takeover.
 const RELAYED_FOR: Duration = Duration::from_secs(10);
 
-/// The page of one watcher. Without an HTTP server, it is made only for reserves that ask for it.
+/// A watcher's status page. Without an HTTP server, the status is built only when a reserve requests it.
 #[derive(Debug, Default)]
 pub(super) struct StatusPage {
     server: Option<HttpServer>,
-    /// When the page was last updated.
+    /// When the status page was last updated.
     shown: Option<Stamp>,
     relay_request: JoinSet<Option<RelayedStatus>>,
-    /// The page of the active watcher, and when it came.
+    /// The status relayed from the active watcher, and when it arrived.
     relayed: Option<(Stamp, Arc<RelayedStatus>)>,
-    /// The observing connection, whose server the suggested commands name.
+    /// The polling connection, whose server address appears in the suggested commands.
     connection: Option<(ConnectConfig, FailoverHandle)>,
-    /// Finds out whether the login of this watcher may run the suggested commands.
+    /// The task that checks whether this watcher's user has the permissions for the suggested commands.
     is_admin: JoinSet<bool>,
 }
 
@@ -67,7 +67,8 @@ impl StatusPage {
         let config = config.for_public_display();
         if self.server.is_some() && config.has_credentials() {
             let failover_handle = failover_handle.clone();
-            // On the observing connection, a refusal would be logged as a missing permission.
+            // Use a separate connection, because a denial on the polling connection would be logged as a
+            // missing permission.
             self.is_admin.spawn(async move {
                 let Ok(connection) = failover_handle.open_sibling("page").await else { return false };
                 is_admin(&connection.client).await
@@ -76,8 +77,8 @@ impl StatusPage {
         self.connection = Some((config, failover_handle));
     }
 
-    /// Updates the page when there is `has_changed`. While this watcher collects no epochs, it does so every
-    /// [`LOOP_WAIT_MAX`]. `client` is the observing connection.
+    /// Updates the status page if `has_changed` is set, and every [`LOOP_WAIT_MAX`] while this watcher isn't
+    /// polling. `client` is the polling connection.
     pub(super) fn show(
         &mut self,
         daemon: &Daemon,

@@ -1,4 +1,5 @@
-//! The documents that are saved and shared beside the state: typed access, and when their files are written.
+//! Reads, updates and schedules writes of the auxiliary states: the inventory, the incident history and the
+//! restart records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,10 +14,10 @@ use crate::base::name::parser_error;
 use crate::base::stamp::Stamp;
 use crate::watcher::election::AUX_STATE_BYTES_MAX;
 
-/// The auxiliary states that have a file, and what each holds at the start.
+/// The content of each auxiliary state's file at startup; `None` if the file was missing or unreadable.
 pub(crate) type AuxStateContents = BTreeMap<AuxState, Option<Arc<RawValue>>>;
 
-/// The auxiliary states that have a file, and how far each is written.
+/// The write status of each auxiliary state that has a file.
 pub(super) type AuxStateWrites = BTreeMap<AuxState, Write>;
 
 /// The pause after a failed write.
@@ -49,7 +50,7 @@ impl Daemon {
         }
     }
 
-    /// Has a document saved and, if this watcher is active, sent to the others.
+    /// Queues a document to be saved and, if this watcher is active, sent to the other watchers.
     pub(super) fn keep_aux_state(&mut self, aux_state: AuxState, document: &impl Serialize) {
         let why = match serde_json::value::to_raw_value(document) {
             Ok(content) if content.get().len() <= AUX_STATE_BYTES_MAX => {

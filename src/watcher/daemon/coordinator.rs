@@ -2,7 +2,7 @@
 //!
 //! It drives [`Election`], which decides who is active, and passes the replicated state of the others to the
 //! pipeline and the outbox. **Invariant:** before the active watcher publishes an event, the others have it,
-//! unless the line is too slow for that.
+//! unless the network is too slow for that.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ use crate::watcher::election::{
 
 /// After this many epochs in a row without any reply, a watcher lets another one be active.
 const BLIND_EPOCHS: u32 = 2;
-/// After this long without a connection for alerts, it does so as well.
+/// After this long without an alert connection, a watcher lets another one take over.
 const ALERTS_DISCONNECTED_MAX: Duration = Duration::from_secs(3);
 /// How long publishing waits at most for a state to reach the others.
 const SHARED_WITHIN: Duration = Duration::from_secs(1);
@@ -41,13 +41,13 @@ pub(super) struct Coordinator {
     /// Since when there has been no connection for alerts.
     alerts_disconnected_since: Option<Stamp>,
     role: Role,
-    /// How many batches of messages to the others are being sent.
+    /// How many message batches are being sent to other watchers.
     batches_in_flight: u32,
-    /// The state that is being sent has the events before this place in the outbox ...
+    /// The state that is being sent contains all events before this outbox position.
     replicating_until: u64,
-    /// ... and the standbys have those before this one.
+    /// All events before this outbox position have been sent to the standbys.
     replicated_until: u64,
-    /// Since when the watcher has been trying to send that state.
+    /// When the watcher first tried to send the pending state.
     replicating_since: Option<Stamp>,
     /// When to retry the messages that could not be sent.
     retry_at: Option<Stamp>,
@@ -56,7 +56,7 @@ pub(super) struct Coordinator {
     warned_other_version: bool,
     /// How often the state could not be replicated.
     unreplicated: u64,
-    /// How many messages of other versions were received.
+    /// How many messages were received from watchers with an incompatible protocol version.
     other_versions: u64,
 }
 
@@ -100,7 +100,7 @@ impl Coordinator {
         self.role
     }
 
-    /// Whether this watcher collects epochs.
+    /// Whether this watcher polls the servers.
     pub(super) fn collects(&self, now: Stamp) -> bool {
         self.election.collects(now)
     }
@@ -124,25 +124,25 @@ impl Coordinator {
         self.election.watchers()
     }
 
-    /// How many messages were not understood or not believed.
+    /// How many watcher messages were rejected or had an incompatible version.
     pub(super) fn refused(&self) -> u64 {
         self.election.refused() + self.other_versions
     }
 
-    /// How often the state was too large for the messages that the server accepts.
+    /// How often the state was too large for replication.
     pub(super) fn unreplicated(&self) -> u64 {
         self.unreplicated
     }
 
-    /// When to call [`Self::tick`] again, to send a message, or to publish without the others, if nothing is
-    /// received.
+    /// When to call [`Self::tick`] if no message arrives first: to send a message, or to stop waiting for
+    /// replication.
     pub(super) fn next_tick(&self, now: Stamp) -> Stamp {
         let next = self.election.next_tick(now);
         let late = self.replicating_since.map(|since| since.plus(SHARED_WITHIN));
         late.filter(|late| !now.has_reached(*late) && next.has_reached(*late)).unwrap_or(next)
     }
 
-    /// Handles news about the observing connection.
+    /// Handles a reconnect or a permissions error on the polling connection.
     pub(super) fn receive_link_news(&mut self, news: &LinkNews, lines: &mut Vec<Line>) {
         match news {
             LinkNews::Connected => self.election.set_denied(false),
@@ -161,22 +161,21 @@ impl Coordinator {
         }
     }
 
-    /// The observing connection was replaced.
+    /// Records that the polling connection has reconnected.
     pub(super) fn reconnected(&mut self, now: Stamp) {
         self.election.reconnected(now);
     }
 
-    /// Handles a heartbeat of this instance.
     pub(super) fn receive_heartbeat(&mut self, instance: &str, now: Stamp) {
         self.election.receive_heartbeat(instance, now);
     }
 
-    /// No heartbeats can arrive now, so their absence says nothing about the active watcher.
+    /// Records that we can't receive heartbeats, so that their absence isn't held against the active watcher.
     pub(super) fn expect_no_heartbeats(&mut self) {
         self.election.set_heartbeats_denied();
     }
 
-    /// Warns, once, of a watcher whose version does not understand this one.
+    /// Counts a message from a watcher with an incompatible version, and warns the first time.
     pub(super) fn receive_other_version(&mut self, name: &str, lines: &mut Vec<Line>) {
         self.other_versions += 1;
         if !std::mem::replace(&mut self.warned_other_version, true) {
@@ -196,7 +195,7 @@ impl Coordinator {
         }
     }
 
-    /// Handles a message of another watcher, or one of our own that came back. Returns true if that changed
+    /// Handles a message from another watcher, or the echo of one of our own. Returns true if that changed
     /// the alerts or the outbox.
     pub(super) fn receive(
         &mut self,
@@ -251,12 +250,12 @@ impl Coordinator {
         self.blind_epochs = if has_replies { 0 } else { self.blind_epochs.saturating_add(1) };
     }
 
-    /// Records that an epoch has not ended long after its timeout. Another watcher may do better.
+    /// Records that an epoch has not ended long after its timeout, so that another watcher can take over.
     pub(super) fn epoch_is_stuck(&mut self) {
         self.stuck = true;
     }
 
-    /// Records whether the state can be written to disk and no server has refused the alerts lately.
+    /// Records whether the state can be written to disk and no server has rejected the alerts lately.
     pub(super) fn set_fit(&mut self, fit: bool) {
         self.election.set_fit(fit);
     }
@@ -266,7 +265,7 @@ impl Coordinator {
         self.alerts_disconnected_since = if up { None } else { self.alerts_disconnected_since.or(Some(now)) };
     }
 
-    /// Decides again whether this watcher is active, and tells the pipeline and the outbox. Returns true if
+    /// Decides again whether this watcher is active, and updates the pipeline and the outbox. Returns true if
     /// it has just become active.
     pub(super) fn tick(
         &mut self,
@@ -297,7 +296,7 @@ impl Coordinator {
         if before == role {
             return false;
         }
-        // A watcher that resigns has said why, and still hears the others.
+        // A resignation has its own log line, and must not be logged as lost contact with the other watchers.
         lines.extend(self.role_change_line(before, now).filter(|_| !resigned));
         if role == Role::Standby {
             let active = self.election.active_name(now).unwrap_or("nobody");
@@ -307,13 +306,14 @@ impl Coordinator {
             outbox.hold();
         }
         if role == Role::Reserve {
-            // A reserve no longer collects epochs, so its last ones say nothing about later.
+            // A reserve stops polling, so its failed polls would otherwise count against it indefinitely.
             (self.blind_epochs, self.stuck) = (0, false);
         }
         for state in self.election.take_unmerged() {
             Self::merge(state, pipeline, outbox, now);
         }
-        // Whatever was sent before was not the state of this term.
+        // Reset the replication progress, because states sent before the role change belong to an earlier
+        // term.
         (self.replicating_until, self.replicated_until) = (0, 0);
         self.replicating_since = (self.batches_in_flight > 0).then_some(now);
         role == Role::Active
@@ -333,7 +333,7 @@ impl Coordinator {
             Role::Reserve => {
                 Some(Line::debug("this watcher is in reserve, and takes over only if the standbys fail too"))
             }
-            // A frozen server or a lost connection has log lines of its own.
+            // The cause, such as a frozen server or a lost connection, is logged elsewhere.
             Role::Joining if before == Role::Active && watchers > 1 => Some(Line::warn(
                 "lost contact with the other watchers, pausing alerts until the next election",
             )),
@@ -355,12 +355,12 @@ impl Coordinator {
     }
 
     /// Returns, once, what the active watcher remembered of the servers, for use when this one starts
-    /// collecting.
+    /// polling.
     pub(super) fn take_inherited(&mut self, now: Stamp) -> Option<(SavedHistory, HistoryTimes)> {
         self.election.take_inherited(now)
     }
 
-    /// The state that a restart continues from.
+    /// The state to write to the state file.
     pub(super) fn to_be_saved(&self) -> &ReplicatedState {
         self.election.to_be_saved()
     }
@@ -385,7 +385,8 @@ impl Coordinator {
             return None;
         }
         let Some(messages) = self.election.state_messages(now, max_payload) else {
-            // A state that could not be sent may have nobody left to go to.
+            // Stop the replication timer if a failed send needs no retry, for example because the other
+            // watchers have left.
             self.replicating_since.take_if(|_| !self.election.has_changed());
             return None;
         };
@@ -424,19 +425,19 @@ impl Coordinator {
         self.replicating_since.is_some_and(|since| now.since(since) >= SHARED_WITHIN)
     }
 
-    /// Returns the place in the outbox before which no event has to wait for the standbys: they have it, or
-    /// the line is too slow. `end` is the next place.
+    /// Returns the outbox position before which events needn't wait for replication, because it has finished
+    /// or timed out. `end` is the next free position.
     pub(super) fn replicated_until(&self, end: u64, now: Stamp) -> u64 {
         let all_replicated = !self.election.has_changed() && self.batches_in_flight == 0;
         if all_replicated || self.is_late(now) { end } else { self.replicated_until }
     }
 
-    /// Whether no message to the others is being sent.
+    /// Whether no messages to other watchers are in flight.
     pub(super) fn is_idle(&self) -> bool {
         self.batches_in_flight == 0
     }
 
-    /// Returns the last message. On it, another watcher takes over at once.
+    /// Returns the message that announces our shutdown, so that another watcher takes over at once.
     pub(super) fn farewell(&mut self, now: Stamp) -> PeerMessage {
         self.batches_in_flight += 1;
         self.election.farewell(now)
@@ -444,7 +445,7 @@ impl Coordinator {
 }
 
 impl Daemon {
-    /// Handles news about the observing connection.
+    /// Passes the polling connection's events to the dispatcher and the coordinator.
     pub(super) fn receive_link_news(&mut self, news: &[LinkNews], now: Stamp) {
         for news in news {
             self.dispatcher.receive_link_news(news, now, &mut self.lines);

@@ -9,22 +9,22 @@ use crate::publish::event::heartbeat::ListDetails;
 use crate::publish::event::{Fit, Heartbeat, Outgoing, fit_to, header_bytes};
 use crate::publish::outbox::{Dispatched, Outbox};
 
-/// The largest number of events that may wait for delivery.
+/// The maximum number of events that may wait for delivery.
 const OUTBOX_MAX: usize = 10_000;
-/// The largest number of events that may be published but not confirmed. Further ones wait.
+/// The maximum number of events that may be published but not confirmed. Further ones wait.
 const IN_FLIGHT_MAX: usize = 1_000;
-/// The largest number of events that may be on their way to streams ...
+/// The maximum number of events that may be waiting for a JetStream acknowledgement.
 const STORING_MAX: usize = 256;
-/// ... and how many of those may be retries.
+/// How many of the `STORING_MAX` events in flight may be retries.
 const STORING_RETRIES_MAX: usize = 64;
-/// The pause of an event after its first failure. It doubles with each further one ...
+/// The retry delay after an event's first failure. It doubles with each further failure.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
-/// ... up to this.
+/// The maximum retry delay for an event.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
-/// How long to wait before publishing again on a subject that the server refused.
+/// How long to wait before publishing again after a permissions violation.
 const DENIED_RETRY_AFTER: Duration = Duration::from_secs(60);
-/// How long a refusal counts against a watcher that does not publish. A server can give it the permission
-/// without a new connection, and then only another attempt shows that.
+/// How long a permissions violation makes a watcher unfit to be active. It must expire, because a server can
+/// grant the permission without a reconnect, and only another attempt would show that.
 const DENIAL_EXPIRES_AFTER: Duration = Duration::from_secs(600);
 /// How long the clients of a stopping server may need to connect to another one. They try a server at once,
 /// and wait 2 s before they try it again. The alert about the stop goes out just when they lose their
@@ -47,9 +47,9 @@ pub enum Mode {
 /// Whether the server lets us publish on a kind of subject.
 #[derive(Clone, Copy, Debug, Default)]
 struct PublishPermission {
-    /// When publishing was last refused, unless it has succeeded since or the connection is new.
+    /// When publishing was last denied. A successful publish or a reconnect clears this.
     denied_at: Option<Stamp>,
-    /// Publishing was refused and has not succeeded since, so events are tried one at a time.
+    /// Publishing was denied and has not succeeded since, so events are tried one at a time.
     is_probing: bool,
     logged: bool,
 }
@@ -59,7 +59,7 @@ impl PublishPermission {
         self.denied_at.is_none_or(|denied_at| now.since(denied_at) >= DENIED_RETRY_AFTER)
     }
 
-    /// Publishing has succeeded. If it is refused after this, that is news again.
+    /// Clears the denial after a successful publish, so that the next denial is logged again.
     fn succeeded(&mut self) {
         (self.denied_at, self.is_probing, self.logged) = (None, false, false);
     }
@@ -71,15 +71,15 @@ pub struct Dispatcher {
     /// The events that wait for delivery.
     pub outbox: Outbox,
     mode: Mode,
-    /// Whether alerts go over the observing connection, where the replies to epochs confirm them.
+    /// Whether alerts go over the polling connection, where the replies to epochs confirm them.
     shared: bool,
     prefix: String,
     connection: AlertLink,
-    /// Whether a batch is on its way over a connection of its own and not confirmed yet.
+    /// Whether a batch on the separate alert connection is waiting for confirmation.
     busy: bool,
     alerts: PublishPermission,
     heartbeats: PublishPermission,
-    /// Whether it was logged that copies of critical events may not be published.
+    /// Whether the missing permission for the critical subjects has been logged.
     warned_critical: bool,
     /// The client did not accept events; retry at this time.
     paused: Option<Stamp>,
@@ -91,7 +91,7 @@ pub struct Dispatcher {
 }
 
 impl Dispatcher {
-    /// Creates a dispatcher with an empty outbox. `shared`: alerts go over the observing connection.
+    /// Creates a dispatcher with an empty outbox. `shared`: alerts go over the polling connection.
     pub fn new(mode: Mode, shared: bool, prefix: &str) -> Self {
         Self {
             outbox: Outbox::new(OUTBOX_MAX),
@@ -171,7 +171,7 @@ impl Dispatcher {
         self.connection = connection;
     }
 
-    /// Handles news about the observing connection.
+    /// Handles a permissions error on the polling connection, if alerts are published on it.
     pub fn receive_link_news(&mut self, news: &LinkNews, now: Stamp, lines: &mut Vec<Line>) {
         if let LinkNews::Refused { subject, publish: true } = news
             && self.shared
@@ -181,8 +181,8 @@ impl Dispatcher {
     }
 
     /// Records the end of an epoch, whose request was sent after `opened` over this connection. A server
-    /// handles the messages of one connection in order. So if one has answered the request, it also has the
-    /// events published before it.
+    /// handles the messages of one connection in order. So if any server has responded to the request, our
+    /// server also has the events published before it.
     pub fn epoch_ended(&mut self, answered: bool, generation: u64, opened: Stamp) {
         if self.shared && self.mode == Mode::Core && answered {
             self.confirm(generation, opened);
@@ -212,7 +212,7 @@ impl Dispatcher {
         }
     }
 
-    /// Records the answer to the request that was sent behind the events of this connection.
+    /// Handles the result of the confirmation request that followed a batch of events.
     fn confirmed(&mut self, generation: u64, passed: bool, now: Stamp) {
         if generation != self.connection.generation {
             return;
@@ -256,7 +256,7 @@ impl Dispatcher {
         }
     }
 
-    /// The server refuses to let us publish on this subject. The refused events are published again later.
+    /// Handles a permissions violation for publishing on `subject`. Rejected events are retried later.
     fn handle_denial(&mut self, subject: &str, now: Stamp, lines: &mut Vec<Line>) {
         let Some(rest) = subject.strip_prefix(&self.prefix).and_then(|rest| rest.strip_prefix('.')) else {
             return;
@@ -322,7 +322,7 @@ impl Dispatcher {
                 self.publish(batch, false, effects);
             }
             Mode::Core if self.busy => {}
-            // If the last request for confirmation got no answer, repeat only the request, not the events.
+            // If the last request for confirmation got no response, repeat only the request, not the events.
             Mode::Core if self.outbox.in_flight() > 0 => {
                 self.busy = true;
                 effects.push(Effect::Deliver(Order::Confirm { generation }));
@@ -365,9 +365,9 @@ impl Dispatcher {
         batch
     }
 
-    /// Whether the server has refused alerts lately, and has accepted none since. This lasts much longer than
-    /// the pause between two attempts. Otherwise watchers that may not publish would hand over to each other
-    /// all the time.
+    /// Whether the server has rejected alerts lately, and has accepted none since. This lasts much longer
+    /// than the pause between two attempts. Otherwise watchers that may not publish would hand over to each
+    /// other all the time.
     pub fn is_refused(&self, now: Stamp) -> bool {
         self.alerts.denied_at.is_some_and(|denied_at| now.since(denied_at) < DENIAL_EXPIRES_AFTER)
     }
@@ -382,7 +382,7 @@ impl Dispatcher {
         self.heartbeat_with(heartbeat, &mut ListDetails::default(), now)
     }
 
-    /// Does the same for a heartbeat that is published with these details, and shortens them with it.
+    /// Like [`Self::heartbeat`], but also truncates `details` so that both fit into one message.
     pub(super) fn heartbeat_with(
         &self,
         mut heartbeat: Heartbeat,
@@ -397,7 +397,8 @@ impl Dispatcher {
         heartbeat.shortened = self.shortened;
         let summary = printable(&heartbeat.summary).into_owned();
         let headers = [("Content-Type", "application/json"), ("Metawatch-Summary", summary.as_str())];
-        // The client refuses a heartbeat that does not fit at all; the user was warned of that at the start.
+        // If the heartbeat still doesn't fit, the client rejects it. The small `max_payload` was logged on
+        // connecting.
         details.fit(&mut heartbeat, header_bytes(headers.into_iter()), self.connection.max_payload);
         Some(Effect::Deliver(Order::Heartbeat(Box::new(heartbeat))))
     }
@@ -415,7 +416,7 @@ impl Dispatcher {
         }
     }
 
-    /// When there is something to do if nothing else happens.
+    /// Returns when the next retry or repeat is due.
     pub fn next_due(&self, now: Stamp) -> Option<Stamp> {
         let earlier = |one: Stamp, other: Stamp| if other.has_reached(one) { one } else { other };
         let due = self.outbox.next_due(now).filter(|_| self.connection.up);
@@ -436,8 +437,8 @@ mod tests {
         Outgoing { subject: "metawatch.alert.x".to_owned(), headers: Vec::new(), event }
     }
 
-    /// Advances the dispatcher to `now`. For each event that it then sends to JetStream, returns the position of
-    /// that event in the outbox.
+    /// Advances the dispatcher to `now`. For each event that it then sends to JetStream, returns the position
+    /// of that event in the outbox.
     fn stored(dispatcher: &mut Dispatcher, now: Stamp) -> Vec<u64> {
         let mut effects = Vec::new();
         dispatcher.advance(now, &mut effects);
@@ -447,6 +448,7 @@ mod tests {
         effects.iter().filter_map(place).collect()
     }
 
+    /// After a denial, a single event tests the permission. The others follow once it is stored.
     #[test]
     fn retries_one_event_after_permission_error() {
         let at = |seconds: i64| Stamp::new(seconds * 1_000_000_000, 0);

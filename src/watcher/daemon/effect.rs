@@ -26,11 +26,11 @@ pub(crate) enum Input {
     AssetsRefreshed(RefreshResult),
     HealthChecked(HealthResponses),
     GateReported(GateReport),
-    /// How many requests to the service were wrong themselves, since the start.
+    /// The total number of malformed service requests since startup.
     MalformedRequests(u64),
-    /// Which servers now reject the credentials of the observing connection.
+    /// Which servers now reject the credentials of the polling connection.
     CredentialsRejected(Option<Rejection>),
-    /// The file of an auxiliary state was written, or the reason why not.
+    /// The result of writing an auxiliary state's file.
     AuxStateSaved(AuxState, Result<(), String>),
 }
 
@@ -42,7 +42,7 @@ pub(crate) enum Output {
     RefreshAssets(InventoryRefresh),
     /// Ask servers for their health. There is no other round until [`Input::HealthChecked`].
     CheckHealth(HealthRound),
-    /// From now on, give these to commands that ask.
+    /// Serve these inventories to CLI commands that request them.
     ServeInventories(Inventories),
     /// Replace the file of an auxiliary state. It is not written again until [`Input::AuxStateSaved`].
     SaveAuxState(AuxState, Arc<RawValue>),
@@ -57,33 +57,33 @@ pub enum Wake {
     EpochEnded(Box<EpochEnd>),
     /// A server announced something that the next epoch should see soon: it stops, or a leader was elected.
     Urgent,
-    /// The observing connection is up again. Holds all its news since the last report.
+    /// The polling connection has reconnected. Holds its events since the last report.
     Connected(Vec<LinkNews>),
     /// Messages between watchers have arrived, including our own.
     Peers(Vec<PeerMessage>),
-    /// A heartbeat of this instance has arrived on the subject that this watcher uses for its own.
+    /// A heartbeat arrived from the watcher with this instance ID, which may be our own.
     Heartbeat(String),
     /// The server does not let us subscribe to heartbeats.
     HeartbeatsRefused,
-    /// The watcher with this name sends messages of another version.
+    /// The watcher with this name uses an incompatible protocol version.
     OtherVersion(String),
-    /// Somebody waits for the result of a new epoch.
+    /// A service request is waiting for the result of a new epoch.
     CheckWanted,
-    /// Follow-up questions were answered or given up.
+    /// Follow-up requests have completed or timed out.
     Answered(Box<(FollowUp, Replies)>),
-    /// News about deliveries, or about the connection for them.
+    /// A delivery result, or a change to the alert connection.
     Delivery(DeliveryReport),
-    /// The state file was written, or the reason why not.
+    /// The result of writing the state file.
     Saved(Result<(), String>),
     /// Whether the messages to the other watchers could be sent.
     SentToPeers(bool),
-    /// How much was lost since the start while carrying out effects.
+    /// The shell's loss counters, as totals since startup.
     Lost(Vec<(LossKind, u64)>),
     /// The watcher should stop.
     Shutdown,
 }
 
-/// News about deliveries, or about the connection for them.
+/// A delivery result, or a change to the alert connection.
 #[derive(Clone, Debug)]
 pub enum DeliveryReport {
     /// The connection for alerts was replaced, or its state has changed.
@@ -92,50 +92,51 @@ pub enum DeliveryReport {
     Published(Published),
     /// Whether everything published over this connection until now has arrived.
     Confirmed {
-        /// The number of the connection.
+        /// The connection's generation, which increases with every reconnect.
         generation: u64,
-        /// Whether a request sent behind the events was answered. If not, it is unknown whether they arrived.
+        /// Whether the confirmation request that followed the events got a response. If not, their delivery
+        /// is unknown.
         passed: bool,
     },
-    /// A stream has answered, or has failed to.
+    /// An attempt to store an event in a stream has finished.
     Stored {
-        /// The number of the event.
+        /// The event's sequence number in the outbox.
         place: u64,
-        /// The number of the connection that it was sent over.
+        /// The generation of the connection that the event was sent on.
         generation: u64,
         /// The result.
         outcome: Stored,
     },
-    /// The server refused to let us publish on one of our subjects.
+    /// The server denied permission to publish on one of our subjects.
     Refused {
         /// The subject.
         subject: String,
     },
 }
 
-/// The result of an epoch, with the news about the observing connection until its end.
+/// The result of an epoch, with the state and events of the polling connection.
 #[derive(Clone, Debug)]
 pub struct EpochEnd {
-    /// What was gathered.
+    /// The replies that the epoch collected.
     pub gathered: EpochData,
-    /// The number of the connection at the end.
+    /// The connection's generation when the epoch ended.
     pub generation: u64,
-    /// The largest message that its server accepts, in bytes.
+    /// The connected server's `max_payload`, in bytes.
     pub max_payload: usize,
-    /// What happened to the connection.
+    /// The connection events since the last report.
     pub news: Vec<LinkNews>,
 }
 
-/// Something that happened to the observing connection.
+/// An event on the polling connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LinkNews {
-    /// It is up again.
+    /// The client has reconnected.
     Connected,
-    /// The server refused a subject.
+    /// The server reported a permissions violation.
     Refused {
         /// The subject.
         subject: String,
-        /// True if publishing was refused, false if subscribing was.
+        /// True if publishing was denied, false if subscribing was.
         publish: bool,
     },
 }
@@ -143,22 +144,22 @@ pub enum LinkNews {
 /// The state of the connection that alerts are published on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AlertLink {
-    /// The number of the connection, counted up with each new one.
+    /// The connection's generation, which increases with every reconnect.
     pub generation: u64,
-    /// Whether it can be used.
+    /// Whether the client is connected.
     pub up: bool,
-    /// The largest message that its server accepts, in bytes.
+    /// The connected server's `max_payload`, in bytes.
     pub max_payload: usize,
 }
 
 /// What the client did with a batch of events.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Published {
-    /// The number of the connection.
+    /// The connection's generation, which increases with every reconnect.
     pub generation: u64,
-    /// The events that it accepted, and when.
+    /// The outbox positions of the events that the client accepted, each with the time.
     pub accepted: Vec<(u64, Stamp)>,
-    /// The events that it does not accept now.
+    /// The outbox positions of the events that the client could not accept, which will be retried.
     pub not_accepted: Vec<u64>,
     /// The events that no client can ever accept, and why.
     pub impossible: Vec<(u64, String)>,
@@ -167,43 +168,44 @@ pub struct Published {
 /// The result of sending an event to a stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Stored {
-    /// The stream has stored it, now or earlier.
+    /// The stream has stored the event, now or earlier.
     Done,
-    /// It is not stored yet and should be tried again.
+    /// The event is not stored yet and should be tried again.
     NotYet {
         /// The reason.
         reason: String,
         /// What the user can do about it.
         hint: String,
-        /// Whether a stream has refused this very event.
+        /// Whether a stream rejected this particular event, as opposed to being unavailable.
         refused: bool,
     },
-    /// It can never be stored, for this reason.
+    /// The event can never be stored, for this reason.
     Never(String),
 }
 
-/// Something to be done for the daemon, which never waits for it. The result comes back as a [`Wake`].
+/// I/O that the shell performs for the daemon, which never waits for it. The result comes back as a [`Wake`].
 #[derive(Clone, Debug)]
 pub enum Effect {
     /// Run an epoch. [`Wake::EpochEnded`] reports its end.
     OpenEpoch(Plan),
     /// Replace the content of the state file. [`Wake::Saved`] reports the result.
     Save(ReplicatedState),
-    /// Send this to other watchers now. It replaces an earlier message that could not be sent yet. No report.
+    /// Send this message to other watchers, replacing any earlier one that is still unsent. No result is
+    /// reported.
     SendLatestToPeers(Box<PeerMessage>),
-    /// Send these to other watchers now. [`Wake::SentToPeers`] reports the result.
+    /// Send these messages to other watchers now. [`Wake::SentToPeers`] reports the result.
     SendToPeers(Vec<PeerMessage>),
     /// Subscribe to the subjects of all watchers (true), or only to the common one and our own (false).
     SubscribeToAllPeers(bool),
-    /// Deliver something, or ask whether it has arrived.
+    /// Publish events or a heartbeat, or confirm a delivery.
     Deliver(Order),
-    /// Ask follow-up questions. [`Wake::Answered`] reports the answers.
+    /// Send follow-up requests. [`Wake::Answered`] reports the responses.
     Ask(FollowUp),
-    /// Show a new event to the operator.
+    /// Log a new event.
     Announce(Box<AlertEvent>),
-    /// Show a line to the operator.
+    /// Write a line to the log.
     Log(Line),
-    /// Stop.
+    /// Exit the main loop.
     Stop,
 }
 
@@ -211,25 +213,27 @@ pub enum Effect {
 #[derive(Clone, Debug)]
 pub enum Order {
     /// Publish these events in this order. [`DeliveryReport::Published`] reports the result. With `confirm`,
-    /// ask behind them whether they have arrived; [`DeliveryReport::Confirmed`] reports the answer.
+    /// follow them with a request that confirms their delivery; [`DeliveryReport::Confirmed`] reports its
+    /// outcome.
     Publish {
         /// The events.
         batch: Vec<Dispatched>,
-        /// The number of the connection. They must not be published on any other.
+        /// The generation of the connection to use. The events must not be published on any other.
         generation: u64,
         /// Whether to ask for confirmation.
         confirm: bool,
     },
-    /// Ask again whether the published events have arrived. [`DeliveryReport::Confirmed`] reports the answer.
+    /// Repeat the confirmation request for the published events. [`DeliveryReport::Confirmed`] reports the
+    /// result.
     Confirm {
-        /// The number of the connection.
+        /// The connection's generation, which increases with every reconnect.
         generation: u64,
     },
     /// Send an event to its stream. [`DeliveryReport::Stored`] reports the result.
     Store {
         /// The event.
         event: Box<Dispatched>,
-        /// The number of the connection.
+        /// The connection's generation, which increases with every reconnect.
         generation: u64,
     },
     /// Publish a heartbeat.

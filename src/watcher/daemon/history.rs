@@ -4,7 +4,7 @@ use super::{AuxState, Daemon};
 use crate::base::stamp::{Stamp, millis};
 use crate::publish::history::{HistoryQuery, HistoryReply, InvalidTime};
 
-/// How many of the newest waiting events are looked at: more than one epoch can add.
+/// How many of the outbox's newest events are scanned for the history. This is more than one epoch can add.
 const EVENTS_MAX: usize = 512;
 
 impl Daemon {
@@ -19,8 +19,8 @@ impl Daemon {
         Ok(HistoryReply { interval_ms: Some(millis(self.pipeline.interval())), ..reply })
     }
 
-    /// Events are taken from the outbox. Standbys have that before an event is published, so they know it even
-    /// if the active watcher dies before it has shared its history.
+    /// Updates the incident history from the outbox. Standbys receive the outbox before its events are
+    /// published, so they record each event even if the active watcher dies before sharing its history.
     pub(super) fn keep_history(&mut self, now: Stamp) {
         let mut has_changed = false;
         if let Some(other) = self.take_aux_state(AuxState::Incidents) {

@@ -1,4 +1,5 @@
-//! The inventory of a watcher: the active one refreshes it, and all keep a copy.
+//! Maintains the inventory of streams and consumers. The active watcher refreshes it, and every watcher keeps
+//! a copy.
 
 use super::{AuxState, Daemon, EPOCHS_APART_MIN, Line, Output};
 use crate::base::stamp::Stamp;
@@ -14,7 +15,8 @@ impl Daemon {
         }
     }
 
-    /// Adopts a copy that has arrived, or has our own saved and shared. Returns the inventories if they are new.
+    /// Adopts an inventory from the file or another watcher, or else saves and shares our own. Returns the
+    /// inventories if they have changed.
     fn exchange_inventories(&mut self, now: Stamp) -> Option<Inventories> {
         if let Some(arrived) = self.take_aux_state(AuxState::Inventory) {
             self.pipeline.keeper().adopt(arrived, now);
@@ -54,7 +56,7 @@ impl Daemon {
         let assets: u64 = inventory.placements.iter().map(|it| it.totals()).map(|(a, b)| a + b).sum();
         self.lines.push(Line::debug(format!("the inventory of {group} has {assets} streams and consumers")));
         let is_first = !self.pipeline.assets().contains_key(group);
-        // One failure is usual when a server stops.
+        // Warn only at the second failure in a row, because one failure is normal when a server stops.
         let lasts = self.pipeline.keeper().refreshed(refreshed, now) == 2;
         self.lines.extend(failure.map(|text| if lasts { Line::warn(text) } else { Line::debug(text) }));
         if (is_first || assets > 0) && self.pipeline.alert_table().active().next().is_some() {

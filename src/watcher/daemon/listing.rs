@@ -1,4 +1,4 @@
-//! What heartbeats say about each critical alert, so that a pager needs no events.
+//! Adds each critical alert's summary to the heartbeat, so that a pager can work without events.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,8 @@ use crate::pipeline::{Pipeline, Step};
 use crate::publish::event::LIST_MAX;
 use crate::publish::event::heartbeat::{EntryDetails, ListDetails, worst_first};
 
-/// The summaries of the critical alerts in the last heartbeat, by incident, each with the seq of its alert then.
+/// The critical alerts' summaries in the last heartbeat, by incident ID, each with the alert's `seq` at that
+/// time.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ListedSummaries(BTreeMap<String, (u64, String)>);
 
@@ -18,8 +19,9 @@ impl ListedSummaries {
         let mut before = std::mem::take(&mut self.0);
         let mut details = ListDetails::default();
         for alert in listed_as_critical(pipeline.alert_table()) {
-            // An alert stays open through epochs that do not show its fault. Words made from those would lack the
-            // cause, or say "s3 is offline. 3 of 3 peers online", so the last ones stay until there is an event.
+            // An alert stays open through epochs that do not show its fault. A summary from such an epoch
+            // would omit the cause, or say "s3 is offline. 3 of 3 peers online", so keep the previous summary
+            // until the next event.
             let kept = before
                 .remove(&alert.incident)
                 .filter(|(seq, _)| *seq == alert.sequence && alert.verdict != Verdict::Fault);

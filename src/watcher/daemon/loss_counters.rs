@@ -1,7 +1,7 @@
-//! What a watcher loses besides alert events, counted by kind.
+//! Counts the messages and other data that a watcher drops, by kind.
 //!
-//! The outbox reports dropped events itself ([`crate::outbox`]). Everything else that a limit cuts off is
-//! counted here. Every heartbeat carries the counts (`lost`), and each kind is logged when it begins and then
+//! The outbox reports dropped events itself ([`crate::outbox`]). Everything else that is dropped is counted
+//! here. Every heartbeat carries the counts (`lost`), and each kind is logged when it first occurs and then
 //! at most once a minute.
 
 use std::collections::BTreeMap;
@@ -20,19 +20,20 @@ const LOGGED_EVERY: Duration = Duration::from_secs(60);
 pub enum LossKind {
     /// Messages on the subjects of the watchers that exceeded the limit or were not valid.
     PeerMessages,
-    /// Messages of watchers that were not believed.
+    /// Messages from other watchers that the election rejected.
     Disbelieved,
-    /// Service requests that were too many, or whose answer could not be made or sent.
+    /// Service requests that exceeded the limit, or whose response could not be built or sent.
     Requests,
     /// Replies and events of servers that exceeded the limit.
     Replies,
     /// Replies and events of servers that could not be read.
     Unreadable,
-    /// Questions to the servers that the connection did not accept.
+    /// Requests to the servers that the connection did not accept.
     Questions,
-    /// Replies to follow-up questions that were too large or could not be read.
+    /// Replies to follow-up requests that were too large or could not be read.
     FollowUps,
-    /// Client events about a connection that exceeded the limit: refusals, slow consumers, errors.
+    /// Client events about a connection that exceeded the limit: permissions violations, slow consumers,
+    /// errors.
     ConnectionEvents,
     /// Heartbeats that could not be sent.
     Heartbeats,
@@ -40,7 +41,7 @@ pub enum LossKind {
     Shortened,
     /// Alerts that exceeded the limit of the alert table.
     Alerts,
-    /// Entries of a saved state, or of another watcher's state, that were not believed.
+    /// Invalid entries in the state file or in another watcher's state.
     SavedEntries,
     /// States that were written but may not survive a power failure.
     Unsynced,
@@ -49,7 +50,6 @@ pub enum LossKind {
 }
 
 impl LossKind {
-    /// All kinds.
     pub(super) const ALL: [Self; 14] = [
         Self::PeerMessages,
         Self::Disbelieved,
@@ -87,7 +87,6 @@ impl LossKind {
         }
     }
 
-    /// Returns what happened, and what to do about it.
     fn message_and_hint(self) -> (&'static str, &'static str) {
         match self {
             Self::PeerMessages => (
@@ -148,16 +147,15 @@ struct Count {
     logged_at: Option<Stamp>,
 }
 
-/// The counts since the start.
+/// The loss counts since startup.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LossCounters {
     counts: BTreeMap<LossKind, Count>,
-    /// They are no loss, and count only as refused.
+    /// Malformed service requests, which count towards the heartbeat's `refused` but not its `lost`.
     pub(super) malformed_requests: u64,
 }
 
 impl LossCounters {
-    /// Adds this many losses.
     pub(super) fn add(&mut self, kind: LossKind, more: u64) {
         if more > 0 {
             let count = self.counts.entry(kind).or_default();
@@ -196,7 +194,7 @@ impl LossCounters {
 }
 
 impl Daemon {
-    /// Counts what was lost in an epoch, and everything refused until its end.
+    /// Adds an epoch's dropped and unreadable replies, and updates the totals that other components count.
     pub(super) fn count_losses(&mut self, gathered: &EpochData) {
         let counts = gathered.counts;
         let full = u64::from(gathered.ended == Ended::Full);
@@ -208,7 +206,8 @@ impl Daemon {
         self.loss_counters.raise(LossKind::SavedEntries, self.pipeline.rejected_entries());
     }
 
-    /// The number of watcher messages and service requests that were not understood, believed or answered.
+    /// The number of watcher messages and service requests that were invalid, were rejected or got no
+    /// response.
     pub(super) fn refused(&self) -> u64 {
         let outside =
             self.loss_counters.total(LossKind::PeerMessages) + self.loss_counters.total(LossKind::Requests);

@@ -1,4 +1,8 @@
 //! Decides when to write the state file, and how long publishing waits for it.
+//!
+//! If a watcher published an event and crashed before saving it, the restarted watcher would open the same
+//! incident under a second ID. Events therefore wait for the write, but only briefly, so that a hung disk
+//! can't block alerts.
 
 use std::time::Duration;
 
@@ -15,7 +19,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(10);
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Persistence {
     present: bool,
-    /// Whether the file lacks the latest state.
+    /// Whether the state has changes that still need to be written.
     behind: bool,
     /// Whether the file is being written.
     saving: bool,
@@ -23,11 +27,11 @@ pub(super) struct Persistence {
     failing: bool,
     /// Whether an attempt failed and the next one waits.
     backing_off: bool,
-    /// Since when it has been saving or resting, once known.
+    /// When the current write or backoff started. The next call to `advance` sets it.
     since: Option<Stamp>,
-    /// The state that is being written has the events before this place in the outbox ...
+    /// The state that is being written contains all events before this outbox position.
     saving_until: u64,
-    /// ... and the file has those before this one.
+    /// The file contains all events before this outbox position.
     saved_until: u64,
 }
 
@@ -50,7 +54,8 @@ impl Persistence {
         self.behind = self.present;
     }
 
-    /// Records that this watcher has become active. What it has written before may be the state of another.
+    /// Resets the progress when this watcher becomes active, because its earlier writes may hold another
+    /// watcher's state.
     pub(super) fn begin(&mut self) {
         self.change();
         (self.saving_until, self.saved_until) = (0, 0);
@@ -61,8 +66,8 @@ impl Persistence {
         self.backing_off = false;
     }
 
-    /// Whether the state should be written now. If so, it counts as being written. It has the events before
-    /// `end`, the next place in the outbox.
+    /// Returns whether to write the state now, and if so marks the write as started. `end` is the outbox's
+    /// next free position, so the write covers all events before it.
     pub(super) fn wants_to_save(&mut self, end: u64) -> bool {
         let wants = self.behind && !self.saving && !self.backing_off;
         if wants {
@@ -72,7 +77,7 @@ impl Persistence {
         wants
     }
 
-    /// Stops waiting for a disk that does not answer, and ends the rest after a failure.
+    /// Times out a hung write, and ends the backoff after a failed one.
     pub(super) fn advance(&mut self, now: Stamp, lines: &mut Vec<Line>) {
         if !self.saving && !self.backing_off {
             return;
@@ -119,8 +124,8 @@ impl Persistence {
         !self.present || self.failing || (!self.behind && !self.saving)
     }
 
-    /// Returns the place in the outbox before which no event has to wait for the file. `end` is the next
-    /// place.
+    /// Returns the outbox position before which events needn't wait for the state file. `end` is the next
+    /// free position.
     pub(super) fn safe_until(&self, end: u64) -> u64 {
         if self.is_safe() { end } else { self.saved_until }
     }
@@ -130,7 +135,7 @@ impl Persistence {
         self.failing
     }
 
-    /// When to stop waiting for a disk that does not answer.
+    /// When the current write times out.
     pub(super) fn next_due(&self) -> Option<Stamp> {
         let since = self.since.filter(|_| self.saving && !self.failing)?;
         Some(since.plus(TIMEOUT))
@@ -157,6 +162,8 @@ mod tests {
         assert!(!persistence.is_failing() && !persistence.wants_to_save(0));
     }
 
+    /// Saved events can be published while later changes are unsaved, but writes from before a takeover don't
+    /// count.
     #[test]
     fn saved_events_do_not_wait_for_next_write() {
         let (mut persistence, mut lines) = (Persistence::new(true), Vec::new());

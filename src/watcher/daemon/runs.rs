@@ -1,4 +1,7 @@
-//! Saves and shares the runs of the servers, so that a watcher that restarts with its server sees that restart.
+//! Saves and shares each server's run (its current server ID) and recent restarts.
+//!
+//! A sidecar watcher restarts together with its server. Without these records, it would never notice that the
+//! server is in a crash loop.
 
 use std::time::Duration;
 
@@ -7,32 +10,33 @@ use crate::base::stamp::Stamp;
 use crate::observe::view::SavedRuns;
 use crate::watcher::election::Role;
 
-/// How often the file records that the servers still answer. If the watcher dies with all of them, this is how
-/// exactly it can tell when.
+/// How often the file records that the servers still respond. If the watcher dies together with all servers,
+/// this is the precision of the outage's start time.
 const CONFIRMED_EVERY: Duration = Duration::from_secs(5);
 
-/// What was last saved.
+/// The restart records that were last saved and shared.
 #[derive(Clone, Debug, Default)]
 pub(super) struct KeptRuns {
     shared: Option<SavedRuns>,
-    /// As of the last epoch in which a server answered.
+    /// The records as of the last epoch in which a server responded.
     newest: Option<SavedRuns>,
     confirmed: Option<Stamp>,
 }
 
 impl Daemon {
-    /// Call this before an epoch opens.
+    /// Loads restart records from the file or the active watcher. Call this before an epoch opens.
     pub(super) fn restore_runs(&mut self, now: Stamp) {
         if let Some(saved) = self.take_aux_state(AuxState::Runs) {
             self.pipeline.history().restore_runs(saved, now);
-            // The active watcher's copy has replaced our file, and may lack a crash that only we have seen.
+            // The active watcher's copy has replaced our file and may be missing a crash that only we saw, so
+            // write the file again.
             self.kept_runs.confirmed = None;
         }
     }
 
     pub(super) fn keep_runs(&mut self, now: Stamp) {
         let is_stopped = matches!(self.phase, Phase::ShuttingDown(_));
-        // Without a reply, nothing is newer than the last copy.
+        // An epoch without replies adds nothing to the last records.
         let runs = if self.current(now).is_some_and(|step| step.view.epoch.informative) {
             self.kept_runs.newest = self.pipeline.history().save_runs(is_stopped, now);
             self.kept_runs.newest.clone()
@@ -48,7 +52,8 @@ impl Daemon {
         }
     }
 
-    /// A reserve polls no server. While it hears an active watcher that sees them, that one's copy is current.
+    /// Refreshes the timestamp in a reserve's restart records. A reserve doesn't poll, but its copy is
+    /// current as long as the active watcher reports that it sees the servers.
     pub(super) fn confirm_shared_runs(&mut self, now: Stamp) {
         if self.role() != Role::Reserve {
             return;

@@ -1,4 +1,4 @@
-//! What a watcher shows of itself and of its system.
+//! Builds a watcher's status, metrics and health information.
 
 use std::time::Duration;
 
@@ -15,9 +15,10 @@ use crate::present::status::{Limits, PublishingStatus, RecentEvents, StatusConte
 use crate::publish::event::heartbeat::Status;
 use crate::watcher::election::Role;
 
-/// Older results are not shown as current. As for heartbeats, the limit is four intervals if that is longer.
+/// The maximum age of a result that is shown as current. As for heartbeats, the limit is four intervals if
+/// that is longer.
 const FRESH: Duration = Duration::from_secs(10);
-/// What to do if the servers answer, and none is in a meta group.
+/// The hint to log if servers respond but none is in a meta group.
 const NO_GROUP: &str = "metawatch monitors JetStream clusters, not standalone servers. Connect it to a \
     clustered server, or try `metawatch demo`. It keeps polling in case these servers join a cluster";
 
@@ -69,7 +70,7 @@ impl Daemon {
             self.lines
                 .push(Line::warn(format!("nothing to watch: {}", reasons::no_group(view))).hint(NO_GROUP));
         }
-        // The shell logs why nothing is known: it owns the connection.
+        // Log an unknown status only at debug level. The shell owns the connection, so it logs the reason.
         if status == Status::Unknown {
             self.lines.push(Line::debug(summary));
             return;
@@ -84,8 +85,8 @@ impl Daemon {
     }
 
     /// Returns the status of the system and of this watcher. `None` before the first epoch, and while this
-    /// watcher collects none: what it saw earlier must not be shown as the present. `login` holds the login
-    /// flags of the `nats` CLI for the suggested commands.
+    /// watcher isn't polling: what it saw earlier must not be shown as the present. `login` holds the
+    /// authentication flags of the `nats` CLI for the suggested commands.
     pub fn status(&self, login: &str, limits: Limits, now: Stamp) -> Option<SystemStatus> {
         Some(self.status_of(&self.assessment(now)?, login, limits))
     }
@@ -99,7 +100,7 @@ impl Daemon {
         SystemStatus::of(assessment, Some(self.publishing()), &self.status_context(login, limits))
     }
 
-    /// Returns the result of the last epoch, unless that is outdated or this watcher collects none any more.
+    /// Returns the result of the last epoch, unless that is outdated or this watcher has stopped polling.
     pub fn current(&self, now: Stamp) -> Option<&Step> {
         self.current_result(now).map(|result| &result.step)
     }
@@ -110,7 +111,8 @@ impl Daemon {
         last.filter(|_| self.coordinator.collects(now))
     }
 
-    /// Returns the same as numbers. `reconnects` is how often the observing connection was re-established.
+    /// Returns the values for the metrics. `reconnects` is how often the polling connection was
+    /// re-established.
     pub fn numbers(&self, reconnects: u64, now: Stamp) -> Numbers {
         let settings = self.pipeline.settings();
         let interval = settings.rules.interval;
@@ -172,7 +174,7 @@ impl Daemon {
 }
 
 impl Role {
-    /// Returns its word in the status and the metrics.
+    /// Returns the role's name in the status and the metrics.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Joining => "joining",

@@ -13,9 +13,9 @@ use crate::base::name::printable;
 use crate::base::stamp::Stamp;
 use crate::watcher::election::Role;
 
-/// How often a watcher that is not ready yet asks for more time to start ...
+/// How often a watcher that is not ready yet extends systemd's startup timeout.
 const START_REPORTED_EVERY: Duration = Duration::from_secs(5);
-/// ... and how much time it asks for.
+/// The startup time that each extension requests.
 const START_EXTENDED_BY: Duration = Duration::from_secs(30);
 /// How often the watchdog is fed within its timeout, so that one or two messages may be late.
 const WATCHDOG_PINGS_PER_TIMEOUT: u32 = 3;
@@ -23,16 +23,16 @@ const WATCHDOG_PINGS_PER_TIMEOUT: u32 = 3;
 /// 252, `src/core/manager.h`, `NOTIFY_BUFFER_MAX`).
 const STATUS_MAX: usize = 500;
 
-/// The progress of a watcher.
+/// The state of a watcher, as reported to the service manager.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Progress {
-    /// Whether it watches, or stands by for another one.
+    /// Whether the watcher has completed a poll, or is a standby or reserve.
     pub ready: bool,
-    /// Whether its epochs end in time.
+    /// Whether the watcher's epochs finish on time.
     pub works: bool,
-    /// Whether it is shutting down.
+    /// Whether the watcher is shutting down.
     pub stopping: bool,
-    /// One line for people.
+    /// A human-readable status line.
     pub status: String,
 }
 
@@ -67,7 +67,7 @@ impl Daemon {
     }
 }
 
-/// What was reported so far.
+/// What the service manager has been sent so far.
 #[derive(Clone, Debug, Default)]
 struct ReportedState {
     ready: bool,
@@ -122,12 +122,13 @@ impl Supervision {
         if message.is_empty() || send(&message) {
             self.reported = reported;
         } else {
-            // Otherwise `due` would stay in the past, and the loop would do nothing else than try again.
+            // Record the failed attempt, or `due` would stay in the past and the main loop would spin.
             self.reported.checked_at = reported.checked_at;
         }
     }
 
-    /// When to call [`Self::tell`] next if nothing else happens. `None`: no need to, or it is due now.
+    /// When to call [`Self::tell`] next if nothing else happens. Returns `None` before the first call, or if
+    /// no periodic message is needed.
     pub fn due(&self) -> Option<Stamp> {
         let feeding = self.watchdog.map(|timeout| timeout / WATCHDOG_PINGS_PER_TIMEOUT);
         let every =
@@ -144,7 +145,7 @@ mod tests {
         Stamp::new(seconds * 1_000_000_000, 0)
     }
 
-    /// Returns what is reported at these seconds for a watcher in this state, each with its second.
+    /// Runs the reporter at each of `seconds`, and returns its messages, each prefixed with its second.
     fn reported(
         supervision: &mut Supervision,
         progress: &Progress,

@@ -1,8 +1,9 @@
-//! Documents that are shared beside the replicated state, because they are large and change seldom.
+//! Auxiliary states: large, rarely changing documents that are replicated separately from the alerts.
 //!
-//! Every state names the digests of the active watcher's auxiliary states. Their contents follow with a repetition of
-//! the state, so they never lengthen a state that an event waits for. A watcher that lacks one asks for the
-//! state again. A state that is handed to a new active watcher carries them all, because it may have none.
+//! Events wait for the state to be replicated, so an inventory of several megabytes inside it would delay
+//! every alert. A changed state therefore carries only the digests of the auxiliary states, and their
+//! contents follow when the state is sent again. A watcher that is missing one requests a resend. A state
+//! that is handed to a new active watcher includes all contents, because that watcher may have none.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,12 +17,12 @@ use crate::base::name::base62;
 /// The largest auxiliary state, in bytes of JSON.
 pub(crate) const AUX_STATE_BYTES_MAX: usize = 8 << 20;
 
-/// A document beside the state.
+/// A document that is saved and replicated separately from the alerts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum AuxState {
     /// Which streams and consumers live on which peers.
     Inventory,
-    /// The closed incidents.
+    /// The incident history.
     Incidents,
     /// The last run of each server, and the recent restarts.
     Runs,
@@ -30,7 +31,7 @@ pub(crate) enum AuxState {
 impl AuxState {
     pub(crate) const ALL: [Self; 3] = [Self::Inventory, Self::Incidents, Self::Runs];
 
-    /// Its key in a state, and the ending of its file.
+    /// The document's key in a replicated state, which is also its file extension.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Inventory => "inventory",
@@ -40,7 +41,7 @@ impl AuxState {
     }
 }
 
-/// What a state says about the auxiliary states of its sender.
+/// The digests, and optionally the contents, of the auxiliary states that accompany a replicated state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Offers {
     #[serde(rename = "annexes", default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -65,21 +66,24 @@ impl Eq for Offer {}
 /// The auxiliary states of one watcher.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AuxStates {
-    /// The digest and the content of each.
+    /// The digest and content of each auxiliary state.
     held: BTreeMap<AuxState, (String, Arc<RawValue>)>,
-    /// The digests that came from the active watcher. What is held may have been added to since.
+    /// The digests last received from the active watcher. They differ from `held` if we have since added to a
+    /// document.
     received: BTreeMap<AuxState, String>,
     unread: BTreeMap<AuxState, Arc<RawValue>>,
     unsaved: BTreeMap<AuxState, Arc<RawValue>>,
     unsent: BTreeMap<AuxState, Arc<RawValue>>,
-    /// `None` until an active watcher has named its digests: our files may be older than our state.
+    /// Whether any of the active watcher's auxiliary states is missing here. `None` until it has sent its
+    /// digests, because our files may be older than our state.
     missing: Option<bool>,
-    /// Whether a file was missing or damaged at the start, and no other watcher has sent its auxiliary states since.
+    /// Whether a file was missing or damaged at the start, and no other watcher has sent its auxiliary states
+    /// since.
     pub(crate) has_lost_file: bool,
 }
 
 impl AuxStates {
-    /// Stores a new content. Returns whether it differs from the last one.
+    /// Stores a document and queues it for saving and sending. Returns false if it is unchanged.
     pub(super) fn keep(&mut self, aux_state: AuxState, content: Arc<RawValue>) -> bool {
         let digest = digest_of(&content);
         if self.holds(aux_state, &digest) {
@@ -95,7 +99,7 @@ impl AuxStates {
         self.held.get(&aux_state).is_some_and(|(held, _)| held == digest)
     }
 
-    /// Continues with a content that an earlier run or another watcher has made.
+    /// Adopts a document from its file or from another watcher.
     pub(crate) fn restore(&mut self, aux_state: AuxState, content: Arc<RawValue>) {
         self.unsent.remove(&aux_state);
         self.unread.insert(aux_state, content.clone());
@@ -106,18 +110,18 @@ impl AuxStates {
         self.held.get(&aux_state).map(|(_, content)| &**content)
     }
 
-    /// Saves a content that differs from the held one only in its times, and is not worth sending.
+    /// Queues a document for saving but not for sending, because only its timestamps have changed.
     pub(crate) fn refresh(&mut self, aux_state: AuxState, content: Arc<RawValue>) {
         self.unread.entry(aux_state).and_modify(|unread| *unread = content.clone());
         self.unsaved.insert(aux_state, content);
     }
 
-    /// Returns, once, a content that was restored.
+    /// Takes a restored or received document that the daemon hasn't read yet.
     pub(crate) fn take_unread(&mut self, aux_state: AuxState) -> Option<Arc<RawValue>> {
         self.unread.remove(&aux_state)
     }
 
-    /// Returns, once, a content that its file lacks.
+    /// Takes a document that still has to be written to its file.
     pub(crate) fn take_unsaved(&mut self, aux_state: AuxState) -> Option<Arc<RawValue>> {
         self.unsaved.remove(&aux_state)
     }
@@ -136,7 +140,7 @@ impl AuxStates {
         self.missing == Some(true)
     }
 
-    /// Whether all auxiliary states that the active watcher last named are here.
+    /// Whether we have every auxiliary state that the active watcher last announced.
     pub(super) fn are_current(&self) -> bool {
         self.missing == Some(false)
     }
@@ -145,7 +149,8 @@ impl AuxStates {
         !self.unsent.is_empty()
     }
 
-    /// Another watcher lacks something. If a change is about to be sent, it is most likely that.
+    /// Queues all documents for a watcher that is missing one, unless a change is already queued, which is
+    /// probably what it needs.
     pub(super) fn request_resend(&mut self) {
         if self.unsent.is_empty() {
             self.unsent =
@@ -170,7 +175,8 @@ impl AuxStates {
         Offers { aux_states: offers.collect() }
     }
 
-    /// Takes in what was handed over. Histories are merged, but an active watcher's own inventory is the newer.
+    /// Handles the documents that came with a requested state. Histories are merged, but an active watcher
+    /// keeps its own inventory, which is newer.
     pub(super) fn inherit(&mut self, mut offers: Offers, active: bool) {
         if active && self.held.contains_key(&AuxState::Inventory) {
             offers.aux_states.remove(AuxState::Inventory.name());
@@ -178,7 +184,7 @@ impl AuxStates {
         self.receive(offers);
     }
 
-    /// Takes in the offers of the active watcher. Auxiliary states of later versions are ignored.
+    /// Handles the active watcher's digests and documents. Unknown kinds from later releases are ignored.
     pub(super) fn receive(&mut self, mut offers: Offers) {
         (self.missing, self.has_lost_file) = (Some(false), false);
         for aux_state in AuxState::ALL {

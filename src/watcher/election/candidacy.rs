@@ -1,5 +1,6 @@
 //! How a watcher becomes active: it waits for its turn, announces itself as a candidate, and takes over
-//! unless it hears a better one. Then it names standbys, and gives way to one that can do more.
+//! unless a better candidate appears. Once active, it names standbys, and resigns in favor of a working
+//! standby if it can't poll, publish or save its state.
 
 use std::cmp::Ordering;
 use std::time::Duration;
@@ -14,7 +15,7 @@ impl Election {
     pub(super) fn contend(&mut self, now: Stamp) {
         let since = *self.leaderless_since.get_or_insert(now);
         let limit = self.timing.unit * LEADERLESS_UNITS_MAX + self.timing.spread(self.watchers);
-        // While all servers were down, no candidate could be heard.
+        // Count from when we joined, because no candidate could reach us while all servers were down.
         let since = self.joined.map_or(since, |joined| joined.max(since));
         let may_wait = now.since(since) <= limit;
         let isolated = self.is_isolated(now);
@@ -53,7 +54,8 @@ impl Election {
         }
     }
 
-    /// A newer state has raised our rank. Other candidates must hear that in time, or each thinks itself the best.
+    /// Announces that a newer state has raised our rank. Other candidates need time to receive that, or two
+    /// would each consider themselves the best.
     pub(super) fn announce_new_rank(&mut self, now: Stamp) {
         self.next_message = Some(now);
         if !self.candidates.is_empty() {
@@ -61,19 +63,19 @@ impl Election {
         }
     }
 
-    /// Gives the candidate that was `heard` then the time to take over.
+    /// Postpones our candidacy, so that the candidate whose message arrived at `heard` has time to take over.
     fn defer_to_candidate(&mut self, heard: Stamp) {
         let after = self.timing.candidacy() + self.rng.part_of(self.timing.unit / 4);
         self.takeover_due = Some(heard.plus(after));
     }
 
-    /// How long a candidate waits for a better one. If it was no standby, it may know less than others, so
-    /// they get more time to say so.
+    /// How long a candidate waits for a better one. A candidate that wasn't a standby may have an outdated
+    /// state, so the others get longer to offer theirs.
     pub(super) fn settle(&self) -> Duration {
         if self.role_before == Role::Standby { SETTLE } else { SETTLE * 2 }
     }
 
-    /// When a better candidate was last heard.
+    /// When the last message from a higher-ranked candidate arrived.
     fn better_candidate(&self) -> Option<Stamp> {
         let own = self.message_now(Stamp::new(0, 0));
         let better =
@@ -94,7 +96,7 @@ impl Election {
         self.next_message = Some(now);
     }
 
-    /// Goes on as the active watcher, or gives way to a standby.
+    /// Updates the active watcher's standbys, or resigns if it is impaired and a standby is working.
     pub(super) fn lead(&mut self, now: Stamp) {
         if !(self.sees_servers && self.fit) && self.others.has_working_standby(!self.sees_servers) {
             self.resign(now);
@@ -108,7 +110,7 @@ impl Election {
         self.watchers = self.others.len() as u64 + 1;
     }
 
-    /// Lets a standby take over that can do more.
+    /// Steps down so that a standby takes over.
     fn resign(&mut self, now: Stamp) {
         self.notices.push(Notice::Resigned);
         self.resigned = true;

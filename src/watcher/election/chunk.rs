@@ -1,4 +1,4 @@
-//! Splits a state into parts that fit into one message each, and joins them again. An incomplete state is
+//! Splits a state into chunks that each fit into one message, and reassembles them. An incomplete state is
 //! never used.
 
 use std::time::Duration;
@@ -9,49 +9,49 @@ use super::aux_state::Offers;
 use crate::base::stamp::Stamp;
 use crate::publish::replicated_state::{ReplicatedState, StateVersion};
 
-/// The largest part in bytes, even if the server accepts more, so that other messages can go in between. A
-/// line of 1 Mbit/s takes half a second for it.
+/// The maximum chunk size, even if the server accepts more, so that other messages can be sent in between.
+/// One chunk takes half a second at 1 Mbit/s.
 const CHUNK_BYTES: usize = 64 << 10;
-/// The smallest part in bytes that is worth a message.
+/// The minimum useful chunk size. With less room than this in a message, replication fails.
 const CHUNK_BYTES_MIN: usize = 64;
-/// The largest number of parts of a state that is believed ...
+/// The maximum number of chunks in a state.
 const CHUNKS_MAX: usize = 1 << 16;
-/// ... and its largest size in bytes: about that of 10,000 alerts and as many waiting events.
+/// The maximum size of a state, which is about that of 10,000 alerts and as many undelivered events.
 const BYTES_MAX: usize = 64 << 20;
-/// How long after its last part an incomplete state is dropped.
+/// How long after its last chunk an incomplete state is dropped.
 const UNFINISHED_MAX: Duration = Duration::from_secs(10);
 
-/// A part of a state.
+/// One piece of a serialized state, small enough for a single message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Chunk {
     /// The version of the state.
     pub version: StateVersion,
-    /// The number of this part, from 0.
+    /// The index of this chunk, from 0.
     pub index: usize,
-    /// The number of parts.
+    /// The total number of chunks.
     pub count: usize,
-    /// The text of the part. All parts joined in order are one JSON document.
+    /// The chunk's text. Concatenated in order, the chunks form one JSON document.
     pub text: String,
 }
 
 /// Why a state cannot be replicated.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TooLarge {
-    /// The server accepts messages of at most this many bytes, which is too few for any part.
+    /// The server accepts messages of at most this many bytes, which is too few for any chunk.
     #[error("the server accepts messages of at most {0} bytes")]
     NoRoom(usize),
-    /// It would take this many messages.
+    /// The state would need this many chunks, which is more than other watchers accept.
     #[error("it would need {0} messages")]
     Chunks(usize),
-    /// It has this many bytes, which is more than others accept.
+    /// The state has this many bytes, which is more than other watchers accept.
     #[error("it has {0} bytes")]
     Bytes(usize),
-    /// It cannot be serialized.
+    /// The state cannot be serialized.
     #[error("{0}")]
     Unwritable(String),
 }
 
-/// Splits a state into one or more parts. `overhead` is the size of a message without the text of its part,
+/// Splits a state into one or more chunks. `overhead` is the size of a message without the text of its chunk,
 /// and `limit` the largest size of a message, both in bytes.
 pub(super) fn split_state(
     state: &impl Serialize,
@@ -81,7 +81,7 @@ pub(super) fn split_state(
     Ok(parts.into_iter().enumerate().map(chunk).collect())
 }
 
-/// Cuts a JSON text into parts of at most `room` bytes each, counted as JSON strings.
+/// Splits JSON text into pieces that take at most `room` bytes each once they are escaped as JSON strings.
 fn split(text: &str, room: usize) -> Vec<&str> {
     let mut parts = Vec::new();
     let (mut start, mut used) = (0, 0);
@@ -98,18 +98,18 @@ fn split(text: &str, room: usize) -> Vec<&str> {
     parts
 }
 
-/// The result of adding a part.
+/// The result of adding a chunk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Reassembled {
-    /// Other parts are missing.
+    /// Other chunks are missing.
     NotYet,
     /// The state is complete.
     Complete(Box<ReplicatedState>, Offers),
-    /// The part is not valid, or the complete text is not a valid state.
+    /// The chunk is not valid, or the complete text is not a valid state.
     Rejected,
 }
 
-/// The parts of one state of one sender that have arrived so far.
+/// The chunks received so far for one state from one sender.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Reassembly {
     of: Option<(String, StateVersion)>,
@@ -120,7 +120,7 @@ pub(super) struct Reassembly {
 }
 
 impl Reassembly {
-    /// Adds a part. Returns the state once it is complete.
+    /// Adds a chunk. Returns the state once it is complete.
     pub(super) fn add(&mut self, sender: &str, chunk: Chunk, now: Stamp) -> Reassembled {
         let Chunk { version, index, count, text } = chunk;
         // `split_state` never exceeds these limits.
@@ -156,14 +156,13 @@ impl Reassembly {
         }
     }
 
-    /// Drops an incomplete state that gets no more parts.
+    /// Drops an incomplete state whose chunks have stopped arriving.
     pub(super) fn expire(&mut self, now: Stamp) {
         if self.last.is_some_and(|last| now.since(last) > UNFINISHED_MAX) {
             *self = Self::default();
         }
     }
 
-    /// How many bytes it holds.
     #[cfg(test)]
     pub(super) fn bytes(&self) -> usize {
         self.bytes
@@ -223,7 +222,7 @@ mod tests {
         for chunk in chunks.iter().skip(1).chain(chunks.iter().skip(1)).cloned() {
             assert_eq!(reassembly.add("a", chunk, at(0)), Reassembled::NotYet);
         }
-        // A part of another sender starts again from the beginning.
+        // A chunk from another sender restarts the reassembly.
         assert_eq!(reassembly.clone().add("b", chunks[0].clone(), at(0)), Reassembled::NotYet);
         assert_eq!(
             reassembly.add("a", chunks[0].clone(), at(0)),

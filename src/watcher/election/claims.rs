@@ -1,9 +1,11 @@
-//! The watchers that claim to be active, and which claims to believe.
+//! Tracks which watchers claim to be active, and decides which claims to trust.
 //!
-//! Anybody can claim to be active, but a watcher that really is also sends heartbeats. A claim is believed at
-//! first, so that a takeover takes no extra time. If no heartbeat follows, it is not believed any more. From
-//! then on, and until ten minutes after the last such claim, only claims with heartbeats count. So nobody can
-//! silence all watchers by claims alone.
+//! A hung watcher, or any client with access to the subjects, could keep claiming to be active without
+//! publishing alerts, and so silence all other watchers. A watcher that really is active also sends
+//! heartbeats.
+//!
+//! A claim is trusted at first, so that a takeover takes no extra time, but is rejected if no heartbeat
+//! follows. From then on, until ten minutes after the last such claim, only claims with heartbeats count.
 
 use std::time::Duration;
 
@@ -11,15 +13,15 @@ use super::message::PeerMessage;
 use super::timing::Timing;
 use crate::base::stamp::Stamp;
 
-/// The largest number of claims that are tracked.
+/// The maximum number of claims that are tracked.
 const CLAIMS_MAX: usize = 8;
-/// An active watcher that sends no heartbeat for this many intervals is not believed any more ...
+/// An active watcher that sends no heartbeat for this many intervals is no longer trusted.
 const HEARTBEATS_MISSED: u32 = 3;
-/// ... but it gets at least this long, because the epoch before each heartbeat may take 5 s.
+/// The minimum heartbeat timeout, because the epoch before each heartbeat may take 5 s.
 const HEARTBEAT_MIN: Duration = Duration::from_secs(6);
-/// How long after the last claim without heartbeats no such claim is believed.
+/// How long heartbeats stay mandatory after the last claim that had none.
 const HEARTBEATS_REQUIRED_FOR: Duration = Duration::from_secs(600);
-/// After this many claims in a row that ended without a single heartbeat, no such claim is believed.
+/// Heartbeats become mandatory after this many consecutive claims have expired without any.
 const STRIKES_MAX: u32 = 3;
 /// Each time this watcher rejects a claim, it doubles its timeout, at most this many times. Otherwise
 /// watchers would keep replacing each other where messages arrive but heartbeats do not.
@@ -29,7 +31,7 @@ const DOUBLINGS_MAX: u32 = 5;
 #[derive(Clone, Debug)]
 pub(super) struct Claim {
     pub(super) message: PeerMessage,
-    /// When it was last repeated.
+    /// When the claim was last received.
     pub(super) at: Stamp,
     /// When the last heartbeat of the same watcher was received.
     backed: Option<Stamp>,
@@ -47,7 +49,7 @@ pub(super) struct Claims {
     backed: Option<Stamp>,
     /// Until when only claims with heartbeats count.
     heartbeats_required_until: Option<Stamp>,
-    /// The standbys named by the last active watcher with heartbeats. They are believed without heartbeats.
+    /// The standbys named by the last active watcher with heartbeats. They are trusted without heartbeats.
     trusted_standbys: Vec<String>,
     strikes: u32,
     doublings: u32,
@@ -113,7 +115,7 @@ impl Claims {
         }
     }
 
-    /// No heartbeats can arrive, until one does.
+    /// Stops requiring heartbeats until the next one arrives, because we can't currently receive them.
     pub(super) fn expect_no_heartbeats(&mut self) {
         self.receives_heartbeats = false;
     }
@@ -138,12 +140,12 @@ impl Claims {
             && self.heartbeats_required_until.is_some_and(|until| !now.has_reached(until))
     }
 
-    /// Returns the times for waiting for the watchers that claim to be active.
+    /// Returns the timeouts for the slowest of this watcher and those that claim to be active.
     pub(super) fn timing(&self, own: Timing) -> Timing {
         self.claims.iter().fold(own, |timing, claim| timing.with(claim.message.interval_ms))
     }
 
-    /// Returns the claim of the active watcher: the one with the highest rank of those that count.
+    /// Returns the highest-ranked claim that is recent and trusted, which identifies the active watcher.
     pub(super) fn leader(&self, timing: Timing, interval: Duration, now: Stamp) -> Option<&Claim> {
         let needs_heartbeat = self.requires_heartbeats(now);
         let counts = |claim: &&Claim| {
@@ -157,8 +159,8 @@ impl Claims {
             .max_by(|one, other| one.message.active_rank().cmp(&other.message.active_rank()))
     }
 
-    /// Returns the name of the watcher that is followed if it sends no heartbeats although they reach us.
-    /// From then on it is not believed.
+    /// Stops trusting the active watcher if its heartbeats are overdue although we are able to receive them.
+    /// Returns its name in that case.
     pub(super) fn check_heartbeats(
         &mut self,
         timing: Timing,
@@ -169,7 +171,7 @@ impl Claims {
             self.backed = None;
             return None;
         };
-        // The time in which none could arrive does not count.
+        // Don't count time during which we couldn't receive heartbeats.
         let since = self.backed.filter(|_| self.receives_heartbeats).unwrap_or(now);
         let heard = leader.backed.map_or(since, |at| at.max(since));
         let limit = timeout(&leader.message, interval, self.doublings);

@@ -1,25 +1,29 @@
-//! Keeps watchers to one story while some of them do not hear each other, or only late.
+//! Prevents conflicting alerts when a route between two watchers is missing or slow.
 //!
-//! Servers pass a message over one route only. So where a route is missing, two watchers may both hear a
-//! third, but not each other. Three rules deal with that and with slow routes:
+//! NATS forwards a message over only one route. If the route between s1 and s2 is down, their watchers can
+//! both reach the watcher on s3, but not each other. Both would become active, and a subscriber on s3 would
+//! receive conflicting alerts. Three rules handle this case and slow routes:
 //!
-//! - A candidate waits while a standby still hears the active watcher, as with Raft's pre-vote.
-//! - A standby that keeps hearing both takes over, because its alerts reach the subscribers of both.
-//! - An active watcher ends no alert while it lacks what another one has published.
+//! - A candidate waits while a standby still receives the active watcher's messages, as with Raft's pre-vote.
+//! - A standby that keeps receiving messages from both takes over, because its alerts reach the subscribers
+//!   of both.
+//! - An active watcher delays resolutions while it is missing events that another watcher has published.
 
 use std::time::Duration;
 
 use super::{Election, PeerMessage, Role};
 use crate::base::stamp::Stamp;
 
-/// How many units two watchers must ignore each other before a third takes over. Longer than any candidacy.
+/// For how many lease units two watchers must compete before a standby that reaches both takes over. This is
+/// longer than any normal candidacy.
 const CONTESTED_UNITS: u32 = 2;
-/// How long a watcher then leaves that to others: with several routes missing, nobody may reach all.
+/// The minimum time between one watcher's takeovers from competing watchers. If several routes are missing,
+/// no watcher may reach all others, and the takeovers would never stop.
 const BRIDGE_COOLDOWN: Duration = Duration::from_secs(600);
-/// For how many units at most the ends of alerts wait for the state of another watcher.
+/// The longest time that resolutions wait for another watcher's state, in lease units.
 const BEHIND_UNITS_MAX: u32 = 15;
 
-/// A condition that lasts as long as messages keep showing it.
+/// A condition that expires unless messages keep renewing it. Holds its start and expiry times.
 #[derive(Clone, Copy, Debug, Default)]
 struct OngoingCondition(Option<(Stamp, Stamp)>);
 
@@ -29,28 +33,28 @@ impl OngoingCondition {
         self.0 = Some((since, now.plus(by)));
     }
 
-    /// How long it has lasted; `None` if it is over.
+    /// How long the condition has held; `None` if it doesn't hold now.
     fn age(self, now: Stamp) -> Option<Duration> {
         self.0.filter(|(_, until)| !now.has_reached(*until)).map(|(since, _)| now.since(since))
     }
 }
 
-/// What the messages of others say about who else is active.
+/// Evidence from received messages that other watchers are active or trying to take over.
 #[derive(Clone, Debug, Default)]
 pub(super) struct CompetingWatchers {
-    /// We hear an active watcher ourselves.
+    /// We are receiving messages directly from an active watcher.
     active_directly: OngoingCondition,
-    /// Only a standby hears one.
+    /// A standby is receiving messages from an active watcher, but we are not.
     active_via_standby: OngoingCondition,
-    /// Somebody does not follow the watcher that we follow.
+    /// Another watcher is competing with the active watcher that we follow.
     contested: OngoingCondition,
-    /// Somebody may have published events that we do not know.
+    /// Another watcher may have published events that are missing from our state.
     behind: OngoingCondition,
     bridged: Option<Stamp>,
 }
 
 impl PeerMessage {
-    /// Whether the sender is a standby that has just heard its active watcher.
+    /// Whether the sender is a standby that has just received a message from its active watcher.
     pub(super) fn confirms_active(&self) -> bool {
         self.role == Role::Standby && !self.standbys.is_empty()
     }
@@ -89,12 +93,12 @@ impl Election {
         }
     }
 
-    /// Whether a standby hears an active watcher that this one does not.
+    /// Whether a standby receives messages from an active watcher that we can't reach.
     pub(super) fn only_standby_reaches_active(&self, now: Stamp) -> bool {
         self.competing.active_via_standby.age(now).is_some()
     }
 
-    /// Takes over from two watchers that do not hear each other, if it is time.
+    /// Makes this standby active if two watchers that can't reach each other have competed for too long.
     pub(super) fn bridge(&mut self, now: Stamp) {
         let Some(place) = self.standby_index() else { return };
         let timeout = self.timing.unit * CONTESTED_UNITS + self.timing.takeover_delay(place) * 4;
@@ -106,7 +110,7 @@ impl Election {
         }
     }
 
-    /// Whether another watcher may already have published the end of an alert that is open here.
+    /// Whether another watcher may already have published the resolution of an alert that is open here.
     pub(crate) fn is_behind(&self, now: Stamp) -> bool {
         self.competing.behind.age(now).is_some_and(|age| age < self.timing.unit * BEHIND_UNITS_MAX)
     }

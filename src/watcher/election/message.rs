@@ -1,4 +1,4 @@
-//! The messages between watchers, and the limits of what is believed.
+//! The messages that watchers exchange, and their validation.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,12 +6,12 @@ use super::chunk::Chunk;
 use super::{Role, STANDBYS};
 use crate::publish::replicated_state::{COUNT_MAX, NAME_MAX, StateVersion};
 
-/// The version of the messages. Messages of other versions are refused.
+/// The protocol version. Messages with any other version are rejected.
 pub const MESSAGE_VERSION: u32 = 3;
-/// The largest number of watchers that is believed.
+/// The highest watcher count that a valid message may report.
 pub(super) const WATCHERS_MAX: u64 = 1 << 20;
 
-/// The receivers of a message.
+/// Which watchers a message is sent to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Audience {
     /// Every watcher, on the common subject.
@@ -24,62 +24,63 @@ pub enum Audience {
 /// A message from one watcher to others.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerMessage {
-    /// The receivers.
+    /// Which watchers the message is sent to.
     #[serde(skip)]
     pub audience: Audience,
-    /// The version of this document.
+    /// The protocol version.
     pub v: u32,
-    /// The id of this run of the sender.
+    /// The sender's instance ID, which changes at every restart.
     pub instance: String,
     /// The name of the sender.
     pub name: String,
-    /// The server that it is connected to; empty if unknown.
+    /// The server that the sender is connected to; empty if unknown.
     #[serde(default)]
     pub server: String,
-    /// When this was sent, in nanoseconds on the sender's steady clock. The sender uses it when the message
-    /// comes back.
+    /// When this was sent, in nanoseconds on the sender's monotonic clock. The sender renews its lease from
+    /// this time when the message is echoed.
     pub sent_ns: i64,
     /// When the sender started, in nanoseconds since 1970.
     pub started_ns: i64,
-    /// Its `--interval`, in milliseconds.
+    /// The sender's `--interval`, in milliseconds.
     pub interval_ms: u64,
-    /// Its role.
+    /// The sender's role.
     pub role: Role,
-    /// Whether it sees the servers, has a connection for alerts, may publish them as far as it knows, and can
-    /// save its state. A reserve does not collect epochs, so only the last two count for it.
+    /// Whether the sender sees the servers, has a connection for alerts, may publish them as far as it knows,
+    /// and can save its state. A reserve does not poll the servers, so only the last two count for it.
     pub sees_servers: bool,
-    /// Whether it sees the servers and has a connection for alerts, but lacks one of the other two. An active
-    /// watcher without the first two gives way to it all the same.
+    /// Whether the sender sees the servers and has an alert connection, but may not publish or can't save its
+    /// state. An active watcher that has lost the servers or its alert connection still hands over to such a
+    /// standby.
     #[serde(default)]
     pub unfit: bool,
-    /// The term of an active watcher; for others, the highest term heard of.
+    /// The sender's own term if it is active, or else the highest term that it has seen.
     pub term: u64,
-    /// The version of the state that it holds; absent if it holds none.
+    /// The version of the sender's state; absent if it has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<StateVersion>,
-    /// The version of another state that it holds and that is not part of the first one.
+    /// The version of a second state that the sender holds, which has not been merged into `version` yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unmerged: Option<StateVersion>,
-    /// Whether it lacks the state of the active watcher.
+    /// Whether the sender is missing the current state or an auxiliary state.
     #[serde(default)]
     pub lacks_state: bool,
-    /// Whether it lets another watcher become active.
+    /// Whether the sender is stepping down as the active watcher.
     #[serde(default)]
     pub resigns: bool,
-    /// Whether this is its last message.
+    /// Whether the sender is shutting down.
     #[serde(default)]
     pub leaving: bool,
-    /// The instances that an active watcher names as its standbys. A standby repeats them while it hears that
-    /// watcher.
+    /// The instances that an active watcher names as its standbys. A standby repeats them as long as it
+    /// receives that watcher's messages.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub standbys: Vec<String>,
     /// How many watchers the sender counts, including itself.
     #[serde(default)]
     pub watchers: u64,
-    /// The state that it asks for, and the holder.
+    /// The sender's request for another watcher's state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub asks: Option<StateRequest>,
-    /// A part of a state.
+    /// A chunk of a replicated state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub chunk: Option<Chunk>,
 }
@@ -87,7 +88,7 @@ pub struct PeerMessage {
 /// A request to a watcher for a state that it holds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateRequest {
-    /// The instance that should answer.
+    /// The instance ID of the watcher that should respond.
     pub holder: String,
     /// The version of the state.
     pub version: StateVersion,
@@ -123,7 +124,7 @@ impl PeerMessage {
     }
 
     /// Ranks candidates: the greatest one becomes active. Seeing the servers counts first, then the newest
-    /// state, then the longest run.
+    /// state, then the longest uptime.
     pub(super) fn candidate_rank(&self) -> CandidateRank<'_> {
         let known = self.version.as_ref().map_or((0, 0), |version| (version.term, version.revision));
         (self.sees_servers, known, std::cmp::Reverse((self.started_ns, &self.instance)))

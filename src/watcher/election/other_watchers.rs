@@ -1,4 +1,4 @@
-//! The other watchers, as known to one that hears all of them, and which of them become standbys.
+//! Tracks the other watchers, and selects the standbys among them.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,12 +9,12 @@ use super::timing::Timing;
 use super::{Role, STANDBYS};
 use crate::base::stamp::Stamp;
 
-/// The largest number of other watchers that are tracked.
+/// The maximum number of other watchers that are tracked.
 const OTHER_WATCHERS_MAX: usize = 4_096;
-/// A standby that has not answered this many units after it was named is replaced.
+/// A watcher is replaced if it hasn't become a standby this many lease units after it was named.
 const NAMED_UNITS: u32 = 3;
-/// How long a reserve counts as blind that saw no servers when it last polled them. It does not poll them
-/// now, and would otherwise be named as a standby and replaced again and again.
+/// How long a reserve is still assumed to see no servers after it last reported that. A reserve doesn't poll,
+/// so it would otherwise look healthy, and be named as a standby and replaced over and over.
 const BLIND_FOR: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug)]
@@ -23,14 +23,14 @@ struct OtherWatcher {
     server: String,
     sees_servers: bool,
     unfit: bool,
-    /// When it last said that it sees no servers.
+    /// When the watcher last reported that it sees no servers.
     blind_at: Option<Stamp>,
     started_ns: i64,
     interval_ms: u64,
     at: Stamp,
 }
 
-/// All other watchers that were heard recently.
+/// The other watchers that have sent a message recently.
 #[derive(Clone, Debug, Default)]
 pub(super) struct OtherWatchers {
     by_instance: BTreeMap<String, OtherWatcher>,
@@ -82,11 +82,12 @@ impl OtherWatchers {
         self.by_instance.is_empty()
     }
 
-    /// Forgets watchers that were not heard for too long. `watchers` is the best estimate of their number.
+    /// Forgets watchers that have been silent for too long. `watchers` is the best estimate of their number.
     pub(super) fn expire(&mut self, timing: Timing, watchers: u64, now: Stamp) {
         let named = &self.named;
         self.by_instance.retain(|instance, other| {
-            // A joining watcher may become a reserve. One that was named as standby gets time to answer.
+            // A joining watcher may become a reserve, which rarely sends messages. A newly named standby gets
+            // time to respond.
             let slow = matches!(other.role, Role::Reserve | Role::Joining);
             let called = slow && named.iter().any(|(name, _)| name == instance);
             called || now.since(other.at) <= timing.with(other.interval_ms).expiry(slow, watchers)
@@ -94,14 +95,15 @@ impl OtherWatchers {
     }
 
     /// Whether any standby reports that it sees the servers. With `or_unfit`, one that cannot save its state
-    /// or was refused counts, too.
+    /// or may not publish counts, too.
     pub(super) fn has_working_standby(&self, or_unfit: bool) -> bool {
         let works = |other: &OtherWatcher| other.sees_servers || (or_unfit && other.unfit);
         let mut standbys = self.named.iter().filter_map(|(name, _)| self.by_instance.get(name));
         standbys.any(|other| other.role == Role::Standby && works(other))
     }
 
-    /// Returns the standbys of this active watcher, which is connected to `server`. Those that answer stay.
+    /// Updates and returns the standbys of this active watcher, which is connected to `server`. Responsive
+    /// standbys are kept where possible.
     pub(super) fn standbys(&mut self, timing: Timing, server: &str, now: Stamp) -> Vec<String> {
         let mut silent = Vec::new();
         let mut blind = Vec::new();
@@ -114,7 +116,7 @@ impl OtherWatchers {
                 blind.push(name.clone());
             }
         }
-        // A watcher that does not answer after it was named is gone.
+        // Assume that a watcher is gone if it doesn't respond to being named as a standby.
         silent.iter().for_each(|name| self.forget(name));
         self.named.retain(|(name, _)| self.by_instance.contains_key(name));
         // A standby that sees no servers is replaced if another watcher may see them.
@@ -136,7 +138,8 @@ impl OtherWatchers {
         self.named.iter().map(|(name, _)| name.clone()).collect()
     }
 
-    /// Replaces a standby on the same server as the active watcher or another standby, if that helps.
+    /// Drops a standby that shares a server with the active watcher or the other standby, if a watcher on
+    /// another server can replace it.
     fn spread_out(&mut self, server: &str) {
         if self.named.len() < STANDBYS {
             return;
@@ -160,8 +163,8 @@ impl OtherWatchers {
         }
     }
 
-    /// Returns the watcher to name next. It prefers one that sees the servers, is on a server of its own, and
-    /// has run long.
+    /// Picks the next standby, preferring a watcher that sees the servers, is on a separate server and has
+    /// the longest uptime.
     fn next_standby(&self, server: &str) -> Option<String> {
         let mut taken: BTreeSet<&str> = BTreeSet::from([server]);
         taken.extend(
@@ -177,7 +180,6 @@ impl OtherWatchers {
         best.map(|(name, _)| name.clone())
     }
 
-    /// Removes all standbys.
     pub(super) fn clear_standbys(&mut self) {
         self.named.clear();
     }

@@ -1,5 +1,4 @@
-//! Handles the messages of other watchers, and our own ones that come back: these show that this watcher is
-//! not cut off.
+//! Handles messages from other watchers, and the echoes of our own, which prove that we are still connected.
 
 use std::time::Duration;
 
@@ -9,12 +8,12 @@ use crate::base::stamp::Stamp;
 use crate::publish::replicated_state::StateVersion;
 
 impl Election {
-    /// Records a heartbeat of this instance.
+    /// Records a heartbeat from the watcher with this instance ID.
     pub fn receive_heartbeat(&mut self, instance: &str, now: Stamp) {
         self.claims.receive_heartbeat(instance, instance == self.me.instance, now);
     }
 
-    /// Handles a message. One of our own shows that our messages get through.
+    /// Handles a message from another watcher, or the echo of one of our own.
     pub fn receive(&mut self, mut message: PeerMessage, now: Stamp) -> StateUpdate {
         if !message.is_valid() {
             self.refused += 1;
@@ -29,7 +28,8 @@ impl Election {
         if self.subscribes_to_all() && !self.others.receive(&message, now) {
             self.refused += 1;
         }
-        // The last state of a watcher may arrive after its resignation, and renew its claim.
+        // A watcher's last state message may arrive after its resignation and renew its claim, so infer the
+        // resignation from its next message too.
         let has_resigned =
             message.role == Role::Joining && !message.sees_servers && self.claims.has(&message.instance);
         if message.leaving || message.resigns || has_resigned {
@@ -48,7 +48,8 @@ impl Election {
         let is_newer = |version: &StateVersion| version.term > self.own_term();
         match self.role {
             Role::Active if message.role == Role::Active => {}
-            // Those are the alerts of a watcher that is still active. We may not see the fault that it sees.
+            // Don't request this standby's state. Its alerts belong to a watcher that is still active, and
+            // that may see a fault that we can't.
             Role::Active if message.confirms_active() && message.version.as_ref().is_some_and(is_newer) => {}
             Role::Active | Role::Candidate => {
                 if message.lacks_state || message.role == Role::Joining {
@@ -103,7 +104,8 @@ impl Election {
         }
     }
 
-    /// The active watcher has resigned or is not believed any more. The standbys take over at once, in order.
+    /// Schedules a quick takeover, standbys first, because the active watcher has resigned or is no longer
+    /// trusted.
     pub(super) fn start_takeover_timer(&mut self, now: Stamp) {
         let wait = match self.standby_index() {
             Some(standby) => self.timing.takeover_delay(standby),
@@ -136,7 +138,8 @@ impl Election {
         }
     }
 
-    /// Remembers a candidate in order to wait for it. If it lacks a state that we hold, we tell it soon.
+    /// Records a candidate so that we wait for it. If it is missing a state that we hold, we announce that
+    /// state soon.
     fn receive_candidate(&mut self, message: &PeerMessage, now: Stamp) {
         self.claims.withdraw(&message.instance);
         if !self.candidates.contains_key(&message.instance) && self.candidates.len() >= CANDIDATES_MAX {
@@ -159,7 +162,8 @@ impl Election {
         }
     }
 
-    /// Handles one of our own messages that came back. After a gap, another watcher may have taken over.
+    /// Renews the lease from the echo of our own message. If the lease had lapsed, we rejoin, because another
+    /// watcher may have taken over.
     fn echo(&mut self, message: &PeerMessage, now: Stamp) {
         if message.sent_ns > now.steady_ns() {
             self.refused += 1;
@@ -175,7 +179,7 @@ impl Election {
         }
         if self.joined.is_none() {
             if matches!(self.role, Role::Joining | Role::Candidate) {
-                // Messages arrive in order, so those received before our first own one may be old.
+                // Messages arrive in order, so claims received before our first echo may be stale.
                 self.claims.clear();
                 self.candidates.clear();
             }

@@ -1,7 +1,9 @@
-//! Replicates the state between watchers: which version this one holds, what it lacks, and what others lack.
+//! Replicates the state between watchers, and merges states that have diverged.
 //!
-//! The state of the active watcher replaces our own. If it does not include our own, that one is kept beside
-//! it until the active watcher has requested and merged it, or until we become active and merge it ourselves.
+//! During a partition, each side's active watcher opens its own incidents. If the winner's state simply
+//! replaced the other afterwards, those incidents would never be resolved. So if the active watcher's state
+//! doesn't include ours, we keep ours as *unmerged* until the active watcher has requested and merged it, or
+//! until we become active and merge it ourselves.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -18,12 +20,11 @@ use crate::publish::replicated_state::{COUNT_MAX, ReplicatedState, StateVersion}
 
 /// How many states are kept until they are merged.
 const UNMERGED_MAX: usize = 4;
-/// How many versions are remembered that nobody delivered, so that they are not requested again at once ...
+/// How many failed state requests are remembered, so that they aren't repeated at once.
 const FAILED_REQUESTS_MAX: usize = 8;
-/// ... and for how many units.
+/// How long to wait before repeating a failed state request, in lease units.
 const FAILED_REQUEST_UNITS: u32 = 10;
 
-/// A request for a state.
 #[derive(Clone, Debug)]
 struct PendingStateRequest {
     request: StateRequest,
@@ -37,33 +38,33 @@ pub(super) struct Replication {
     pub(super) aux_states: AuxStates,
     /// What this active watcher remembers of the servers.
     history: Option<SavedHistory>,
-    /// When a change of that memory was last sent to others.
+    /// When a change to `history` was last sent to the other watchers.
     history_sent: Option<Stamp>,
-    /// The active watcher's memory of the servers, and when it arrived. Only for a watcher that does not
-    /// collect epochs.
+    /// The active watcher's memory of the servers, and when it arrived. Only for a watcher that does not poll
+    /// the servers.
     inherited: Option<(SavedHistory, Stamp)>,
     /// When the active watcher last announced the version that is held here.
     confirmed: Option<Stamp>,
     unmerged: Vec<ReplicatedState>,
-    /// Whether the state has changed since it was sent to the standbys ...
+    /// Whether the state has changed since it was sent to the standbys.
     changed: bool,
-    /// ... and to all.
+    /// Whether the state has changed since it was sent to all watchers.
     changed_for_all: bool,
-    /// Whether another watcher lacks it.
+    /// Whether another watcher needs the state to be sent again.
     requested: bool,
-    /// When it was last sent to all, and its size in bytes.
+    /// When the state was last sent to all watchers, and its size in bytes.
     to_all: Option<(Stamp, usize)>,
     /// The version that another watcher has requested from this one.
     wanted: Option<StateVersion>,
     pending_request: Option<PendingStateRequest>,
-    /// The versions that nobody delivered, and since when they are not requested.
+    /// The versions that we requested but didn't receive, and when each request failed.
     failed_requests: VecDeque<(StateVersion, Stamp)>,
     from_active: Reassembly,
     from_holder: Reassembly,
 }
 
 impl Replication {
-    /// Continues from the state of an earlier run.
+    /// Starts from the content of the state file.
     pub(super) fn restored(mut state: ReplicatedState, instance: &str) -> Self {
         state.history = None;
         if !state.is_valid() {
@@ -91,7 +92,8 @@ impl Replication {
         self.pending_request.as_ref().map(|pending| &pending.request)
     }
 
-    /// The state that a restart continues from: one that perhaps nobody else has, or else the current one.
+    /// The state to write to the state file. An unmerged state takes priority, because ours may be the only
+    /// copy.
     pub(super) fn to_be_saved(&self) -> &ReplicatedState {
         self.unmerged.first().unwrap_or(&self.state)
     }
@@ -123,7 +125,8 @@ impl Replication {
         true
     }
 
-    /// Returns true if the change must be sent to others.
+    /// Stores the server history, unless a change has to wait for the cooldown. Returns true if a change must
+    /// be replicated.
     fn keep_history(
         &mut self,
         history: Option<SavedHistory>,
@@ -139,26 +142,26 @@ impl Replication {
         } else if !same {
             return false;
         }
-        // Store it even if only the ages have changed.
+        // Store the history even if only its ages have changed.
         self.history = Some(history);
         !same
     }
 
-    /// The active watcher announces that it holds this version.
+    /// Records that our state is still current, if the active watcher has announced the same version.
     pub(super) fn confirm(&mut self, version: Option<&StateVersion>, now: Stamp) {
         if version.is_some() && version == self.version() {
             self.confirmed = Some(now);
         }
     }
 
-    /// Returns the active watcher's memory of the servers, for a watcher that starts to collect epochs.
+    /// Returns the active watcher's memory of the servers, for a watcher that starts to poll the servers.
     pub(super) fn take_inherited(&mut self, now: Stamp) -> Option<(SavedHistory, HistoryTimes)> {
         let (history, received) = self.inherited.take()?;
         let confirmed = self.confirmed.filter(|at| at.has_reached(received)).unwrap_or(received);
         Some((history, HistoryTimes { received, confirmed, now }))
     }
 
-    /// Makes a new version, which is to be sent.
+    /// Increments the revision, and marks the state for sending.
     pub(super) fn renew(&mut self) {
         if let Some(version) = &mut self.state.version {
             version.revision = version.revision.saturating_add(1).min(COUNT_MAX - 1);
@@ -190,9 +193,9 @@ impl Replication {
         }
     }
 
-    /// Handles a part of the active watcher's state. Returns what to do with it once it is complete and new,
+    /// Handles a chunk of the active watcher's state. Returns what to do with it once it is complete and new,
     /// and false as the second value if it could not be read. With `inherits`, the sender's memory of the
-    /// servers is kept, too. A watcher that collects epochs itself does not need it.
+    /// servers is kept, too. A watcher that polls the servers itself does not need it.
     pub(super) fn receive_active(
         &mut self,
         sender: &str,
@@ -227,15 +230,16 @@ impl Replication {
         let known = &self.state;
         self.unmerged.retain(|state| {
             let lost = state.version.as_ref().is_some_and(|version| !known.includes(version));
-            // Forwarders that have heard another id of the system miss its heartbeats until it is named as a former one.
+            // Keep even an empty state if it has another system ID. Forwarders that saw that ID report
+            // missing heartbeats until a merge makes it an alias.
             let has_other_id = state.system.is_some() && state.system != known.system;
             lost && (!state.is_empty() || has_other_id)
         });
-        // Keep the oldest ones: this watcher has already announced that it holds them.
+        // Keep the oldest states: this watcher has already announced that it holds them.
         self.unmerged.truncate(UNMERGED_MAX);
     }
 
-    /// Handles a part of a requested state. Returns what to do with the state once it is complete, and false
+    /// Handles a chunk of a requested state. Returns what to do with the state once it is complete, and false
     /// as the second value if it could not be read.
     pub(super) fn receive_requested(
         &mut self,
@@ -246,7 +250,7 @@ impl Replication {
     ) -> (StateUpdate, bool) {
         let requested =
             self.pending_request().is_some_and(|asks| asks.holder == sender && asks.version == chunk.version);
-        // Over a slow route, the answer comes after the request was given up.
+        // On a slow route, the response can arrive after the request has timed out.
         let is_late = active
             && self.pending_request.is_none()
             && !self.includes(&chunk.version)
@@ -256,7 +260,8 @@ impl Replication {
         }
         match self.from_holder.add(sender, chunk, now) {
             Reassembled::NotYet => {
-                // A large state may take longer than a unit. Only a candidate has no time for that.
+                // Each chunk extends the timeout, because a large state can take longer than a lease unit. A
+                // candidate doesn't extend it, since that would delay the takeover.
                 if let Some(pending) = self.pending_request.as_mut().filter(|_| active) {
                     pending.since = now;
                 }
@@ -275,8 +280,8 @@ impl Replication {
         }
     }
 
-    /// Takes in the state of another watcher. An active watcher merges it. A candidate continues from it if
-    /// it includes its own state; otherwise it merges it once it is active.
+    /// Handles a complete state from another watcher. An active watcher merges it. A candidate continues from
+    /// it if it includes its own state; otherwise it merges it once it is active.
     fn join(&mut self, other: ReplicatedState, active: bool) -> StateUpdate {
         if active {
             let versions = other.merged_versions.iter().chain(&other.version).cloned();
@@ -297,8 +302,8 @@ impl Replication {
         self.aux_states.has_lost_file && self.version().is_some()
     }
 
-    /// Requests a state that the sender of this message holds and that is not part of ours, one at a time. Our
-    /// own version is requested only for the auxiliary states that come with it.
+    /// Requests a state that the sender of this message holds and that is not part of ours, one at a time.
+    /// Our own version is requested only for the auxiliary states that come with it.
     pub(super) fn request_missing_state(&mut self, message: &PeerMessage, now: Stamp) {
         if self.pending_request.is_some() {
             return;
@@ -325,7 +330,7 @@ impl Replication {
         }
     }
 
-    /// Drops incomplete states, and requests that were not answered in time.
+    /// Drops incomplete states, and requests that have timed out.
     pub(super) fn expire(&mut self, timing: Timing, now: Stamp) {
         self.from_active.expire(now);
         self.from_holder.expire(now);
@@ -344,29 +349,29 @@ impl Replication {
         }
     }
 
-    /// Starts a new round of requests: versions that nobody delivered may be requested again.
+    /// Allows versions whose request failed to be requested again.
     pub(super) fn clear_failed_requests(&mut self) {
         self.failed_requests.clear();
     }
 
-    /// Records that another watcher lacks the state.
+    /// Records that another watcher is missing the state.
     pub(super) fn request_resend(&mut self) {
         self.requested = true;
         self.aux_states.request_resend();
     }
 
-    /// Whether the standbys lack the latest version.
+    /// Whether the latest version still has to be sent to the standbys.
     pub(super) fn has_changed(&self) -> bool {
         self.changed
     }
 
-    /// The state could not be sent and must be sent again.
+    /// Marks the state for sending again after a failed send.
     pub(super) fn send_again(&mut self) {
         (self.changed, self.changed_for_all) = (true, true);
     }
 
     /// Whether an active watcher must send its state now: `Some(true)` to all, `Some(false)` to the standbys
-    /// only. A change goes to the standbys at once, and to all as soon as that does not cost too much.
+    /// only. A change goes to the standbys at once, and to all as soon as the broadcast cooldown allows.
     pub(super) fn sending_due(&self, timing: Timing, watchers: u64, now: Stamp) -> Option<bool> {
         let has_cooled_down = |least: Duration| {
             self.to_all.is_none_or(|(at, bytes)| {
@@ -387,7 +392,7 @@ impl Replication {
         held.find(|state| state.version.as_ref() == Some(&version)).cloned()
     }
 
-    /// Returns the parts of the state and counts them as sent.
+    /// Splits the state into chunks, and marks it as sent.
     pub(super) fn send(
         &mut self,
         to_all: bool,

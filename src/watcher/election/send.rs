@@ -16,7 +16,7 @@ impl Election {
         }
     }
 
-    /// Returns the message as it would be sent now.
+    /// Builds the message that announces this watcher's current role and state version.
     pub(super) fn message_now(&self, now: Stamp) -> PeerMessage {
         let active = self.role == Role::Active;
         let leader = || self.claims.leader(self.timing, self.interval, now);
@@ -94,7 +94,7 @@ impl Election {
         let retries = [now.plus(self.timing.unit / 8)];
         let retries = retries.into_iter().filter(|_| self.role == Role::Candidate);
         let times = [self.next_message, self.takeover_due, role].into_iter().flatten();
-        // Overdue times are left out: they wait for something else.
+        // Skip past deadlines, whose actions are waiting for something other than time.
         let next = times.filter(|at| !now.has_reached(*at)).chain(retries).reduce(earlier);
         let due = self.next_message.is_none_or(|at| now.has_reached(at));
         let next = if due { soonest } else { next.unwrap_or(now.plus(self.timing.pace())) };
@@ -115,7 +115,7 @@ impl Election {
         }
         let to_all = self.replication.sending_due(self.timing, self.watchers(), now)?;
         if self.others.is_empty() && self.watchers <= 1 {
-            // A watcher that joins later asks for it.
+            // There is no other watcher to send the state to. One that joins later will request it.
             self.replication.sent(true);
             return None;
         }
@@ -142,18 +142,18 @@ impl Election {
         self.role == Role::Active && self.replication.has_changed()
     }
 
-    /// The messages could not be sent and must be sent again.
+    /// Marks the state for sending again after a failed send.
     pub fn send_again(&mut self) {
         self.replication.send_again();
     }
 
-    /// Returns the last message of this watcher.
+    /// Returns the message that announces this watcher's shutdown.
     pub fn farewell(&self, now: Stamp) -> PeerMessage {
         PeerMessage { leaving: true, asks: None, ..self.message_now(now) }
     }
 }
 
-/// The largest size of a message in bytes, without the text of its part.
+/// The largest size of a message in bytes, without the text of its chunk.
 fn overhead(message: &PeerMessage) -> usize {
     // The shell fills in the server, whose name has at most this length.
     let server = "x".repeat(crate::publish::replicated_state::NAME_MAX);

@@ -28,7 +28,7 @@ fn version(term: u64, revision: u64, writer: &str) -> StateVersion {
     StateVersion { term, revision, writer: writer.into() }
 }
 
-/// The message of an active watcher with this name.
+/// Returns a message from an active watcher with this name and term.
 fn active_message(name: &str, term: u64) -> PeerMessage {
     let other = election(name, 0);
     PeerMessage {
@@ -75,7 +75,7 @@ fn lease_expires_before_takeover() {
     pass(&mut alone, 0, 2_000);
     assert!(alone.is_active(at(3_000)) && !alone.is_active(at(3_600)));
     assert_eq!(alone.tick(true, at(3_600)), Role::Joining);
-    // A standby waits longer than that.
+    // A standby takes over only after the active watcher's lease has expired.
     let mut other = election("b", 1);
     let named = PeerMessage { standbys: vec!["b".into()], ..active_message("a", 1) };
     for millis in (0..=2_000).step_by(500) {
@@ -106,16 +106,16 @@ fn isolated_watcher_becomes_active() {
     denied.set_denied(true);
     denied.tick(true, at(0));
     assert_eq!(denied.tick(true, at(300)), Role::Active);
-    // The server refuses nothing, but the messages do not come back for a while.
+    // A watcher also becomes active if its messages are neither denied nor echoed.
     let mut without_echo = election("b", 0);
     assert_eq!(without_echo.tick(true, at(0)), Role::Joining);
     assert_eq!(without_echo.tick(true, at(3_000)), Role::Joining);
     without_echo.tick(true, at(3_100));
     assert_eq!(without_echo.tick(true, at(3_400)), Role::Active);
-    // But never while it sees no server: then the connection is the problem.
+    // A watcher that sees no server stays inactive, because a lost connection explains the missing echoes.
     let mut blind = election("c", 0);
     assert_eq!(blind.tick(false, at(60_000)), Role::Joining);
-    // With a long interval, that takes longer to know.
+    // With a long interval, isolation takes longer to detect.
     let me = WatcherIdentity::new("d".into(), "d".into(), 0);
     let mut slow = Election::new(me, INTERVAL * 10, ReplicatedState::default(), at(0));
     slow.tick(true, at(0));
@@ -130,7 +130,7 @@ fn disconnected_reserve_does_not_take_over() {
         pass(&mut reserve, millis, millis + 450);
     }
     assert_eq!(reserve.role(), Role::Reserve);
-    // From here on, nothing arrives. Its first two epochs show that no server answers.
+    // From here on, nothing arrives. The reserve's first two epochs show that no server responds.
     for millis in (10_500..=20_000).step_by(50) {
         let role = reserve.tick(millis < 15_000, at(millis));
         assert!(role != Role::Active && !reserve.is_isolated(at(millis)), "{role:?} after {millis} ms");
@@ -149,15 +149,15 @@ fn disconnected_standby_does_not_take_over() {
     }
     assert_eq!(standby.role(), Role::Standby);
     standby.reconnected(at(30_500));
-    // From here on, nothing arrives. With this interval, two epochs take 20 s to show it.
+    // From here on, nothing arrives. With this interval, two epochs take 20 s to reveal the lost connection.
     for millis in (30_500..=50_000).step_by(50) {
         let role = standby.tick(true, at(millis));
         assert!(role != Role::Active && !standby.is_isolated(at(millis)), "{role:?} after {millis} ms");
     }
 }
 
-/// Returns a watcher with half the usual interval, and the message of one with twice the usual interval. That
-/// one sends a message every second, and others count it for 4 s.
+/// Returns a watcher with half the usual interval, and the message of one with twice the usual interval. The
+/// slow watcher sends a message every second, and times out after 4 s.
 fn quick_and_slow(started: i64) -> (Election, PeerMessage) {
     let me = WatcherIdentity::new("b".into(), "b".into(), started);
     let quick = Election::new(me, INTERVAL / 2, ReplicatedState::default(), at(0));
@@ -222,7 +222,7 @@ fn higher_term_wins_and_merges_state() {
 fn timed_out_state_request_is_retried() {
     let mut active = election("a", 0);
     pass(&mut active, 0, 2_000);
-    // This one was active at the same time, and is too busy to answer.
+    // Watcher b was active at the same time, and is too busy to respond to the state request.
     let other = PeerMessage { role: Role::Standby, audience: Audience::Electors, ..active_message("b", 1) };
     let mut asked = Vec::new();
     for millis in (2_050..=13_500).step_by(50) {
@@ -253,7 +253,7 @@ fn invalid_messages_are_counted_and_ignored() {
         PeerMessage { instance: "x".repeat(129), ..good.clone() },
         PeerMessage { name: "x".repeat(129), ..good.clone() },
         PeerMessage { started_ns: -1, ..good.clone() },
-        // Numbers that nobody reaches by counting.
+        // Values beyond the protocol's limits.
         PeerMessage { term: u64::MAX, ..good.clone() },
         PeerMessage { watchers: u64::MAX, ..good.clone() },
         PeerMessage { standbys: vec!["b".into(); 3], ..good.clone() },
@@ -304,7 +304,7 @@ fn local_state_is_kept_until_merged() {
     pass(&mut restarted, 150, 900);
     let says = restarted.message_now(at(900));
     assert_eq!((says.version, says.unmerged), (Some(stale), Some(version(7, 3, "old"))));
-    // The active watcher merges it and says so.
+    // The active watcher merges our old state, and lists it in `merged_versions`.
     let merged = version(8, 2, "a");
     let message = PeerMessage {
         chunk: chunk(merged.clone(), &[version(7, 3, "old")]),
@@ -316,8 +316,8 @@ fn local_state_is_kept_until_merged() {
     assert!(restarted.to_be_saved().is_empty());
 }
 
-/// A starting watcher with an old state requests the newest one that it has heard of and waits for it, but
-/// not forever.
+/// A starting watcher with an old state requests the newest one that it has seen announced and waits for it,
+/// but not forever.
 #[test]
 fn candidate_requests_newest_state() {
     for answers in [true, false] {
@@ -330,7 +330,7 @@ fn candidate_requests_newest_state() {
         let mut role = restarted.role();
         let (mut asked, mut began) = (None, None);
         for millis in (750..=4_000).step_by(50) {
-            // A reserve that holds a newer state says so to a candidate.
+            // A reserve that holds a newer state announces it to the candidate.
             if role == Role::Candidate {
                 let knows = PeerMessage {
                     role: Role::Reserve,
@@ -432,7 +432,7 @@ fn candidate_announces_raised_rank() {
     let holder = PeerMessage { role: Role::Joining, ..active_message("c", 1) };
     first.receive(holder.clone(), at(stood));
     pass(&mut first, stood + 50, stood + 50);
-    // The rival has the newer state, too, and was started later.
+    // The competing candidate has the newer state, too, and was started later.
     let competitor =
         PeerMessage { role: Role::Candidate, instance: "b".into(), started_ns: 1, ..holder.clone() };
     first.receive(competitor, at(stood + 100));

@@ -1,39 +1,39 @@
-//! The times of the election in lease units, and its random numbers.
+//! The election's timeouts, which are multiples of the lease unit, and its random number generator.
 //!
-//! The unit is the interval, but at least half a second and at most two. An active watcher, a standby and a
-//! candidate each send a message twice per unit. From this follows how long it takes at most until another
-//! watcher is active:
+//! The lease unit is the poll interval, but at least half a second and at most two. An active watcher, a
+//! standby and a candidate each send a message twice per unit. That gives these upper bounds for a takeover:
 //!
 //! | lost watchers | longest time |
 //! |---|---|
-//! | the active one, which announced its end | 0.3 units + 150 ms |
+//! | the active one, which announced its shutdown | 0.3 units + 150 ms |
 //! | the active one | 2 units + 150 ms |
 //! | the active one and its first standby | 2.25 units + 150 ms |
 //! | the active one and all standbys | 3 units + the spread + 1 unit + 300 ms |
 //!
-//! Reserves come forward after a random part of a window, the spread. It grows with the number of watchers,
-//! from a quarter of a unit to 4 units (for a thousand). So only a few of a thousand speak up.
+//! Each reserve becomes a candidate at a random time within a window called the *spread*. It grows with the
+//! number of watchers, from a quarter of a unit to 4 units (for a thousand). So only a few of a thousand
+//! become candidates.
 //!
-//! Watchers with different intervals wait for each other by the longer unit.
+//! Watchers with different intervals use the longer unit when they wait for each other.
 
 use std::time::Duration;
 
-/// The shortest unit ...
 const LEASE_UNIT_MIN: Duration = Duration::from_millis(500);
-/// ... and the longest.
 const LEASE_UNIT_MAX: Duration = Duration::from_secs(2);
 /// How long a former standby waits as a candidate for a better one. Any other candidate waits twice as long.
 pub(super) const SETTLE: Duration = Duration::from_millis(150);
-/// A watcher that holds a newer state than a candidate says so within this time.
+/// A watcher that holds a newer state than a candidate announces it within this time.
 pub(super) const RESPONSE_WINDOW: Duration = Duration::from_millis(60);
-/// A candidate that was no standby has only just subscribed. An answer within this time may not reach it.
+/// The time that a new candidate's subscription needs to take effect, unless it was a standby. An earlier
+/// response might not reach it.
 pub(super) const SUBSCRIBED_WITHIN: Duration = Duration::from_millis(30);
-/// A watcher that sees the servers but has not received its own messages after this many units never will.
+/// A watcher that sees the servers counts as isolated if none of its messages is echoed within this many
+/// lease units.
 pub(super) const ISOLATED_UNITS: u32 = 3;
-/// How many bytes of state may be delivered per unit, to all watchers together.
+/// The budget for broadcasting the state: bytes per lease unit, summed over all watchers.
 const STATE_BYTES_PER_UNIT: u64 = 8 << 20;
 
-/// The times of one watcher.
+/// One watcher's election timeouts, derived from its lease unit.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Timing {
     pub(super) unit: Duration,
@@ -41,7 +41,7 @@ pub(super) struct Timing {
 
 #[cfg(feature = "shell")]
 impl super::PeerMessage {
-    /// How long its sender counts as a watcher without another message.
+    /// How long after this message its sender is still assumed to be running.
     pub(crate) fn counts_for(&self) -> Duration {
         let is_slow = matches!(self.role, super::Role::Reserve | super::Role::Joining);
         Timing::new(Duration::from_millis(self.interval_ms)).expiry(is_slow, self.watchers)
@@ -53,7 +53,7 @@ impl Timing {
         Self { unit: interval.clamp(LEASE_UNIT_MIN, LEASE_UNIT_MAX) }
     }
 
-    /// Returns the times for waiting for a watcher with this interval. If it is longer than ours, the other
+    /// Returns the timeouts to apply to a watcher with this interval. If it is longer than ours, the other
     /// watcher sends less often.
     pub(super) fn with(self, interval_ms: u64) -> Self {
         Self { unit: self.unit.max(Self::new(Duration::from_millis(interval_ms)).unit) }
@@ -69,12 +69,13 @@ impl Timing {
         self.unit * 3 / 4
     }
 
-    /// How long a watcher may be active after it sent its last message that came back.
+    /// How long a watcher may stay active after sending its latest echoed message.
     pub(super) fn lease(self) -> Duration {
         self.unit * 3 / 2
     }
 
-    /// How long an active watcher counts after its last message. Longer than its lease.
+    /// How long the others wait after the active watcher's last message. This exceeds the lease, so that the
+    /// old watcher stops before a new one starts.
     pub(super) fn silence(self) -> Duration {
         self.unit * 2
     }
@@ -84,18 +85,18 @@ impl Timing {
         self.unit * 5 / 4
     }
 
-    /// How much later than the first standby this one takes over.
+    /// How much longer the standby at this index waits than the first standby before it takes over.
     pub(super) fn takeover_delay(self, standby: usize) -> Duration {
         self.unit / 4 * u32::try_from(standby).unwrap_or(u32::MAX)
     }
 
-    /// The window in which this number of reserves come forward when nobody is active.
+    /// The window over which reserves randomize their candidacies when no watcher is active.
     pub(super) fn spread(self, watchers: u64) -> Duration {
         let quarters = (watchers / 60).clamp(1, 16);
         self.unit / 4 * u32::try_from(quarters).unwrap_or(16)
     }
 
-    /// The window in which this number of reserves announce themselves to a new active watcher.
+    /// The window over which reserves randomize their first message to a new active watcher.
     pub(super) fn announcement_window(self, watchers: u64) -> Duration {
         let quarters = (watchers / 25).clamp(1, 80);
         self.unit / 4 * u32::try_from(quarters).unwrap_or(80)
@@ -107,7 +108,7 @@ impl Timing {
         self.unit * u32::try_from(units).unwrap_or(120)
     }
 
-    /// How long a watcher counts after its last message.
+    /// How long after its last message a watcher is still assumed to be running.
     pub(super) fn expiry(self, reserve: bool, watchers: u64) -> Duration {
         if reserve { self.keepalive_interval(watchers) * 5 / 2 } else { self.silence() }
     }
@@ -137,7 +138,7 @@ impl SeededRng {
         mixed ^ (mixed >> 31)
     }
 
-    /// Returns a random part of a duration.
+    /// Returns a random duration between zero and `whole`.
     pub(super) fn part_of(&mut self, whole: Duration) -> Duration {
         let nanos = u64::try_from(whole.as_nanos()).unwrap_or(u64::MAX);
         Duration::from_nanos(if nanos == 0 { 0 } else { self.next() % nanos })

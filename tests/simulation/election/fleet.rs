@@ -13,21 +13,20 @@ use crate::support::Random;
 const START: i64 = 1_795_380_222_000;
 pub(crate) const INTERVAL: i64 = 2_000;
 
-/// One watcher.
 pub(crate) struct Watcher {
     pub(crate) election: Election,
     pub(crate) server: usize,
     pub(crate) runs: bool,
-    /// Whether it sends beats but sees no server.
+    /// Whether the watcher sees no servers, although its election messages still get through.
     pub(crate) blind: bool,
     pub(crate) subscribes_to_all: bool,
-    /// Whether others receive its heartbeats.
+    /// Whether others receive this watcher's heartbeats.
     pub(crate) heartbeats: bool,
     pub(crate) wake_at: i64,
     pub(crate) side: u8,
 }
 
-/// A system of watchers.
+/// A simulated set of watchers and the network between them.
 pub(crate) struct Fleet {
     pub(crate) now: i64,
     pub(crate) order: u64,
@@ -40,9 +39,9 @@ pub(crate) struct Fleet {
     pub(crate) delivered: u64,
     /// How often watchers polled the servers, at most once each per interval.
     pub(crate) asked: u64,
-    /// Notices for the log, and the watcher that wrote each of them.
+    /// The election events to log, each with the index of its watcher.
     pub(crate) notices: Vec<(usize, Notice)>,
-    /// Merged states of other watchers: when, by which watcher, and of which one.
+    /// Every state merge: the time, the merging watcher, the sender's name and the state.
     pub(crate) merges: Vec<(i64, usize, String, ReplicatedState)>,
 }
 
@@ -151,8 +150,7 @@ impl Fleet {
             let next_wake = self.wakes.first().map_or(until, |(at, _)| *at);
             self.now = next_mail.min(next_wake).min(until).max(self.now);
             if self.now >= beat {
-                // The active watcher sends a heartbeat in every interval, and all watchers that poll ask the
-                // servers.
+                // Once per interval, send the active watcher's heartbeat and count the watchers that poll.
                 beat = self.now + INTERVAL;
                 self.heartbeats();
                 let looks = |watcher: &&Watcher| watcher.runs && watcher.election.collects(stamp(self.now));
@@ -191,7 +189,7 @@ impl Fleet {
         }
     }
 
-    /// Returns the message that this watcher repeats.
+    /// Returns the periodic election message of the watcher at index `at`.
     pub(crate) fn beat(&self, at: usize) -> PeerMessage {
         PeerMessage { leaving: false, ..self.watchers[at].election.farewell(stamp(self.now)) }
     }
@@ -215,7 +213,7 @@ impl Fleet {
         }
     }
 
-    /// Moves each watcher for which this is true to the other side of the partition.
+    /// Partitions the watchers for which `is_other` returns true from the rest.
     pub(crate) fn part(&mut self, is_other: impl Fn(usize) -> bool) {
         for (at, watcher) in self.watchers.iter_mut().enumerate() {
             watcher.side = u8::from(is_other(at));

@@ -1,7 +1,7 @@
 //! Fields that the entries of a heartbeat's list have in JSON, beyond those of [`ActiveIncident`].
 //!
-//! Other programs build [`ActiveIncident`] with struct literals, so it cannot get a field. The details travel beside
-//! the heartbeat, and move into its list when it is written.
+//! Other programs build [`ActiveIncident`] with struct literals, so it cannot get a field. The details travel
+//! beside the heartbeat, and move into its list when it is written.
 
 use std::collections::BTreeMap;
 
@@ -12,27 +12,28 @@ use super::{ActiveIncident, Heartbeat};
 use crate::base::rejection::Rejection;
 use crate::publish::event::Extended;
 
-/// The further fields of one entry. Together they let a pager work from heartbeats alone.
+/// The optional fields of an open alert in a heartbeat, which let a pager work from heartbeats alone.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct EntryDetails {
-    /// The text of the page, as in the alert's events; only for a critical alert.
+    /// The notification text, as in the alert's events. Only critical alerts have it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub summary: Option<String>,
-    /// The incident of the lost quorum that this alert is part of. A pager pages for that one alone.
+    /// The incident ID of the lost quorum that this alert is part of. Page only for the lost quorum.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quorum_incident: Option<String>,
-    /// How often the alert has begun again after an end, as in its events; absent if never.
+    /// How often the alert has reopened after a resolution, as in its events; absent if never.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub flaps: Option<u32>,
 }
 
-/// The further fields of a heartbeat.
+/// The JSON fields of a heartbeat that the public [`Heartbeat`] doesn't have.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ListDetails {
-    /// Those of the entries, by incident.
+    /// The additional fields of each listed alert, by incident ID.
     pub(crate) entries: BTreeMap<String, EntryDetails>,
-    /// Set while the servers reject the watcher, which can only say so if it has a separate connection for alerts.
+    /// Set while the servers reject the watcher's credentials. Such a heartbeat can only be published over a
+    /// separate alert connection.
     pub(crate) credentials_rejected: Option<Rejection>,
 }
 
@@ -43,7 +44,7 @@ struct HeartbeatFields {
 }
 
 impl ListDetails {
-    /// Reads the details from the JSON of a heartbeat. If they cannot be read, there are none.
+    /// Parses the details from a heartbeat's JSON. Invalid details are left empty.
     pub(crate) fn of_payload(payload: &[u8]) -> Self {
         #[derive(Deserialize)]
         struct List {
@@ -66,11 +67,12 @@ impl ListDetails {
             base: Heartbeat { active: Vec::new(), ..heartbeat.clone() },
             extra_fields: HeartbeatFields { credentials_rejected: self.credentials_rejected },
         })?;
-        // A JSON value would sort the fields. No name or note can contain this text, because their quotes are escaped.
+        // Splice the list in as text, because `serde_json::Value` would reorder the fields. The pattern can't
+        // occur inside a name or note, where quotes are escaped.
         RawValue::from_string(rest.replacen(r#""active":[]"#, &format!(r#""active":{list}"#), 1))
     }
 
-    /// Removes the summary of the last of these entries that has one. Returns whether there was one.
+    /// Removes the last remaining summary in `entries`. Returns false if none was left.
     pub(super) fn drop_last_summary(&mut self, entries: &[ActiveIncident]) -> bool {
         let summary = |entry: &ActiveIncident| self.entries.get_mut(&entry.incident)?.summary.take();
         entries.iter().rev().find_map(summary).is_some()

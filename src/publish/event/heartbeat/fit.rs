@@ -1,4 +1,4 @@
-//! Cuts a heartbeat to the size that its server accepts.
+//! Truncates a heartbeat to fit the server's `max_payload`.
 
 use super::{Heartbeat, ListDetails};
 use crate::publish::event::truncate::{Fit, TruncatableField, shortened};
@@ -33,7 +33,7 @@ impl ListDetails {
         let Heartbeat { active, notes, groups, epoch, .. } = heartbeat;
         let mut lists: [(&str, &mut dyn TruncatableField); 3] =
             [("notes", notes), ("missing", &mut epoch.missing), ("groups", groups)];
-        // The incidents are cut last: who missed an event learns of it only from them.
+        // Drop the incidents last, because a subscriber that missed an event depends on this list.
         (lists.iter_mut().find_map(|(name, list)| list.drop_last().then_some(*name)))
             .or_else(|| self.drop_last_summary(active).then_some("summaries"))
             .or_else(|| active.drop_last().then_some("active"))
@@ -63,6 +63,7 @@ mod tests {
         .expect("a heartbeat")
     }
 
+    /// As the limit shrinks, the groups are dropped first, then the summaries, and only then the incidents.
     #[test]
     fn truncates_summaries_after_groups() {
         let entry = |summary: &str, quorum_incident: Option<&str>| EntryDetails {

@@ -1,4 +1,4 @@
-//! What a receiver may conclude from a heartbeat.
+//! What a subscriber can safely conclude from a heartbeat.
 
 use std::time::Duration;
 
@@ -8,50 +8,51 @@ use crate::decide::alert::State;
 use crate::decide::check::Severity;
 use crate::publish::event::EventGroup;
 
-/// A watcher that is blind for this long counts as none. Servers that start together answer sooner.
+/// After a watcher has seen no meta group for this long, the system counts as unmonitored. Servers that are
+/// merely starting together respond sooner.
 pub(crate) const BLIND_MAX: Duration = Duration::from_secs(60);
 
 impl EventGroup {
-    /// Whether none of its members answers.
+    /// Whether none of the group's peers responds.
     pub(crate) fn is_unreachable(&self) -> bool {
         self.answering == Some(0)
     }
 
-    /// Whether fewer members answer than a quorum needs.
+    /// Whether fewer peers respond than a quorum needs.
     pub(crate) fn lacks_quorum(&self) -> bool {
         self.answering.zip(self.quorum).is_some_and(|(has, needs)| has < needs)
     }
 }
 
 impl Heartbeat {
-    /// Whether a quorum of the group with this name has answered the watcher.
+    /// Whether a quorum of the group with this name has responded to the watcher.
     pub(crate) fn shows_quorum_of(&self, name: &str) -> bool {
         let group = self.groups.iter().find(|group| group.name == name);
         group.and_then(|group| group.answering.zip(group.quorum)).is_some_and(|(has, needs)| has >= needs)
     }
 
-    /// Whether no member of any meta group has answered the watcher.
+    /// Whether no peer of any meta group has responded to the watcher.
     pub(crate) fn no_peer_responds(&self) -> bool {
         if self.groups.is_empty() {
             self.status == Status::Unknown && !self.left_out.contains_key("groups")
         } else if self.left_out.contains_key("groups") {
-            // The groups that are well are cut from the list first.
+            // Truncation omits healthy groups first, so the list can't show whether any responded.
             self.epoch.heard == 0
         } else {
             self.groups.iter().all(EventGroup::is_unreachable)
         }
     }
 
-    /// Whether the watcher sees nothing, and lists no critical alert that covers the outage. A site can be lost for
-    /// days, so its alert covers only its own group.
+    /// Whether no peer responds to the watcher, and no listed critical alert covers that outage. An
+    /// unreachable site (META_101) can stay down for days, so its alert covers only its own group.
     pub(crate) fn is_blind(&self) -> bool {
         let critical = || self.active.iter().filter(|it| it.severity == Severity::Critical);
         let every_group_pages = self.groups.iter().all(|group| critical().any(|it| it.group == group.name));
         self.no_peer_responds() && !critical().any(|it| it.check != code::META_101 || every_group_pages)
     }
 
-    /// Whether no more will be known about a group. Servers with JetStream off do not answer as members, but they are
-    /// suspected, and get a verdict.
+    /// Whether a group is unreachable and no further verdict on it is expected. Servers with JetStream
+    /// disabled don't count as responding either, but they become suspected, so a verdict is still to come.
     pub(crate) fn is_unreachable_without_suspects(&self, group: &EventGroup) -> bool {
         group.is_unreachable()
             && !self.incidents_in(group).any(|it| it.check == code::META_001 && it.state == State::Suspected)
@@ -62,10 +63,10 @@ impl Heartbeat {
         self.active.iter().filter(|it| it.group == group.name)
     }
 
-    /// Whether every peer of a group answers and follows a leader, so that no side of a cut is left that could lack a
-    /// quorum. Other critical alerts may be open, such as a crash loop.
+    /// Whether every peer of a group responds and follows a leader, which rules out a partition in which one
+    /// side has no quorum. Other critical alerts may be open, such as a crash loop.
     pub(crate) fn shows_every_peer_online(&self, group: &EventGroup) -> bool {
-        // The list has the critical alerts first.
+        // Critical alerts are listed first, so if the list ends with a warning, none was omitted.
         let lists_all_critical = self.active.len() as u64 == self.incidents
             || self.active.last().is_some_and(|last| last.severity != Severity::Critical);
         lists_all_critical
@@ -75,8 +76,8 @@ impl Heartbeat {
             && !self.incidents_in(group).any(|it| it.check == code::META_001 || it.check == code::META_006)
     }
 
-    /// Whether nothing is critical in a group. `calm` is about the whole system, so it stays false for as long as any
-    /// other group is in trouble.
+    /// Whether nothing is critical in a group. `calm` is about the whole system, so it stays false for as
+    /// long as any other group is in trouble.
     pub(crate) fn is_calm_in(&self, group: &str) -> bool {
         let is_healthy = |group: &EventGroup| {
             self.shows_every_peer_online(group)

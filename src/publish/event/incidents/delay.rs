@@ -1,20 +1,23 @@
-//! Recognizes messages that a stalled connection delivers late.
+//! Detects messages that a stalled connection delivers late.
 //!
-//! The clocks of a watcher and a listener need not agree. So the difference between the time in a message and the
-//! time of its arrival is only compared with that of the heartbeat before.
+//! When a partition heals, buffered heartbeats arrive at once and may list an outage that is already over.
+//! Taken as current, they would page someone for nothing.
+//!
+//! The watcher's and the subscriber's clocks need not agree, so a message's apparent delay (arrival time
+//! minus timestamp) is compared only with that of earlier heartbeats.
 
 use std::time::Duration;
 
 use crate::base::stamp::parse_wall_ns;
 
-/// A message is late if it took this much longer than usual. Events can wait 2 s for their replication, and are
-/// repeated 3 s after a stop.
+/// A message is late if it took this much longer than usual. Events can wait 2 s for their replication, and
+/// are repeated 3 s after a server shuts down.
 const LATE_MIN: Duration = Duration::from_secs(4);
-/// If heartbeats stay equally late for this long, a clock was changed or the way has become longer. What a stalled
-/// connection held arrives all at once.
+/// If heartbeats stay equally late for this long, their delay becomes the new baseline: a clock was changed
+/// or the latency has grown. A stall looks different, because its backlog arrives all at once.
 const STEADY_FOR: Duration = Duration::from_secs(3);
 
-/// How long the messages of one watcher take, plus the unknown difference of the clocks, in nanoseconds.
+/// The delivery delay of one watcher's messages, including the unknown clock offset, in nanoseconds.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct DeliveryDelay {
     usual: Option<i128>,
@@ -33,7 +36,7 @@ impl DeliveryDelay {
         both.is_some_and(|(delay, usual)| delay > usual && delay.abs_diff(usual) > LATE_MIN.as_nanos())
     }
 
-    /// Takes in a heartbeat.
+    /// Updates the usual delay from a heartbeat.
     pub(super) fn record(&mut self, timestamp: &str, now: Duration) {
         let Some(delay) = delay_of(timestamp, now) else { return };
         let same = self.late.filter(|(before, _)| before.abs_diff(delay) <= LATE_MIN.as_nanos() / 2);
@@ -51,8 +54,8 @@ mod tests {
     use super::*;
     use crate::base::stamp::Stamp;
 
-    /// Returns which of these heartbeats are late. Each has the second in which it was written, and that of its
-    /// arrival.
+    /// Takes heartbeats as `(sent, arrived)` in seconds, and returns the send times of those that count as
+    /// late.
     fn late(heartbeats: &[(i64, u64)]) -> Vec<i64> {
         let mut delay = DeliveryDelay::default();
         let is_late = |(written, arrived): &&(i64, u64)| {
@@ -72,6 +75,8 @@ mod tests {
         }
     }
 
+    /// Setting the watcher's clock back makes only two heartbeats seem late. Setting it forward makes none
+    /// late.
     #[test]
     fn clock_change_resets_usual_delay() {
         assert_eq!(late(&[(100, 0), (2, 2), (4, 4), (6, 6), (8, 8)]), [2, 4]);

@@ -1,4 +1,7 @@
-//! Follows a system to another id, so that its old id is not reported as silent and its incidents can end.
+//! Tracks a system across a change of its ID.
+//!
+//! Suppose that the watchers restart with a new `--system`. Without this module, the subscriber would report
+//! missing heartbeats for the old ID, and the incidents filed under it would never resolve.
 
 use std::time::Duration;
 
@@ -7,7 +10,7 @@ use super::senders::System;
 
 impl Incidents {
     /// Moves a watcher and its incidents to another system. That happens when it has only now learned its
-    /// system's id, or when its old system is silent and it now uses another id. Returns the id of the old
+    /// system's ID, or when its old system is silent and it now uses another ID. Returns the ID of the old
     /// system, and its interval, if its silence was reported.
     pub(super) fn reassign_watcher(
         &mut self,
@@ -29,21 +32,21 @@ impl Incidents {
         quiet.then_some((from, promised))
     }
 
-    /// Looks for the system of the watchers that tell no id. They cannot hear those that do, so one of each
-    /// kind is active while sidecars are replaced one by one.
+    /// Finds the system that watchers without a system ID belong to. Those older versions can't coordinate
+    /// with newer ones, so one watcher of each version is active during a rolling upgrade.
     pub(super) fn match_unnamed_system(&mut self) {
         let Some(nameless) = self.systems.get(&None) else { return };
         let same = self.systems.iter().filter(|(_, system)| system.has_same_groups(nameless));
         let same: Vec<String> = same.filter_map(|(id, _)| id.clone()).collect();
         if let ([twin], Some(nameless)) = (&same[..], self.systems.get_mut(&None)) {
-            // Nobody needs to be warned that these two share their subjects.
+            // These are the same system, so suppress the warning about shared subjects.
             (nameless.twin, nameless.reported) = (Some(twin.clone()), true);
             self.systems.entry(Some(twin.clone())).and_modify(|named| named.reported = true);
         }
     }
 
     /// Joins two systems that are the same one before and after an upgrade or downgrade: the watchers without
-    /// a system id fell silent just when those with one started, or the other way round.
+    /// a system ID fell silent just when those with one started, or the other way round.
     pub(super) fn follow_upgrades(&mut self, now: Duration) {
         let overdue: Vec<_> = self.systems.iter().filter(|(_, system)| now >= system.quiet_at()).collect();
         let mut same = None;
@@ -59,7 +62,7 @@ impl Incidents {
         }
     }
 
-    /// Joins a silent system with the one that continues it under another id. Returns the old id.
+    /// Joins a silent system with the one that continues it under another ID. Returns the old ID.
     pub(super) fn follow_renaming(&mut self, is_silent: impl Fn(&System) -> bool) -> Option<Option<String>> {
         let renamed = |(old, silent): (&Option<String>, &System)| {
             let is_successor = |(new, system): &(&Option<String>, &System)| {
@@ -81,7 +84,6 @@ impl Incidents {
         self.reassign_incidents(old, new);
     }
 
-    /// Hands the incidents of one system over to another.
     pub(super) fn reassign_incidents(&mut self, old: &Option<String>, new: &Option<String>) {
         for known in self.known.values_mut().filter(|known| known.system == *old) {
             known.system.clone_from(new);

@@ -1,5 +1,5 @@
 //! Tracks which watchers send heartbeats for which system, and when the next heartbeat is overdue. All times
-//! are on the receiver's own clock.
+//! are on the subscriber's own clock.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -12,50 +12,51 @@ use crate::decide::alert::State;
 use crate::publish::event::EventGroup;
 use crate::publish::event::heartbeat::{BLIND_MAX, Heartbeat, Status};
 
-/// The largest number of watchers of one system that are followed.
+/// The maximum number of tracked watchers per system.
 const SENDERS_MAX: usize = 32;
-/// Without a heartbeat for this long after the start, nobody seems to watch.
+/// How long after startup to wait for the first heartbeat before reporting that monitoring has stopped.
 pub(super) const FIRST_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(15);
-/// Heartbeats are overdue after three times their spacing, within these bounds, but not before four times the
-/// spacing that they promise: another watcher may need three spacings to take over.
+/// A heartbeat is overdue after three times the observed gap between heartbeats, clamped to these bounds. The
+/// timeout is never less than four announced intervals, because a takeover can take three.
 const QUIET_MIN: Duration = Duration::from_secs(10);
 const QUIET_MAX: Duration = Duration::from_secs(60);
-/// How many spacings are remembered. The second longest counts: suspicions make watchers faster, and a single gap
-/// must not delay the report of the next silence.
+/// How many gaps between heartbeats are kept. The timeout uses the second longest, because watchers poll
+/// faster while they suspect a fault, and one outlier must not delay the report of the next silence.
 const GAPS_KEPT: usize = 8;
-/// The longest spacing that a promise may claim.
+/// The upper limit on the interval that a heartbeat can announce.
 const INTERVAL_MAX: Duration = Duration::from_secs(3_600);
-/// A takeover makes another watcher send once between two heartbeats of the first. If that happens this many
-/// times without a silence in between, it is no takeover: both are permanently active.
+/// How often two watchers' heartbeats must interleave, without a silence in between, before both count as
+/// permanently active. A normal takeover can interleave them once.
 const INTERLEAVINGS_MIN: u32 = 3;
 
 /// A system whose heartbeats are received.
 #[derive(Clone, Debug)]
 pub(super) struct System {
-    /// When it was first heard, or first heard again after a silence.
+    /// When the system's heartbeats started, or resumed after a silence.
     pub(super) began: Duration,
     pub(super) last: Duration,
-    /// Whether its silence was reported.
+    /// Whether the system's heartbeats have been reported as missing.
     pub(super) quiet: bool,
     /// Whether it was reported that another system uses the same subjects.
     pub(super) reported: bool,
-    /// The ids that its last heartbeat told: its own and the others.
+    /// The system ID and the aliases in the last heartbeat.
     pub(super) ids: BTreeSet<String>,
-    /// The groups of its last heartbeat that showed a leader.
+    /// The groups in the last heartbeat that showed a meta leader.
     pub(super) groups: Vec<EventGroup>,
-    /// For watchers without a system id: the id of a system that has shown the same groups.
+    /// For watchers without a system ID: the ID of a system that has shown the same groups.
     pub(super) twin: Option<String>,
     recent_gaps: VecDeque<Duration>,
-    /// The spacing that two heartbeats in a row have promised; before that, the first one.
+    /// The heartbeat interval. It starts as the first one announced, and changes only when two consecutive
+    /// heartbeats agree on another.
     pub(super) promised: Duration,
-    /// What the last heartbeat promised.
     last_announced_interval: Option<Duration>,
     senders: BTreeMap<String, HeartbeatSender>,
-    /// When the first and the latest heartbeat of a blind watcher arrived, if only such have arrived since `last`.
+    /// When the first and the latest blind heartbeat arrived, if every heartbeat since `last` was blind (its
+    /// watcher saw no meta group).
     blind: Option<(Duration, Duration)>,
 }
 
-/// What a listener keeps of a system over its own restart, so that it misses its heartbeats afterwards.
+/// What a subscriber saves about a system, so that it can detect missing heartbeats after its own restart.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SavedSystem {
     ids: BTreeSet<String>,
@@ -67,12 +68,13 @@ pub(crate) struct SavedSystem {
 #[derive(Clone, Debug)]
 struct HeartbeatSender {
     name: String,
-    /// Since when it has been heard without a silence.
+    /// When the watcher's heartbeats started, or resumed after a silence.
     began: Duration,
     last: Duration,
-    /// What its last heartbeat reported but no event did. It counts only if the next heartbeat repeats it.
+    /// Changes that the last heartbeat reported but no event did. They apply only if the next heartbeat
+    /// repeats them.
     unconfirmed_changes: BTreeSet<(String, State)>,
-    /// How often each other watcher sent between two of its heartbeats.
+    /// How often each other watcher sent a heartbeat between two of this watcher's.
     interleavings: BTreeMap<String, u32>,
     /// The watchers that are active at the same time, without either knowing of the other.
     competitors: BTreeSet<String>,
@@ -110,8 +112,8 @@ impl System {
         }
     }
 
-    /// Whether both show the same groups. If they were heard side by side, the leaders must agree too,
-    /// because the names of clusters repeat from system to system.
+    /// Whether two systems report the same meta groups. Cluster names repeat between systems, so the leaders
+    /// must match too, unless one system went silent before the other started.
     pub(super) fn has_same_groups(&self, other: &Self) -> bool {
         let in_turn = self.began > other.last || other.began > self.last;
         let is_same = |(one, two): (&EventGroup, &EventGroup)| {
@@ -136,7 +138,7 @@ impl System {
         self.overdue_at(Duration::ZERO)
     }
 
-    /// The same, with an extra wait for a watcher that takes over.
+    /// When the next heartbeat is overdue, allowing `extra_wait` for a takeover.
     pub(super) fn overdue_at(&self, extra_wait: Duration) -> Duration {
         let (first, latest) = self.blind.unwrap_or((self.last, self.last));
         if latest.saturating_sub(first) >= BLIND_MAX {
@@ -145,7 +147,8 @@ impl System {
         latest.saturating_add(self.timeout()).saturating_add(extra_wait)
     }
 
-    /// Records the heartbeat of a blind watcher. Once they have lasted too long, further ones put nothing off.
+    /// Records a heartbeat from a watcher that sees no meta group. Such heartbeats extend the deadline only
+    /// for `BLIND_MAX`.
     pub(super) fn record_blind_heartbeat(&mut self, now: Duration) {
         let (first, latest) = self.blind.get_or_insert((now, now));
         if latest.saturating_sub(*first) < BLIND_MAX {
@@ -153,15 +156,16 @@ impl System {
         }
     }
 
-    /// Whether a watcher of this system has made up `id` for `other`, as after a start without state behind a cut.
+    /// Whether `other` was only a temporary ID of this system, which now lists that `id` as its own or as an
+    /// alias. A watcher generates such an ID if it starts without saved state during a partition.
     pub(super) fn has_absorbed(&self, id: &str, other: &Self) -> bool {
         let has_outlived = self.began < other.began && self.last > other.last;
         !self.quiet && has_outlived && crate::publish::system::looks_generated(id) && self.ids.contains(id)
     }
 
-    /// Whether this is the silent system `other` under another id: the two share one, and this one began when
-    /// that one fell silent. While one watcher takes over from another, both may be heard for a moment.
-    /// Twins are heard side by side for as long as an upgrade takes.
+    /// Whether this is the silent system `other` under a new ID: the two share an ID or alias, and this one
+    /// started when `other` stopped. Their heartbeats may overlap briefly during a takeover, or for a whole
+    /// rolling upgrade if one is the other's `twin`.
     pub(super) fn continues(&self, other: &Self) -> bool {
         let began_then = self.began.saturating_add(other.timeout()) >= other.last;
         let names = |one: &Self, two: &Self| one.twin.as_ref().is_some_and(|twin| two.ids.contains(twin));
@@ -169,7 +173,8 @@ impl System {
         !self.quiet && (are_twins || (began_then && !self.ids.is_disjoint(&other.ids)))
     }
 
-    /// Takes the place of another system. A single heartbeat does not change the spacing that that one promised.
+    /// Adopts the interval of the system that this one replaces, so that a single heartbeat under a new ID
+    /// can't change the timeout.
     pub(super) fn inherit_interval(&mut self, other: &Self) {
         if self.recent_gaps.is_empty() {
             self.promised = other.promised;
@@ -195,7 +200,7 @@ impl System {
         let gap = now.saturating_sub(std::mem::replace(&mut self.last, now));
         let back = std::mem::take(&mut self.quiet);
         let was_blind = self.blind.take().is_some();
-        // The length of a silence does not count as spacing, nor does a time in which we were suspended.
+        // A silence or a suspension of this process must not count as a normal gap between heartbeats.
         if !back && !was_blind && !is_late && !self.senders.is_empty() {
             if self.recent_gaps.len() >= GAPS_KEPT {
                 self.recent_gaps.pop_front();
@@ -205,11 +210,12 @@ impl System {
         back
     }
 
-    /// Records that the watcher of this heartbeat is active. Returns, once, the name of another active watcher if
-    /// neither knows of the other.
+    /// Records that the watcher of this heartbeat is active. Returns, once, the name of another active
+    /// watcher if neither knows of the other.
     pub(super) fn record_sender(&mut self, heartbeat: &Heartbeat, now: Duration) -> Option<String> {
         let (instance, name) = (heartbeat.monitor.instance.as_str(), &heartbeat.monitor.name);
-        // During an outage, each side of a cut has an active watcher, and we may hear both.
+        // Count interleavings only while nothing is critical. During a partition, each side rightly has an
+        // active watcher, and we may receive heartbeats from both.
         let is_healthy = heartbeat.calm || heartbeat.status == Status::Ok;
         let timeout = self.timeout();
         let before = self.senders.get(instance).map(|sender| sender.last);
@@ -237,7 +243,7 @@ impl System {
         for (other, name) in between {
             let interleavings = sender.interleavings.entry(other.clone()).or_default();
             *interleavings = interleavings.saturating_add(1);
-            // One is reported at a time; the others follow with the next heartbeats.
+            // Report one competing watcher per heartbeat. Later heartbeats report the rest.
             if *interleavings >= INTERLEAVINGS_MIN
                 && competitor.is_none()
                 && sender.competitors.insert(other.clone())
@@ -251,8 +257,8 @@ impl System {
         new.then_some(name)
     }
 
-    /// Returns how long the messages of a watcher usually take. A new one is measured against the one that was heard
-    /// last. If their clocks differ, its first messages seem late.
+    /// Returns a watcher's usual delivery delay. A new watcher starts with the delay of the most recent
+    /// sender, so its first messages can seem late if their clocks differ.
     pub(super) fn delay_of(&self, instance: &str) -> DeliveryDelay {
         let last = || self.senders.values().max_by_key(|sender| sender.last);
         self.senders.get(instance).or_else(last).map(|sender| sender.delay).unwrap_or_default()
@@ -272,7 +278,7 @@ impl System {
         }
     }
 
-    /// Removes a watcher, also from what is remembered of the others beside it.
+    /// Removes a watcher, and the other watchers' references to it.
     fn remove(&mut self, instance: &str) {
         self.senders.remove(instance);
         for sender in self.senders.values_mut() {
@@ -291,8 +297,8 @@ impl System {
         !self.senders.is_empty()
     }
 
-    /// Whether `instance` may end an incident that `other` reported last, at the time `reported`. It may only
-    /// if `other` has been silent since then and the two were never active side by side.
+    /// Whether `instance` may resolve an incident that `other` reported last, at the time `reported`. It may
+    /// only if `other` has been silent since then and the two were never active side by side.
     pub(super) fn has_taken_over_from(
         &self,
         instance: &str,
@@ -306,8 +312,8 @@ impl System {
     }
 
     /// Whether `instance` would list an incident that `other` reported last if it were still open. A watcher
-    /// that takes over may have started without the state of `other`. Then it must see the fault itself, and
-    /// gets as much time for that as `other` would wait for any sign of it.
+    /// that takes over may have started without the state of `other`. Then it must detect the fault itself,
+    /// so it gets `UNSHOWN_MAX`, which is how long `other` would keep the alert open without evidence.
     pub(super) fn would_list(&self, instance: &str, other: &str, now: Duration) -> bool {
         let began = self.senders.get(instance).map_or(now, |sender| sender.began);
         instance == other || now.saturating_sub(began) >= UNSHOWN_MAX
@@ -325,7 +331,7 @@ impl System {
     }
 }
 
-/// How long to wait for the heartbeat of a watcher with this interval, at least.
+/// Returns the minimum heartbeat timeout for a watcher with this interval.
 pub(super) fn timeout_for_interval(interval: Duration) -> Duration {
     interval.min(INTERVAL_MAX).saturating_mul(4)
 }

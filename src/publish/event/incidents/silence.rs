@@ -1,32 +1,36 @@
-//! When a listener reports that the heartbeats of a system are missing.
+//! Decides when to report that a system's heartbeats are missing.
+//!
+//! A subscriber whose host was asleep wakes up to find every deadline passed, while heartbeats may be waiting
+//! in its socket. It gets time to read them first, so that it doesn't report a healthy watcher as silent.
 
 use std::time::Duration;
 
 use super::Incidents;
 use super::senders::{self, FIRST_HEARTBEAT_TIMEOUT, System};
 
-/// A caller that checks for overdue heartbeats later than this was suspended or busy ...
+/// A caller that checks a heartbeat deadline this much too late was suspended or busy.
 const LATE: Duration = Duration::from_millis(100);
-/// ... and needs this long to receive everything that arrived in the meantime.
+/// How long a suspended caller gets to read the heartbeats that arrived in the meantime.
 const CATCH_UP: Duration = Duration::from_secs(3);
 
-/// A silence: no heartbeats arrive, so nobody watches that system, or its watchers cannot be heard.
+/// A report of missing heartbeats: the system is not being monitored, or its watchers are unreachable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Quiet {
-    /// The system; `None` for watchers of versions without system ids, and if nobody was ever heard.
+    /// The system ID; `None` if its watchers send none, or if no heartbeat has ever arrived.
     pub system: Option<String>,
-    /// When it was last heard; `None` if nobody was ever heard.
+    /// When the last heartbeat arrived; `None` if none ever has.
     pub since: Option<Duration>,
     /// How long the silence has lasted.
     pub duration: Duration,
 }
 
 impl Incidents {
-    /// Handles the heartbeat of a blind watcher of this system. It ends no incident, and puts off the report of a
-    /// silence only for a while.
+    /// Handles a heartbeat from a watcher that sees no meta group. It resolves no incident, and delays the
+    /// report of missing heartbeats only for a limited time.
     pub(crate) fn blind_heartbeat(&mut self, id: &Option<String>, interval: Duration, now: Duration) {
         if id.is_none() && !self.follows(id) {
-            // It has an id as soon as it sees servers, and nothing would end the silence of a system without one.
+            // Don't track this as a system. The watcher gets an ID once it sees servers, so a system without
+            // an ID would then stay silent forever.
             self.unidentified.get_or_insert_with(|| System::new(now, interval)).record_blind_heartbeat(now);
         } else if self.follows(id) || self.has_room() {
             let system = self.systems.entry(id.clone()).or_insert_with(|| System::new(now, interval));
@@ -52,18 +56,19 @@ impl Incidents {
             .min()
     }
 
-    /// When the first heartbeat is overdue.
     fn first_heartbeat_deadline(&self) -> Duration {
         let overdue_at = self.unidentified.as_ref().map_or(Duration::ZERO, System::quiet_at);
         overdue_at.max(FIRST_HEARTBEAT_TIMEOUT).max(senders::timeout_for_interval(self.announced_interval))
     }
 
-    /// Returns the systems whose heartbeats are overdue. Each is reported once, until it is heard again.
+    /// Returns the systems whose heartbeats are overdue. Each is reported once, until its heartbeats resume.
     /// A caller that comes later than [`Self::quiet_at`] was suspended, for example on a host that slept, and
-    /// heartbeats may still wait to be received. Then nothing is reported yet, and `quiet_at` moves a bit.
+    /// heartbeats may still wait to be received. Then nothing is reported yet, and `quiet_at` is postponed by
+    /// 3 seconds.
     pub fn quiet(&mut self, now: Duration) -> Vec<Quiet> {
         if let Some(at) = self.overdue_at() {
-            // Only once per silence, so that a caller that is always late gets a report, too.
+            // Grant the extra time only once per silence, so that a caller that is always late still gets a
+            // report.
             if at > self.caught_up_at && now.saturating_sub(at) > LATE {
                 self.caught_up_at = now.saturating_add(CATCH_UP);
             }

@@ -3,12 +3,12 @@ use super::*;
 mod forged;
 mod silence;
 
-/// The time this many seconds after the listener started.
+/// The time this many seconds after the subscriber started.
 fn at(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
-/// A watcher as seen by a receiver: its system, its instance, and how many seconds its clock is ahead.
+/// A watcher as seen by a subscriber: its system, its instance, and how many seconds its clock is ahead.
 #[derive(Clone, Copy)]
 struct Watcher(Option<&'static str>, &'static str, i64);
 
@@ -18,7 +18,7 @@ const OTHER: Watcher = Watcher(Some("two"), "o", 0);
 const OLD: Watcher = Watcher(None, "old", 0);
 
 impl Watcher {
-    /// The time on its clock when the receiver's clock shows `second`.
+    /// Returns the watcher's timestamp when the subscriber's clock shows `second`.
     fn time(self, second: u64) -> String {
         crate::base::stamp::Stamp::new(0, (1_795_380_222 + second as i64 + self.2) * 1_000_000_000)
             .to_string()
@@ -78,7 +78,7 @@ fn receive_twice(
     receive(incidents, watcher, status, active, second + 1)
 }
 
-/// A heartbeat of a watcher for which only another incident is open, about this peer.
+/// Returns a heartbeat that lists only the incident `another`, which is about `peer`.
 fn listing_other_incident(watcher: Watcher, peer: &str, second: u64) -> Heartbeat {
     let mut heartbeat = watcher.heartbeat("alerting", &[(1, "firing")], second);
     for one in &mut heartbeat.active {
@@ -87,7 +87,7 @@ fn listing_other_incident(watcher: Watcher, peer: &str, second: u64) -> Heartbea
     heartbeat
 }
 
-/// Receives a heartbeat. Returns whether it ends the incident that the events are about.
+/// Handles a heartbeat, and returns whether it resolves the test incident `i`.
 fn resolves(incidents: &mut Incidents, heartbeat: &Heartbeat, second: u64) -> bool {
     let learned = incidents.heartbeat(heartbeat, at(second));
     let is_resolution =
@@ -95,14 +95,14 @@ fn resolves(incidents: &mut Incidents, heartbeat: &Heartbeat, second: u64) -> bo
     learned.missed.iter().any(is_resolution)
 }
 
-/// Returns who is silent, for a caller that was suspended until 3 s ago and has received everything since.
+/// Returns the silent systems for a caller that was suspended until 3 s before `second`.
 fn quiet_after_suspension(incidents: &mut Incidents, second: u64) -> Vec<Quiet> {
     assert_eq!(incidents.quiet(at(second - 3)), [], "heartbeats may wait to be heard");
     assert_eq!(incidents.quiet_at(), Some(at(second)));
     incidents.quiet(at(second))
 }
 
-/// The peer of the events, and another one.
+/// The ID of the peer that the test events are about.
 const PEER: &str = "k2My6qdB";
 const OTHER_PEER: &str = "3ahZoO2Q";
 
@@ -126,7 +126,8 @@ fn missed_event_recovered_from_heartbeats() {
     let firing: [(u64, &str); 1] = [(2, "firing")];
     assert_eq!(receive_twice(&mut incidents, A, "alerting", &firing, 3), [(None, State::Firing)]);
     assert!(receive_twice(&mut incidents, A, "alerting", &firing, 5).is_empty(), "told once");
-    // The event itself arrives late. It is news, but the incident was known to fire. Earlier ones are not.
+    // The missed event arrives late and counts as new, although the incident is known to be firing. Earlier
+    // events count as duplicates.
     let before = Some(State::Firing);
     assert_eq!(incidents.event(&A.event(1, State::Suspected, 1), at(6)), Novelty::Duplicate);
     assert_eq!(incidents.event(&A.event(2, State::Firing, 2), at(6)), Novelty::News { before });
@@ -168,11 +169,12 @@ fn truncated_list_does_not_resolve() {
 #[test]
 fn complete_list_resolves_unlisted_incident() {
     for state in [State::Suspected, State::Firing] {
-        // An incident may have become part of another one about the same peer.
+        // A listed incident about the same peer prevents the resolution, because ours may have been merged
+        // into it.
         for (peer, expected) in [(OTHER_PEER, vec![7_u64]), (PEER, Vec::new())] {
             let mut incidents = Incidents::default();
             incidents.event(&A.event(1, state, 5), at(5));
-            // The event has overtaken the first two heartbeats.
+            // The first two heartbeats are no newer than the event, so they don't count.
             let over = (4..12).filter(|second| {
                 resolves(&mut incidents, &listing_other_incident(A, peer, *second), *second + 2)
             });
@@ -181,6 +183,8 @@ fn complete_list_resolves_unlisted_incident() {
     }
 }
 
+/// After a takeover, absence from the list resolves an incident only once the new watcher has had time to
+/// detect the fault itself.
 #[test]
 fn new_watcher_waits_before_resolving() {
     let mut incidents = Incidents::default();
@@ -204,7 +208,7 @@ fn other_system_cannot_resolve_incident() {
     }
     let (system, other) = (Some("two".to_owned()), Some("one".to_owned()));
     assert_eq!(reported, [OtherSender::System { system, other }], "told once");
-    // Nor when the system that reported it has fallen silent.
+    // The incident stays open even after its own system has gone silent.
     for second in 60..120 {
         assert!(receive(&mut incidents, OTHER, "ok", &[], second).is_empty());
     }
@@ -231,7 +235,7 @@ fn takeover_resolves_despite_clock_skew() {
         receive(&mut incidents, A, "alerting", &[], 1);
         incidents.event(&A.event(1, State::Firing, 2), at(2));
         receive(&mut incidents, A, "alerting", &[(1, "firing")], 3);
-        // It ended while no watcher was active, and its event was not received.
+        // The incident resolved during the takeover, and we missed the event.
         for second in 6..14 {
             assert!(receive(&mut incidents, next, "ok", &[], second).is_empty(), "{second}");
         }
@@ -267,18 +271,18 @@ fn competing_watchers_reported_once() {
         }
     }
     assert_eq!(reported, [OtherSender::Watcher { names: ["a".to_owned(), "b".to_owned()] }], "told once");
-    // Nor when the watcher that reported it has fallen silent.
+    // The incident stays open even after the watcher that reported it has gone silent.
     for second in 30..100 {
         assert!(receive(&mut incidents, B, "ok", &[], second).is_empty());
     }
-    // A third watcher that follows it, and was never active beside it, is believed.
+    // A third watcher, which was never active at the same time as A, can resolve it.
     assert_eq!(receive_twice(&mut incidents, Watcher(Some("one"), "c", 0), "ok", &[], 100), RESOLUTION);
 }
 
 #[test]
 fn takeover_not_reported_as_competing() {
     let mut incidents = Incidents::default();
-    // They take turns three times. Once, a late heartbeat of the previous watcher arrives.
+    // The active watcher changes every 15 s. Once, a late heartbeat from the previous one arrives.
     for (second, watcher) in (0..90).map(|second| (second, if second / 15 % 2 == 0 { A } else { B })) {
         for watcher in [watcher, A].into_iter().take(if second == 16 { 2 } else { 1 }) {
             let learned = incidents.heartbeat(&watcher.heartbeat("ok", &[], second), at(second));
@@ -288,6 +292,7 @@ fn takeover_not_reported_as_competing() {
     assert_eq!(incidents.quiet(at(90)), []);
 }
 
+/// A watcher that starts sending a system ID keeps its incidents, and is not reported as a second sender.
 #[test]
 fn watcher_learns_system_id() {
     let mut incidents = Incidents::default();
@@ -312,6 +317,7 @@ fn invalid_seq_is_ignored() {
     assert_eq!(incidents.event(&A.event(1, State::Firing, 9), at(9)), Novelty::News { before: None });
 }
 
+/// Both tables are bounded, and firing incidents are evicted last.
 #[test]
 fn incident_and_system_limits() {
     let mut incidents = Incidents::default();
@@ -329,7 +335,7 @@ fn incident_and_system_limits() {
         let invented = Heartbeat { system: Some(number.to_string()), ..A.heartbeat("ok", &[], 1) };
         reported += u64::from(incidents.heartbeat(&invented, at(1)).too_many);
     }
-    // The system of the events above is the first of them.
+    // Systems beyond the limit are counted, but reported only once.
     let beyond = 2 * SYSTEMS_MAX - incidents.systems.len();
     assert_eq!((incidents.systems.len(), reported), (SYSTEMS_MAX, 1));
     assert_eq!(incidents.unfollowed(), beyond as u64);
@@ -338,7 +344,7 @@ fn incident_and_system_limits() {
 #[test]
 fn merging_watcher_resolves_both_incidents() {
     let mut incidents = Incidents::default();
-    // Each made up an incident id of its own, and they found each other later.
+    // Two watchers opened separate incidents for one fault, and A later merged them.
     incidents.event(&OTHER.event(1, State::Firing, 1), at(1));
     let merged = vec!["i".to_owned()];
     let own = AlertEvent { incident: "own".to_owned(), merged, ..A.event(2, State::Firing, 2) };
@@ -360,7 +366,7 @@ fn merged_incident_resolves_with_parent() {
         assert!(!resolves(&mut incidents, &listing_other_incident(A, PEER, second), second));
     }
     incidents.event(&own(3, State::Resolved, 5), at(5));
-    // These lists have no room for the others.
+    // These heartbeats are truncated, so absence from their list proves nothing.
     let truncated = |second| Heartbeat { incidents: 17, ..A.heartbeat("alerting", &[], second) };
     let over = (6..10).filter(|second| resolves(&mut incidents, &truncated(*second), *second));
     assert_eq!(over.collect::<Vec<u64>>(), [7], "told once");

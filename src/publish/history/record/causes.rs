@@ -1,8 +1,8 @@
-//! Which of the causes of one outage the history keeps.
+//! Chooses which cause the history records for an outage.
 //!
-//! The last seconds of an outage often look like another fault: a frozen host that wakes up answers before its routes
-//! are back, and an operator may kill a server that hangs. So the cause that was given for longest is kept, unless a
-//! later one has proved it wrong.
+//! The last seconds of an outage often look like another fault: a frozen host that wakes up responds before
+//! its routes are back, and an operator may kill a server that hangs. So the cause that was reported for the
+//! longest time is kept, unless a later one has proved it wrong.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,21 +12,21 @@ use crate::decide::check::{CauseKind, ProbableCause};
 /// How many causes of one outage are compared.
 const CAUSES_MAX: usize = 4;
 
-/// The causes of an outage that is not over, in the order in which they were given.
+/// The causes of an ongoing outage, in the order in which they were reported.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct CauseHistory(Vec<CauseSpan>);
 
-/// The events in a row that gave one cause.
+/// A series of consecutive events that reported the same cause.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct CauseSpan {
-    /// The time of the first of them.
+    /// The timestamp of the first event in the series.
     at: String,
-    /// What the last of them says.
+    /// The description from the last event in the series.
     description: Description,
 }
 
 impl CauseHistory {
-    /// Returns the cause of one event.
+    /// Creates a history that holds the cause from a single event.
     pub(super) fn one(at: String, description: Description) -> Self {
         Self(vec![CauseSpan { at, description }])
     }
@@ -35,18 +35,19 @@ impl CauseHistory {
         self.0.is_empty()
     }
 
-    /// Whether the event with this seq may still come to describe the outage.
+    /// Whether the event with this `seq` is still a candidate to describe the outage.
     pub(super) fn has_event(&self, seq: u64) -> bool {
         self.0.iter().any(|span| span.description.described_by == seq)
     }
 
-    /// Adds the causes that another copy knows. The outage began with the event `first_seq`.
+    /// Merges in the causes from another copy, and drops any from before the outage's first event,
+    /// `first_seq`.
     pub(super) fn join(&mut self, other: Self, first_seq: u64) {
         let all = &mut self.0;
         all.extend(other.0);
         all.retain(|span| span.description.described_by >= first_seq);
         all.sort_by_key(|span| span.description.described_by);
-        // What is milder never describes an outage, however long it has lasted.
+        // A less serious cause never describes the outage, however long it lasted.
         let most_serious = all.iter().map(|span| span.description.seriousness()).max();
         all.retain(|span| Some(span.description.seriousness()) == most_serious);
         let mut joined: Vec<CauseSpan> = Vec::new();
@@ -64,7 +65,7 @@ impl CauseHistory {
         }
     }
 
-    /// Returns the description of an outage that has `ended`; `None` if it had only one cause.
+    /// Returns the longest-lasting cause of an outage that finished at `ended`; `None` unless it had several.
     pub(super) fn longest(self, ended: &str) -> Option<Description> {
         let ends = self.0.iter().skip(1).map(|next| next.at.as_str()).chain([ended]);
         let (longest, _) =
@@ -74,11 +75,11 @@ impl CauseHistory {
 }
 
 impl CauseSpan {
-    /// Whether it repeats the cause before it, or corrects it.
+    /// Whether this span repeats or corrects the cause in `earlier`.
     fn replaces(&self, earlier: &Self) -> bool {
         let (cause, before) = (self.description.cause.as_deref(), earlier.description.cause.as_deref());
         let is = |cause: Option<&str>, kind: CauseKind| cause == Some(&kind.to_string());
-        // A server whose routes have all closed seems to have crashed, until it answers at its own address.
+        // A server whose routes have all closed seems to have crashed, until it responds at its own address.
         let was_running = is(before, CauseKind::Crashed) && is(cause, CauseKind::PartlyCutOff);
         let shows_with_time = [CauseKind::Replaced, CauseKind::Renamed, CauseKind::Ghost];
         cause == before

@@ -19,18 +19,19 @@ use crate::observe::asset_snapshot::{HealthCheck, TargetServer};
 use crate::pipeline::{Pipeline, Settings};
 use crate::publish::event::Monitor;
 
-/// A pipeline whose refreshes are answered at once.
+/// A pipeline on a fake cluster, whose inventory refreshes complete immediately.
 struct Watcher {
     cluster: FakeCluster,
     pipeline: Pipeline,
     refreshes: usize,
-    /// A server that answers epochs, but no refresh.
+    /// A server that responds to polls, but not to inventory requests.
     ignores_refresh: Option<u8>,
-    /// What the health check of a server says about a `STREAM` or a `STREAM/consumer`.
+    /// The errors that health checks report, as the server, the `STREAM` or `STREAM/consumer`, and the
+    /// reason.
     errors: Vec<(u8, &'static str, &'static str)>,
-    /// How many health checks the rounds have asked for.
+    /// How many health checks have been requested.
     health_checks: usize,
-    /// Why the rounds get no connection.
+    /// If set, connecting for health checks fails with this error.
     connect_error: Option<&'static str>,
 }
 
@@ -67,7 +68,7 @@ impl Watcher {
         }
     }
 
-    /// Returns a watcher that saw s3 well, and its events since s3 died.
+    /// Returns a watcher that saw s3 healthy and then offline, with the resulting events.
     fn after_a_crash() -> (Self, Vec<Value>) {
         let mut watcher = Self::new(world());
         watcher.run(3);
@@ -259,6 +260,7 @@ fn stalled_catch_up_warns() {
     assert!(watcher.report().catch_up.is_empty());
 }
 
+/// A peer that doesn't list its streams is not reported as caught up, and the refreshes back off.
 #[test]
 fn failed_refresh_leaves_catch_up_unknown() {
     let (mut watcher, _) = Watcher::after_a_crash();

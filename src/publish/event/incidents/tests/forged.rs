@@ -1,11 +1,11 @@
-//! No single message hides what the next heartbeats show.
+//! Tests that a single forged message can't hide what later heartbeats show.
 
 use super::*;
 
 const FIRING: [(u64, &str); 1] = [(2, "firing")];
 const FORGER: Watcher = Watcher(Some("one"), "stranger", 0);
 
-/// Returns a listener that has followed a firing incident until second 5.
+/// Returns a tracker that has received a firing event, and matching heartbeats until second 5.
 fn following() -> Incidents {
     let mut incidents = Incidents::default();
     incidents.event(&A.event(2, State::Firing, 1), at(1));
@@ -17,7 +17,7 @@ fn changes(incidents: &mut Incidents, status: &str, active: &[(u64, &str)]) -> V
     (6..=12).flat_map(|second| receive(incidents, A, status, active, second)).collect()
 }
 
-/// The senders, numbers and epochs that a forger may choose.
+/// Returns forged events with various senders, `seq` values and epoch numbers.
 fn forgeries(state: State) -> impl Iterator<Item = AlertEvent> {
     let of = move |sender: Watcher| {
         [(3, 5), (3, 1 << 20), (SEQ_MAX, 5), (SEQ_MAX, 1 << 20)]

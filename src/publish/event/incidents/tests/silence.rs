@@ -1,4 +1,4 @@
-//! Systems that fall silent, and those that get another id.
+//! Tests for missing heartbeats and for systems whose ID changes.
 
 use super::*;
 
@@ -23,7 +23,7 @@ fn suspended_subscriber_gets_grace_period() {
     assert_eq!(incidents.quiet(at(60)), []);
     receive(&mut incidents, A, "ok", &[], 60);
     assert_eq!(incidents.quiet(at(62)), []);
-    // Nothing had arrived from the other one.
+    // Only system `two` had no heartbeat waiting.
     let quiet = incidents.quiet(at(63));
     assert_eq!(quiet, [Quiet { system: Some("two".to_owned()), since: Some(at(1)), duration: at(62) }]);
     // A caller that checks only now and then gets the report at the second check.
@@ -74,7 +74,7 @@ fn upgrade_adding_system_id_is_not_silence() {
         assert_eq!(incidents.quiet(at(second)), []);
     }
     assert_eq!(over, RESOLUTION);
-    // But another system that ends is silent, whoever starts in the meantime.
+    // A system with an ID is still reported as silent if an unrelated system starts when it stops.
     receive(&mut incidents, OTHER, "ok", &[], 41);
     let quiet: Vec<_> = (41..60).flat_map(|second| incidents.quiet(at(second))).collect();
     assert_eq!(
@@ -83,6 +83,7 @@ fn upgrade_adding_system_id_is_not_silence() {
     );
 }
 
+/// A known watcher's heartbeat ends the reported silence, even under a new system ID.
 #[test]
 fn watcher_returns_with_new_system_id() {
     let mut incidents = Incidents::default();
@@ -95,14 +96,14 @@ fn watcher_returns_with_new_system_id() {
     assert!(!incidents.heartbeat(&renamed.heartbeat("ok", &[], 32), at(32)).back);
 }
 
-/// The same heartbeat, with another id of its system.
+/// Sets a heartbeat's system alias.
 fn also_known_as(alias: &str, heartbeat: Heartbeat) -> Heartbeat {
     Heartbeat { system_aliases: vec![alias.to_owned()], ..heartbeat }
 }
 
 #[test]
 fn renamed_system_keeps_incidents() {
-    // The new watcher knows the former id, or the old one knew the next, or both would generate the same.
+    // The new watcher knows the former ID, or the old one knew the next, or both would generate the same.
     for (before, after) in [("none", "one"), ("two", "none"), ("three", "three")] {
         let mut incidents = Incidents::default();
         incidents.event(&A.event(1, State::Firing, 1), at(1));
@@ -140,7 +141,8 @@ fn concurrent_system_is_not_rename() {
     let mut incidents = Incidents::default();
     let mut quiet = Vec::new();
     for second in 1..90 {
-        // Its state file was copied, for example.
+        // The second system claims the first one's ID as an alias, for example because a state file was
+        // copied.
         let heartbeat = also_known_as("one", OTHER.heartbeat("ok", &[], second));
         assert!(!incidents.heartbeat(&heartbeat, at(second)).back);
         if second < 40 {

@@ -18,7 +18,7 @@ fn restarted(before: Edit, meanwhile: Edit) -> (Watcher, Vec<Value>) {
     (watcher, events)
 }
 
-/// Returns the check, the state and the description of each event but those about the peer.
+/// Returns the check, state and description of every event except META_001 (offline peer).
 fn warnings(events: &[Value]) -> Vec<String> {
     let words =
         |event: &Value| ["check", "state", "description"].map(|it| event[it].as_str().unwrap()).join(" ");

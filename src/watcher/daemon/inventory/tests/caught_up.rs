@@ -1,4 +1,5 @@
-//! An incident that ended with replicas behind or missing gets a last word.
+//! Tests for the second `resolved` event, which follows if a peer recovered with lagging or incomplete
+//! replicas.
 
 use super::*;
 use crate::publish::event::Outgoing;
@@ -20,7 +21,7 @@ fn back_but_behind() -> (Watcher, Vec<Value>) {
 #[test]
 #[ignore = "slow: tests/run runs it"]
 fn catch_up_sends_second_resolution() {
-    // The second is longer than the flap window.
+    // A wait of 150 s exceeds the flap window.
     for wait in [0, 150] {
         let (mut watcher, mut events) = back_but_behind();
         assert_eq!(watcher.run(wait), [] as [Value; 0]);
@@ -105,7 +106,7 @@ fn loss_found_after_resolution_is_reported() {
     let last = events.iter().rfind(|it| it["check"] == "META_001").expect("a last word");
     assert!(last["summary"].as_str().unwrap().contains(", but APP/R1 lost messages"), "{last:#}");
 
-    // The same run of the server is frozen and continued, which loses nothing.
+    // The server now freezes and resumes without a restart, so the old loss must not be reported again.
     watcher.cluster.dead.insert(3);
     watcher.run(20);
     watcher.cluster.dead.clear();
@@ -143,7 +144,7 @@ fn catch_up_event_waits_for_quorum() {
     watcher.cluster.change(1, "R3", "/state/last_seq", 200);
     let events = watcher.run(5);
     assert!(events.iter().any(|it| it["catch_up"]["state"] == "catching_up"), "{events:#?}");
-    // The cut comes between the inventory that shows the replica in sync and the next epoch.
+    // The partition starts between the inventory that shows the replica in sync and the next epoch.
     watcher.cluster.changes.clear();
     let refreshes = watcher.refreshes;
     while watcher.refreshes == refreshes {

@@ -1,4 +1,4 @@
-//! What heartbeats say about critical alerts.
+//! Tests for the details that heartbeats list for critical alerts.
 
 use super::*;
 use crate::watcher::daemon::listing::ListedSummaries;
@@ -21,9 +21,9 @@ fn heartbeat_lists_critical_summary() {
     let page = "c: s3 is offline (stopped). Down: R2, R1. 4 of 5 peers online.";
     let (events, listed) = epoch(&mut watcher, &mut summaries);
     assert_eq!((&events[0]["summary"], &listed[0]["summary"]), (&json!(page), &json!(page)));
-    // A watcher that takes over has published no event of the incident.
+    // A watcher that takes over has no cached summary, and must generate the same one.
     assert_eq!(epoch(&mut watcher, &mut ListedSummaries::default()).1[0]["summary"], page);
-    // One good epoch does not resolve it yet.
+    // One healthy epoch is not enough to resolve the alert.
     watcher.cluster.dead.clear();
     assert_eq!(epoch(&mut watcher, &mut summaries).1[0]["summary"], page);
     watcher.run(5);

@@ -1,4 +1,4 @@
-//! Lost data is named, and only that.
+//! Tests that META_109 reports lost data, without false positives.
 
 use super::*;
 use crate::observe::inventory::{ConsumersAhead, InventoryRefresh};
@@ -52,7 +52,7 @@ fn consumer_ahead_of_stream_warns() {
         let words = format!("firing APP/{stream} lost messages, and APP/{stream}/c will skip new messages");
         assert!(matches!(&reported[..], [one] if one.starts_with(&words)), "{reported:#?}");
         assert_eq!(listed(&watcher), [format!("stream APP/{stream}"), format!("consumer APP/{stream}/c")]);
-        // An offline server is no evidence that the consumer is well.
+        // An offline server is no evidence that the consumer is healthy.
         watcher.cluster.dead.insert(3);
         assert!(!losses(&watcher.run(620)).concat().contains("resolved"));
         watcher.cluster.dead.clear();
@@ -63,6 +63,8 @@ fn consumer_ahead_of_stream_warns() {
     }
 }
 
+/// No loss is reported for a consumer that is up to date, starts at a future sequence, reads a mirror, or is
+/// ahead on only one replica.
 #[test]
 #[ignore = "slow: tests/run runs it"]
 fn no_false_consumer_ahead_warning() {
@@ -99,6 +101,7 @@ fn publish_during_refresh_is_not_loss() {
     assert!(refresh.finish(&first, &later).inventory.losses.is_empty());
 }
 
+/// A stream that is gone or recreated after all servers have restarted is reported as lost.
 #[test]
 fn stream_missing_after_full_restart() {
     let cases: [(Edit, &str); 3] = [
@@ -125,7 +128,7 @@ fn stream_deleted_before_restart_is_not_loss() {
     ];
     for (number, (first, then)) in cases.into_iter().enumerate() {
         let mut watcher = watched();
-        // Only the epochs see what happens: no inventory is taken in time.
+        // Disable inventory refreshes, so that only the polls see the deletion.
         watcher.pipeline.keeper().options.every = None;
         for edit in [first, then] {
             edit(&mut watcher.cluster);
@@ -150,7 +153,7 @@ fn stale_copy_of_recreated_stream_is_not_loss() {
             cluster.store(server, stream, [1, 10, 10]);
         };
         (1..=2).for_each(|server| renew(&mut watcher.cluster, server));
-        // The server returns with its old copy, and gives it up a moment later.
+        // The server returns with its old copy, and discards it a moment later.
         watcher.cluster.assets.insert(stream.into(), copies);
         watcher.cluster.dead.clear();
         watcher.cluster.restarts.push(3);

@@ -1,4 +1,5 @@
-//! All outputs give one verdict, whichever check has an alert. `tests/live/outputs.rs` compares the real processes.
+//! Tests that all output formats show the same status, for an alert of each check. `tests/live/outputs.rs`
+//! compares the real processes.
 
 use std::collections::BTreeSet;
 
@@ -42,7 +43,8 @@ const SCENARIOS: [&str; 19] = [
     "version_mismatch",
 ];
 
-/// Asserts that all outputs of a process have this status, and that those which list problems name these checks.
+/// Asserts that all outputs of a process have this status, and that those which list problems name these
+/// checks.
 fn assert_outputs(process: &Pipeline, result: &EpochResult, wanted: Status, checks: &BTreeSet<String>) {
     let (Settings { rules, monitor, .. }, heard) = (process.settings(), &process.watcher_alerts);
     let (alerts, plain, since) = (process.alert_table(), Style::new(false), result.step.view.epoch.closed);

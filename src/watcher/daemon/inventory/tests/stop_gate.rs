@@ -1,4 +1,4 @@
-//! The warning about a gate that stays closed.
+//! Tests for META_110, which warns when `ok-to-stop` keeps blocking restarts.
 
 use super::*;
 use crate::decide::stop_gate::{StopRequest, fixture};
@@ -19,7 +19,7 @@ fn report_on(stop: &StopRequest, sequence: u64) -> GateReport {
     fixture::gather(&mut cluster, stop, fixture::answer).reports(stop).remove(0)
 }
 
-/// Reports every 30 s for so many minutes, and returns the events.
+/// Sends the watcher an `ok-to-stop` report every 30 s for `minutes`, and returns the events.
 pub(super) fn probe(watcher: &mut Watcher, sequence: u64, minutes: usize) -> Vec<Value> {
     let report = report(sequence);
     let mut once = |_| {
@@ -69,6 +69,8 @@ fn allowed_stop_with_other_flags_is_ignored() {
     assert!(events.len() == 1 && events[0]["state"] == "firing", "{events:#?}");
 }
 
+/// If `ok-to-stop` is no longer run, the warning resolves without claiming a recovery. It also respects
+/// `--no-asset-names`.
 #[test]
 #[ignore = "slow: tests/run runs it"]
 fn warning_expires_without_reports() {

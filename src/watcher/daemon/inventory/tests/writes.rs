@@ -1,4 +1,5 @@
-//! Replicas that cannot write, and a watcher that cannot ask.
+//! Tests for replicas with write errors (META_107), and for a watcher that can't query the streams
+//! (META_111).
 
 use super::*;
 
@@ -55,7 +56,7 @@ fn leader_write_error_critical_until_replaced() {
     let mut watcher = healthy_watcher();
     watcher.errors = vec![(1, "R3", NO_SPACE)];
     assert!(headlines(&watcher.run(40))[0].contains("critical c: APP/R3 unavailable"));
-    // It goes on naming itself, and has long heard nobody.
+    // s2 has taken over. s1 still reports itself as the leader, but hasn't heard from its followers for 20 s.
     let mut watcher = healthy_watcher();
     watcher.errors = vec![(1, "R3", NO_SPACE)];
     for server in [2, 3] {
@@ -177,7 +178,7 @@ fn brief_connect_failure_does_not_warn() {
     }
 }
 
-/// Returns a watcher that has warned of a hole in R3, and then paged for a write error of R1 on s3.
+/// Returns a watcher that has warned of a gap in R3, and then paged for a write error of R1 on s3.
 fn with_gap_and_write_error() -> Watcher {
     let mut watcher = healthy_watcher();
     watcher.cluster.store(2, "R3", [1, 1000, 700]);
@@ -188,6 +189,7 @@ fn with_gap_and_write_error() -> Watcher {
     watcher
 }
 
+/// The critical alert resolves and leaves a warning about the gap. The next write error pages again.
 #[test]
 fn write_error_resolves_while_gap_remains() {
     let mut watcher = with_gap_and_write_error();
@@ -205,6 +207,8 @@ fn write_error_resolves_while_gap_remains() {
     }
 }
 
+/// Only the server that had the write error can show that it is fixed. Another offline peer doesn't delay the
+/// resolution.
 #[test]
 fn resolution_needs_affected_server_online() {
     let resolutions = |events: Vec<Value>| {
