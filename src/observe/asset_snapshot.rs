@@ -1,5 +1,5 @@
-//! A snapshot: every replica of a stream or a durable consumer that the answering members of one meta group
-//! report. It holds what the servers say; [`super::replication`] judges it.
+//! A snapshot of every stream and durable consumer replica that the responding peers of one meta group
+//! report. It only stores what the servers report; [`super::replication`] classifies the replicas.
 
 mod counts;
 mod faults;
@@ -27,39 +27,41 @@ use crate::base::stamp::Stamp;
 /// Identifies a stream or a consumer within a meta group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct AssetKey {
-    /// The id of the account: its name, or its public key under an operator.
+    /// The ID of the account: its name, or its public key under an operator.
     pub(crate) account: Arc<str>,
     pub(crate) stream: Arc<str>,
     pub(crate) consumer: Option<Arc<str>>,
 }
 
-/// The names of the accounts that have one beside their id.
+/// Account names by account ID, for the accounts whose name differs from their ID.
 pub(crate) type AccountNames = BTreeMap<Arc<str>, String>;
 
-/// The replies of one round.
+/// The replies to one round of requests for the servers' streams and consumers.
 #[derive(Clone, Debug)]
 pub(crate) struct AssetSnapshot {
     pub(crate) began: Stamp,
     pub(crate) servers: BTreeMap<PeerId, ReportingServer>,
-    /// A sentence about each server that was asked in vain.
+    /// An error message for each server that failed to list its assets.
     pub(crate) failures: Vec<String>,
     pub(crate) assets: BTreeMap<AssetKey, Asset>,
     pub(crate) accounts: AccountNames,
-    /// The server names in the replica lists. Without a meta leader, a poll may not name the peers that are down.
+    /// The server names in the replica lists. Without a meta leader, a poll may not name the peers that are
+    /// down.
     pub(crate) peer_names: BTreeMap<PeerId, Name>,
-    /// The size of each Raft group by `RAFTZ`, for the accounts about which a server has answered.
+    /// The size of each Raft group according to `RAFTZ`, by account and group name. Accounts without a
+    /// `RAFTZ` reply are absent.
     pub(crate) voters: BTreeMap<Arc<str>, BTreeMap<Box<str>, usize>>,
     /// The Raft groups in which each server is an observer, which votes but cannot become leader.
     pub(crate) observers: BTreeMap<PeerId, BTreeSet<Box<str>>>,
-    /// Why `RAFTZ` was asked in vain.
+    /// The error message of the last failed `RAFTZ` request.
     pub(crate) raftz_failure: Option<String>,
-    /// What servers answered to `HEALTHZ` about a stream that they do not list.
+    /// The `HEALTHZ` results for streams that a server was expected to list, but didn't.
     pub(crate) health: BTreeMap<(AssetKey, PeerId), UnlistedStreamHealth>,
     pub(crate) faults: FaultReports,
-    /// How many samples were taken after it.
+    /// How many samples of message counts were added to this snapshot.
     pub(crate) samples: usize,
-    /// The streams that others mirror or take as a source. One that is reached through an import or a domain has
-    /// no account here.
+    /// The account and name of each stream that another stream mirrors or sources. The account is `None` if
+    /// the stream is reached through an import or a domain.
     pub(crate) origins: BTreeSet<(Option<Arc<str>>, Arc<str>)>,
 }
 
@@ -67,29 +69,30 @@ pub(crate) struct AssetSnapshot {
 #[derive(Clone, Debug)]
 pub(crate) struct ReportingServer {
     pub(crate) run: Name,
-    /// Its numbers of streams and consumers, which every epoch shows too.
+    /// The server's stream and consumer counts, which every epoch reports too.
     pub(crate) totals: (u64, u64),
-    /// Whether it knows a meta leader. If not, it may not have created all that is assigned to it yet.
+    /// Whether the server knows a meta leader. If not, it may not have created all its assigned assets yet.
     pub(crate) has_meta_leader: bool,
     pub(crate) raftz: RaftzSupport,
     pub(crate) reached_limits: ReachedLimits,
-    /// The accounts for which it runs JetStream; `None` if it was not asked.
+    /// The server's JetStream accounts; `None` if no list was requested from the server.
     pub(crate) accounts: Option<BTreeSet<Arc<str>>>,
 }
 
-/// The storage limits that a server has reached. It then refuses messages for every stream of that kind.
+/// The storage limits that a server has reached. It then rejects messages for every stream of that storage
+/// type.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ReachedLimits {
     pub(super) files: bool,
     pub(super) memory: bool,
 }
 
-/// What a server says about one stream that it does not list.
+/// The `HEALTHZ` result for a stream that is missing from a server's list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum UnlistedStreamHealth {
-    /// The stream is not assigned to it: it was deleted or moved.
+    /// The stream was deleted or moved, and is no longer assigned to the server.
     Unassigned,
-    /// It does not deny the assignment. The text is its error, if it has one.
+    /// The server did not return 404, so the stream may still be assigned to it. Holds the error, if any.
     Assigned(Option<String>),
 }
 
@@ -101,23 +104,25 @@ pub(crate) struct Asset {
     /// Whether a server reports a scale or move under way (2.15).
     pub(super) migrating: bool,
     pub(super) raft_group: Option<Box<str>>,
-    /// The stream sequence up to which a consumer has delivered, by its replica that is furthest behind. It is 0
-    /// while the consumer waits for the sequence at which it was told to start.
+    /// The last stream sequence that a consumer has delivered, according to its slowest replica. It is 0
+    /// while the consumer waits for its configured start sequence.
     pub(super) delivered: Option<u64>,
     /// When a stream was created, and when it was listed, by the clocks of the servers.
     pub(super) created_ns: i64,
     pub(super) listed_ns: i64,
-    /// The consumers of a replicated queue, and the filters of those that have some, separated by spaces.
+    /// The consumer backlogs of a replicated interest or work queue stream. `consumer_filters` holds the
+    /// filter subjects of the same consumers, separated by spaces.
     pub(super) backlogs: Backlogs,
     pub(super) consumer_filters: BTreeMap<Arc<str>, Box<str>>,
-    /// What the samples after the snapshot show of a stream.
+    /// The stream's message counts in each sample that was taken after the snapshot.
     pub(super) samples: Vec<StreamSample>,
 }
 
-/// How many messages the leader of each consumer has yet to deliver or to see acknowledged. Ephemeral consumers count.
+/// The number of pending and unacknowledged messages of each consumer, as its leader reports it. Includes
+/// ephemeral consumers.
 pub(super) type Backlogs = BTreeMap<Arc<str>, u64>;
 
-/// When a stream gives up a message. The last two are called queues here.
+/// A stream's retention policy. Other comments call interest and work queue streams "queues".
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Retention {
     #[default]
@@ -126,24 +131,27 @@ pub(super) enum Retention {
     WorkQueue,
 }
 
-/// What the configuration of a stream means for its replicas. Without one, everything is 0 or false.
+/// The stream settings that affect how replicas are compared. All fields are 0 or false if the configuration
+/// was not requested.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct StreamSettings {
     pub(super) replicas: usize,
-    /// For a consumer: whether its position is in memory, and can be lost without its stream.
+    /// Whether a stream uses memory storage. For a consumer: whether its position is in memory and can be
+    /// lost while its stream survives.
     pub(super) in_memory: bool,
     pub(super) is_mirror: bool,
-    /// Whether it has an age, size or count limit. Each server enforces it by its own clock, and applies a change
-    /// to it at its own moment, so the replicas can start at different sequences.
+    /// Whether the stream has an age, size or count limit. Each server enforces it by its own clock, and
+    /// applies a change to it at its own moment, so the replicas can start at different sequences.
     pub(super) has_limit: bool,
-    /// 0 if it has no age limit.
+    /// 0 if the stream has no age limit.
     pub(super) max_age_ns: i64,
     /// Whether messages can have their own time to live.
     pub(super) has_ttls: bool,
     pub(super) retention: Retention,
-    /// Whether it keeps only so many messages of each subject, as a KV bucket does.
+    /// Whether `max_msgs_per_subject` is set, as it is in a KV bucket.
     pub(super) limits_each_subject: bool,
-    /// Whether a crash can bring back the messages that a rollup has removed, without a limit for each subject.
+    /// Whether a crash can bring back messages that a rollup removed. Only set for streams without a
+    /// per-subject limit.
     pub(super) may_undo_rollups: bool,
     /// Whether clients may delete a message by its sequence. KV buckets deny that.
     pub(super) allows_deletes: bool,
@@ -154,22 +162,23 @@ pub(super) struct StreamSettings {
 pub(super) struct Replica {
     pub(super) server: PeerId,
     pub(super) leader: Option<PeerId>,
-    /// The other members. Only a leader's contact and lag mean anything.
+    /// The other replicas that this server lists. Their `active` and `lag` are only meaningful on the leader.
     pub(super) others: Box<[ListedReplica]>,
     pub(super) has_raft_node: bool,
-    /// The first and the last sequence that it has stored; 0 for a consumer, whose state is all in the Raft log.
+    /// The replica's first stored sequence; `sequence` is its last. Both are 0 for a consumer, whose state is
+    /// all in the Raft log.
     pub(super) first: u64,
     pub(super) sequence: u64,
     pub(super) messages: u64,
     pub(super) subjects: u64,
-    /// The age of its oldest message by its server's clock; 0 if it is empty or gives no timestamp.
+    /// The age of the replica's oldest message by its server's clock; 0 if it is empty or gives no timestamp.
     pub(super) oldest_age_ns: i64,
     /// A count that grows at least as fast as the Raft log: messages stored and removed, or delivered and
     /// acknowledged.
     pub(super) work: u64,
 }
 
-/// A member, as another one lists it.
+/// A replica as it appears in another server's replica list.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ListedReplica {
     pub(super) peer: PeerId,
@@ -179,12 +188,13 @@ pub(super) struct ListedReplica {
 }
 
 impl AssetKey {
-    /// Returns the key of the stream that this is, or belongs to.
+    /// Returns the key of a consumer's stream, or a stream's own key.
     pub(crate) fn stream(&self) -> Self {
         Self { consumer: None, ..self.clone() }
     }
 
-    /// Returns `APP/ORDERS/worker`, printed safely. Servers allow no slash in the name of a stream or a consumer.
+    /// Returns `APP/ORDERS/worker`, printed safely. Servers allow no slash in the name of a stream or a
+    /// consumer.
     pub(crate) fn label(&self, accounts: &AccountNames) -> String {
         let account = accounts.get(&self.account).map_or(&*self.account, String::as_str);
         let parts = [account, &self.stream].into_iter().chain(self.consumer.as_deref());
@@ -213,13 +223,13 @@ impl AssetSnapshot {
         }
     }
 
-    /// Whether a listed stream may mirror this one, or take it as a source.
+    /// Whether any listed stream may mirror or source the stream `key`.
     pub(super) fn is_origin(&self, key: &AssetKey) -> bool {
         let is_named = |account| self.origins.contains(&(account, key.stream.clone()));
         key.consumer.is_none() && (is_named(Some(key.account.clone())) || is_named(None))
     }
 
-    /// Returns the accounts in which this server has a Raft group. `RAFTZ` answers for one at a time.
+    /// Returns the accounts in which this server has a Raft group. `RAFTZ` covers one account at a time.
     pub(crate) fn replicated_accounts(&self, server: PeerId) -> BTreeSet<Arc<str>> {
         let votes = |asset: &Asset| asset.replica(server).is_some_and(|replica| replica.has_raft_node);
         self.assets.iter().filter(|(_, asset)| votes(asset)).map(|(key, _)| key.account.clone()).collect()
@@ -246,7 +256,7 @@ impl Asset {
         self.replicas.iter().find(|replica| replica.server == server)
     }
 
-    /// Returns the servers that report the asset, and all that they list.
+    /// Returns the servers that report the asset, plus every server in their replica lists.
     pub(super) fn members(&self) -> BTreeSet<PeerId> {
         self.replicas.iter().flat_map(Replica::members).collect()
     }

@@ -2,7 +2,8 @@
 //!
 //! An [`Epoch`] is opened from a [`Plan`] and receives everything that arrives. It says when it wants to be
 //! woken and why it ended. [`Epoch::close`] turns it into [`EpochData`]. A reply can never fail an epoch: a
-//! bad one is data. [`crate::shell`] talks to the servers, and [`crate::observe::view`] interprets the replies.
+//! malformed reply is only recorded. [`crate::shell`] talks to the servers, and [`crate::observe::view`]
+//! interprets the replies.
 
 mod conflict;
 mod data;
@@ -40,16 +41,16 @@ const EXAMPLES_MAX: usize = 256;
 const GATEWAYS_MAX: usize = 256;
 /// If the epoch does not know which servers exist, it ends after at least this long without a reply.
 const QUIET_MIN: Duration = Duration::from_millis(300);
-/// The same if every peer that a leader lists has answered. Then only servers outside that group can be
-/// missing.
+/// Replaces [`QUIET_MIN`] once every peer that a leader lists has responded, because only servers outside
+/// that group can still be missing.
 const QUIET_MIN_LISTED: Duration = Duration::from_millis(100);
 /// After the last reply, an epoch stays open at least this long for servers that are not awaited.
 const SETTLE_MIN: Duration = Duration::from_millis(3);
-/// A slow answer makes the epoch stay open for longer, but for at most this long: one slow server must not
-/// delay what the epoch shows of the others.
+/// Caps the extra wait that follows a slow response, so that one slow server doesn't delay the results for
+/// the others.
 const SETTLE_FOR_SLOW_MAX: Duration = Duration::from_millis(500);
-/// A watcher's first epoch, in which every server is new, stays open for at most this long. A server that needs
-/// longer answers late and is awaited from then on.
+/// Replaces [`SETTLE_FOR_SLOW_MAX`] in a watcher's first epoch, in which every server is new. A slower
+/// server's response counts as late, and later epochs wait for that server.
 pub(super) const SETTLE_FIRST_MAX: Duration = Duration::from_millis(50);
 
 /// Something that an open epoch receives.
@@ -69,16 +70,16 @@ pub enum EpochInput<'a> {
         /// The reply.
         payload: &'a [u8],
     },
-    /// An event of a server that stops. It may have arrived before the epoch opened.
+    /// A shutdown or lame duck event, or an advisory. It may have arrived before the epoch opened.
     Event {
-        /// When it arrived.
+        /// When the event arrived.
         at: Stamp,
-        /// Its subject.
+        /// The event's subject.
         subject: &'a str,
-        /// Its payload.
+        /// The event's payload.
         payload: &'a [u8],
     },
-    /// The server answered 503: nobody subscribes to the request, so this is not the system account.
+    /// The server returned 503: nobody subscribes to the request, so this is not the system account.
     NoResponders {
         /// The epoch number in the subject of the reply.
         epoch: u64,
@@ -89,14 +90,14 @@ pub enum EpochInput<'a> {
     Unexpected,
     /// Further replies to epochs that have ended.
     Late {
-        /// How many.
+        /// The number of late replies.
         replies: u64,
     },
     /// The client dropped messages because we were too slow. Their exact number is unknown.
     Dropped,
     /// The connection was lost.
     Disconnected,
-    /// The server refused the request or the subscription to its replies: the user lacks the permission.
+    /// The server rejected the request or the subscription to its replies: the user lacks the permission.
     Denied,
 }
 
@@ -111,9 +112,9 @@ pub struct Epoch {
     replies: ReceivedReplies,
     peer_coverage: PeerCoverage,
     statsz: BTreeMap<(ServerKey, Name), Statsz>,
-    /// The runs of servers that gave two different answers.
+    /// The key and server ID of each server that sent two different responses.
     contradicted: BTreeSet<(ServerKey, Name)>,
-    /// The runs of servers that gave an unreadable answer.
+    /// The key and server ID of each server that sent an unreadable response.
     unreadable: BTreeSet<(ServerKey, Name)>,
     gateways: BTreeSet<Name>,
     advisories: BTreeSet<(Stamp, Advisory)>,
@@ -174,7 +175,7 @@ impl Epoch {
         }
     }
 
-    /// Takes in something that arrived.
+    /// Records a message or a connection event.
     pub fn receive(&mut self, now: Stamp, heard: EpochInput<'_>) {
         match heard {
             EpochInput::Jsz { epoch, payload } => self.receive_jsz(now, epoch, payload),
@@ -215,7 +216,8 @@ impl Epoch {
         self.ends().0
     }
 
-    /// Returns why an epoch ended if its recording does not say it: by the timeout if a server is missing.
+    /// Infers why an epoch ended, for recordings that don't store the reason. A missing server implies a
+    /// timeout.
     pub(crate) fn infer_end_reason(&self) -> Ended {
         if self.all_responded() { Ended::AllHeard } else { Ended::Deadline }
     }
@@ -227,7 +229,7 @@ impl Epoch {
 
     /// Closes the epoch. Also returns its replies for the next epoch.
     pub fn close_with_replies(mut self, now: Stamp, ended: Ended) -> (EpochData, LastReplies) {
-        // A server that sent something unreadable also answered.
+        // Also learn server names from unreadable messages.
         for server in self.rejects.iter().filter_map(|reject| reject.server.as_deref()) {
             self.servers.name(&ServerKey::of(server), &server.name);
         }
@@ -237,7 +239,7 @@ impl Epoch {
         let contradicted = self.contradicted.iter().chain(&self.unreadable);
         let contradicted =
             contradicted.filter_map(|(key, id)| Some((id, servers::of_run(&replies, key, id)?)));
-        // If every server answered in one run only, no run can contradict another.
+        // Different runs can conflict only if some server name responded with several server IDs.
         let runs = if several { replies.as_slice() } else { &[] };
         let mut conflicts = conflict::conflicts(runs, contradicted);
         self.counts.conflicting = conflicts.len() as u64;
@@ -356,8 +358,8 @@ impl Epoch {
             if !conflict::agree(&reply, &*other) {
                 self.contradicted.insert((ServerKey::of(&reply.server), reply.server.id.clone()));
             }
-            // The greater reply is kept, so that the order of arrival does not matter. If they differ, it is
-            // the later one.
+            // Keep the reply that sorts last (the higher sequence number), so that arrival order doesn't
+            // matter.
             if reply > *other {
                 *other = reply;
             }
@@ -414,7 +416,8 @@ impl Epoch {
                 let elected = advisory.kind == AdvisoryKind::Elected;
                 let kept = if elected { &mut self.elections } else { &mut self.advisories };
                 kept.insert((at, advisory));
-                // The latest one is dropped, whatever the order of arrival.
+                // On overflow, drop the advisory with the latest timestamp, so that arrival order doesn't
+                // matter.
                 let dropped = kept.len() > EXAMPLES_MAX && kept.pop_last().is_some();
                 self.counts.announcements_dropped += u64::from(dropped);
             }
@@ -443,8 +446,8 @@ impl Epoch {
         self.servers.receive(place, now.since(self.opened));
     }
 
-    /// Learns the members that a leader lists, because an epoch that knows no servers yet waits for them too.
-    /// Returns whether all listed peers are expected.
+    /// Records the peers that a leader lists, so that a first epoch waits for them too. Returns whether the
+    /// plan already expected all of them.
     fn record_listed_peers(&mut self, reply: &Reply) -> bool {
         let JetStream::Member(meta) = &reply.jetstream else { return true };
         if self.plan.learning {
@@ -454,7 +457,7 @@ impl Epoch {
             return true;
         }
         let mut expected = true;
-        // No server can have a damaged id, so none can answer under it.
+        // Don't wait for a corrupt peer ID, because no server can respond with it.
         for row in meta.rows.iter().filter(|row| row.peer.is_valid()) {
             let key = ServerKey { domain: reply.server.domain.clone(), peer: row.peer };
             expected &= self.servers.list(key, row.name.as_ref());
@@ -463,7 +466,7 @@ impl Epoch {
     }
 }
 
-// Names of release ae79cf5.
+// Deprecated names from release ae79cf5.
 #[doc(hidden)]
 #[deprecated(note = "use `EpochData`")]
 pub type Gathered = EpochData;

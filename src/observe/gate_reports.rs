@@ -1,5 +1,5 @@
-//! What `ok-to-stop --any` tells the watchers of each answer. As a probe it remembers nothing, so they keep the
-//! time for which the gate has been closed.
+//! The results that `ok-to-stop --any` reports to the watchers. The command runs as a stateless probe, so the
+//! watchers track how long it has been blocking restarts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,25 +9,26 @@ use serde::{Deserialize, Serialize};
 use crate::base::name::{Name, printable, shortened};
 use crate::base::stamp::Stamp;
 
-/// After this long without a report, nobody is waiting at the gate any more.
+/// After this long without a report, we assume that nobody is waiting for `ok-to-stop` any more.
 const REPORT_TTL: Duration = Duration::from_secs(120);
-/// How many reasons of each kind a report has, and their length in bytes.
+/// The maximum number of entries in a report's `reasons`, and in its `assets`.
 const REASONS_MAX: usize = 5;
 const REASON_BYTES: usize = 200;
-/// How many gates are kept.
+/// The maximum number of reports that are kept, and of groups in one report.
 const GATES_MAX: usize = 64;
 
-/// One answer, in brief.
+/// A summary of one `ok-to-stop` result.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct GateReport {
     /// The key of the meta group. Release 0.3.0 sends one report for all groups that it has judged.
     pub(crate) groups: Vec<Name>,
-    /// Callers with other flags get other answers, so their reports are kept apart.
+    /// A hash of the command's flags. Different flags give different results, so their reports are kept
+    /// apart.
     pub(crate) flags_hash: Name,
     pub(crate) open: bool,
-    /// What blocks, other than streams and consumers.
+    /// The reasons that block the stop, other than streams and consumers.
     pub(crate) reasons: Vec<String>,
-    /// How many streams and consumers block, and the first of them, each with its reason.
+    /// How many streams and consumers block the stop. `assets` lists the first few, with their reasons.
     pub(crate) asset_count: u64,
     pub(crate) assets: Vec<(String, String)>,
 }
@@ -49,12 +50,12 @@ impl GateReport {
 #[derive(Clone, Debug)]
 pub(crate) struct LastGateReport {
     pub(crate) report: GateReport,
-    /// Since when all reports have agreed on whether it is open.
+    /// When the first report with the current value of `open` arrived.
     pub(crate) since: Stamp,
     pub(crate) reported: Stamp,
 }
 
-/// The gates by group key and hash of the flags.
+/// The latest `ok-to-stop` reports, by group key and flags hash.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LastGateReports(BTreeMap<(Name, Name), LastGateReport>);
 
@@ -73,7 +74,7 @@ impl LastGateReports {
         }
     }
 
-    /// Returns a gate of a group that somebody still asks: the one that has been closed the longest, if any is.
+    /// Returns an unexpired report for this group, preferring the one that has been blocking for longest.
     pub(crate) fn of(&self, group: &Name, now: Stamp) -> Option<&LastGateReport> {
         let own = self.0.iter().filter(|((key, _), _)| key == group).map(|(_, gate)| gate);
         let asked = own.filter(|gate| now.since(gate.reported) < REPORT_TTL);

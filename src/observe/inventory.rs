@@ -1,7 +1,7 @@
 //! The inventory: which streams and consumers live on which peers, and in what condition.
 //!
-//! It is remembered from snapshot to snapshot, because an asset whose members are all dead is in no reply. It is
-//! also what watchers save and share, so its times are nanoseconds since 1970.
+//! It is remembered from snapshot to snapshot, because an asset whose servers are all down appears in no
+//! reply. It is also what watchers save and share, so its times are nanoseconds since 1970.
 
 mod backlog;
 mod losses;
@@ -26,11 +26,11 @@ use crate::base::name::{Name, PeerId};
 use crate::base::stamp::between;
 use crate::observe::view::{ClusterView, PeerView};
 
-/// Larger systems get no inventory: the request to each server passes all of them.
+/// Systems with more peers get no inventory, because each per-server request is broadcast to all servers.
 pub(crate) const PEERS_MAX: usize = 256;
 /// An asset that is broken for this long is not just being loaded or electing a leader.
 pub(crate) const BROKEN_AFTER: Duration = Duration::from_secs(30);
-/// For how long a loss of messages is told.
+/// How long a message loss keeps being reported.
 pub(crate) const LOSS_SHOWN: Duration = Duration::from_secs(600);
 
 /// Whether the system has more than [`PEERS_MAX`] peers.
@@ -50,7 +50,7 @@ pub(crate) struct Inventory {
     pub(crate) hosts: BTreeMap<PeerId, ReplicaHost>,
     pub(crate) placements: Arc<[Placement]>,
     pub(crate) accounts: Arc<AccountNames>,
-    /// Whether Raft groups may have voters that no list shows, because `RAFTZ` could not be had.
+    /// Whether `RAFTZ` was unavailable, so that Raft groups may have stale voters that `JSZ` doesn't show.
     #[serde(default)]
     pub(crate) voters_unchecked: bool,
     /// The servers that listed streams but gave no health check, each with the reason.
@@ -65,13 +65,14 @@ pub(crate) struct Inventory {
     pub(crate) consumers_ahead: Arc<ConsumersAhead>,
     #[serde(default)]
     pub(crate) continuity: ProcessContinuity,
-    /// The age of the youngest stream that has never had a message, so that its loss could not be seen.
+    /// The age of the youngest stream that has never had a message. Until a refresh sees a message in a
+    /// stream, a loss cannot be detected.
     #[serde(skip)]
     pub(crate) youngest_empty: Option<Duration>,
-    /// The peers of the streams that are below their remembered sequence, but may still get it back.
+    /// The peers that host a stream with a suspected, but unconfirmed, message loss.
     #[serde(skip)]
     pub(crate) in_doubt: BTreeSet<PeerId>,
-    /// Whether the next refresh decides about a loss.
+    /// Whether the next refresh will confirm or rule out a suspected message loss.
     #[serde(skip)]
     pub(crate) suspects_loss: bool,
 }
@@ -87,18 +88,19 @@ impl Inventory {
         self.hosts.get(&peer).is_some_and(|it| it.listed_ns == self.taken_ns && it.run.as_ref() == Some(run))
     }
 
-    /// Returns for how long refreshes have shown these assets to be unhealthy; `None` if they are healthy. The
-    /// time since the last refresh is no evidence.
+    /// Returns for how long refreshes have shown these assets to be unhealthy; `None` if they are healthy.
+    /// The time since the last refresh is no evidence.
     pub(crate) fn unhealthy_for(&self, placement: &Placement) -> Option<Duration> {
         Some(between(placement.since_ns?, self.taken_ns))
     }
 
-    /// Whether assets are broken in a way that may still pass by itself, as an election does.
+    /// Whether any asset has been broken for so short a time that the cause may be transient, such as an
+    /// election.
     pub(crate) fn needs_confirming(&self) -> bool {
         self.placements.iter().any(|it| it.may_be_transient() && self.unhealthy_for(it) < Some(BROKEN_AFTER))
     }
 
-    /// Counts assets as healthy that only the last refresh has found broken, unless that cannot pass by itself.
+    /// Marks assets as healthy if their fault first appeared in the last refresh and may be transient.
     pub(crate) fn forget_new_faults(&mut self) {
         let is_new = |it: &&mut Placement| it.may_be_transient() && it.since_ns == Some(self.taken_ns);
         for placement in Arc::make_mut(&mut self.placements).iter_mut().filter(is_new) {
@@ -111,36 +113,39 @@ impl Inventory {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct ReplicaHost {
     pub(crate) listed_ns: i64,
-    /// The run that listed them; `None` once the peer has been offline since.
+    /// The server ID at the time of the listing; `None` if the peer has been offline since.
     pub(crate) run: Option<Name>,
-    /// Its numbers of streams and consumers at that time.
+    /// The peer's stream and consumer counts at the time of the listing.
     pub(crate) totals: (u64, u64),
-    /// Whether it may have held other assets since.
+    /// Whether the peer's assets may have changed since the listing.
     pub(crate) outdated: bool,
     pub(crate) backlog: Option<Arc<CatchUpBacklog>>,
-    /// Whether one of those assets was broken. While the peer is offline, no list shows whether it still is.
+    /// Whether one of the peer's assets was broken at the time of the listing. That cannot be rechecked while
+    /// the peer is offline.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) had_broken: bool,
-    /// Whether it could not write one of its replicas then.
+    /// Whether one of the peer's replicas had a write error at the time of the listing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) could_not_write: bool,
 }
 
-/// The names of assets, by what they belong to.
+/// Asset names by parent: streams by account, or consumers by stream.
 type AssetNames = BTreeMap<Arc<str>, Vec<Arc<str>>>;
 
-/// All assets that have the same members and the same condition. They fail together, so an epoch need not look at each one.
+/// All assets that have the same peers and the same condition. They fail together, so an epoch need not look
+/// at each one.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Placement {
     pub(crate) members: BTreeSet<PeerId>,
     #[serde(default, skip_serializing_if = "AssetCondition::is_healthy")]
     pub(crate) condition: AssetCondition,
-    /// Since when they have been unhealthy, or broken, without a server starting or stopping.
+    /// When the assets became unhealthy or broken. A server's return resets this, except for a persistent
+    /// gap.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) since_ns: Option<i64>,
-    /// By account.
+    /// Stream names by account.
     streams: AssetNames,
-    /// By account and stream.
+    /// Consumer names by account and stream.
     consumers: BTreeMap<Arc<str>, AssetNames>,
 }
 

@@ -1,10 +1,11 @@
-//! The one judgement of each replica and each asset. Impact, catch-up, the checks and the gate only read it.
+//! Classifies each replica and each asset. Impact, catch-up, the checks and `ok-to-stop` all use this result.
 //!
-//! The servers are asked one after the other, so a snapshot shows no single moment. A replica is therefore compared
-//! with what the others held in an *earlier* snapshot. Only [`gaps`] needs more.
+//! The servers are queried one after the other, so in a busy stream the first replica would always appear to
+//! be behind the last. A replica is therefore compared with what the others held in an *earlier* snapshot.
+//! Only [`gaps`] needs further samples.
 //!
-//! **Invariant:** a replica is in sync only on its own word and its leader's, so nothing that is missing from a
-//! snapshot can make it look so.
+//! **Invariant:** a replica is in sync only if both its own server and its leader report that, so missing
+//! data can never make it look in sync.
 
 mod condition;
 mod gaps;
@@ -26,18 +27,18 @@ use super::asset_snapshot::{
 };
 use crate::base::name::PeerId;
 
-/// A leader hears each follower once a second.
+/// A follower is lagging after this long without contact. Its leader normally hears from it once a second.
 const CONTACT_MAX: Duration = Duration::from_secs(3);
-/// A follower of a busy group is always some Raft entries behind.
+/// A follower is lagging from this many Raft entries on. In a busy group, it is always a few entries behind.
 const LAG_MAX: u64 = 100;
 
-/// Whether a leader's row shows a follower that keeps up with the Raft log. The row's `current` does not: it
-/// stays true for 9 to 12 s after a crash.
+/// Whether a follower keeps up with the Raft log, given the `active` and `lag` that its leader reports.
+/// `current` is not used, because it stays true for 9 to 12 s after a crash.
 pub(crate) fn keeps_up(active_ns: i64, lag: u64) -> bool {
     active_ns > 0 && Duration::from_nanos(active_ns.unsigned_abs()) < CONTACT_MAX && lag < LAG_MAX
 }
 
-/// Returns how many of so many voters form a quorum.
+/// Returns the quorum of a Raft group with this many voters.
 pub(crate) fn quorum(voters: usize) -> usize {
     voters / 2 + 1
 }
@@ -47,86 +48,93 @@ pub(crate) fn quorum(voters: usize) -> usize {
 #[serde(rename_all = "snake_case")]
 pub(crate) enum ReplicaState {
     InSync,
-    /// Its server does not answer.
+    /// The replica's server does not respond.
     Offline,
-    /// Its server answers, and does not list it.
+    /// The server responds, but does not list the replica.
     Missing,
-    /// Its server has the store, but takes no part in the Raft group.
+    /// The server has the replica's data, but runs no Raft node for it.
     NoRaftNode,
-    /// Its server reports a write error for it, which only a restart of that server ends.
+    /// The server reports a write error for the replica, which persists until the server restarts.
     WriteFailed,
-    /// Its Raft node has stopped. That is all that servers before 2.14 show of a write error.
+    /// The replica's Raft node has stopped. Before 2.14, this can be the only symptom of a write error.
     Stopped,
-    /// Its server is at its limit for this kind of storage. It may be behind, too.
+    /// The server has reached its limit for the stream's storage type. The replica may also be behind.
     Full,
-    /// Its last sequence is below what another one had earlier. A leader shows no lag for that.
+    /// The replica's last sequence is below what another replica had in the earlier snapshot. The leader's
+    /// `lag` does not show this.
     Behind,
-    /// It has the last sequence, but not all messages before it. No server repairs that.
+    /// The replica has a gap: it has the last sequence, but is missing earlier messages. The servers don't
+    /// repair that.
     Holes,
-    /// It holds what the others hold, but the asset has no leader.
+    /// The replica has the same data as the others, but the asset has no leader.
     Leaderless,
-    /// It does not follow the leader, or the leader does not show it as keeping up.
+    /// The replica does not follow the leader, or the leader does not show it as keeping up.
     #[serde(other)]
     Lagging,
 }
 
-/// One replica, judged.
+/// The classification of one replica.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct JudgedReplica {
     pub(crate) state: ReplicaState,
     pub(crate) sequence: u64,
-    /// How many messages it lacks, if it is behind or has holes.
+    /// How many messages the replica is missing, if it is behind or has a gap.
     pub(crate) missing: u64,
-    /// Whether it leads or keeps up with the leader, as a replica with holes can.
+    /// Whether the replica leads or keeps up with the leader. This can be true despite a gap.
     pub(crate) keeps_up: bool,
-    /// Whether it votes but cannot become leader, as on a leaf node with `jetstream_cluster_migrate` and no uplink.
+    /// Whether the replica votes but cannot become leader, as on a leaf node with `jetstream_cluster_migrate`
+    /// and no uplink.
     pub(crate) is_observer: bool,
 }
 
-/// Why an asset cannot be judged yet.
+/// An ongoing change that prevents an asset from being classified yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
-    /// Only the later snapshot has it.
+    /// The asset appears only in the later snapshot.
     Created,
-    /// It is being scaled or moved.
+    /// The asset is being scaled or moved.
     Members,
-    /// A server has given up its replica between the two, or still has a copy that is no longer assigned to it.
+    /// A server has dropped its replica between the two snapshots, or still has a copy that is no longer
+    /// assigned to it.
     Deleted,
 }
 
-/// One stream or consumer, judged.
+/// The classification of one stream or consumer and its replicas.
 #[derive(Clone, Debug)]
 pub(crate) struct JudgedAsset<'a> {
     pub(crate) key: &'a AssetKey,
     pub(crate) replicas: BTreeMap<PeerId, JudgedReplica>,
-    /// What the servers say about the replicas that cannot write.
+    /// The write error of each replica that has one.
     pub(crate) errors: BTreeMap<PeerId, Arc<str>>,
     /// The configured number of replicas; 0 if it is not known.
     pub(crate) configured: usize,
-    /// The size of its Raft group, which can be larger than the number of its replicas.
+    /// The size of the asset's Raft group, which can be larger than the number of its replicas.
     pub(crate) voters: usize,
-    /// Why `voters` may be too low; [`RaftzSupport::Optional`] if it is not.
+    /// [`RaftzSupport::Optional`] if `voters` is reliable. Any other value means that `voters` may be too
+    /// low, because there was no `RAFTZ` reply.
     pub(crate) uncounted: RaftzSupport,
     pub(crate) has_leader: bool,
-    /// Whether it had no leader in either snapshot, although enough replicas run to elect one.
+    /// Whether the asset had no leader in either snapshot, although enough replicas run to elect one.
     pub(crate) is_stuck: bool,
     pub(crate) change: Option<Change>,
-    /// The highest sequence of its replicas, and the one that each must have reached.
+    /// The highest last sequence among the replicas. A replica below `target` counts as behind.
     pub(crate) sequence: u64,
     pub(crate) target: u64,
     pub(crate) comparison: Comparison,
     pub(crate) is_mirror: bool,
-    /// Whether another stream mirrors it, or takes it as a source.
+    /// Whether another stream mirrors or sources this stream.
     pub(crate) is_origin: bool,
     pub(crate) in_memory: bool,
-    /// Whether it holds messages or is being written to. A consumer always has a position.
+    /// Whether the stream holds messages or is being written to. Always true for a consumer, which has a
+    /// position to lose.
     pub(crate) has_messages: bool,
     /// When a stream was created, and when it was listed, by the clocks of the servers.
     pub(crate) created_ns: i64,
     pub(crate) listed_ns: i64,
 }
 
-/// Returns what a second snapshot must list to settle the doubts of the first; `None` if there are none.
+/// Returns the detail that a second snapshot needs to recheck the assets that look unhealthy; `None` if there
+/// are none.
 pub(crate) fn recheck_detail(snapshot: &AssetSnapshot) -> Option<ListDetail> {
     let uncertain = judge(snapshot, snapshot).filter(JudgedAsset::needs_recheck);
     uncertain
@@ -134,15 +142,15 @@ pub(crate) fn recheck_detail(snapshot: &AssetSnapshot) -> Option<ListDetail> {
         .max()
 }
 
-/// Judges all assets. `earlier` has the configurations and the voters. `later` lists at least what [`recheck_detail`]
-/// asks for; without doubts it can be `earlier` again.
+/// Classifies all assets. `earlier` provides the configurations and the voters. `later` must have at least
+/// the detail that [`recheck_detail`] returns, or can be `earlier` again if that is `None`.
 pub(crate) fn judge<'a>(
     earlier: &'a AssetSnapshot,
     later: &'a AssetSnapshot,
 ) -> impl Iterator<Item = JudgedAsset<'a>> {
     let known = earlier.assets.iter().filter_map(move |(key, before)| {
         let once = || Evidence { key, before, asset: before, earlier, latest: earlier }.judge();
-        // A consumer that was sound is not looked at again: its client may be deleting it by now.
+        // A consumer that was healthy is not rechecked, because its client may be deleting it by now.
         if let Some(healthy) = key.consumer.as_ref().map(|_| once()).filter(|it| !it.needs_recheck()) {
             return Some(healthy);
         }
@@ -174,17 +182,17 @@ impl ReplicaState {
         }
     }
 
-    /// Whether a failed write has ended the replica.
+    /// Whether the replica has stopped working because of a write error.
     pub(crate) fn cannot_write(self) -> bool {
         matches!(self, Self::WriteFailed | Self::Stopped)
     }
 
-    /// Whether this is a fault of the replica itself, on a server that answers.
+    /// Whether this is a fault of the replica itself, on a server that responds.
     pub(crate) fn is_flaw(self) -> bool {
         !matches!(self, Self::InSync | Self::Offline | Self::Leaderless)
     }
 
-    /// Whether this is a flaw that waiting does not mend.
+    /// Whether this is a fault that catching up will not fix.
     pub(crate) fn is_broken(self) -> bool {
         matches!(self, Self::Missing | Self::NoRaftNode | Self::Holes) || self.cannot_write()
     }
@@ -196,7 +204,8 @@ impl JudgedAsset<'_> {
         self.replicas.iter().filter(move |(_, replica)| is(replica.state)).map(|(peer, _)| *peer)
     }
 
-    /// Whether the replica on this server has fewer messages than another, or the counts cannot rule that out.
+    /// Whether the replica on this server has fewer messages than another, or the counts cannot rule that
+    /// out.
     pub(crate) fn may_be_short(&self, peer: PeerId) -> bool {
         let is_not_compared =
             |state| [ReplicaState::Offline, ReplicaState::Missing, ReplicaState::Behind].contains(&state);
@@ -218,7 +227,7 @@ struct Evidence<'a> {
     before: &'a Asset,
     asset: &'a Asset,
     earlier: &'a AssetSnapshot,
-    /// The snapshot from which `asset` is.
+    /// The snapshot that `asset` comes from.
     latest: &'a AssetSnapshot,
 }
 
@@ -227,7 +236,7 @@ impl<'a> Evidence<'a> {
         let Self { key, before, asset, earlier, latest } = *self;
         let (members, settings) = (asset.members(), before.settings);
         let sequence = highest(asset, settings);
-        // The stream may have been created anew since.
+        // Cap the target, because the stream may have been recreated since the earlier snapshot.
         let target = highest(before, settings).min(sequence);
         let is_replicated = members.len().max(settings.replicas) > 1;
         let leader = leader_of(asset, is_replicated);
@@ -300,7 +309,7 @@ impl<'a> Evidence<'a> {
             None if keeps_up => (ReplicaState::InSync, 0),
             None => (ReplicaState::Lagging, 0),
         };
-        // Holes outlast a full server, so they stay in sight.
+        // A gap takes precedence over `Full`, because it remains after space is freed.
         let is_full = state.votes() && state != ReplicaState::Holes && self.is_full(peer);
         let observed = self.earlier.observers.get(&peer).zip(self.before.raft_group.as_ref());
         JudgedReplica {
@@ -312,7 +321,8 @@ impl<'a> Evidence<'a> {
         }
     }
 
-    /// A consumer stores no messages, and the storage of a stream is not known without its configuration.
+    /// Whether the server has reached its limit for this stream's storage type. Always false for a consumer,
+    /// which stores no messages, and for a stream whose configuration is unknown.
     fn is_full(&self, peer: PeerId) -> bool {
         let (settings, server) = (self.before.settings, self.latest.servers.get(&peer));
         let is_at_limit = server.is_some_and(|it| {
@@ -321,7 +331,8 @@ impl<'a> Evidence<'a> {
         is_at_limit && self.key.consumer.is_none() && settings.replicas > 0
     }
 
-    /// Before 2.14, a leader that cannot write refuses every message and goes on leading, so no other is elected.
+    /// Before 2.14, a leader that cannot write rejects every message and goes on leading, so no other is
+    /// elected.
     fn leads_without_writing(&self, leader: &Replica) -> bool {
         self.fault(leader.server).is_some() && hears_a_follower(leader)
     }
@@ -332,8 +343,8 @@ impl<'a> Evidence<'a> {
         self.asset.replica(peer).and_then(|_| of(self.latest).or_else(|| of(self.earlier)))
     }
 
-    /// A healthy follower's lag is the rate times the round trip, so what the leader has written between the
-    /// snapshots does not count.
+    /// Whether a replica follows the leader and keeps up. The leader's writes between the snapshots are
+    /// subtracted from the lag, because a healthy follower lags by the write rate times the round-trip time.
     fn follows(&self, own: &Replica, leader: &Replica) -> bool {
         let written =
             self.before.replica(leader.server).map_or(0, |then| leader.work.saturating_sub(then.work));
@@ -359,15 +370,16 @@ impl<'a> Evidence<'a> {
     }
 }
 
-/// Returns the highest sequence of the replicas. An empty mirror takes its origin's on the leader only.
+/// Returns the highest last sequence of the replicas, or 0 for an empty mirror, in which only the leader
+/// adopts the origin's sequence.
 fn highest(asset: &Asset, settings: StreamSettings) -> u64 {
     let is_empty_mirror = settings.is_mirror && asset.replicas.iter().all(|replica| replica.messages == 0);
     let sequences = asset.replicas.iter().map(|replica| replica.sequence);
     sequences.max().filter(|_| !is_empty_mirror).unwrap_or(0)
 }
 
-/// Returns the replica that leads. One without a Raft node names itself, too, and so does a former leader whose
-/// node has stopped. So among several, only those count that hear a follower.
+/// Returns the leading replica. A replica without a Raft node also claims to lead, as does a former leader
+/// whose node has stopped. So if there are several claims, only a replica that hears from a follower counts.
 fn leader_of(asset: &Asset, is_replicated: bool) -> Option<&Replica> {
     let claims = |own: &&Replica| own.leader == Some(own.server) && (own.has_raft_node || !is_replicated);
     let claimants = || asset.replicas.iter().filter(claims);
@@ -380,7 +392,8 @@ fn hears_a_follower(leader: &Replica) -> bool {
     leader.others.iter().any(|row| keeps_up(row.active, 0))
 }
 
-/// Whether an asset has no leader, other than in the seconds in which its replicas still wait for a dead one.
+/// Whether an asset has no leader. This excludes the seconds after a leader's crash, in which all replicas
+/// still name that leader.
 fn is_leaderless(asset: &Asset, snapshot: &AssetSnapshot, is_replicated: bool) -> bool {
     let waits = |own: &Replica| own.leader.is_some_and(|leader| !snapshot.servers.contains_key(&leader));
     leader_of(asset, is_replicated).is_none() && !asset.replicas.iter().all(waits)

@@ -1,5 +1,5 @@
-//! The merged view of one epoch: meta groups, their leaders, their peers, and what each reporter says of each
-//! peer.
+//! The merged view of one epoch: meta groups, their leaders, their peers, and each peer's state according to
+//! each server that sends a peer list (a reporter).
 //!
 //! [`merge`] combines the replies with what earlier epochs showed ([`History`]). It keeps the opinions of the
 //! reporters apart and does not judge them: [`crate::check`] gives the verdicts. **Invariant:** the view of a
@@ -67,7 +67,7 @@ pub fn merge(epoch: &EpochData, history: &mut History, rules: &Rules) -> Cluster
     merge_with_remarks(epoch, history, rules).0
 }
 
-/// Returns the view, and its remarks with what each is about.
+/// Like [`merge`], but also returns the remarks with their scopes.
 pub(crate) fn merge_with_remarks(
     epoch: &EpochData,
     history: &mut History,
@@ -106,7 +106,7 @@ pub(crate) fn merge_with_remarks(
     (view, remarks)
 }
 
-/// Returns the facts and numbers of an epoch.
+/// Returns the timing and the response statistics of an epoch.
 pub(crate) fn facts(epoch: &EpochData, history: &History) -> EpochFacts {
     let missing = epoch.missing().take(NAMED_MAX).map(|missing| {
         let name = missing.name.as_ref().or_else(|| history.name_of(&missing.key));
@@ -132,7 +132,7 @@ pub(crate) fn facts(epoch: &EpochData, history: &History) -> EpochFacts {
     }
 }
 
-/// Returns the servers that answered, and the smallest id of their runs.
+/// Returns the servers that responded, and their smallest server ID.
 fn servers(epoch: &EpochData) -> (Vec<ServerView>, Option<Name>) {
     let mut servers: Vec<_> = epoch
         .replies
@@ -153,7 +153,7 @@ fn servers(epoch: &EpochData) -> (Vec<ServerView>, Option<Name>) {
 
 pub use crate::compat::pipeline::merge_after;
 
-// Names of release ae79cf5.
+// Deprecated names from release ae79cf5.
 #[doc(hidden)]
 #[deprecated(note = "use `History`")]
 pub type Memory = History;

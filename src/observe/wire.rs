@@ -59,9 +59,9 @@ pub struct Server {
     pub sequence: u64,
     /// The configured server name.
     pub name: Name,
-    /// The peer id of this server: the hash of its full name.
+    /// The peer ID of this server: the hash of its full name.
     pub peer: PeerId,
-    /// The id of this run of the server (`N…`). Every start creates a new one.
+    /// The ID of this run of the server (`N…`). Every start creates a new one.
     pub id: Name,
     /// The cluster of the server; empty if it belongs to none.
     pub cluster: Name,
@@ -74,9 +74,9 @@ pub struct Server {
 /// A decoded reply to `$SYS.REQ.SERVER.PING.JSZ`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Reply {
-    /// The server that answered.
+    /// The server that responded.
     pub server: Server,
-    /// What it reports about its JetStream.
+    /// What the server reports about its JetStream.
     pub jetstream: JetStream,
     /// What was wrong with the reply and was ignored, such as `data.meta_cluster.cluster_size is no number`:
     /// the first [`FLAWS_MAX`] flaws, bounded and printable. Empty for the reply of a real server.
@@ -99,14 +99,14 @@ impl Reply {
     }
 }
 
-/// The part that a server has in JetStream, as it reports it.
+/// A server's JetStream state, as the server reports it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[allow(clippy::large_enum_variant, reason = "nearly every reply is that of a member")]
 pub enum JetStream {
-    /// It is a member of a meta group.
+    /// The server is a peer of a meta group.
     Member(Meta),
-    /// It runs JetStream without a cluster. A server on which JetStream was just enabled reports the same for
-    /// up to 1.5 s.
+    /// The server runs JetStream without a cluster. A server on which JetStream was just enabled reports the
+    /// same for up to 1.5 s.
     Standalone,
     /// JetStream is off: never enabled, disabled at run time, or switched off because the peer was just
     /// removed. The `jetstream` field of the server stays true in these cases; only `data.disabled` shows it
@@ -115,7 +115,7 @@ pub enum JetStream {
 }
 
 impl JetStream {
-    /// Returns what a member reports about its meta group.
+    /// Returns what a peer reports about its meta group.
     pub fn meta(&self) -> Option<&Meta> {
         if let Self::Member(meta) = self { Some(meta) } else { None }
     }
@@ -124,7 +124,7 @@ impl JetStream {
         if let Self::Member(meta) = self { Some(meta) } else { None }
     }
 
-    /// Returns the load of a member.
+    /// Returns the load of a peer.
     pub fn usage(&self) -> Option<&Usage> {
         self.meta().map(|meta| &meta.usage)
     }
@@ -133,17 +133,17 @@ impl JetStream {
 /// What one server reports about its meta group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Meta {
-    /// The cluster of the server that answers. It does not identify the group: members of a group that spans
+    /// The cluster of the server that responds. It does not identify the group: peers of a group that spans
     /// clusters report different ones.
     pub cluster: Name,
     /// The server name of the leader, if this server knows one.
     pub leader: Option<Name>,
-    /// The peer id of the leader, if this server knows one.
+    /// The peer ID of the leader, if this server knows one.
     pub leader_id: Option<PeerId>,
-    /// The peers that this server lists. Up to 2.14 only the leader lists any; from 2.15 on every member
-    /// does. No server lists itself, except servers of 2.15 without a leader.
+    /// The peers that this server lists. Up to 2.14 only the leader lists any; from 2.15 on every peer does.
+    /// No server lists itself, except servers of 2.15 without a leader.
     pub rows: Vec<Row>,
-    /// How many rows could not be read (not an object, or without a valid peer id) or were over the limit
+    /// How many rows could not be read (not an object, or without a valid peer ID) or were over the limit
     /// ([`ROWS_MAX`]). A value that is not a list counts as one row.
     pub unreadable_rows: u32,
     /// How many peers the group has, including dead ones (`cluster_size`), as sent.
@@ -156,17 +156,17 @@ pub struct Meta {
     pub usage: Usage,
 }
 
-/// The load of a member, as it reports it.
+/// The load of a peer, as it reports it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Usage {
-    /// How many stream replicas it stores (`data.streams`).
+    /// How many stream replicas the peer stores (`data.streams`).
     pub streams: Reading,
-    /// How many consumer replicas it stores (`data.consumers`).
+    /// How many consumer replicas the peer stores (`data.consumers`).
     pub consumers: Reading,
-    /// How many bytes its streams use on disk (`data.storage`).
+    /// How many bytes the peer's streams use on disk (`data.storage`).
     pub storage: Reading,
-    /// How many bytes of disk its streams have reserved (`data.reserved_storage`). Streams without a limit
-    /// reserve nothing.
+    /// How many bytes of disk the peer's streams have reserved (`data.reserved_storage`). Streams without a
+    /// limit reserve nothing.
     pub reserved_storage: Reading,
     /// How many bytes of disk JetStream may use (`data.config.max_storage`); 0 before JetStream has started.
     pub max_storage: Reading,
@@ -175,8 +175,8 @@ pub struct Usage {
     /// How many nanoseconds the last snapshot of the meta group took on this server
     /// (`meta_cluster.snapshot.last_duration`, since 2.11.11 and 2.12.2); absent before the first snapshot.
     pub snapshot_ns: Reading,
-    /// When that snapshot began, in seconds since 1970 (`meta_cluster.snapshot.last_time`); 0 if the server has
-    /// written none since its start.
+    /// When that snapshot began, in seconds since 1970 (`meta_cluster.snapshot.last_time`); 0 if the server
+    /// has written none since its start.
     pub snapshot_time: Reading,
 }
 
@@ -184,7 +184,8 @@ pub struct Usage {
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Reading {
     number: Option<NonZeroU64>,
-    /// [`Usage`] can get no further field, so its readings carry the numbers of [`extra::ExtraUsage`].
+    /// Storage for the numbers of [`extra::ExtraUsage`], because adding a field to [`Usage`] would break the
+    /// public API.
     extra: extra::Slots,
 }
 
@@ -196,8 +197,8 @@ impl Reading {
 }
 
 impl From<u64> for Reading {
-    /// Stores one more than the number, because 0 stands for an absent one. Valid numbers are far below the
-    /// greatest.
+    /// Stores one more than the number, because 0 stands for an absent one. Valid numbers are far below
+    /// `u64::MAX`.
     fn from(number: u64) -> Self {
         Self { number: NonZeroU64::new(number.saturating_add(1)), ..Self::default() }
     }
@@ -221,7 +222,7 @@ impl Meta {
             && rows.iter().zip(&other.rows).all(same_row)
     }
 
-    /// Whether the reply contains no information about the group. Even a member that knows no leader reports
+    /// Whether the reply contains no information about the group. Even a peer that knows no leader reports
     /// the size.
     fn is_uninformative(&self) -> bool {
         self.size <= 0 && self.leader_id.is_none() && self.rows.is_empty() && self.unreadable_rows == 0
@@ -286,17 +287,16 @@ impl Usage {
 pub struct Row {
     /// The peer.
     pub peer: PeerId,
-    /// Its name; `None` if the server does not know it (`Server name unknown at this time …`).
+    /// The peer's name; `None` if the server does not know it (`Server name unknown at this time …`).
     pub name: Option<Name>,
     /// The offline flag that the server sent; false if absent.
     pub offline: bool,
-    /// Whether the offline flag was sent but is not a flag. The row is then no evidence that the peer is
-    /// well.
+    /// Whether `offline` was present but not a boolean. The row is then no evidence that the peer is healthy.
     pub offline_unreadable: bool,
-    /// Whether the peer was seen recently and has caught up. Only the value of the leader counts, and false
-    /// alone is noise.
+    /// Whether the peer was seen recently and has caught up. Only the value of the leader counts, and `false`
+    /// alone doesn't indicate a fault.
     pub current: bool,
-    /// Nanoseconds since the last contact. 0 does not mean just now, but never in this term. Negative after a
+    /// Nanoseconds since the last contact. 0 means that there was no contact in this term. Negative after a
     /// clock jump.
     pub active_ns: i64,
     /// How many operations the peer is behind; 0 if absent.
@@ -316,7 +316,7 @@ impl Row {
 pub struct Announcement {
     /// The server that stops.
     pub server: Server,
-    /// How it stops.
+    /// How the server stops.
     pub kind: AnnouncementKind,
 }
 
@@ -324,9 +324,9 @@ pub struct Announcement {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum AnnouncementKind {
-    /// It shuts down now.
+    /// The server shuts down now.
     Shutdown,
-    /// It disconnects its clients first. Older versions already answer no requests.
+    /// Lame duck mode: the server disconnects its clients first. Older versions stop responding immediately.
     Lameduck,
 }
 
@@ -356,7 +356,7 @@ pub enum RejectReason {
     TooLarge,
     /// Not the JSON that a server sends: truncated, without a server name, or without what was asked for.
     Malformed,
-    /// The server answered with an error instead of data.
+    /// The server responded with an error instead of data.
     ServerError,
 }
 
@@ -417,7 +417,7 @@ fn strict<'a, T: Deserialize<'a>>(payload: &'a [u8]) -> Result<serde_json::Resul
         let server = lenient::Text::of(&payload[..ENVELOPE_BYTES_MAX]).sender().map(Box::new);
         return Err(Reject { reason: RejectReason::TooLarge, detail, server });
     }
-    // Checking the text once as a whole saves checking each string.
+    // Validating UTF-8 once for the whole payload is faster than validating each string.
     Ok(match std::str::from_utf8(payload) {
         Ok(text) => serde_json::from_str(text),
         Err(_) => serde_json::from_slice(payload),

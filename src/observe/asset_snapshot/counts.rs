@@ -1,4 +1,4 @@
-//! What the replicas of a stream hold, in the numbers that their servers give.
+//! The sequences and message counts that servers report for their stream replicas.
 
 use std::collections::BTreeMap;
 
@@ -14,26 +14,28 @@ pub(in crate::observe) struct ReplicaCounts {
     pub(in crate::observe) subjects: u64,
 }
 
-/// What one sample shows of a stream.
+/// The counts of one stream's replicas in one sample.
 #[derive(Clone, Debug, Default)]
 pub(in crate::observe) struct StreamSample {
     pub(in crate::observe) replicas: BTreeMap<PeerId, ReplicaCounts>,
-    /// `None` if the consumers were not asked for.
+    /// `None` if the sample did not request consumers.
     pub(in crate::observe) backlogs: Option<Backlogs>,
 }
 
 impl ReplicaCounts {
-    /// Returns how many of its sequences have no message any more. That never falls on a sound replica.
+    /// Returns how many messages have been removed from the replica. This never decreases on a healthy
+    /// replica.
     pub(in crate::observe) fn removed(self) -> u64 {
         self.last.saturating_sub(self.messages)
     }
 
-    /// Whether messages are absent between its first and its last sequence.
+    /// Whether messages are absent between the replica's first and its last sequence.
     pub(in crate::observe) fn has_interior_deletes(self) -> bool {
         self.messages > 0 && self.removed() >= self.first.max(1)
     }
 
-    /// Returns the lowest sequence that it holds, or else the next one that it will get.
+    /// Returns the replica's first stored sequence or, if it is empty, the next sequence that it will
+    /// receive.
     pub(in crate::observe) fn front(self) -> u64 {
         if self.messages == 0 { self.last.saturating_add(1) } else { self.first.max(1) }
     }

@@ -1,7 +1,9 @@
-//! What servers say about the faults of their own replicas, which no list of streams shows.
+//! Detects replica faults that `JSZ` doesn't show. For example, a replica whose disk is full is still listed,
+//! and would otherwise count towards its stream's quorum.
 //!
-//! From 2.14 on, a failed write stops the replica's Raft node, and `HEALTHZ` gives the error. Before that, `HEALTHZ`
-//! only calls a stopped node unhealthy, and passes a node that runs on with its error. `RAFTZ` shows both.
+//! From 2.14 on, a failed write stops the replica's Raft node, and `HEALTHZ` gives the error. Before that,
+//! `HEALTHZ` only calls a stopped node unhealthy, and passes a node that keeps running despite a write error.
+//! `RAFTZ` shows both.
 
 use std::collections::BTreeMap;
 use std::io::{BufReader, Read};
@@ -16,19 +18,19 @@ use crate::observe::wire::health::{META_WRITE_ERROR, describe_errno};
 
 /// The largest reply after decompression: some 80,000 errors.
 const BYTES_MAX: u64 = 16 << 20;
-/// The most bytes that are kept of a server's error.
+/// Server errors are truncated to this many bytes.
 const ERROR_MAX: usize = 120;
-/// Of how many complaints the server's own words are kept.
+/// The original error text is kept for at most this many replicas.
 const QUOTES_MAX: usize = 64;
 
-/// What a server's health check says about one of its replicas.
+/// What a server's health check reports about one of its replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ReplicaHealthError {
-    /// It lasts until the server restarts.
+    /// A write failed. The error persists until the server restarts.
     WriteError(Arc<str>),
     /// Nothing applies the Raft log to the replica.
     Stopped,
-    /// It is not current. Elections, new streams and busy replicas cause that for a moment.
+    /// The replica is not current. Elections, stream creation and heavy load can cause this briefly.
     Unhealthy,
 }
 
@@ -36,18 +38,19 @@ pub(crate) enum ReplicaHealthError {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct HealthCheck {
     pub(crate) health_errors: BTreeMap<AssetKey, ReplicaHealthError>,
-    /// What `HEALTHZ` says about the first of them.
+    /// The original `HEALTHZ` text of the first [`QUOTES_MAX`] errors.
     quotes: BTreeMap<AssetKey, Arc<str>>,
-    /// Set if the server cannot write its meta log. It then looks at no replica.
+    /// Set if the server cannot write its meta log, in which case it does not check its replicas.
     pub(crate) meta_write_error: Option<Arc<str>>,
-    /// The Raft nodes of consumers that no list has named, by their groups; `None` if `RAFTZ` was not asked.
+    /// The Raft nodes of consumers that are not in the snapshot, by Raft group name; `None` if `RAFTZ` was
+    /// not requested.
     pub(super) unlisted_consumers: Option<BTreeMap<Box<str>, ConsumerNode>>,
 }
 
 /// A row of `RAFTZ` about a consumer. It names neither the consumer nor its stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ConsumerNode {
-    /// Whether it has a leader and no write error.
+    /// Whether the node has a leader and no write error.
     pub(super) is_healthy: bool,
     pub(super) peers: Vec<PeerId>,
 }
@@ -62,12 +65,12 @@ pub(crate) enum ReplicaFault {
 /// The running Raft nodes of one account on one server, each with its write error if it has one.
 type RaftNodes = BTreeMap<Box<str>, Option<Arc<str>>>;
 
-/// The replies about faults in one snapshot.
+/// The `HEALTHZ` and `RAFTZ` results of one snapshot.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FaultReports {
     /// The health check of each server, or why there is none.
     checks: BTreeMap<PeerId, Result<HealthCheck, String>>,
-    /// By server and account.
+    /// The running Raft nodes, by server and account.
     nodes: BTreeMap<PeerId, BTreeMap<Arc<str>, RaftNodes>>,
 }
 
@@ -100,7 +103,8 @@ struct Entry {
 }
 
 impl HealthCheck {
-    /// Decodes the reply of the server with this id. Fails, with the reason, if it says nothing about the replicas.
+    /// Decodes a `HEALTHZ` reply from the server with the ID `run`. Fails if the reply has no information
+    /// about the replicas.
     pub(crate) fn read(json: impl Read, run: &Name) -> Result<Self, String> {
         let mut limited = json.take(BYTES_MAX);
         let reply: Reply =
@@ -114,7 +118,7 @@ impl HealthCheck {
         let is_explained = |data: &Status| data.status.as_str() == "ok" || !data.errors.is_empty();
         let data = reply.data.filter(is_explained).ok_or("it returned an error")?;
         let mut check = Self::default();
-        // What was asked about is not assigned to this server, or no longer.
+        // The requested account or stream is not assigned to this server, or no longer.
         if data.status_code == 404 {
             return Ok(check);
         }
@@ -128,9 +132,9 @@ impl HealthCheck {
                     }
                     check.health_errors.insert(key, health_error);
                 }
-                // It does not know this account, and goes on with the others.
+                // The server doesn't know this account, but still checks the others.
                 (Some(_), None) => {}
-                // It has a fault of its own, such as no meta leader, and then looks at no replica.
+                // After a server-level error, such as a missing meta leader, no replica is checked.
                 (None, _) => match error.strip_prefix(META_WRITE_ERROR) {
                     Some(error) => check.meta_write_error = Some(without_paths(error)),
                     None => return Err(format!("it reports \"{}\"", without_paths(&error))),
@@ -140,8 +144,9 @@ impl HealthCheck {
         Ok(check)
     }
 
-    /// Whether these checks of one meta group must be repeated with a list of the consumers: a consumer's Raft node is
-    /// not well, or one of its peers runs none. The checks forget those nodes, of which there can be very many.
+    /// Whether a meta group's health checks must be repeated after listing the consumers, because a
+    /// consumer's Raft node is unhealthy or is missing on one of its peers. Removes the consumer nodes from
+    /// the checks, since there can be very many.
     pub(crate) fn need_consumers<'a>(checks: impl Iterator<Item = (PeerId, &'a mut Self)>) -> bool {
         let servers: BTreeMap<_, _> =
             checks.filter_map(|(server, check)| Some((server, check.unlisted_consumers.take()?))).collect();
@@ -158,19 +163,19 @@ impl HealthCheck {
         self.meta_write_error = self.meta_write_error.take().or(other.meta_write_error);
     }
 
-    /// Returns why it says nothing about the replicas, if so.
+    /// Returns why the server skipped checking its replicas, if it did.
     pub(crate) fn unchecked_reason(&self) -> Option<&'static str> {
         self.meta_write_error
             .as_ref()
             .map(|_| "it cannot write its meta log, so it did not check its replicas")
     }
 
-    /// Whether it has a complaint that may pass by itself.
+    /// Whether the check found an error that may be transient.
     pub(crate) fn needs_repeating(&self) -> bool {
         self.health_errors.values().any(|health_error| !health_error.is_permanent())
     }
 
-    /// Drops the complaints that may pass by themselves, unless an earlier check had them too.
+    /// Drops the errors that may be transient, unless the `earlier` check also failed for the same replica.
     pub(crate) fn confirmed_by(mut self, earlier: &Self) -> Self {
         self.health_errors.retain(|key, health_error| {
             health_error.is_permanent() || earlier.health_errors.contains_key(key)
@@ -178,7 +183,7 @@ impl HealthCheck {
         self
     }
 
-    /// Whether it has a complaint that an earlier check did not have.
+    /// Whether this check found an error that the `earlier` check did not.
     pub(crate) fn is_worse_than(&self, earlier: &Self) -> bool {
         self.health_errors
             .iter()
@@ -187,8 +192,8 @@ impl HealthCheck {
 }
 
 impl ReplicaHealthError {
-    /// Reads an error such as `JetStream stream 'APP > ORDERS' is not current: node write error: …`. The texts are
-    /// those of `isStreamHealthy` and `isConsumerHealthy` (nats-server, `server/jetstream_cluster.go`).
+    /// Reads an error such as `JetStream stream 'APP > ORDERS' is not current: node write error:
+    /// …`. The texts are those of `isStreamHealthy` and `isConsumerHealthy` (nats-server, `server/jetstream_cluster.go`).
     fn of(error: &str) -> Option<Self> {
         let reason = error.split_once("' is not current: ").map_or(error, |(_, reason)| reason);
         match reason.split(": ").next().unwrap_or_default() {
@@ -209,8 +214,8 @@ impl ReplicaHealthError {
     }
 }
 
-/// Returns an error, printable and short. A path would name the account and the stream even with
-/// `--no-asset-names`, and would give each of thousands of streams on a full disk a text of its own.
+/// Removes file paths from an error, and makes it short and printable. A path would reveal the account and
+/// the stream despite `--no-asset-names`, and a full disk would produce thousands of distinct errors.
 fn without_paths(error: &str) -> Arc<str> {
     let parts: Vec<&str> = error.split(": ").filter(|part| !is_path(part)).take(8).collect();
     shortened(&printable(&shortened(&parts.join(": "), ERROR_MAX)), ERROR_MAX).into()
@@ -220,7 +225,8 @@ fn is_path(text: &str) -> bool {
     text.contains(['/', '\\']) && text != "input/output error"
 }
 
-/// Returns the words for `wal_error` of `RAFTZ`, in which Go has encoded an error as `{"Err": 28, …}` or as `{}`.
+/// Describes the `wal_error` field of `RAFTZ`, in which Go has encoded an error as `{"Err": 28, …}` or as
+/// `{}`.
 pub(super) fn describe_wal_error(error: &Value) -> Arc<str> {
     let reason = describe_errno(error).map(|reason| format!(": {reason}")).unwrap_or_default();
     format!("node write error{reason}").into()
@@ -242,15 +248,15 @@ impl FaultReports {
         self.nodes.entry(server).or_default().insert(account, nodes.collect());
     }
 
-    /// Returns the servers that were to check their replicas and did not, each with the reason.
+    /// Returns the servers whose health check failed or skipped the replicas, each with the reason.
     pub(crate) fn unchecked(&self) -> impl Iterator<Item = (PeerId, &str)> {
         self.checks.iter().filter_map(|(server, check)| {
             Some((*server, check.as_ref().map_or_else(|why| Some(why.as_str()), |it| it.unchecked_reason())?))
         })
     }
 
-    /// Returns the error of a server that cannot write its meta log. Before 2.14, only the Raft groups of its system
-    /// account show that, which the empty name stands for.
+    /// Returns the error of a server that cannot write its meta log. Before 2.14, it shows only in `RAFTZ`
+    /// for the system account, which is stored under the empty account name.
     pub(crate) fn meta_write_error(&self, server: PeerId) -> Option<Arc<str>> {
         let reported =
             self.checks.get(&server).and_then(|check| check.as_ref().ok()?.meta_write_error.clone());
@@ -260,7 +266,7 @@ impl FaultReports {
         })
     }
 
-    /// Returns the words with which a server's `HEALTHZ` fails for one of its replicas.
+    /// Returns the original text of one of the replica errors in a server's `HEALTHZ` reply.
     pub(crate) fn quote(&self, server: PeerId) -> Option<&str> {
         let check = self.check_of(server)?;
         check.quotes.iter().find(|(key, _)| check.health_errors.contains_key(key)).map(|(_, text)| &**text)
@@ -279,7 +285,7 @@ impl FaultReports {
             (Some(ReplicaHealthError::WriteError(error)), _) | (_, Some(Some(Some(error)))) => {
                 Some(ReplicaFault::WriteError(error.clone()))
             }
-            // A node is also missing from `RAFTZ` if its stream has just been deleted, which causes no complaint.
+            // A missing Raft node needs a `HEALTHZ` error too, because its stream may have just been deleted.
             (Some(ReplicaHealthError::Stopped), _) | (Some(ReplicaHealthError::Unhealthy), Some(None)) => {
                 Some(ReplicaFault::Stopped)
             }
@@ -289,7 +295,7 @@ impl FaultReports {
 
     /// Whether a server's health check has passed its replica.
     fn has_passed(&self, server: PeerId, key: &AssetKey) -> bool {
-        // A server does not look at the consumers of a stream that it complains about.
+        // If a stream is unhealthy, the server skips checking its consumers.
         let reports_error =
             |check: &HealthCheck| [key, &key.stream()].iter().any(|it| check.health_errors.contains_key(it));
         self.check_of(server).is_some_and(|check| !reports_error(check))
@@ -310,8 +316,8 @@ impl FaultReports {
 }
 
 impl AssetSnapshot {
-    /// Whether the replies would have shown that a server cannot write its replica. Before 2.14 that takes
-    /// `RAFTZ`, which is not asked once a server has failed to list its streams.
+    /// Whether the replies would have revealed a write error on this server's replica. Before 2.14 that
+    /// requires `RAFTZ`, which is skipped once any server has failed to list its streams.
     pub(crate) fn has_checked(&self, server: PeerId, key: &AssetKey) -> bool {
         let raft_group = self.assets.get(key).and_then(|asset| asset.raft_group.as_deref());
         self.faults.runs_node(server, key, raft_group)

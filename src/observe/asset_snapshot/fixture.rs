@@ -1,4 +1,4 @@
-//! A made-up cluster that answers as servers do, for the tests of impact and of the gate.
+//! A fake cluster that generates server replies, for the tests of `impact` and `ok-to-stop`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::base::name::PeerId;
 use crate::base::stamp::Stamp;
 use crate::observe::epoch::{Ended, Epoch, EpochData, EpochInput, Plan};
 
-/// Servers `s1`, `s2`, …. The first living member of each Raft group leads it.
+/// A cluster of servers named `s1`, `s2`, …. Each Raft group is led by its first peer that is not dead.
 #[derive(Clone, Debug)]
 pub(crate) struct FakeCluster {
     pub(crate) now: Stamp,
@@ -20,18 +20,19 @@ pub(crate) struct FakeCluster {
     /// The servers that are in a second cluster, `west`.
     pub(crate) in_west: BTreeSet<u8>,
     pub(crate) dead: BTreeSet<u8>,
-    /// Servers that live, but do not answer us.
+    /// Servers that are running, but do not respond to requests.
     pub(crate) mute: BTreeSet<u8>,
-    /// A server that answers us, but that the meta leader has not heard for a minute.
+    /// A server that responds to us, but that the meta leader has not heard from for a minute.
     pub(crate) unheard: Option<u8>,
     /// Whether the meta group has no leader.
     pub(crate) leaderless: bool,
-    /// The members of each `STREAM` or `STREAM/consumer`. A consumer named `watch…` is ephemeral.
+    /// The servers that host each `STREAM` or `STREAM/consumer`. A consumer named `watch…` is ephemeral.
     pub(crate) assets: BTreeMap<String, Vec<u8>>,
-    /// What a server reports of a stream instead of the usual value at a JSON pointer.
+    /// Overrides for the replies: the server, the stream, a JSON pointer into the stream's details, and the
+    /// value.
     pub(crate) changes: Vec<(u8, String, &'static str, Value)>,
     pub(crate) version: &'static str,
-    /// The sizes of the Raft groups that have more voters than members; `None` if `RAFTZ` is refused.
+    /// The sizes of the Raft groups that have more voters than replicas. `None` makes `RAFTZ` requests fail.
     pub(crate) voters: Option<BTreeMap<String, usize>>,
     pub(crate) rejects_healthz: bool,
     /// The servers that have been restarted, once for each time.
@@ -79,7 +80,7 @@ impl FakeCluster {
         self.changes.push((server, stream.to_owned(), pointer, value.into()));
     }
 
-    /// Changes what every member reports of a stream.
+    /// Overrides a field of a stream in every server's reply.
     pub(crate) fn change_all(&mut self, stream: &str, pointer: &'static str, value: impl Into<Value>) {
         let value = value.into();
         (1..=self.size).for_each(|server| self.change(server, stream, pointer, value.clone()));
@@ -92,7 +93,7 @@ impl FakeCluster {
         self.change(server, stream, "/state/messages", messages);
     }
 
-    /// Returns the time so many seconds ago, as servers write it.
+    /// Returns the RFC 3339 timestamp of `seconds` seconds ago.
     pub(crate) fn ago(&self, seconds: u64) -> String {
         let since_1970 =
             Duration::from_nanos(self.now.wall_ns().unsigned_abs()) - Duration::from_secs(seconds);
@@ -107,7 +108,8 @@ impl FakeCluster {
         (1..=self.size).filter(|server| !self.dead.contains(server) && !self.mute.contains(server))
     }
 
-    /// Leaders of assets call dead replicas current, as real ones do for a while.
+    /// Returns a Raft group's cluster info. Stream and consumer leaders list dead replicas as current, as
+    /// real servers do for a while.
     fn cluster(&self, server: u8, members: &[u8], meta: bool) -> Value {
         if meta && self.leaderless {
             return json!({"name": "c", "cluster_size": members.len()});
@@ -172,7 +174,7 @@ impl FakeCluster {
         })
     }
 
-    /// Lets a second pass, and answers an epoch.
+    /// Advances the clock by one second and runs an epoch against the cluster.
     pub(crate) fn epoch(&mut self, plan: impl FnOnce(u64, Stamp, Duration) -> Plan) -> EpochData {
         self.now = self.now.plus(Duration::from_secs(1));
         let number = self.now.steady_ns().unsigned_abs() / 1_000_000_000;
@@ -216,7 +218,7 @@ impl FakeCluster {
         snapshot
     }
 
-    /// Answers `HEALTHZ` about these streams.
+    /// Adds a `HEALTHZ` reply for each of these streams to the snapshot.
     pub(crate) fn explain(&self, snapshot: &mut AssetSnapshot, streams: Vec<(TargetServer, AssetKey, bool)>) {
         for (target, key, is_replicated) in streams {
             if !self.rejects_healthz && target.health_request(&key, is_replicated).is_some() {

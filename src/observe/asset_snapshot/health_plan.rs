@@ -1,7 +1,7 @@
-//! The one place that decides what a server is asked about the health of its replicas.
+//! Chooses the requests that check a server's replicas without stalling or hanging the server.
 //!
-//! A `HEALTHZ` without an account is never sent. It looks up every account that has ever had streams, and for each
-//! one that an operator has deleted, the server answers no `JSZ` for up to 1.9 s.
+//! For example, a `HEALTHZ` without an account is never sent. It looks up every account that has ever had
+//! streams, and each account that an operator has deleted blocks the server's `JSZ` replies for up to 1.9 s.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,16 +15,16 @@ use crate::base::name::PeerId;
 use crate::observe::wire::healthz_can_deadlock;
 use crate::observe::wire::version::healthz_is_read_only;
 
-/// About how many streams a server is asked in one check.
+/// The maximum number of per-stream `HEALTHZ` requests in one server's health check.
 const STREAMS_MAX: usize = 256;
 
-/// How a server of some version is asked.
+/// Which requests check a server's replicas. The choice depends on the server's version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HealthMethod {
     /// `HEALTHZ` about each account that has streams.
     Accounts,
-    /// `RAFTZ` about each account, and `HEALTHZ` only about a stream that has lost a Raft node. `HEALTHZ` about a
-    /// stream that is deleted at that moment can hang this server for good.
+    /// `RAFTZ` about each account, and `HEALTHZ` only about a stream that has lost a Raft node. `HEALTHZ`
+    /// about a stream that is deleted at that moment can hang this server for good.
     RaftGroups,
 }
 
@@ -37,7 +37,8 @@ pub(crate) struct HealthPlan {
 }
 
 impl TargetServer {
-    /// Fails, with the reason, if `HEALTHZ` could change the server; see [`Self::health_request`].
+    /// Chooses the method for this server's version. Fails if `HEALTHZ` could modify the server; see
+    /// [`Self::health_request`].
     pub(crate) fn health_method(&self) -> Result<HealthMethod, String> {
         match self.version.as_str() {
             version if healthz_can_deadlock(version) => Ok(HealthMethod::RaftGroups),
@@ -48,15 +49,16 @@ impl TargetServer {
 }
 
 impl HealthPlan {
-    /// The `HEALTHZ` that looks at the meta group, and at no stream.
+    /// The `HEALTHZ` payload that checks only the meta group.
     pub(crate) const META_REQUEST: &str = r#"{"js-meta-only":true,"details":true}"#;
 
-    /// `snapshot` has the lists of the server's meta group. Other servers also list what this one has not created.
+    /// Plans the health check of `target`. It uses all servers' lists in `snapshot`, because a replica that
+    /// `target` failed to create appears only in the other servers' lists.
     pub(crate) fn new(target: &TargetServer, snapshot: &AssetSnapshot) -> Result<Self, String> {
         let mut plan = Self { method: target.health_method()?, raft_groups: BTreeMap::new() };
         for (key, asset) in &snapshot.assets {
             let is_member = asset.members().contains(&target.peer);
-            // Nobody lists a stream of one replica that its server has failed to load.
+            // Check every account if possible: an R1 stream that failed to load is in no server's list.
             if is_member || plan.method == HealthMethod::Accounts {
                 let groups = plan.raft_groups.entry(key.account.clone()).or_default();
                 groups.extend(asset.raft_group.clone().filter(|_| is_member).map(|name| (key.clone(), name)));
@@ -65,8 +67,8 @@ impl HealthPlan {
         Ok(plan)
     }
 
-    /// Returns the payloads of `HEALTHZ` that need no reason. Without `details`, a server stops at its first error, so
-    /// one that passes could hide one that lasts.
+    /// Returns the per-account `HEALTHZ` payloads. Without `details`, a server stops at its first error, so a
+    /// transient error could hide a permanent one.
     pub(crate) fn account_requests(&self) -> Vec<String> {
         let accounts = self.raft_groups.keys().filter(|_| self.method == HealthMethod::Accounts);
         accounts.map(|account| json!({"account": account, "details": true}).to_string()).collect()
@@ -81,8 +83,9 @@ impl HealthPlan {
             .collect()
     }
 
-    /// Adds what the replies about [`Self::raftz_accounts`] show to a check. Returns the payloads of `HEALTHZ` for
-    /// which they give a reason. A stream whose deletion has stopped a node is no longer assigned, and so not looked at.
+    /// Adds the `RAFTZ` replies for [`Self::raftz_accounts`] to `check`, and returns a `HEALTHZ` payload for
+    /// each stream with a missing Raft node. If a deletion stopped the node, the stream is already
+    /// unassigned, so the server won't check it.
     pub(crate) fn read_raftz(
         &self,
         replies: Vec<RaftReply>,

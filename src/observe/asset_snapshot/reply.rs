@@ -1,7 +1,8 @@
-//! The replies of a snapshot: one server's list of its assets (`JSZ`), its Raft groups (`RAFTZ`), and what it says
-//! about one stream (`HEALTHZ`).
+//! The replies of a snapshot: one server's list of its assets (`JSZ`), its Raft groups (`RAFTZ`), and what it
+//! reports about one stream (`HEALTHZ`).
 //!
-//! Unlike [`crate::wire`], this refuses a reply with any flaw: a list with a gap could make a stop look safe.
+//! Unlike [`crate::wire`], this rejects a reply with any flaw, because an incomplete list could make a stop
+//! look safe.
 
 use std::collections::BTreeMap;
 use std::io::{BufReader, Read};
@@ -21,7 +22,8 @@ use crate::observe::wire::version::undoes_rollups;
 
 /// The largest reply after decompression: some 200,000 replicas with their configurations.
 const BYTES_MAX: u64 = 256 << 20;
-/// A consumer that may be idle for longer is meant to last. Ordered consumers and KV watches have minutes at most.
+/// A consumer with a longer `inactive_threshold` counts as durable. The threshold of ordered consumers and KV
+/// watches is a few minutes at most.
 const EPHEMERAL_MAX_NS: i64 = 3_600_000_000_000;
 
 /// A decoded reply.
@@ -158,7 +160,7 @@ struct ConsumerConfig {
     durable_name: Option<IgnoredAny>,
     #[serde(default)]
     deliver_policy: Name,
-    /// 0 for as many as its stream has.
+    /// 0 means that the consumer inherits its stream's replica count.
     #[serde(default)]
     num_replicas: usize,
     #[serde(default)]
@@ -252,7 +254,7 @@ impl ApiReply<Gateways> {
 }
 
 impl AssetListReply {
-    /// Adds what a server lists of the streams that have other replicas to their samples.
+    /// Adds this server's counts for each replicated stream to `samples`.
     pub(super) fn add_to(
         self,
         samples: &mut BTreeMap<AssetKey, StreamSample>,
@@ -293,7 +295,8 @@ impl State {
 }
 
 impl ConsumerConfig {
-    /// A client makes its ephemeral consumer again, as a KV watch does, and nobody can edit one.
+    /// Whether the consumer counts as durable. Ephemeral consumers are ignored, because clients recreate
+    /// them, as a KV watch does, and an operator cannot edit them.
     fn is_meant_to_last(&self) -> bool {
         self.durable_name.is_some() || self.inactive_threshold > EPHEMERAL_MAX_NS
     }
@@ -337,7 +340,7 @@ impl AssetList {
 }
 
 impl AssetSnapshot {
-    /// Adds the list of a server, or the reason why there is none.
+    /// Adds a server's list of assets, or records why the request failed.
     pub(crate) fn add(&mut self, target: &TargetServer, reply: Result<AssetListReply, String>) {
         let list = match reply.and_then(AssetListReply::into_data).and_then(AssetList::check_complete) {
             Ok(list) => list,
@@ -369,7 +372,7 @@ impl AssetSnapshot {
         let Stream { name, created, cluster, config, state, consumer_detail } = stream;
         let (server, key) = (target.peer, AssetKey { account, stream: name, consumer: None });
         for row in &cluster.replicas {
-            // A server sends a sentence in place of a name that it does not know.
+            // Check the name against the peer ID, because servers send a placeholder for unknown names.
             let is_new = !self.peer_names.contains_key(&row.peer);
             let name =
                 row.name.as_ref().filter(|name| is_new && PeerId::of_server(name.as_str()) == row.peer);
@@ -399,7 +402,8 @@ impl AssetSnapshot {
             let position =
                 if delivered.consumer_seq > 0 || begins_at_the_end { delivered.stream_seq } else { 0 };
             asset.delivered = Some(asset.delivered.map_or(position, |other| other.min(position)));
-            // One that has as many replicas as its stream in memory is lost only with that stream.
+            // A consumer of a memory stream can be lost on its own only if it has fewer replicas than the
+            // stream.
             let has_fewer = own.replicas.len() < cluster.replicas.len();
             asset.settings.in_memory |=
                 if is_in_memory { has_fewer } else { config.as_ref().is_some_and(|it| it.mem_storage) };

@@ -1,4 +1,4 @@
-//! Which servers are asked for a snapshot, and what each of them can be asked without harm.
+//! Selects the servers for a snapshot, and builds requests that are safe for each server's version.
 
 use serde_json::{Value, json};
 
@@ -7,48 +7,50 @@ use crate::base::name::{Name, PeerId};
 use crate::observe::view::{Answer, GroupView, PeerView};
 use crate::observe::wire::version;
 
-/// The most that a list needs when it is compressed, in bytes: a reserve for large configurations, and each
-/// replica. With random names and ordinary configurations, 57 to 83 were measured.
+/// An upper bound on the compressed size of a list, in bytes: a fixed reserve for large configurations, and
+/// an amount per replica. We measured 57 to 83 bytes per replica with random names and ordinary
+/// configurations.
 const LIST_BYTES: (u64, u64) = (256 << 10, 200);
 
-/// How much the servers are asked for.
+/// How much detail a `JSZ` request asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ListDetail {
-    /// Streams only, which costs a server a third or less.
+    /// Streams only, which costs a server at most a third of the work.
     Streams,
     Consumers,
-    /// Also the configurations, which doubles the reply.
+    /// Streams, consumers and their configurations, which double the size of the reply.
     Configurations,
 }
 
-/// What `RAFTZ` is worth on a server. Before 2.15, a Raft group can keep a voter that `JSZ` does not list.
+/// Whether `RAFTZ` is available and needed to count the voters on a server. Before 2.15, a Raft group can
+/// keep a voter that `JSZ` does not list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum RaftzSupport {
-    /// It keeps no such voters, but may have inherited them.
+    /// The server leaves no stale voters behind, but may have inherited some from an older version.
     Optional,
-    /// It is older than 2.10.26.
+    /// The server is older than 2.10.26 and has no `RAFTZ`.
     Absent,
     Needed,
 }
 
-/// A server to ask.
+/// A server to which snapshot requests are sent.
 #[derive(Clone, Debug)]
 pub(crate) struct TargetServer {
     pub(crate) peer: PeerId,
     pub(crate) name: Name,
-    /// The id of the run that must answer. Other servers may match the name, too.
+    /// The server ID that replies must carry, because the name filter can match other servers too.
     pub(crate) run: Name,
     pub(crate) cluster: Name,
-    /// The key of its meta group.
+    /// The key of the server's meta group.
     pub(crate) group: Name,
     domain: Name,
     pub(super) version: Name,
-    /// Its numbers of streams and consumers in the epoch.
+    /// The server's stream and consumer counts in the last epoch.
     pub(crate) totals: Option<(u64, u64)>,
 }
 
 impl TargetServer {
-    /// Returns the members of a group that answer.
+    /// Returns the responding peers of a group.
     pub(crate) fn all_of(group: &GroupView) -> Vec<Self> {
         let answering = group.peers.iter().filter(|peer| peer.answer == Answer::Member && !peer.outsider);
         let targets = answering.filter_map(|peer| {
@@ -80,7 +82,7 @@ impl TargetServer {
         }
     }
 
-    /// Whether its list may be larger than this when it is compressed.
+    /// Whether the server's compressed list of assets may be larger than `bytes`.
     pub(crate) fn may_exceed(&self, bytes: usize) -> bool {
         let ((reserve, each), (streams, consumers)) = (LIST_BYTES, self.totals.unwrap_or_default());
         streams.saturating_add(consumers).saturating_mul(each).saturating_add(reserve) > bytes as u64
@@ -92,7 +94,7 @@ impl TargetServer {
             "streams": true,
             "consumer": detail >= ListDetail::Consumers,
             "config": detail == ListDetail::Configurations,
-            // It counts accounts, 1,024 by default. Paging loses some on 2.10.25.
+            // The limit counts accounts and defaults to 1,024. Pagination skips some accounts on 2.10.25.
             "limit": 1_000_000,
         }))
     }
@@ -113,13 +115,13 @@ impl TargetServer {
         self.addressed(json!({"account": account}))
     }
 
-    /// Returns the payload for its `HEALTHZ` about one stream; `None` if that could change the server.
+    /// Returns the `HEALTHZ` payload for one stream; `None` if the check could modify this server.
     pub(crate) fn health_request(&self, key: &AssetKey, is_replicated: bool) -> Option<String> {
         version::healthz_is_read_only(self.version.as_str(), is_replicated)
             .then(|| json!({"account": key.account, "stream": key.stream}).to_string())
     }
 
-    /// Whether its `HEALTHZ` passes a leader that cannot write, which only `RAFTZ` then shows.
+    /// Whether this server's `HEALTHZ` passes a leader with a write error, so that only `RAFTZ` reveals it.
     pub(crate) fn hides_write_errors(&self) -> bool {
         !version::healthz_names_write_errors(self.version.as_str())
     }

@@ -1,4 +1,4 @@
-//! A sample: the counts of streams, which several servers are asked for at the same moment.
+//! A sample holds the message counts of streams, requested from several servers at the same moment.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -6,10 +6,11 @@ use std::sync::Arc;
 use super::{Asset, AssetKey, AssetListReply, AssetSnapshot, ListDetail, StreamSample, TargetServer};
 use crate::base::name::PeerId;
 
-/// Each request makes a server read all its streams, so with more accounts one request for all is cheaper.
+/// Above this many accounts, a single request for all accounts is cheaper, because every request makes the
+/// server read all its streams.
 const ACCOUNTS_MAX: usize = 4;
 
-/// What a sample must cover.
+/// The servers and accounts that a sample must cover.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SampleScope {
     pub(crate) servers: BTreeSet<PeerId>,
@@ -37,7 +38,8 @@ impl SampleScope {
     /// Returns the account and the detail of each request. `None` stands for all accounts.
     pub(crate) fn requests(&self) -> Vec<(Option<&str>, ListDetail)> {
         let mut requests = Vec::new();
-        // A later reply replaces the counts of an earlier one, and a queue's counts must be those beside its consumers.
+        // Requests with consumers go last: a later reply overwrites earlier counts, and a queue's counts must
+        // come from the same reply as its consumer backlogs.
         for detail in [ListDetail::Streams, ListDetail::Consumers] {
             let accounts = self.accounts.iter().filter(|(_, wanted)| **wanted == detail);
             if accounts.clone().count() > ACCOUNTS_MAX {
@@ -51,7 +53,7 @@ impl SampleScope {
 }
 
 impl Sample {
-    /// Adds the reply of a server to a request with this detail, or the reason why there is none.
+    /// Adds a server's reply to the sample, or records why the request failed.
     pub(crate) fn add(
         &mut self,
         target: &TargetServer,
@@ -65,7 +67,7 @@ impl Sample {
 }
 
 impl Asset {
-    /// Returns the counts of a stream that was listed with its configuration.
+    /// Converts a stream's snapshot data into a sample. The snapshot must include the configurations.
     pub(in crate::observe) fn as_sample(&self) -> StreamSample {
         let replicas = self.replicas.iter().map(|replica| (replica.server, replica.counts())).collect();
         StreamSample { replicas, backlogs: Some(self.backlogs.clone()) }
@@ -73,7 +75,8 @@ impl Asset {
 }
 
 impl AssetSnapshot {
-    /// Adds a sample that was taken after this snapshot. A server that failed in it has not listed its assets.
+    /// Adds a sample that was taken after this snapshot. A server that failed to provide its sample is
+    /// treated as if it had not listed its assets.
     pub(crate) fn add_sample(&mut self, Sample { streams, failures }: Sample) {
         self.samples += 1;
         for (key, moment) in streams.into_iter().filter(|(_, moment)| moment.replicas.len() > 1) {

@@ -1,4 +1,4 @@
-//! Contradictions between the answers to one request.
+//! Contradictions between the responses to one request.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -8,30 +8,30 @@ use super::ServerKey;
 use crate::base::name::{Name, join_some};
 use crate::observe::wire::{JetStream, Reply, Server};
 
-/// At most this many runs are named in one conflict.
+/// At most this many server IDs are listed in one conflict.
 const IDS_MAX: usize = 8;
 
-/// Answers to one request that cannot all come from one server: someone else is sending under its name.
+/// Responses to one request that cannot all come from one server: someone else is sending under its name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Conflict {
-    /// The server in whose name they were sent.
+    /// The server in whose name the responses were sent.
     pub server: ServerKey,
-    /// How they contradict each other.
+    /// How the responses contradict each other.
     pub kind: ConflictKind,
     /// The name of that server.
     pub name: Name,
-    /// The run ids in the answers, sorted, without duplicates and limited to the first few.
+    /// The server IDs in the responses, sorted, without duplicates and limited to the first few.
     pub ids: Vec<Name>,
 }
 
-/// How answers contradict each other.
+/// How responses contradict each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ConflictKind {
-    /// One run gave two answers that differ in more than the sequence number, or of which one is unreadable.
-    /// A server answers a request only once.
+    /// One server process sent two responses that differ in more than the sequence number, or of which one is
+    /// unreadable. A real server responds to a request only once.
     Answers,
-    /// Several runs in one cluster report different parts in JetStream. (Servers of different clusters, such
-    /// as a hub and a leaf, can share a name.)
+    /// Several servers with the same name and cluster report different JetStream states. (Servers of
+    /// different clusters, such as a hub and a leaf, can share a name.)
     Parts,
 }
 
@@ -48,7 +48,7 @@ impl fmt::Display for Conflict {
     }
 }
 
-/// Whether two answers of one run are equal except for their sequence numbers.
+/// Whether two responses of one run are equal except for their sequence numbers.
 pub(super) fn agree(one: &Reply, other: &Reply) -> bool {
     fn about(server: &Server) -> [&Name; 5] {
         [&server.name, &server.id, &server.cluster, &server.domain, &server.version]
@@ -56,8 +56,8 @@ pub(super) fn agree(one: &Reply, other: &Reply) -> bool {
     one.jetstream == other.jetstream && one.flaws == other.flaws && about(&one.server) == about(&other.server)
 }
 
-/// Returns the conflicts among these replies, sorted. `contradicted` are the runs that gave different
-/// answers. The replies must be in the order of their servers' keys.
+/// Returns the conflicts among these replies, sorted. `contradicted` are the runs that sent different
+/// responses. The replies must be in the order of their servers' keys.
 pub(super) fn conflicts<'a>(
     replies: &'a [Arc<Reply>],
     contradicted: impl Iterator<Item = (&'a Name, &'a Reply)>,

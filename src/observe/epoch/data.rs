@@ -15,9 +15,9 @@ use crate::observe::wire::{Advisory, Announcement, Reject, Reply, Server, Statsz
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Ended {
-    /// Every awaited server answered.
+    /// Every awaited server responded.
     AllHeard,
-    /// No reply came for a while after the last one, and it was unknown which other servers should answer.
+    /// No reply came for a while after the last one, and it was unknown which other servers should respond.
     Quiet,
     /// The timeout passed.
     Deadline,
@@ -38,9 +38,9 @@ pub struct Counts {
     pub rejected: u64,
     /// Replies to earlier epochs.
     pub late: u64,
-    /// Further replies of a run that had already answered, whether equal or different.
+    /// Additional replies from a server process that had already responded, whether identical or not.
     pub duplicate: u64,
-    /// Servers whose answers contradict each other: see [`EpochData::conflicts`].
+    /// Servers whose responses contradict each other: see [`EpochData::conflicts`].
     pub conflicting: u64,
     /// Messages that belong to no request.
     pub unexpected: u64,
@@ -50,14 +50,14 @@ pub struct Counts {
     pub announcements_dropped: u64,
 }
 
-/// An answer that arrived after its epoch had ended. The server is alive, but needs more time.
+/// A response that arrived after its epoch had ended. The server is alive, but needs more time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Late {
-    /// The server that answered.
+    /// The server that responded.
     pub server: Server,
-    /// The epoch that the answer belongs to.
+    /// The epoch that the response belongs to.
     pub epoch: u64,
-    /// When the answer arrived.
+    /// When the response arrived.
     pub heard: Stamp,
 }
 
@@ -70,60 +70,60 @@ pub struct EpochData {
     pub opened: Stamp,
     /// When the epoch ended. This is the reference time of all conclusions from it.
     pub closed: Stamp,
-    /// Why it ended.
+    /// Why the epoch ended.
     pub ended: Ended,
     /// The server through which the requests were sent, if that is known.
     pub connected_to: Option<PeerId>,
     /// The replies, one for each run of a server, in an order that does not depend on their arrival.
     pub replies: Vec<Arc<Reply>>,
-    /// Whether servers were asked for their routes: all, or those of the domains with a silent member.
+    /// Whether the epoch requested `STATSZ`, from all servers or from the domains with a silent peer.
     pub asked_statsz: bool,
-    /// The replies to that request, sorted.
+    /// The `STATSZ` replies, sorted.
     pub statsz: Vec<Statsz>,
     /// The clusters to which any server reported a gateway connection, whether it was asked or not.
     pub gateways: BTreeSet<Name>,
     /// The advisories of servers and when they arrived, ordered by time.
     pub advisories: Vec<(Stamp, Advisory)>,
-    /// The answers that contradict each other, by server. If there are too many, only the first ones are
+    /// The responses that contradict each other, by server. If there are too many, only the first ones are
     /// kept.
     pub conflicts: Vec<Conflict>,
-    /// The announcements of servers that stop and when they arrived, ordered by time. Other announcements
-    /// never displace those of expected servers.
+    /// The shutdown and lame duck events with their arrival times, ordered by time. Events of unexpected
+    /// servers never displace those of expected servers.
     pub announcements: Vec<(Stamp, Announcement)>,
-    /// The servers that should have answered or did answer, in the order of their keys.
+    /// The servers that should have responded or did respond, in the order of their keys.
     pub respondents: Vec<Respondent>,
-    /// How many of them sent anything in time.
+    /// How many servers responded in time, including with unreadable replies.
     pub heard: usize,
     /// Whether a server whose reply is otherwise unchanged reports a different load. Always false if the
-    /// epoch before is not known.
+    /// previous epoch is not known.
     pub new_loads: bool,
     /// The first of the unreadable messages.
     pub rejects: Vec<Reject>,
-    /// The first of the late answers.
+    /// The first of the late responses.
     pub late: Vec<Late>,
     /// How many messages could not be used.
     pub counts: Counts,
 }
 
-/// A server that should have answered or did answer.
+/// A server that should have responded or did respond.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Respondent {
     /// The key of the server.
     pub key: ServerKey,
-    /// Its name, if known.
+    /// The server's name, if known.
     pub name: Option<Name>,
     /// How long it took until the server sent anything; `None` if it sent nothing in time.
     pub delay: Option<Duration>,
-    /// How many answers it gave, readable or not.
+    /// How many responses the server gave, readable or not.
     pub answers: u32,
-    /// Whether it gave exactly one answer, and the same run gave the same answer in the epoch before. The
-    /// sequence number, the times since the last contacts and the load may differ. Always false if the epoch
-    /// before is not known.
+    /// Whether the server sent exactly one response, and the same run sent the same response in the previous
+    /// epoch. The sequence number, the times since the last contacts and the load may differ. Always false if
+    /// the previous epoch is not known.
     pub unchanged: bool,
 }
 
 impl EpochData {
-    /// Whether the epoch is evidence that a server which did not answer was absent.
+    /// Whether the epoch is evidence that a server which did not respond was absent.
     pub fn proves_absence(&self) -> bool {
         let ended_normally = matches!(self.ended, Ended::AllHeard | Ended::Quiet | Ended::Deadline);
         ended_normally && self.counts.dropped == 0
@@ -134,17 +134,17 @@ impl EpochData {
         self.respondent(key).is_some_and(|respondent| respondent.delay.is_some())
     }
 
-    /// Returns how long each server took that sent anything in time.
+    /// Returns the response time of each server that responded in time.
     pub fn delays(&self) -> impl Iterator<Item = Duration> {
         self.respondents.iter().filter_map(|respondent| respondent.delay)
     }
 
-    /// Returns the servers that should have answered and did not.
+    /// Returns the servers that should have responded and did not.
     pub fn missing(&self) -> impl Iterator<Item = &Respondent> {
         self.respondents.iter().filter(|respondent| respondent.delay.is_none())
     }
 
-    /// Returns the replies of all servers that are not unchanged.
+    /// Returns all replies except those of servers marked [`Respondent::unchanged`].
     pub fn changed(&self) -> Vec<&Reply> {
         if !self.respondents.iter().any(|respondent| respondent.unchanged) {
             return self.replies.iter().map(Arc::as_ref).collect();
@@ -167,8 +167,8 @@ impl EpochData {
         changed
     }
 
-    /// Returns the reply of a server, if there is one. `place` is where its reply was in the epoch before. It
-    /// is tried first, and set to where the reply is now.
+    /// Returns a server's reply, if any. `place` is the reply's index in the previous epoch: it is tried
+    /// first, and then updated.
     pub fn reply(&self, key: &ServerKey, place: &mut usize) -> Option<&Reply> {
         let of = |reply: &Arc<Reply>| key.compare(&reply.server).reverse();
         if self.replies.get(*place).is_none_or(|reply| of(reply).is_ne()) {

@@ -1,4 +1,4 @@
-//! What tells one server from another.
+//! The key that identifies a server.
 
 use std::cmp::Ordering;
 
@@ -22,7 +22,7 @@ impl ServerKey {
         Self { domain: server.domain.clone(), peer: server.peer }
     }
 
-    /// Compares it with the key of the server that sent a message.
+    /// Compares this key with the key of the server that sent a message.
     #[inline]
     pub(crate) fn compare(&self, server: &Server) -> Ordering {
         (&self.domain, self.peer).cmp(&(&server.domain, server.peer))

@@ -10,7 +10,8 @@ use crate::observe::wire::{Announcement, AnnouncementKind};
 
 /// At most this many announcements of unexpected servers are kept.
 const UNEXPECTED_MAX: usize = 256;
-/// At most this many announcements of one expected server are kept. Fewer of its runs end within one epoch.
+/// The maximum number of announcements kept per expected server. No real server stops this often in one
+/// epoch.
 const RUNS_MAX: usize = 8;
 
 /// An announcement and when it arrived.
@@ -25,7 +26,7 @@ pub(super) struct LastAnnouncements {
 }
 
 impl LastAnnouncements {
-    /// Keeps an announcement. Returns false if one is lost for it, either an earlier one or this one itself.
+    /// Stores an announcement. Returns false if the limit caused this announcement or another to be dropped.
     pub(super) fn keep(&mut self, at: Stamp, announcement: Announcement, is_expected: bool) -> bool {
         let server = ServerKey::of(&announcement.server);
         let (id, kind) = (announcement.server.id.clone(), announcement.kind);

@@ -10,14 +10,14 @@ use memchr::memmem::Finder;
 use super::{REPLIES_MAX, ServerKey};
 use crate::observe::wire::{Changes, Reject, Reply, Template, Templates};
 
-/// A reply is forgotten after this many epochs without a new one.
+/// A cached reply is evicted after its server has missed this many epochs.
 const FORGOTTEN_AFTER: u64 = 16;
-/// The id of the server is searched in this many bytes of a reply.
+/// How many bytes at the start of a reply are searched for the server ID.
 const ID_SEARCH_BYTES: usize = 512;
-/// The text before the id.
+/// Finds the JSON key that precedes the server ID.
 static ID: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\"id\":\""));
 
-/// The last bytes of a run id. If two ids end alike, only some parsing is not saved.
+/// The last bytes of a server ID, used as the cache key. A collision only causes a cache miss.
 type IdSuffix = [u8; 16];
 
 /// The last reply of each server. It is passed from one epoch to the next and affects only the cost of an
@@ -26,9 +26,9 @@ type IdSuffix = [u8; 16];
 pub struct LastReplies {
     known: Vec<CachedReply>,
     #[expect(clippy::disallowed_types, reason = "see above")]
-    /// Where the reply of a run is in `known`. This is only a hint.
+    /// The index in `known` for each server ID suffix. This is only a hint.
     places: HashMap<IdSuffix, usize>,
-    /// The place after that of the last reply. Servers tend to answer in the same order each time.
+    /// The index in `known` to try first, because servers tend to respond in the same order each time.
     next: usize,
     templates: Templates,
     changes: Changes,
@@ -44,23 +44,23 @@ struct CachedReply {
     reply: Arc<Reply>,
     /// The template of the reply, if it has one.
     template: Option<Arc<Template>>,
-    /// The epoch in which it arrived.
+    /// The epoch in which the reply arrived.
     epoch: u64,
-    /// Whether no other reply in that epoch had an id with the same ending.
+    /// Whether this was the only reply with this server ID suffix in its epoch.
     alone: bool,
     /// The position of the server in the last epoch.
     hint: Option<usize>,
-    /// Whether all peers that it lists were expected then.
+    /// Whether the last epoch expected every peer that the reply lists.
     lists_expected: bool,
 }
 
-/// A reply that was read.
+/// A decoded reply, and how it compares with the same server's previous reply.
 pub(super) struct DecodedReply {
     pub(super) reply: Arc<Reply>,
-    /// Whether the same run gave the same reply in the epoch before. The sequence number, the times since the
-    /// last contacts and the load may differ.
+    /// Whether the same run gave the same reply in the previous epoch. The sequence number, the times since
+    /// the last contacts and the load may differ.
     pub(super) unchanged: bool,
-    /// Whether the load differs from the one in the epoch before.
+    /// Whether the load differs from the one in the previous epoch.
     pub(super) new_load: bool,
     /// The likely position of the server in the epoch.
     pub(super) hint: Option<usize>,
@@ -68,7 +68,7 @@ pub(super) struct DecodedReply {
 }
 
 impl LastReplies {
-    /// Returns an empty store for a series of epochs.
+    /// Returns an empty cache for a series of epochs.
     pub fn new() -> Self {
         Self { is_enabled: true, ..Self::default() }
     }
@@ -136,7 +136,8 @@ impl LastReplies {
         Some(self.known.len() - 1)
     }
 
-    /// Begins an epoch that expects these servers. Returns whether the last epoch expected the same ones.
+    /// Stores the servers that the new epoch expects. Returns whether the last epoch expected the same
+    /// servers.
     pub(super) fn expects<'a>(&mut self, expected: impl Iterator<Item = &'a ServerKey> + Clone) -> bool {
         let same = self.is_enabled && self.expected.iter().eq(expected.clone());
         if self.is_enabled && !same {
@@ -157,14 +158,14 @@ impl LastReplies {
         }
     }
 
-    /// Stores the position at which the server of this reply was found.
+    /// Stores the server's index in the current epoch, as a lookup hint for the next.
     pub(super) fn found(&mut self, read: Option<usize>, hint: usize) {
         if let Some(known) = read.and_then(|place| self.known.get_mut(place)) {
             known.hint = Some(hint);
         }
     }
 
-    /// Forgets servers that no longer answer, once in a while.
+    /// Forgets servers that no longer respond, once in a while.
     pub(super) fn begin(&mut self, epoch: u64) {
         if !epoch.is_multiple_of(FORGOTTEN_AFTER) {
             return;
@@ -194,7 +195,7 @@ impl LastReplies {
 }
 
 impl DecodedReply {
-    /// Returns the index of this reply among the known ones.
+    /// Returns this reply's index in the cache.
     pub(super) fn known(&self) -> Option<usize> {
         self.known
     }

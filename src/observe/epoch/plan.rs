@@ -1,4 +1,4 @@
-//! What an epoch asks, and which servers it waits for.
+//! The requests that an epoch sends, and the servers that it waits for.
 
 use std::time::Duration;
 
@@ -7,8 +7,8 @@ use serde_json::json;
 use super::ServerKey;
 use crate::base::name::Name;
 
-/// How long a command waits after the last reply, unless the replies prove that all servers have answered. It
-/// covers a server behind three further links of 300 ms each.
+/// How long a command waits after the last reply, unless the replies prove that all servers have responded.
+/// It covers a server behind three further network hops of 300 ms each.
 pub(crate) const REPLY_WINDOW: Duration = Duration::from_secs(1);
 
 /// What is known before an epoch opens.
@@ -16,13 +16,13 @@ pub(crate) const REPLY_WINDOW: Duration = Duration::from_secs(1);
 pub struct Plan {
     /// The number of the epoch. Replies carry it back, so that late ones are recognized.
     pub number: u64,
-    /// The servers that should answer, each once and in the order of their keys.
+    /// The servers that should respond, each once and in the order of their keys.
     pub expected: Vec<(ServerKey, Expected)>,
     /// Whether no server is known yet. The epoch then learns from the replies which servers exist.
     pub learning: bool,
     /// Whether servers are also asked for their routes (`STATSZ`).
     pub ask_statsz: bool,
-    /// The domains to which that request is limited. If there are none, every server is asked.
+    /// The domains to which the `STATSZ` request is limited. If empty, it goes to every server.
     pub statsz_domains: Vec<Name>,
     /// The timeout of the whole epoch, counted from its opening.
     pub patience: Duration,
@@ -32,13 +32,13 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Returns the plan for a command that gives one answer. A watcher may end its first epoch on a guess, because a
-    /// late reply corrects the next one. A command would have said OK by then.
+    /// Extends the first epoch's wait for a one-shot command. A watcher can afford to miss a slow server,
+    /// because the late reply corrects its next epoch, but a command would already have reported OK.
     pub(crate) fn for_one_shot(self) -> Self {
         if self.learning { Self { settle: self.settle.max(REPLY_WINDOW), ..self } } else { self }
     }
 
-    /// Returns the payload of each request for routes. An empty one is answered by every server.
+    /// Returns the payload of each `STATSZ` request. An empty payload addresses every server.
     pub fn statsz_requests(&self) -> Vec<String> {
         match self.statsz_domains.as_slice() {
             _ if !self.ask_statsz => Vec::new(),
@@ -48,12 +48,12 @@ impl Plan {
     }
 }
 
-/// A server that should answer.
+/// A server that should respond.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Expected {
-    /// Its name, if known.
+    /// The server's name, if known.
     pub name: Option<Name>,
-    /// Whether the epoch stays open for it. A server that missed the last epoch or announced its stop is
-    /// expected but not awaited. Otherwise it would make every later epoch last until the timeout.
+    /// Whether the epoch stays open for the server. A server that missed the last epoch or announced its stop
+    /// is expected but not awaited. Otherwise it would make every later epoch last until the timeout.
     pub awaited: bool,
 }

@@ -14,11 +14,11 @@ use crate::observe::wire::{Meta, Reply};
 #[derive(Debug, Default)]
 struct PolledServer {
     name: Option<Name>,
-    /// Whether the plan expects it.
+    /// Whether the plan expects the server.
     expected: bool,
-    /// Whether a leader lists it.
+    /// Whether a leader lists the server.
     listed: bool,
-    /// Whether the epoch stays open for it.
+    /// Whether the epoch stays open for the server.
     awaited: bool,
     /// How long it took until the server sent anything.
     delay: Option<Duration>,
@@ -28,9 +28,9 @@ struct PolledServer {
 /// What arrived from a server.
 #[derive(Debug, Default)]
 pub(super) struct ReplyStatus {
-    /// The index of the reply of its first run that answered.
+    /// The index of the server's first reply in [`ReceivedReplies`].
     first: Option<usize>,
-    /// Whether that reply is the same as in the epoch before.
+    /// Whether the server's reply is the same as in the previous epoch.
     pub(super) unchanged: bool,
     /// How many messages arrived, readable or not.
     answers: u32,
@@ -46,12 +46,12 @@ pub(super) struct PolledServers {
     /// The indices of the other servers, by domain.
     others: BTreeMap<Name, BTreeMap<PeerId, usize>>,
     heard: usize,
-    /// How many are awaited and have sent nothing.
+    /// How many servers are awaited and have sent nothing.
     awaited: usize,
     listed: usize,
-    /// How many are listed by a leader and have sent nothing.
+    /// How many servers are listed by a leader and have sent nothing.
     silent_listed: usize,
-    /// How many are expected or listed and have sent nothing.
+    /// How many servers are expected or listed and have sent nothing.
     silent: usize,
 }
 
@@ -121,8 +121,8 @@ impl PolledServers {
         self.silent == 0
     }
 
-    /// Records that the server at this index sent something, `after` the opening of the epoch. Returns what
-    /// arrived from it, for the caller to complete.
+    /// Records a response from the server at this index, which took `after` to arrive. Returns the server's
+    /// reply status for the caller to update.
     pub(super) fn receive(&mut self, place: usize, after: Duration) -> &mut ReplyStatus {
         let (_, polled) = &mut self.all[place];
         if polled.delay.is_none() {
@@ -174,8 +174,8 @@ impl PolledServers {
         self.find(key).is_some_and(|place| self.all[place].1.delay.is_some())
     }
 
-    /// Sets the name of a server that has none yet. A server that is neither expected, listed nor heard stays
-    /// unknown: an unreadable event may name any.
+    /// Sets a known server's name if it has none yet. Unknown servers are not added, because an unreadable
+    /// event could name any server.
     pub(super) fn name(&mut self, key: &ServerKey, name: &Name) {
         if let Some(polled) = self.get_mut(key) {
             polled.name.get_or_insert_with(|| name.clone());
@@ -183,7 +183,7 @@ impl PolledServers {
     }
 
     /// Returns all servers and all replies, both in the order of the keys. The replies of one server are
-    /// ordered by run id.
+    /// ordered by server ID.
     pub(super) fn close(self, replies: ReceivedReplies) -> (Vec<Respondent>, Vec<Arc<Reply>>) {
         let ReceivedReplies { received, several } = replies;
         let mut received: Vec<Option<Arc<Reply>>> = received.into_iter().map(Some).collect();
@@ -199,7 +199,7 @@ impl PolledServers {
                 Some(Err(place)) => next(place),
                 None => {}
             }
-            // The name is that of the reply. Of several, the last in this order counts.
+            // If the server sent several replies, use the name in the reply that sorts last.
             let last = in_order[before..].last().filter(|_| answers > 1);
             if let Some(reply) = last
                 && name.as_ref() != Some(&reply.server.name)
@@ -234,19 +234,18 @@ impl PolledServers {
     }
 }
 
-/// Tracks whether the replies of the members account for all members. For that, each reply must come from a
-/// leader with a complete peer list, or name a leader that has also answered.
+/// Tracks whether the replies so far account for every peer. That requires each reply to come from a leader
+/// with a complete peer list, or to name a leader that has also responded.
 #[derive(Debug, Default)]
 pub(super) struct PeerCoverage {
     lists: usize,
-    /// Leaders that a member names and that have not answered.
+    /// Leaders that a peer names and that have not responded.
     silent_leaders: BTreeSet<ServerKey>,
-    /// Whether a member named no leader, or a leader has an incomplete list.
+    /// Whether a peer named no leader, or a leader has an incomplete list.
     open: bool,
 }
 
 impl PeerCoverage {
-    /// Takes in the reply of a member.
     pub(super) fn receive(&mut self, reply: &Reply, meta: &Meta, servers: &PolledServers) {
         let own = ServerKey::of(&reply.server);
         match meta.leader_id {
@@ -267,7 +266,7 @@ impl PeerCoverage {
         self.silent_leaders.remove(&own);
     }
 
-    /// Whether no other member is missing, according to the replies.
+    /// Whether the replies show that there are no unknown peers.
     pub(super) fn is_complete(&self) -> bool {
         self.lists > 0 && self.silent_leaders.is_empty() && !self.open
     }
@@ -277,8 +276,8 @@ impl PeerCoverage {
 #[derive(Debug, Default)]
 pub(super) struct ReceivedReplies {
     received: Vec<Arc<Reply>>,
-    /// For each server that answered in several runs: the indices of their replies by run id. The key is the
-    /// index of the first reply.
+    /// For each server name that responded with several server IDs, the reply indices by ID. The outer key is
+    /// the index of the first reply.
     several: BTreeMap<usize, BTreeMap<Name, usize>>,
 }
 
@@ -291,12 +290,12 @@ impl ReceivedReplies {
         self.received.len()
     }
 
-    /// Whether any server answered in more than one run.
+    /// Whether any server name responded with more than one server ID.
     pub(super) fn has_multiple_runs(&self) -> bool {
         !self.several.is_empty()
     }
 
-    /// Stores a reply of a server. If this run has already answered, returns the new and the earlier reply
+    /// Stores a reply of a server. If this run has already responded, returns the new and the earlier reply
     /// instead.
     pub(super) fn record_reply(
         &mut self,
@@ -325,7 +324,7 @@ impl ReceivedReplies {
     }
 }
 
-/// Returns the reply of this run from sorted replies.
+/// Finds the reply with this key and server ID. `replies` must be sorted.
 pub(super) fn of_run<'a>(replies: &'a [Arc<Reply>], key: &ServerKey, id: &Name) -> Option<&'a Reply> {
     let of = |reply: &Arc<Reply>| key.compare(&reply.server).reverse().then_with(|| reply.server.id.cmp(id));
     replies.binary_search_by(of).ok().map(|place| &*replies[place])

@@ -1,7 +1,7 @@
 use super::*;
 use crate::base::name::PeerId;
 
-/// Returns the moment this long after the opening.
+/// Returns the time `millis` milliseconds after the epoch opened.
 fn at(millis: u64) -> Stamp {
     Stamp::new(0, 0).plus(Duration::from_millis(millis))
 }
@@ -104,10 +104,10 @@ fn replies_do_not_extend_deadline() {
 fn silent_server_gets_only_settle_time() {
     TestEpoch::open(plan(&["s1"], &["s2"])).jsz(5, "s1", &[]).ends(25, Ended::AllHeard);
     TestEpoch::open(plan(&["s1"], &["s2"])).jsz(5, "s1", &[]).jsz(9, "s2", &[]).ends(9, Ended::AllHeard);
-    // The settle time grows with the slowest answer, but never beyond the timeout.
+    // The settle time grows with the slowest response, but never beyond the timeout.
     TestEpoch::open(plan(&["s1"], &["s2"])).jsz(100, "s1", &[]).ends(300, Ended::AllHeard);
     TestEpoch::open(plan(&["s1"], &["s2"])).jsz(300, "s1", &[]).ends(500, Ended::Deadline);
-    // One slow server does not keep the epoch open for long after its answer.
+    // One slow server does not keep the epoch open for long after its response.
     let patient = Plan { patience: Duration::from_secs(10), ..plan(&["s1"], &["s2"]) };
     TestEpoch::open(patient).jsz(2_500, "s1", &[]).ends(3_000, Ended::AllHeard);
 }
@@ -116,12 +116,12 @@ fn silent_server_gets_only_settle_time() {
 fn first_epoch_awaits_known_servers() {
     let three = || TestEpoch::open(plan(&[], &[])).statsz(1, "s1", 3);
     three().jsz(2, "s1", &["s2", "s3"]).jsz(3, "s2", &[]).jsz(4, "s3", &[]).ends(24, Ended::AllHeard);
-    // A server that just started knows few others. The leader's list shows more.
+    // A server that just started reports too few `active_servers`, but the leader's list reveals s3.
     let two =
         TestEpoch::open(plan(&[], &[])).statsz(1, "s1", 2).jsz(2, "s1", &["s2", "s3"]).jsz(3, "s2", &[]);
     two.ends(303, Ended::Quiet);
-    // The count may include dead servers. Then the epoch ends after a quiet time, which is shorter if every
-    // listed peer has answered.
+    // `active_servers` may include dead servers. Then the epoch ends after a quiet time, which is shorter if
+    // every listed peer has responded.
     let dead = TestEpoch::open(plan(&[], &[])).statsz(1, "s1", 9).jsz(2, "s1", &["s2"]).jsz(3, "s2", &[]);
     dead.ends(103, Ended::Quiet);
     // Without the permission to ask for `STATSZ`, only the quiet time ends it.
@@ -148,15 +148,15 @@ fn first_epoch_closes_when_all_replied() {
         follows(reported, 3, "s2", "s1")
     };
     follows(counted(3), 4, "s3", "s1").ends(4, Ended::AllHeard);
-    // A member names a leader that has not answered, or names none: a server may be missing.
+    // A peer names a leader that has not responded, or names none: a server may be missing.
     follows(counted(3), 4, "s3", "s9").ends(24, Ended::AllHeard);
     counted(3).jsz(4, "s3", &[]).ends(24, Ended::AllHeard);
-    // More servers have answered than were counted: the count is incomplete.
+    // More servers have responded than `active_servers` reports, so that count is incomplete.
     follows(counted(2), 4, "s3", "s1").ends(24, Ended::AllHeard);
-    // A server that was counted or listed has not answered.
+    // A server that `active_servers` counts, or that the leader lists, has not responded.
     follows(counted(4), 4, "s3", "s1").ends(104, Ended::Quiet);
     counted(2).ends(303, Ended::Quiet);
-    // The settle time stays short, however slow the answers are.
+    // The settle time stays short, however slow the responses are.
     let slow = TestEpoch::open(plan(&[], &[])).statsz(1, "s1", 1).jsz(200, "s1", &[]);
     slow.ends(250, Ended::AllHeard);
 }
@@ -175,10 +175,10 @@ fn one_shot_epoch_waits_for_unseen_servers() {
         }
     };
     near(Some(3), "s1").ends(4, Ended::AllHeard);
-    // A whole group says nothing about other groups.
+    // Even if one group is complete, servers of other groups may still respond.
     near(Some(6), "s1").ends(1_004, Ended::Quiet);
     near(None, "s1").ends(1_004, Ended::Quiet);
-    // The replies refute the count.
+    // The replies contradict `active_servers`, so it cannot be trusted.
     near(Some(2), "s1").ends(1_004, Ended::AllHeard);
     near(Some(3), "s9").ends(1_004, Ended::AllHeard);
 }
@@ -190,6 +190,7 @@ fn shutdown_event_cancels_wait() {
     TestEpoch::open(plan(&["s1", "s2"], &[])).receive(1, event).jsz(5, "s1", &[]).ends(25, Ended::AllHeard);
 }
 
+/// An access error closes the epoch at once, unless a server has responded. A disconnect always closes it.
 #[test]
 fn access_errors_close_epoch() {
     for (heard, ended) in [
@@ -317,7 +318,7 @@ fn shutdown_flood_keeps_known_servers() {
     assert_eq!(gather(&mut flood.iter().rev()).announcements, data.announcements);
 }
 
-/// Returns a reply of a run of s1 with this content.
+/// Returns a `JSZ` reply from s1 with the server ID `run`.
 fn s1_reply(run: &str, sequence: u64, cluster: &str, data: &str) -> String {
     format!(
         r#"{{"server":{{"name":"s1","id":"{run}","seq":{sequence},"cluster":"{cluster}"}},"data":{data}}}"#
@@ -334,7 +335,7 @@ fn detects_conflicting_replies() {
     let member = s1_reply("NA", 1, "c1", MEMBER);
     for (others, reported, duplicates) in [
         (vec![], "", 0),
-        // A repeated or later equal answer is no contradiction.
+        // An identical response is not a conflict, even with a higher sequence number.
         (vec![member.clone()], "", 1),
         (vec![s1_reply("NA", 9, "c1", MEMBER)], "", 1),
         (vec![s1_reply("NA", 9, "c1", OTHER)], "s1 (NA) sent two different responses to one request", 1),
@@ -360,7 +361,7 @@ fn detects_conflicting_replies() {
              are responding as s1 (NA, NB)",
             1,
         ),
-        // Two members with the same name are reported elsewhere, where the group is known.
+        // Two peers with the same name are reported elsewhere, where the group is known.
         (vec![s1_reply("NB", 1, "c1", MEMBER)], "", 0),
     ] {
         let mut payloads = others.clone();

@@ -1,4 +1,4 @@
-//! How far the stream replicas of one server are behind the others, and whether they move.
+//! How far the stream replicas of one server are behind the others, and whether they are making progress.
 
 use std::collections::BTreeMap;
 
@@ -13,18 +13,19 @@ use crate::observe::replication::{JudgedAsset, ReplicaState};
 pub(crate) struct CatchUpBacklog {
     pub(crate) streams: u64,
     pub(crate) messages: u64,
-    /// The most messages that it has lacked in this catch-up.
+    /// The largest value of `messages` during this catch-up.
     pub(crate) peak: u64,
-    /// When it was last seen to make progress.
+    /// When the server was last seen to make progress.
     pub(crate) moved_ns: i64,
-    /// The sequence of each replica that is behind. One can move and still lose ground to the publishers.
+    /// The last sequence of each replica that is behind. Progress is measured by sequence, because fast
+    /// publishers can make the backlog grow even while a replica advances.
     #[serde(skip)]
     sequences: BTreeMap<AssetKey, u64>,
 }
 
 impl CatchUpBacklog {
-    /// Adds the replicas of a stream that are behind to the backlogs of their servers. Without a leader nothing
-    /// catches up.
+    /// Adds the replicas of a stream that are behind to the backlogs of their servers. Without a leader
+    /// nothing catches up.
     pub(super) fn add(backlogs: &mut BTreeMap<PeerId, Self>, stream: &JudgedAsset<'_>, now_ns: i64) {
         let is_behind =
             |state, missing| state == ReplicaState::Behind || (state == ReplicaState::Full && missing > 0);
@@ -39,13 +40,13 @@ impl CatchUpBacklog {
         }
     }
 
-    /// Continues the last measurement. Any replica that moves is progress, since a server limits how many
-    /// catch up at a time.
+    /// Updates the peak and the time of the last progress from the previous measurement. One advancing
+    /// replica counts as progress, because a server limits how many replicas catch up at a time.
     pub(super) fn after(self, before: Option<&Self>) -> Self {
         let Some(before) = before else { return Self { peak: self.messages, ..self } };
         let has_moved = |(key, then): (&AssetKey, &u64)| self.sequences.get(key).is_none_or(|now| now > then);
         let moved = if before.sequences.is_empty() {
-            // Another watcher measured it.
+            // The previous measurement was restored or came from another watcher, so it has no sequences.
             self.messages < before.messages
         } else {
             before.sequences.iter().any(has_moved)

@@ -1,5 +1,8 @@
-//! Streams that have lost messages. The last sequence of a stream never falls: expiry, purges and drained queues
-//! keep it. So the inventory remembers it.
+//! Detects streams that have lost messages, such as an R1 memory stream that comes back empty after a restart
+//! but otherwise looks healthy.
+//!
+//! Expiry, purges and acknowledgements never lower a stream's last sequence. The inventory therefore
+//! remembers that sequence, and treats a decrease as a loss.
 
 mod consumers;
 mod continuity;
@@ -23,8 +26,8 @@ const NAMED_MAX: usize = 100;
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct StreamSequences(BTreeMap<Arc<str>, BTreeMap<Arc<str>, ObservedSequence>>);
 
-/// A sequence, when it was seen by the clocks of the servers in milliseconds, and whether a lower one has been
-/// seen since.
+/// A stream's last sequence, the server time at which it was seen (in milliseconds), and whether the last
+/// refresh saw a lower sequence.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 struct ObservedSequence(u64, i64, bool);
 
@@ -34,20 +37,21 @@ pub(crate) struct MessageLoss {
     pub(crate) found_ns: i64,
     pub(crate) streams: u64,
     pub(crate) named: Vec<LostStream>,
-    /// The ids of the running servers that should hold them.
+    /// The IDs of the running servers that host the affected streams.
     pub(crate) runs: BTreeSet<Name>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct LostStream {
-    /// The account and the stream, as people know them.
+    /// The display name, as `ACCOUNT/STREAM`.
     pub(crate) label: String,
-    /// The id of the account; `None` if a release before 0.4.0 found the loss.
+    /// The ID of the account; `None` if a release before 0.4.0 found the loss.
     #[serde(default)]
     pub(crate) account: Option<Arc<str>>,
-    /// Its last sequence before and after; `None` if it did not come back, and nothing shows that it was deleted.
+    /// The stream's last sequence before and after the loss; `None` if the stream vanished without evidence
+    /// that it was deleted.
     pub(crate) sequences: Option<(u64, u64)>,
-    /// Whether it disappeared while all servers were down.
+    /// Whether the stream disappeared while all servers were down.
     #[serde(default)]
     pub(crate) in_full_restart: bool,
 }
@@ -84,53 +88,57 @@ impl StreamSequences {
         }
     }
 
-    /// Keeps what was known of a stream that no server lists.
+    /// Carries over the previous sequence of a stream that this refresh cannot evaluate.
     pub(super) fn keep(&mut self, key: &AssetKey, before: &Self) {
         let ObservedSequence(sequence, seen_ms, _) = before.get(key).unwrap_or_default();
         self.set(key, ObservedSequence(sequence, seen_ms, false));
     }
 
-    /// Remembers the sequence of a stream. Returns the earlier one if messages are lost.
+    /// Records a stream's last sequence. Returns the previous, higher sequence if a message loss is
+    /// confirmed.
     pub(super) fn follow(&mut self, stream: &JudgedAsset<'_>, before: &Self) -> Option<u64> {
         let now = ObservedSequence(held_by_a_quorum(stream), stream.listed_ns / 1_000_000, false);
-        // A mirror fetches its messages again.
+        // Skip recreated streams, and mirrors, which fetch lost messages from their origin again.
         let known = before.get(stream.key).filter(|_| !before.was_recreated(stream) && !stream.is_mirror);
         let ObservedSequence(earlier, seen_ms, was_lower) = known.unwrap_or_default();
         if earlier <= stream.sequence {
             self.set(stream.key, ObservedSequence(now.0.max(earlier), now.1, false));
             return None;
         }
-        // A replica that is offline may have the messages, and a Raft log that is being replayed brings them back.
+        // Require all replicas, because an offline replica may still have the messages. A replicated stream
+        // must also be low twice, because replaying the Raft log can restore them.
         let is_settled = is_settled(stream);
         let is_lost = is_settled && (was_lower || stream.replicas.len() == 1);
         self.set(stream.key, if is_lost { now } else { ObservedSequence(earlier, seen_ms, is_settled) });
         is_lost.then_some(earlier)
     }
 
-    /// Whether this stream was created after an earlier one of its name was seen with messages.
+    /// Whether the stream was created after an earlier stream with the same name was last seen with messages.
     pub(super) fn was_recreated(&self, stream: &JudgedAsset<'_>) -> bool {
         self.get(stream.key)
             .is_some_and(|ObservedSequence(_, seen_ms, _)| stream.created_ns / 1_000_000 > seen_ms)
     }
 
-    /// Whether this stream is below its remembered sequence, and it is not decided yet whether that is a loss.
+    /// Whether this stream is below its remembered sequence, and it is not decided yet whether that is a
+    /// loss.
     pub(super) fn are_ahead_of(&self, stream: &JudgedAsset<'_>) -> bool {
         self.get(stream.key).is_some_and(|observed| observed.0 > stream.sequence)
     }
 
-    /// Whether a stream was seen with a lower sequence once, so that the next refresh decides.
+    /// Whether any stream's sequence has been seen to drop once, so that the next refresh must confirm the
+    /// loss.
     pub(super) fn has_unconfirmed_loss(&self) -> bool {
         self.0.values().flat_map(BTreeMap::values).any(|observed| observed.2)
     }
 }
 
-/// Whether a stream has a leader, and every replica takes part.
+/// Whether a stream has a leader, and every replica can vote.
 fn is_settled(stream: &JudgedAsset<'_>) -> bool {
     stream.has_leader && stream.members(|state| !ReplicaState::votes(state)).next().is_none()
 }
 
-/// Returns the sequence that a quorum of the replicas has reached. The highest one proves nothing: a server that
-/// was away while a stream was deleted and created again lists its copy of the old stream for a moment.
+/// Returns the sequence that a quorum of the replicas has reached. The highest one proves nothing: a server
+/// that was away while a stream was deleted and created again lists its copy of the old stream for a moment.
 fn held_by_a_quorum(stream: &JudgedAsset<'_>) -> u64 {
     let mut sequences: Vec<u64> = stream.replicas.values().map(|replica| replica.sequence).collect();
     sequences.sort_unstable();

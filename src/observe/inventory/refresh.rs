@@ -16,14 +16,15 @@ use crate::observe::asset_snapshot::{
 use crate::observe::replication::{self, AssetCondition, Change, JudgedAsset, ReplicaState};
 use crate::observe::view::GroupView;
 
-/// An order to refresh the inventory of one group. It owns its input, so that another thread can do the work.
+/// A job that refreshes the inventory of one group. It owns its input, so that another thread can do the
+/// work.
 #[derive(Clone, Debug)]
 pub(crate) struct InventoryRefresh {
     group: Name,
     pub(crate) targets: Vec<TargetServer>,
-    /// The members that have no streams, and need not list them.
+    /// The peers that have no streams, and need not list them.
     empty: Vec<(TargetServer, ReportingServer)>,
-    /// All members, if a leader's list shows them.
+    /// All peers of the group; `None` without a complete list from a leader.
     members: Option<BTreeSet<PeerId>>,
     before: Inventory,
 }
@@ -33,7 +34,7 @@ pub(crate) struct InventoryRefresh {
 pub(crate) struct RefreshResult {
     pub(crate) group: Name,
     pub(crate) inventory: Inventory,
-    /// A sentence about each server that was asked in vain.
+    /// An error message for each server that failed to list its assets.
     pub(crate) failures: BTreeSet<String>,
 }
 
@@ -73,8 +74,8 @@ impl InventoryRefresh {
         AssetSnapshot { servers: servers.collect(), ..AssetSnapshot::new(now) }
     }
 
-    /// Returns how long a replica gets to reach what another one holds; one that needs longer is catching up.
-    /// After a return that is brief, because the `resolved` event does not wait.
+    /// Returns how long a replica gets to reach the others' sequence before it counts as catching up. The
+    /// time is short if a server has just returned, because the `resolved` event does not wait.
     pub(crate) fn allowance(&self) -> Duration {
         let has_returned = |target: &TargetServer| {
             self.before.hosts.contains_key(&target.peer) && !self.has_stayed(target.peer, &target.run)
@@ -82,8 +83,8 @@ impl InventoryRefresh {
         Duration::from_millis(if self.targets.iter().any(has_returned) { 20 } else { 500 })
     }
 
-    /// Returns the streams that did not come back with a server, each with that server and with whether it is
-    /// replicated. Only `HEALTHZ` tells them from those that were deleted.
+    /// Returns the streams that a returning server no longer lists, each with that server and whether the
+    /// stream is replicated. Only `HEALTHZ` can show whether they were deleted or failed to load.
     pub(crate) fn vanished(&self, snapshot: &AssetSnapshot) -> Vec<(TargetServer, AssetKey, bool)> {
         let targets = || self.targets.iter().chain(self.empty.iter().map(|(target, _)| target));
         let streams = self.unlisted(snapshot).filter(|(key, _)| key.consumer.is_none());
@@ -95,7 +96,8 @@ impl InventoryRefresh {
         asked.collect()
     }
 
-    /// Returns the new inventory. `later` is a second snapshot if the first left doubts, and else the first again.
+    /// Builds the new inventory. `later` is the second snapshot, or `snapshot` again if no recheck was
+    /// needed.
     pub(crate) fn finish(self, snapshot: &AssetSnapshot, later: &AssetSnapshot) -> RefreshResult {
         let mut builder = InventoryBuilder::new(&self, snapshot);
         replication::judge(snapshot, later).for_each(|asset| builder.add_listed(&asset, later));
@@ -106,7 +108,8 @@ impl InventoryRefresh {
             kept.extend(builder.add_unlisted_stream(&key, placement).then_some(key));
         }
         builder.record_restart_losses();
-        // A consumer goes with its stream. Otherwise a server that knows the assignments shows that it is deleted.
+        // Keep an unlisted consumer if its unlisted stream is kept, or if its stream exists but none of the
+        // consumer's servers responds with a meta leader. Otherwise it was deleted.
         for (key, placement) in consumers {
             let would_list = |peer| snapshot.servers.get(peer).is_some_and(|server| server.has_meta_leader);
             let is_hidden =
@@ -129,7 +132,8 @@ impl InventoryRefresh {
         self.before.hosts.get(&peer).is_some_and(|host| host.run.as_ref() == Some(run))
     }
 
-    /// Returns the remembered assets that the snapshot lacks, except those that a server gave up while it ran.
+    /// Returns the known assets that are missing from the snapshot, except those that a continuously running
+    /// server has dropped, which were deleted.
     fn unlisted<'a>(
         &'a self,
         snapshot: &'a AssetSnapshot,
@@ -146,15 +150,14 @@ impl InventoryRefresh {
     }
 }
 
-/// An inventory that is being made.
 struct InventoryBuilder<'a> {
     refresh: &'a InventoryRefresh,
     snapshot: &'a AssetSnapshot,
     now_ns: i64,
-    /// Since when each unhealthy asset has been so, and whether it is broken. A server that returns resets this,
-    /// unless the asset has a lasting gap.
+    /// Since when each unhealthy asset has been so, and whether it is broken. A server that returns resets
+    /// this, unless the asset has a lasting gap.
     unhealthy: BTreeMap<AssetKey, (i64, bool)>,
-    /// The earlier condition of each asset that had a replica which could not write, or a lasting hole.
+    /// The earlier condition of each asset that had a replica which could not write, or a persistent gap.
     failed: BTreeMap<AssetKey, &'a AssetCondition>,
     placements: BTreeMap<(BTreeSet<PeerId>, AssetCondition, Option<i64>), Placement>,
     accounts: AccountNames,
@@ -163,7 +166,8 @@ struct InventoryBuilder<'a> {
     ahead: ConsumersAhead,
     /// Whether all servers have restarted since the streams were last accounted for.
     is_after_full_restart: bool,
-    /// The streams that did not survive that, and whether it is still open for others.
+    /// The streams that vanished in a restart of all servers. `awaits_streams` is set while others may still
+    /// load.
     gone: Vec<(AssetKey, BTreeSet<PeerId>)>,
     awaits_streams: bool,
     loss: MessageLoss,
@@ -224,12 +228,14 @@ impl<'a> InventoryBuilder<'a> {
         self.loss.add(stream, runs);
     }
 
-    /// A replica that could not write stays so until its server restarts, or a reply shows otherwise.
+    /// Returns an asset's condition, including earlier faults that still apply. For example, a write error
+    /// persists until the server restarts or a health check clears it.
     fn condition(&self, asset: &JudgedAsset<'_>) -> AssetCondition {
         let mut condition = AssetCondition::of(asset);
         let Some(earlier) = self.failed.get(asset.key) else { return condition };
-        // A gap stops being provable when a consumer's leader moves to the incomplete replica, so it counts for as long
-        // as that replica is short. A restart of its server may have been a rebuild, and calls for new proof.
+        // A gap stops being provable when a consumer's leader moves to the incomplete replica, so it counts
+        // for as long as that replica has fewer messages. A restart of its server may have been a rebuild,
+        // and calls for new proof.
         let with_gaps = earlier.flaws.iter().filter(|(_, state)| **state == ReplicaState::Holes);
         for (peer, state) in with_gaps.filter(|(peer, _)| asset.may_be_short(**peer)) {
             let has_stayed =
@@ -268,7 +274,7 @@ impl<'a> InventoryBuilder<'a> {
         }
     }
 
-    /// Looks for signs that a listed stream has lost messages.
+    /// Looks for evidence that a listed stream has lost messages.
     fn look_for_loss(&mut self, stream: &JudgedAsset<'_>, later: &AssetSnapshot) {
         let Inventory { sequences, consumers_ahead, continuity, losses, .. } = &self.refresh.before;
         let earlier = self.sequences.follow(stream, sequences);
@@ -279,7 +285,7 @@ impl<'a> InventoryBuilder<'a> {
                 self.record_loss(lost, stream.replicas.keys());
             }
         }
-        // Many applications create a stream that they do not find.
+        // Many applications recreate a missing stream, which would otherwise hide its loss in the restart.
         if self.is_after_full_restart
             && sequences.was_recreated(stream)
             && continuity.ended_before(stream.created_ns)
@@ -322,7 +328,8 @@ impl<'a> InventoryBuilder<'a> {
                 }
                 return false;
             }
-            // Nothing would ever show that it was deleted, so it is told once and forgotten.
+            // Without a `HEALTHZ` reply, a deletion can never be confirmed, so report the stream as lost once
+            // and then forget it.
             None if all_know && between(self.since_ns(key, true), self.now_ns) >= BROKEN_AFTER => {
                 self.record_loss(LostStream::new(key, &self.accounts, None), members.iter());
                 return false;

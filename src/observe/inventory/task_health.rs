@@ -1,5 +1,5 @@
-//! A watcher's own health: whether it can still open a connection, and take its inventory. An open connection
-//! outlives an expired certificate or a full server, so the epochs show neither.
+//! Tracks whether a watcher can still open connections and refresh its inventory. An existing connection
+//! survives an expired certificate or a server's connection limit, so polling would not reveal either.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,10 +7,11 @@ use std::time::Duration;
 use crate::base::name::Name;
 use crate::base::stamp::Stamp;
 
-/// Failures count once there were this many in a row, over this time. Fewer are usual when a server stops.
+/// The number of consecutive failures, and the time that they must span, before a task counts as failing. A
+/// few failures are normal when a server stops.
 const LASTING: (u32, Duration) = (3, Duration::from_secs(30));
 
-/// What a watcher tries again and again.
+/// A task that a watcher runs periodically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum RecurringTask {
     Connect,
@@ -22,14 +23,15 @@ pub(crate) enum RecurringTask {
 pub(crate) struct Failures {
     pub(crate) since: Stamp,
     pub(crate) count: u32,
-    /// The reason for the last one.
+    /// The error of the latest attempt.
     pub(crate) reason: String,
     latest: Stamp,
     /// The group that the alert is about. One connection serves all groups, so one alert is enough for it.
     group: Name,
 }
 
-/// The results of a watcher's attempts. They are not handed to the next watcher, which has its own connections.
+/// The results of a watcher's attempts. They are not handed to the next watcher, which has its own
+/// connections.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TaskHealth {
     connecting: Attempts,
@@ -71,7 +73,8 @@ impl TaskHealth {
         }
     }
 
-    /// Returns the task that keeps failing. Without a connection the inventories fail too, which is no news.
+    /// Returns the task that keeps failing. Connection failures take precedence, because they make the
+    /// inventory fail too.
     pub(crate) fn lasting(&self, group: &Name) -> Option<(RecurringTask, &Failures)> {
         let (task, attempts) = match self.connecting {
             Attempts::Failed(_) => (RecurringTask::Connect, &self.connecting),

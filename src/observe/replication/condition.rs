@@ -1,4 +1,5 @@
-//! What is remembered of the judgement of an asset, and what that means once it is known who is online.
+//! The condition of an asset as the inventory stores it, and the availability that follows from that
+//! condition and the servers that are online.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,33 +10,32 @@ use serde::{Deserialize, Serialize};
 use super::{Change, JudgedAsset, ReplicaState, quorum};
 use crate::base::name::PeerId;
 
-/// How an asset differs from a healthy one on the same servers. Who is offline is no part of it, because every
-/// epoch knows that better.
+/// The faults of an asset. Offline servers are left out, because each epoch has newer information about them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct AssetCondition {
     /// The replicas that are not in sync.
     pub(crate) flaws: BTreeMap<PeerId, ReplicaState>,
-    /// What the servers say about the replicas that cannot write.
+    /// The write error of each replica that has one.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) errors: BTreeMap<PeerId, Arc<str>>,
     /// How many of the configured replicas are assigned to no server.
     pub(crate) unassigned: usize,
-    /// How many voters its Raft group has that hold no replica, and never vote.
+    /// How many voters the asset's Raft group has that hold no replica, and never vote.
     pub(crate) stale_voters: usize,
-    /// Whether it elects no leader although it could.
+    /// Whether the asset has no working leader although enough replicas run to elect one.
     pub(crate) leaderless: bool,
 }
 
-/// How an asset is affected; the worse comes first.
+/// How a failure affects an asset, from most to least severe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[schemars(rename = "Harm")]
 #[non_exhaustive]
 pub enum Availability {
-    /// It has no quorum or no leader.
+    /// The asset has no quorum or no leader.
     Unavailable,
-    /// It works, but a replica is broken, or the next failure would leave it without a quorum in sync.
+    /// The asset works, but a replica is broken, or the next failure would leave it without a quorum in sync.
     #[serde(other)]
     Degraded,
 }
@@ -64,7 +64,7 @@ impl AssetCondition {
         self.flaws.values().any(|state| *state == ReplicaState::Holes)
     }
 
-    /// Whether more is wrong than replicas that catch up.
+    /// Whether the asset has a fault that catching up will not fix.
     pub(crate) fn is_broken(&self) -> bool {
         self.leaderless
             || self.unassigned > 0
@@ -72,7 +72,7 @@ impl AssetCondition {
             || self.flaws.values().any(|state| state.is_broken())
     }
 
-    /// Whether the replica on this server lacks messages and is not being brought up to date.
+    /// Whether the replica on this server is missing messages and is not being brought up to date.
     pub(crate) fn is_incomplete(&self, peer: PeerId) -> bool {
         let is_stuck = |state| state == ReplicaState::Behind && self.leaderless;
         self.flaws.get(&peer).is_some_and(|state| state.is_broken() || is_stuck(*state))

@@ -1,8 +1,11 @@
-//! Whether a replica of a stream has a hole: it lastingly has fewer messages than another replica, and less than the
-//! stream is known to [`need`]. Any other lasting difference is only named.
+//! Detects replicas with a gap. Suppose that s3 has a stream's last sequence, but is missing 300 earlier
+//! messages. The servers call it current, yet consumers miss those messages if it becomes leader.
 //!
-//! Servers only give counts, and those of a busy stream change between two replies. So where the two snapshots settle
-//! nothing, the replicas are compared in samples, most of which must agree.
+//! A replica has a gap if it persistently has fewer messages than another replica, and fewer than the stream
+//! is known to [`need`]. Any other persistent difference is only reported as a note.
+//!
+//! Servers report only counts, and a busy stream's counts change between two replies. So if the two snapshots
+//! are inconclusive, the replicas are compared in further samples, most of which must agree.
 
 mod need;
 #[cfg(test)]
@@ -18,17 +21,18 @@ use crate::observe::asset_snapshot::{
 
 /// The most samples that are taken.
 const SAMPLES_MAX: usize = 12;
-/// How many more samples must speak against a hole than for it. In a busy queue, about 3 in 100 hide a small hole,
-/// and `--wait` keeps trying until one call misses it.
+/// To rule out a gap, the samples without it must outnumber those with it by this margin. In a busy queue,
+/// about 3 in 100 samples hide a small gap, and `--wait` would retry until one call missed it.
 const NO_GAP_MARGIN: usize = 3;
-/// How many samples must show a hole. About 1 in 10 shows a difference in a healthy, busy queue.
+/// How many samples must show a gap. About 1 in 10 shows a difference in a healthy, busy queue.
 const GAP_SAMPLES_MIN: usize = 5;
-/// A server removes the messages whose own time to live is over at most four times a second.
+/// The interval between a server's removals of messages with an expired TTL, which run at most four times a
+/// second.
 const TTL_STEP: Duration = Duration::from_millis(300);
 /// A message this close to its `max_age` may already be gone on a server whose clock is ahead.
 const EXPIRY_MARGIN_NS: i64 = 60_000_000_000;
 
-/// Returns what the next sample must cover; `None` if no more is needed, or none can be had.
+/// Returns the scope of the next sample; `None` if no more samples are needed or possible.
 pub(crate) fn sample_wanted(earlier: &AssetSnapshot, later: &AssetSnapshot) -> Option<SampleScope> {
     if later.samples >= SAMPLES_MAX || !later.failures.is_empty() {
         return None;
@@ -46,9 +50,9 @@ pub(crate) fn sample_wanted(earlier: &AssetSnapshot, later: &AssetSnapshot) -> O
 /// How the replicas of one stream differ.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Comparison {
-    /// What the first replica of each pair lastingly has fewer than the second.
+    /// How many fewer messages the first replica of each pair persistently has than the second.
     shortfalls: BTreeMap<(PeerId, PeerId), Shortfall>,
-    /// What another sample must list, if one could change the result.
+    /// The detail that the next sample needs; `None` if the result is final.
     next_sample: Option<ListDetail>,
     pub(crate) difference: Option<Difference>,
 }
@@ -59,19 +63,21 @@ struct Shortfall {
     is_gap: bool,
 }
 
-/// A difference between replicas that proves no hole.
+/// A difference in message counts that is not proof of a gap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Difference {
-    /// A replica of a queue has so many messages fewer, but as many as the consumers wait for.
+    /// A replica of a queue has this many fewer messages, but enough to cover the consumers' backlog.
     InQueue(u64),
-    /// A replica of another stream has so many messages fewer, which may have been purged or have expired.
+    /// A replica of a stream with limits retention has this many fewer messages, which may have been purged
+    /// or have expired.
     UnderLimits(u64),
     /// The samples disagree.
     Unclear,
 }
 
 impl Comparison {
-    /// Compares each replica with each other one. `asset` was listed `apart` after `before`, or is `before` again.
+    /// Compares every pair of replicas. `before` and `asset` come from two snapshots, and `apart` is the time
+    /// between them. Without a second snapshot, both are the same reference.
     pub(super) fn of(before: &Asset, asset: &Asset, apart: Duration) -> Self {
         let servers = || asset.replicas.iter().map(|replica| replica.server);
         let pairs = servers()
@@ -84,7 +90,7 @@ impl Comparison {
             let detail = if wants_consumers { ListDetail::Consumers } else { ListDetail::Streams };
             unsettled.extend((!is_settled).then_some((pair.peer, pair.other, detail)));
         }
-        // The replica that has more never shows as equal, and needs no samples of its own.
+        // Once A is known to have fewer messages than B, the reverse comparison needs no more samples.
         unsettled.retain(|(peer, other, _)| !shortfalls.contains_key(&(*other, *peer)));
         let next_sample = unsettled.into_iter().map(|(.., detail)| detail).max();
         let largest = shortfalls.values().filter(|it| !it.is_gap).map(|it| it.messages).max();
@@ -96,13 +102,13 @@ impl Comparison {
         Self { shortfalls, next_sample, difference: difference.or(is_unclear.then_some(Difference::Unclear)) }
     }
 
-    /// Returns how many messages the replica on this server lacks, if it has a hole.
+    /// Returns how many messages the replica on this server is missing, if it has a gap.
     pub(super) fn gap(&self, peer: PeerId) -> Option<u64> {
         let gaps = self.shortfalls.iter().filter(|((own, _), it)| *own == peer && it.is_gap);
         gaps.map(|(_, it)| it.messages).max()
     }
 
-    /// Returns how many messages the replica on `peer` lastingly has fewer than that on `other`.
+    /// Returns how many fewer messages the replica on `peer` persistently has than the replica on `other`.
     pub(crate) fn shortfall(&self, peer: PeerId, other: PeerId) -> Option<u64> {
         self.shortfalls.get(&(peer, other)).map(|it| it.messages)
     }
@@ -112,20 +118,22 @@ impl Comparison {
         self.shortfalls.keys().any(|(own, _)| *own == peer)
     }
 
-    /// Whether more samples could still show a hole, or that there is none.
+    /// Whether more samples could still show a gap, or that there is none.
     pub(crate) fn is_unsettled(&self) -> bool {
         self.next_sample.is_some()
     }
 }
 
-/// What the samples show of a [`Pair`]. A sample in which traffic could hide a hole counts only in `samples`.
+/// The tally of the samples for one [`Pair`]. A sample in which traffic could hide a gap counts only in
+/// `samples`.
 #[derive(Default)]
 struct Votes {
     samples: usize,
     equal: usize,
-    /// How many messages the replica has fewer, for each sample in which it has.
+    /// The size of the shortfall in each sample in which the replica had fewer messages.
     fewer: Vec<u64>,
-    /// How many of those show less than the stream needs, and how many show enough. The rest list no consumers.
+    /// How many samples in `fewer` show less than the stream needs. `enough` counts those that show enough,
+    /// and samples without the necessary consumer data count in neither.
     below_need: usize,
     enough: usize,
     is_gap: bool,
@@ -153,14 +161,14 @@ impl Votes {
     }
 }
 
-/// Two replicas: that on `peer` may lack messages, and that on `other` may have them.
+/// Two replicas to compare, to find out whether `peer` is missing messages that `other` has.
 struct Pair<'a> {
     before: &'a Asset,
     samples: &'a [StreamSample],
     apart: Duration,
     peer: PeerId,
     other: PeerId,
-    /// The counts of both in the two snapshots.
+    /// The counts of `peer` and `other`, in the earlier and the later snapshot.
     listed: [(ReplicaCounts, ReplicaCounts); 2],
     is_listed_twice: bool,
     /// The age of the oldest message on `peer` in the later snapshot.
@@ -197,7 +205,7 @@ impl<'a> Pair<'a> {
         Some((*sample.replicas.get(&self.peer)?, *sample.replicas.get(&self.other)?))
     }
 
-    /// Whether the counts leave no room for a hole, however far apart the replies were.
+    /// Whether the counts rule out a gap, however far apart the replies were.
     fn is_clearly_complete(&self) -> bool {
         let all = || self.listed.into_iter().chain(self.samples.iter().filter_map(|it| self.counts(it)));
         let other_front = all().map(|(_, other)| other.front()).max().unwrap_or(0);
@@ -207,7 +215,8 @@ impl<'a> Pair<'a> {
         let holds_the_rest = |(own, _): &(ReplicaCounts, ReplicaCounts)| {
             !own.has_interior_deletes() && (self.front_is_expiring() || other_front >= own.front())
         };
-        // In a queue, acknowledgements that only the other has applied can make up for a hole.
+        // Equal counts prove nothing in a queue, where acknowledgements that only the other replica has
+        // applied can offset a gap.
         let agree = self.before.settings.retention == Retention::Limits
             && all().any(|(own, other)| (own.last, own.messages) == (other.last, other.messages));
         agree
@@ -220,7 +229,7 @@ impl<'a> Pair<'a> {
     /// Returns the votes, and whether they settle the comparison.
     fn votes(&self) -> (Votes, bool) {
         let mut votes = Votes::default();
-        // Replicas that do not change show the same at any moment.
+        // The stream is idle, so further samples would show the same counts.
         if self.is_listed_twice && self.listed[0] == self.listed[1] {
             let list = self.before.as_sample();
             self.vote(&mut votes, [&list, &list]);
@@ -229,7 +238,7 @@ impl<'a> Pair<'a> {
         for samples in self.samples.windows(2) {
             self.vote(&mut votes, [&samples[0], &samples[1]]);
             votes.is_gap = votes.proves_gap();
-            // Any later samples were taken for other streams.
+            // Stop at the first conclusive result. Any later samples were taken for other streams.
             if votes.is_gap || votes.rules_out_gap() {
                 return (votes, true);
             }
@@ -256,22 +265,23 @@ impl<'a> Pair<'a> {
                 None => {}
             }
         } else {
-            // Each message that only one of the two has received either adds to its count or replaces another.
+            // A message that only one replica has received yet changes either its message count or its
+            // removed count, so a match in either is enough.
             let differences =
                 [own.messages.abs_diff(other.messages), own.removed().abs_diff(other.removed())];
             votes.equal += usize::from(differences.iter().any(|difference| *difference <= passing));
         }
     }
 
-    /// Whether the other replica is about to remove its first messages. After a crash, it can keep messages whose own
-    /// time to live is over.
+    /// Whether per-message TTLs are about to remove the other replica's first messages. Its first sequence
+    /// must be advancing, because a replica can keep expired messages after a crash.
     fn front_is_expiring(&self) -> bool {
         let (settings, [(_, then), (_, now)]) = (self.before.settings, self.listed);
         settings.has_ttls && !(self.apart > TTL_STEP && then.front() == now.front())
     }
 
-    /// Returns how many sequences at the front the other replica is about to remove. A difference of that size is
-    /// normal while a limit is being enforced, and isn't worth a note.
+    /// Returns how many sequences at the front the other replica is about to remove. A difference of that
+    /// size is normal while a limit is being enforced, and isn't worth a note.
     fn about_to_be_removed(&self) -> u64 {
         let [(_, then), (_, now)] = self.listed;
         if self.front_is_expiring() {
@@ -283,20 +293,22 @@ impl<'a> Pair<'a> {
         }
     }
 
-    /// Whether the stream's limits can explain why the replica starts at a later sequence than the `other` one.
+    /// Whether the stream's limits can explain why the replica starts at a later sequence than the `other`
+    /// one.
     fn limits_explain_front(&self, other: ReplicaCounts) -> bool {
         let settings = self.before.settings;
-        // Everything before the replica's own oldest message is older still. The other replica's oldest message
-        // would prove nothing, because a whole backlog of recent messages can follow it.
+        // Everything before the replica's own oldest message is older still. The other replica's oldest
+        // message would prove nothing, because a whole backlog of recent messages can follow it.
         let is_expiring =
             settings.max_age_ns > 0 && self.oldest_age_ns >= settings.max_age_ns - EXPIRY_MARGIN_NS;
-        // A raised limit must not excuse a queue, where every gap moves to the front just as a consumer needs it.
+        // A raised limit is not accepted as an explanation for a queue, because every gap in a queue reaches
+        // the front just as a consumer needs those messages.
         let may_have_raised_limit =
             settings.retention == Retention::Limits && settings.has_limit && other.front() > 1;
         settings.has_ttls || is_expiring || may_have_raised_limit
     }
 
-    /// Returns how many messages with their own time to live one server may have removed before the other.
+    /// Returns how many messages with a per-message TTL one server may have removed before the other.
     fn expired_in_a_step(&self) -> u64 {
         let [(then, _), (now, _)] = self.listed;
         let removed =
@@ -307,14 +319,14 @@ impl<'a> Pair<'a> {
     }
 }
 
-/// Returns how much a replica must have of a count that was taken on other servers. The count is given with the last
-/// sequence at that moment, for the replica's own sample and for the next.
+/// Returns the minimum count that the replica `own` should have, given a count from other servers. `same` and
+/// `next` each hold that count and the last sequence, in the replica's own sample and in the next.
 ///
-/// The replica is credited with the sequences that it has yet to receive. What is gone by the next sample is not due
-/// either: in a queue that drains, the server that answers last always has the fewest messages.
+/// Messages that the replica has yet to receive are not expected. Nor are messages that are gone by the next
+/// sample, because in a draining queue the server that responds last always has the fewest.
 fn expected_count(own: ReplicaCounts, [same, next]: [(u64, u64); 2]) -> u64 {
     let received = |(count, last): (u64, u64)| count.saturating_sub(last.saturating_sub(own.last));
-    // If the replica is ahead of the others, only their next count covers all its sequences.
+    // If the replica is ahead of the others, only their next sample covers all the messages that it has.
     let counted = if own.last > same.1 { received(same).max(received(next)) } else { received(same) };
     counted.min(next.0)
 }

@@ -39,6 +39,7 @@ fn judged(
 
 const DAY_NS: u64 = 86_400_000_000_000;
 
+/// A replica has a gap only if another replica still has the missing messages.
 #[test]
 fn gap_detection_from_replica_counts() {
     let queue: Edit = |cluster| {

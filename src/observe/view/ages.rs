@@ -1,4 +1,4 @@
-//! Saved values. The clocks of watchers differ, so times are saved as ages.
+//! Helpers for saving the history. The clocks of watchers differ, so times are saved as ages.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 
 use crate::base::stamp::{Stamp, millis};
 
-/// Places the document of another watcher on the clock of this one.
+/// The reference times for converting the ages in another watcher's saved history to this watcher's clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HistoryTimes {
     /// When the document was received. Ages are counted back from here.
@@ -48,7 +48,8 @@ impl TrackerFields {
         self.get::<Option<u64>>(field).map(|age| at.ago(age))
     }
 
-    /// Whether the same conditions hold in both. Their ages and counts grow by themselves.
+    /// Whether both have the same fields set. The values are ignored, because ages and counts change every
+    /// epoch.
     pub(super) fn equals_ignoring_ages(&self, other: &Self) -> bool {
         self.0.keys().eq(other.0.keys())
     }

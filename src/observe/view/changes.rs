@@ -12,11 +12,11 @@ use crate::observe::wire::AdvisoryKind;
 
 /// At most this many leader changes are remembered.
 const LEADER_CHANGES_MAX: usize = 64;
-/// A change still counts as announced if the previous leader announces its stop up to this long after it.
+/// A leader change counts as planned if the old leader's stop announcement arrives within this time after it.
 const ANNOUNCED_LATE_MAX: Duration = Duration::from_secs(10);
-/// A reported election counts for this long. By then the leader's list shows who leads.
+/// How long a leader-elected advisory is considered. After that, the replies show who leads.
 const REPORTED_ELECTION_MAX_AGE: Duration = Duration::from_secs(10);
-/// At most this many reported elections are kept.
+/// At most this many leader-elected advisories are kept.
 const REPORTED_ELECTIONS_MAX: usize = 16;
 /// At most this many removed peers are listed.
 const REMOVED_MAX: usize = 16;
@@ -27,12 +27,12 @@ const JOINED_MAX: usize = 16;
 #[derive(Clone, Debug, Default)]
 pub(super) struct GroupChanges {
     leader: Option<(PeerId, Name)>,
-    /// The last leader, if it announced its stop. It may answer again before another one is seen to lead.
+    /// The last leader, if it announced its stop. It may respond again before another one is seen to lead.
     stopped: Option<PeerId>,
     leaders: VecDeque<LeaderChange>,
-    /// The members that recently reported their election, in the order of the elections.
+    /// The peers named in recent leader-elected advisories, oldest first.
     reported: VecDeque<(Stamp, PeerId)>,
-    /// When we last saw that there was no leader, or that a member did not follow it.
+    /// When we last saw that there was no leader, or that a peer did not follow it.
     interrupted: Option<Stamp>,
     shrunk: Option<Shrunk>,
     /// The peers that joined the group while we watched, and when.
@@ -42,19 +42,19 @@ pub(super) struct GroupChanges {
 }
 
 impl GroupChanges {
-    /// Returns the last leader whose list an epoch showed.
+    /// Returns the most recent authoritative leader.
     pub(super) fn last_leader(&self) -> Option<PeerId> {
         self.leader.as_ref().map(|(id, _)| *id)
     }
 
-    /// Remembers the peers of a complete list that the last one lacked.
+    /// Records the peers that are new in the leader's complete list.
     pub(super) fn record_joined(&mut self, new: impl Iterator<Item = PeerId>, now: Stamp) {
         self.joined.extend(new.map(|id| (now, id)));
         let surplus = self.joined.len().saturating_sub(JOINED_MAX);
         self.joined.drain(..surplus);
     }
 
-    /// Remembers the peers that a complete list lacks after an agreed removal.
+    /// Records the peers that a quorum has removed. `from` is the group's previous size.
     pub(super) fn record_removed(
         &mut self,
         removed: impl Iterator<Item = (String, Removed)>,
@@ -105,7 +105,8 @@ impl GroupChanges {
         view.pending_over = self.pending;
     }
 
-    /// Remembers who reported an election. Anyone can do so, so it counts only together with a leader's list.
+    /// Records leader-elected advisories. Any client in the system account can publish them, so they count
+    /// only when a leader's peer list confirms them.
     fn track_reported_elections(&mut self, view: &GroupView, epoch: &EpochData) {
         let now = epoch.closed;
         let is_recent = |at: Stamp| now.since(at) <= REPORTED_ELECTION_MAX_AGE;
@@ -160,10 +161,9 @@ impl GroupChanges {
         }
     }
 
-    /// Returns who led between two leaders that lists showed, going by the reported elections. There is one
-    /// such leader at most. It counts only if the last report came from the leader that the list shows. If
-    /// that leader is also the previous one, there must be another sign of an election, from a list or from a
-    /// member.
+    /// Returns a short-lived leader between `from` and `to` that only the advisories show. The last advisory
+    /// must name `to`. If `from` and `to` are the same peer, the replies must also have shown an interruption
+    /// of its leadership.
     fn reported_between(&mut self, from: PeerId, to: PeerId, same: bool, now: Stamp) -> Option<PeerId> {
         if self.reported.back().is_none_or(|(_, last)| *last != to) {
             return None;

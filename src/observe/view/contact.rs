@@ -1,8 +1,9 @@
-//! The leader's contact to its peers: how long ago it was, and how much of that counts.
+//! Interprets `active`, the time since the leader last heard from a peer. Right after an election, a stale
+//! value could make a healthy peer look offline.
 //!
 //! Contact only counts within the leader's term. A leader of 2.12.8 or 2.15.1 starts with `active` 0 for
 //! every peer. A 2.10.25 leader that also led before starts with the ages from that time, 6 to 19 s, until
-//! each peer's first answer (measured). The same holds up to 2.11.10 and for 2.12.0, and later for a leader
+//! each peer's first response (measured). The same holds up to 2.11.10 and for 2.12.0, and later for a leader
 //! that is elected again at once (nats-server `server/raft.go`, `updateLeader`).
 
 use std::time::Duration;
@@ -34,9 +35,9 @@ pub(super) struct TermStart {
 /// How long a leader has led, as far as we know.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TermLength {
-    /// We have seen it lead for at least this long.
+    /// The time since the first epoch that showed this leader.
     pub at_least: Duration,
-    /// It has led for at most this long: before, there was another leader or none.
+    /// The time since the last epoch that showed another leader or none.
     pub at_most: Duration,
 }
 
@@ -48,17 +49,17 @@ impl LeaderTerm {
     }
 }
 
-/// Returns how long ago the leader last heard a peer, if that was in the present term.
+/// Returns how long ago the leader last heard from a peer, if that was in the current term.
 pub(super) fn contact_in_term(row: &Row, led_for: Option<TermLength>) -> Option<Duration> {
     row.last_contact().filter(|ago| led_for.is_none_or(|led| *ago <= led.at_most))
 }
 
-/// The leader must have heard the peer more than this long after the start of the first epoch that the peer
-/// missed. The peer may have died while that epoch waited for it.
+/// A silent peer counts as alive only if the leader heard from it more than this long after the start of the
+/// first epoch that it missed. The margin covers a peer that died during that epoch.
 pub(super) const HEARD_LATER_MIN: Duration = Duration::from_secs(1);
 
-/// Whether the leader has heard the peer since it stopped answering us, by comparing the ages of both. A
-/// leader that lost the peer at the same moment has an older contact.
+/// Whether the leader has heard from the peer since the peer stopped responding to us. If both lost the peer
+/// at the same moment, the leader's last contact is older than the silence.
 pub(super) fn leader_still_hears(row: &Row, silence: Option<Streak>, epoch: &EpochData) -> bool {
     let Some(silence) = silence else { return false };
     row.last_contact().is_some_and(|ago| ago + HEARD_LATER_MIN < epoch.opened.since(silence.since))

@@ -1,4 +1,5 @@
-//! One meta group: whose list counts, how many peers there are, and since when each problem has lasted.
+//! Builds the view of each meta group: its authoritative leader, its peers, and how long each problem has
+//! lasted.
 
 use std::cell::LazyCell;
 use std::collections::btree_map::Entry;
@@ -26,10 +27,10 @@ use crate::base::stamp::Stamp;
 use crate::observe::epoch::{EpochData, ServerKey};
 use crate::observe::wire::{Meta, Reply, Row};
 
-/// For this long after two answers under the leader's name, a single one may be the wrong one.
+/// How long the leader's replies are distrusted after conflicting replies arrived under its name.
 const DISPUTED_FOR: Duration = Duration::from_secs(30);
 
-/// Makes the view of every group: those that answered, and those that are remembered. Also returns the keys
+/// Makes the view of every group: those that responded, and those that are remembered. Also returns the keys
 /// of the groups that continue under another key.
 pub(super) fn merge_all(
     epoch: &EpochData,
@@ -46,7 +47,7 @@ pub(super) fn merge_all(
     let reply_index = ReplyIndex::new(epoch);
     let mut views = Vec::with_capacity(replies_by_group.len());
     let mut superseded = BTreeSet::new();
-    // Groups with a member that answers come first: they may have taken over peers of the others.
+    // Groups with a peer that responds come first: they may have taken over peers of the others.
     let (heard, unheard): (Vec<_>, Vec<_>) =
         replies_by_group.into_iter().partition(|(_, replies)| !replies.members.is_empty());
     let mut merge_one =
@@ -74,7 +75,7 @@ pub(super) fn merge_all(
     for (key, replies) in unheard {
         let group = history.take(&key);
         if answering_groups.supersedes(&group, history) {
-            // Whoever returns to the old group later is new there.
+            // Forget the peers, so that a server that later returns to the old group is treated as new.
             for peer in group.peers.keys() {
                 history.forget_peer(&ServerKey { peer: *peer, domain: group.domain.clone() }, &key);
             }
@@ -89,7 +90,7 @@ pub(super) fn merge_all(
     (views, superseded)
 }
 
-/// The groups with a member that answers, by cluster.
+/// The groups with a peer that responds, by cluster.
 struct RespondingGroups<'a>(BTreeMap<&'a Name, Vec<&'a GroupView>>);
 
 impl<'a> RespondingGroups<'a> {
@@ -101,9 +102,9 @@ impl<'a> RespondingGroups<'a> {
         Self(by_cluster)
     }
 
-    /// Whether a group without an answer continues as another group in one of its clusters. Either most of
-    /// its members are members there (the same servers with a new domain), or the other group is in the same
-    /// domain and has a leader with a complete list (new servers).
+    /// Whether a responding group in one of the same clusters has replaced the silent `group`. Either it has
+    /// most of the same peers (the domain was changed), or it has the same domain and a leader with a
+    /// complete list (the servers were replaced).
     fn supersedes(&self, group: &GroupHistory, history: &History) -> bool {
         let is_member = |view: &GroupView, peer: &PeerId| {
             view.peer(*peer).is_some_and(|peer| peer.member)
@@ -122,7 +123,7 @@ impl<'a> RespondingGroups<'a> {
     }
 }
 
-/// Returns the peers of a group without an answer that another group has now: the two have become one.
+/// Returns the peers of a silent group that now belong to another group, because the two groups have merged.
 fn moved_away(key: &Name, group: &GroupHistory, unheard: bool, history: &History) -> BTreeSet<PeerId> {
     let elsewhere = |peer: &&PeerId| {
         let server = ServerKey { peer: **peer, domain: group.domain.clone() };
@@ -227,14 +228,14 @@ impl MergeContext<'_> {
         group.mesh.update(view, &reports, self.epoch);
     }
 
-    /// Whether any member of the group gave a sign of life in this epoch, even if its JetStream is off.
+    /// Whether any peer of the group responded in this epoch, even with JetStream disabled.
     fn is_heard(&self, group: &GroupHistory, members: &PeerReplies<'_>) -> bool {
         let answers = |id: &PeerId| self.answer_of(group, *id) != Answer::None;
         !members.is_empty() || group.members.iter().any(answers)
     }
 
-    /// Whether the server gave two different answers in this epoch. Its list then does not count as complete,
-    /// so neither answer can end an alert.
+    /// Whether the server sent two different responses in this epoch. Its list then does not count as
+    /// complete, so neither response can resolve an alert.
     fn is_contradicted(&self, reply: &Reply) -> bool {
         let server = ServerKey::of(&reply.server);
         self.epoch.conflicts.iter().any(|conflict| conflict.server == server)
@@ -248,8 +249,8 @@ impl MergeContext<'_> {
         self.reply_index.of(&server, self.history, &group.clusters)
     }
 
-    /// Restarts the clocks if nothing was seen of the group for a while. Also tracks since when no member is
-    /// heard while other servers are.
+    /// Resets the group's timers after a gap in monitoring. Also tracks how long all its peers have been
+    /// silent while other servers respond.
     fn begin(&self, group: &mut GroupHistory, heard: bool) {
         let gap = group
             .last_heard
@@ -265,10 +266,11 @@ impl MergeContext<'_> {
         }
     }
 
-    /// Whether a server of the same cluster answers that is no member of any group.
+    /// Whether a server that is in no meta group responds from one of this group's clusters.
     fn neighbours_answer(&self, group: &GroupHistory) -> bool {
-        // A server without a `jetstream` block has no domain. If sites share the name of its cluster, it may
-        // be at any of them. The history lacks the group that is being merged.
+        // A server without a `jetstream` block reports no domain, so its site is unknown if several sites
+        // share its cluster name. `group` is chained in because it is taken out of the history during the
+        // merge.
         let has_namesake =
             |peer: &PeerId| self.epoch.heard(&ServerKey { domain: Name::default(), peer: *peer });
         let all = || self.history.groups().map(|(_, other)| other).chain([group]);
@@ -280,7 +282,7 @@ impl MergeContext<'_> {
         })
     }
 
-    /// Returns the view of the group without its peers and its clocks.
+    /// Returns the view of the group without its peers and its timers.
     fn base_view(
         &self,
         key: &Name,
@@ -315,7 +317,7 @@ impl MergeContext<'_> {
         }
     }
 
-    /// Counts the online peers and updates the clocks of the group.
+    /// Counts the online peers and updates the timers of the group.
     fn finish(&self, view: &mut GroupView, group: &mut GroupHistory, members: &PeerReplies<'_>) {
         let heard = view.heard;
         view.heard_by_leader = view.count_heard_by_leader();
@@ -338,7 +340,7 @@ impl MergeContext<'_> {
         if heard {
             group.follows_a_leader = view.followed || view.claim_followed;
         } else if group.follows_a_leader {
-            // An epoch without an answer does not show that the members have given up this leader.
+            // An epoch without responses is no evidence that the peers have stopped following their leader.
             view.leaderless = None;
         }
         view.enough = group.enough;
@@ -351,7 +353,8 @@ impl MergeContext<'_> {
         });
     }
 
-    /// Returns the view of every peer. `heard` returns its row in the authoritative list, and its own reply.
+    /// Returns the view of every peer. `heard` returns a peer's row in the authoritative list, and its own
+    /// reply.
     fn peers<'b>(
         &self,
         view: &GroupView,
@@ -360,8 +363,8 @@ impl MergeContext<'_> {
         heard: impl Fn(PeerId) -> (Option<&'b Row>, Option<(&'b Reply, &'b Meta)>),
         opinions: &Opinions<'_>,
     ) -> Vec<PeerView> {
-        // Two members with a sign of life are enough to know for each peer whether another one answered. One
-        // that answers under a name that is in no list counts, too.
+        // Two responding peers are enough to know, for every peer, that some other peer responded. A server
+        // that is in no peer list counts too.
         let counts = |id: &PeerId| group.members.contains(id) || !view.outsiders.is_empty();
         let lives = |id: PeerId| {
             heard(id).1.is_some_and(|(reply, _)| reply.server.domain == group.domain)
@@ -402,7 +405,7 @@ impl MergeContext<'_> {
         peers
     }
 
-    /// Returns the leader that members name, if its answer could not be read.
+    /// Returns the leader that peers name, if its response could not be read.
     fn unreadable_leader(&self, group: &GroupHistory, members: &PeerReplies<'_>) -> Option<Name> {
         if self.epoch.counts.rejected == 0 {
             return None;
@@ -417,14 +420,15 @@ impl MergeContext<'_> {
         named.into_iter().find_map(unreadable)
     }
 
-    /// Whether as many members as the quorum gave any sign of life. A member with its JetStream off is on our
-    /// side of a cut network too, and votes on neither side.
+    /// Whether a quorum of peers responded in any way. A peer with JetStream disabled counts, because it is
+    /// on our side of any partition and so cannot vote on the other side.
     fn reaches_quorum(&self, group: &GroupHistory, ids: &[PeerId]) -> bool {
         let lives = |id: &&PeerId| group.members.contains(*id) && self.answer_of(group, **id) != Answer::None;
         group.quorum.is_some_and(|quorum| ids.iter().filter(lives).count() as u64 >= quorum)
     }
 
-    /// Whether some silent members are known to be down, and the rest are too few for a quorum elsewhere.
+    /// Whether the quorum cannot have survived behind a partition: some silent peers are known to be down,
+    /// and the rest are too few.
     fn lost_one_by_one(&self, group: &GroupHistory) -> bool {
         let is_down = |id: &PeerId| {
             let trackers = group.peers.get(id).map(|peer| &peer.trackers);
@@ -436,8 +440,8 @@ impl MergeContext<'_> {
     }
 }
 
-/// Returns one reply per peer. Two servers with the same name are reported, and the greater reply counts,
-/// whatever their order.
+/// Returns one reply per peer. If two servers share a name, this adds a warning and keeps the reply that
+/// sorts last, so that arrival order doesn't matter.
 fn one_reply_per_peer<'a>(replies: &GroupReplies<'a>, inconsistent: &mut Inconsistencies) -> PeerReplies<'a> {
     let mut members: PeerReplies<'a> = BTreeMap::new();
     for (reply, meta) in &replies.members {
@@ -461,9 +465,10 @@ fn one_reply_per_peer<'a>(replies: &GroupReplies<'a>, inconsistent: &mut Inconsi
 }
 
 /// Whether a peer counts as online: neither offline nor out of contact. A peer that the leader has not heard
-/// yet in its term counts if it answers. So does a flagged peer that answers and is in contact.
+/// from yet in its term counts if it responds. So does a flagged peer that responds and is in contact.
 fn is_online(peer: &PeerView, lost_contact: Duration) -> bool {
-    // A server that answers with JetStream off takes no part, however recently the leader heard it.
+    // A server that responds with JetStream disabled takes no part, however recently the leader heard from
+    // it.
     if matches!(peer.answer, Answer::Disabled | Answer::Standalone) {
         return false;
     }

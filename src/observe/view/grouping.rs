@@ -1,9 +1,9 @@
 //! Decides which replies belong to one meta group.
 //!
 //! Replies are joined by the peers that they name (the responder, its leader, its rows), never by cluster
-//! name. One group can answer under several cluster names (nats-server 2.9 to 2.15: `meta_cluster.name` is
-//! the responder's cluster). A reply that names no other peer (from a member without a leader, up to 2.14)
-//! goes to the group where its peer was last seen, otherwise to the only group of its domain.
+//! name. One group can respond under several cluster names (nats-server 2.9 to 2.15: `meta_cluster.name` is
+//! the responder's cluster). A reply that names no other peer (from a peer without a leader, up to 2.14) goes
+//! to the group where its peer was last seen, otherwise to the only group of its domain.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,13 +26,12 @@ pub(super) struct GroupReplies<'a> {
 #[derive(Default)]
 struct Component<'a> {
     members: Vec<(&'a Reply, &'a Meta)>,
-    /// The smallest id among its peers, and the domain of that peer.
+    /// The component's smallest peer ID, and that peer's domain.
     first: Option<(PeerId, &'a Name)>,
-    /// How many peers it has.
     peers: usize,
-    /// Whether a member claims to lead and lists every peer. The replies then form a group of their own.
+    /// Whether a peer claims to lead and lists every peer. The replies then form a group of their own.
     stands_alone: bool,
-    /// How many of its peers belong to each remembered group.
+    /// How many of the component's peers belong to each remembered group.
     hits: BTreeMap<Name, usize>,
 }
 
@@ -54,13 +53,13 @@ impl<'a> Component<'a> {
         self.peers == 1
     }
 
-    /// Returns the remembered group that most of its peers belong to, and how many those are.
+    /// Returns the remembered group that most of the component's peers belong to, and how many those are.
     fn remembered(&self) -> Option<(&Name, usize)> {
         self.hits.iter().map(|(group, hits)| (group, *hits)).min_by_key(|(_, hits)| Reverse(*hits))
     }
 }
 
-/// Sorts the replies of members into groups, by group key.
+/// Sorts the replies of peers into groups, by group key.
 pub(super) fn group_replies<'a>(
     epoch: &'a EpochData,
     history: &History,
@@ -100,8 +99,9 @@ pub(super) fn group_replies<'a>(
     groups
 }
 
-/// Whether unknown members without a list belong to the first group of their domain: they are in its cluster,
-/// and not all of its members are known. This happens when watching began on one side of a partition.
+/// Whether unknown peers without a complete list belong to their domain's first group, because they are in
+/// its cluster and some of its peers are still unknown. This happens when monitoring began on one side of a
+/// partition.
 fn completes_first_group(component: &Component<'_>, history: &History) -> bool {
     let domain = component.domain();
     let Some(group) = history.group(&base_key(&domain)) else { return false };
@@ -115,7 +115,7 @@ fn join<'a>(groups: &mut BTreeMap<Name, GroupReplies<'a>>, key: Name, component:
     replies.members.extend(component.members);
 }
 
-/// The keys of the groups of each domain, both those that answer and those that are remembered.
+/// The keys of the groups of each domain, both those that respond and those that are remembered.
 type GroupKeysByDomain = BTreeMap<Name, BTreeSet<Name>>;
 
 fn keys_by_domain(history: &History, groups: &BTreeMap<Name, GroupReplies<'_>>) -> GroupKeysByDomain {
@@ -127,8 +127,8 @@ fn keys_by_domain(history: &History, groups: &BTreeMap<Name, GroupReplies<'_>>) 
     keys_by_domain
 }
 
-/// Returns the group for a reply that names no other peer and was never seen in a group. This is the only
-/// group of its domain. If there are several, it is one for all such replies from its cluster.
+/// Returns the group key for a new server whose reply names no other peer. That is the domain's only group
+/// or, if the domain has several, a key shared by all such replies from the server's cluster.
 fn group_key(component: &Component<'_>, keys_by_domain: &GroupKeysByDomain) -> Name {
     let domain = component.domain();
     let known = keys_by_domain.get(&domain);
@@ -148,10 +148,10 @@ pub(super) fn base_key(domain: &Name) -> Name {
 }
 
 /// Returns a key that no other group has: the domain, or `default` without one. If that is taken, the cluster
-/// is appended; if that is taken too, a peer's id is appended instead.
+/// is appended; if that is taken too, a peer's ID is appended instead.
 fn free_key(component: &Component<'_>, history: &History, groups: &BTreeMap<Name, GroupReplies<'_>>) -> Name {
     let base = base_key(&component.domain());
-    // A group that is known only from saved alerts does not block its key: it is taken to be this group.
+    // A group that is known only from saved alerts is assumed to be this group, so its key counts as free.
     let heard = |key: &Name| history.group(key).is_some_and(|group| group.first_heard.is_some());
     let taken = |key: &Name| groups.contains_key(key) || heard(key);
     if !taken(&base) {
@@ -185,7 +185,7 @@ fn components<'a>(epoch: &'a EpochData, history: &History, remarks: &mut Remarks
     }
     join_across_domains(&members, &nodes, &mut sets, history, remarks);
     let mut components: Vec<Component<'a>> = Vec::new();
-    // The component that belongs to each root.
+    // The index in `components` for each union-find root.
     let mut places = vec![None; sets.parent.len()];
     for (domain, peers) in std::mem::take(&mut sets.domains) {
         let groups = history.groups_in(domain);
@@ -206,16 +206,16 @@ fn components<'a>(epoch: &'a EpochData, history: &History, remarks: &mut Remarks
     components
 }
 
-/// The nodes of a member and of the leader that it names.
+/// The union-find nodes of a peer and of the leader that it names.
 struct Node {
     own: usize,
     leader: Option<usize>,
-    /// Whether the member claims to lead and lists every peer.
+    /// Whether the peer claims to lead and lists every peer.
     lists_all: bool,
 }
 
-/// Whether two servers with the same name, and so with the same peer id, are in these domains. A server that
-/// was only given another domain never answers under both at the same time.
+/// Whether this peer ID belongs to two different servers in the two domains. That is the case if their
+/// lifetimes overlap, because a server whose domain was changed never responds under both at once.
 pub(super) fn are_distinct_servers(history: &History, peer: PeerId, one: &Name, other: &Name) -> bool {
     let server = |domain: &Name| history.server(&ServerKey { peer, domain: domain.clone() });
     let (Some(one), Some(other)) = (server(one), server(other)) else { return false };
@@ -225,9 +225,9 @@ pub(super) fn are_distinct_servers(history: &History, peer: PeerId, one: &Name, 
     began_before_the_end_of(one, other) && began_before_the_end_of(other, one)
 }
 
-/// Joins members to a leader in another domain. While a rolling restart introduces a domain, a member can
-/// answer under another domain than its leader. It belongs to the leader that lists it, unless a server in
-/// the leader's own domain has its place, even if that one is down now.
+/// Joins peers to a leader in another domain. While a rolling restart introduces a domain, a peer can respond
+/// under another domain than its leader. It belongs to the leader that lists it, unless a server in the
+/// leader's own domain has the same name, even if that server is down now.
 fn join_across_domains(
     members: &[(&Reply, &Meta)],
     nodes: &[Node],

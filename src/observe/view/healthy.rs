@@ -1,4 +1,4 @@
-//! The merged view of one domain, if all is well in it.
+//! Builds the view of a single domain, provided that it is completely healthy.
 
 use std::sync::Arc;
 

@@ -33,32 +33,34 @@ pub(crate) use runs::SavedRuns;
 pub(crate) use saved::is_possible_size;
 pub use saved::{AlertedGroup, SavedHistory, read_leniently};
 
-/// A server outside every group is expected for this long after its last answer.
+/// A server that is in no meta group is still expected for this long after its last response.
 const OUTSIDER_EXPECTED: Duration = Duration::from_secs(60);
-/// An epoch waits for a server that has answered this many consecutive epochs. While there is no such server,
-/// it waits for every server that did not miss the last epoch.
+/// An epoch waits for a server that has responded to this many consecutive epochs. While there is no such
+/// server, it waits for every server that did not miss the last epoch.
 const RESPONSES_MIN: u32 = 2;
-/// The longest delay that is learned from a late answer. A longer reply timeout would cost more than it gives.
+/// Caps the response time that is learned from a late response, because a longer reply timeout would slow
+/// down detection for little benefit.
 const LATENESS_MAX: Duration = Duration::from_secs(1);
-/// At most this many groups are remembered. The longest unheard are forgotten first, then the newest.
+/// At most this many groups are remembered. Those that have been silent for longest are forgotten first, then
+/// the newest.
 const GROUPS_MAX: usize = 4_096;
-/// A group is forgotten when no member has answered for this long.
+/// A group is forgotten when no peer has responded for this long.
 const GROUP_TTL: Duration = Duration::from_secs(7 * 24 * 60 * 60);
-/// A group that is known only from saved alerts is forgotten when no member has answered for this long.
+/// A group that is known only from saved alerts is forgotten when no peer has responded for this long.
 const ALERTED_GROUP_TTL: Duration = Duration::from_secs(60 * 60);
 /// At most this many clusters of one group are remembered.
 pub(super) const CLUSTERS_MAX: usize = 256;
 /// At most this many clusters with gateways are remembered.
 const GATEWAYS_MAX: usize = 1_024;
-/// How many openings of epochs are kept, to measure how late a late reply is.
+/// How many epoch start times are kept, to measure how late a late reply is.
 const OPENINGS_MAX: usize = 32;
 
 /// What is remembered from earlier epochs. Created empty. [`super::merge`] updates it; saved alerts
-/// ([`Self::remember`]), the document of another watcher ([`Self::restore`]) and answers about a group
+/// ([`Self::remember`]), another watcher's saved history ([`Self::restore`]) and `RAFTZ` replies
 /// ([`Self::apply_raft_replies`]) add to it.
 #[derive(Clone, Debug, Default)]
 pub struct History {
-    /// Servers and groups are boxed, because a map has room for more entries than it holds.
+    /// Servers and groups are boxed to save memory, because a `BTreeMap` allocates unused slots.
     servers: BTreeMap<ServerKey, Box<ServerHistory>>,
     groups: BTreeMap<Name, Box<GroupHistory>>,
     /// The key of the group that each peer belongs to, by domain.
@@ -66,7 +68,7 @@ pub struct History {
     last_informative: Option<Stamp>,
     /// The end of the last period in which we could not receive anything, including events.
     blind_until: Option<Stamp>,
-    /// The server through which the last epoch asked.
+    /// The server to which we were connected in the last epoch.
     connected_to: Option<PeerId>,
     /// When the routes were last checked; before that, when we began to watch.
     routes_checked: Option<Stamp>,
@@ -81,67 +83,68 @@ pub struct History {
     pub(super) restored_names: names::RestoredNames,
 }
 
-/// One server, whether it is a member or not.
+/// The history of one server, whether or not it is in a meta group.
 #[derive(Clone, Debug)]
 pub(super) struct ServerHistory {
     pub(super) name: Name,
     pub(super) id: Name,
     pub(super) cluster: Name,
-    /// `None` if that was before this watcher took over from another one.
+    /// When the server first responded; `None` if this entry was restored from saved state.
     pub(super) first_heard: Option<Stamp>,
     pub(super) last_heard: Stamp,
-    /// How many consecutive epochs it has missed.
+    /// How many consecutive epochs the server has missed.
     missed: u32,
-    /// How many consecutive epochs it has answered, including those before a restart.
+    /// To how many consecutive epochs the server has responded, including those before a restart.
     answered: u32,
-    /// How long it takes to answer: the last delay, or a recent longer one.
+    /// How long the server takes to respond: the last delay, or a recent longer one.
     delay: Duration,
     stopped: bool,
-    /// Whether it has answered as a member of a meta group from this cluster.
+    /// Whether the server has responded as a peer of a meta group from this cluster.
     pub(super) member: bool,
-    /// The id of the run in which it last answered as a member; empty if it never did.
+    /// The server ID with which the server last responded as a meta group peer; empty if it never did.
     pub(super) member_run: Name,
     pub(super) runs: RunHistory,
 }
 
-/// One meta group.
+/// The history of one meta group.
 #[derive(Clone, Debug, Default)]
 pub(super) struct GroupHistory {
     pub(super) domain: Name,
     pub(super) clusters: BTreeSet<Name>,
-    /// The peers of the last complete authoritative list. Before the first one, the members that answered.
+    /// The peers of the last complete authoritative list. Before the first one, the peers that responded.
     pub(super) members: BTreeSet<PeerId>,
     pub(super) has_list: bool,
-    /// Whether these are all members. Saved alerts name only those that they are about.
+    /// Whether `members` is complete. It isn't if it was restored from alerts, which name only the affected
+    /// peers.
     pub(super) knows_all: bool,
     pub(super) size: Option<u64>,
     pub(super) quorum: Option<u64>,
     pub(super) rescue: bool,
-    /// A smaller list where too few members could have agreed on the removal.
+    /// Set while the leader's list omits peers whose removal no quorum could have committed.
     pub(super) unagreed_removal: Option<UnagreedRemoval>,
     pub(super) leaderless: Option<Streak>,
-    /// Since when enough members for a quorum have answered.
+    /// Since when a quorum of peers has been responding.
     pub(super) enough: Option<Streak>,
-    /// Since when a member has claimed to lead with too few followers.
+    /// Since when a peer has claimed to lead with too few followers.
     pub(super) claimed: Option<Streak>,
-    /// Whether the answering members reported, when asked, that they have not seen the leader that they name.
+    /// Whether the peers' `RAFTZ` replies show that they have lost contact with the leader that they name.
     pub(super) leader_unseen: bool,
-    /// Whether enough members followed a leader when we last heard them, even one that we cannot hear or that
-    /// has no list.
+    /// Whether enough peers followed a leader when they last responded, even if that leader is unreachable
+    /// for us or lists no peers.
     pub(super) follows_a_leader: bool,
-    /// The members that have claimed to lead without a list since the group lost its leader.
+    /// The peers that have claimed to lead without a peer list since the group lost its leader.
     pub(super) without_list: BTreeSet<Name>,
     pub(super) leader_term: Option<LeaderTerm>,
     pub(super) short: Option<Streak>,
     pub(super) disagreement: Option<Streak>,
-    /// Since when members have reported different sizes.
+    /// Since when peers have reported different sizes.
     pub(super) sizes: Option<Streak>,
-    /// Since when no member has given a sign of life while other servers have.
+    /// Since when no peer has responded, although other servers have.
     pub(super) unheard: Option<Streak>,
     /// The peers that were last known to be online, and when that was.
     pub(super) last_online: Option<(BTreeSet<PeerId>, Stamp)>,
-    /// The same before a time in which we saw nothing of the group. These peers may have agreed to a removal
-    /// in that time. `None` after the next complete list.
+    /// The value of `last_online` before a gap in monitoring, during which these peers may have committed a
+    /// removal. Cleared by the next complete peer list.
     pub(super) online_before_gap: Option<(BTreeSet<PeerId>, Stamp)>,
     pub(super) peers: BTreeMap<PeerId, PeerHistory>,
     pub(super) changes: GroupChanges,
@@ -149,30 +152,30 @@ pub(super) struct GroupHistory {
     pub(super) mesh: RouteMesh,
     pub(super) unheard_peers: UnheardPeers,
     pub(super) meta_health: MetaHealths,
-    /// The last leader under whose name different answers came, and when.
+    /// The last leader under whose name conflicting replies arrived, and when.
     pub(super) conflicting_leader_replies: Option<(PeerId, Stamp)>,
     pub(super) first_heard: Option<Stamp>,
-    /// When a member last gave a sign of life; before that, when it was taken over from saved alerts.
+    /// When a peer last responded or, if none has yet, when the group was restored from saved alerts.
     pub(super) last_heard: Option<Stamp>,
-    /// See [`super::settled`].
+    /// Whether the group is in a healthy steady state; see [`super::settled`].
     pub(super) settled: bool,
 }
 
-/// One peer of a group.
+/// The history of one peer.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PeerHistory {
     pub(super) name: Option<Name>,
-    /// Whether a leader has met it, in this term or earlier: it knew the peer's name, lag or last contact.
+    /// Whether any leader has ever reported the peer's name, lag or last contact.
     pub(super) known_to_leader: bool,
-    /// When it took part again after a silence or with JetStream off.
+    /// When the peer returned after being silent or having JetStream disabled.
     pub(super) back_since: Option<Stamp>,
     pub(super) storage: StorageHistory,
     pub(super) trackers: Rare<Trackers>,
 }
 
 impl GroupHistory {
-    /// Restarts all clocks after a time in which we saw nothing of the group. What happened in that time is
-    /// unknown, so no condition counts as having lasted.
+    /// Resets all timers after a gap in monitoring, because we don't know whether a condition persisted
+    /// during the gap.
     pub(super) fn restart_clocks(&mut self) {
         self.settled = false;
         (self.leaderless, self.claimed, self.short, self.enough) = (None, None, None, None);
@@ -200,14 +203,14 @@ impl History {
         self.servers.get(key).map(Box::as_ref)
     }
 
-    /// Returns when this watcher itself first heard the present run of a peer.
+    /// Returns when this watcher first received a response from the peer's current run.
     pub(crate) fn run_first_heard(&self, domain: &Name, peer: PeerId) -> Option<Stamp> {
         let server = self.server(&ServerKey { peer, domain: domain.clone() })?;
         server.runs.new_run().map(|new| new.at).or(server.first_heard)
     }
 
-    /// Returns a function that does the same as [`Self::server`] in one domain. It needs no search as long as
-    /// it is asked for one server after the other.
+    /// Returns a lookup function like [`Self::server`] for one domain. It avoids a search when it is called
+    /// with consecutive peer IDs.
     pub(super) fn servers_in<'a>(&'a self, domain: &Name) -> impl FnMut(PeerId) -> Option<&'a ServerHistory> {
         let mut following = btree_map::Range::default();
         move |peer| {
@@ -237,9 +240,8 @@ impl History {
         self.group_of.get(domain)
     }
 
-    /// Takes in what members of a group answered when they were asked about it: the peers that they expect in
-    /// the group, and whether they have lost sight of their leader. Returns whether this may change what the
-    /// next epoch shows.
+    /// Records the result of a group's `RAFTZ` replies: the peers in its Raft configuration, and whether they
+    /// have lost contact with their leader. Returns whether this may change the next epoch's view.
     pub fn apply_raft_replies(
         &mut self,
         key: &Name,
@@ -250,7 +252,7 @@ impl History {
         group.settled = false;
         let unseen = leader_unseen && !group.leader_unseen;
         group.leader_unseen |= leader_unseen;
-        // Servers that answer under names that no member expects are not members.
+        // If none of the responding servers is in the Raft configuration, they are not the group's peers.
         let are_outsiders = !group.has_list && !expected.is_empty() && group.members.is_disjoint(expected);
         if are_outsiders {
             group.members.clone_from(expected);
@@ -259,7 +261,8 @@ impl History {
         unseen || are_outsiders
     }
 
-    /// Takes in a member that a running watcher knows. Without a leader, no server may list those that are down.
+    /// Adds a peer that a running watcher knows. Without a leader, the servers may not list peers that are
+    /// down.
     pub(crate) fn add_member(&mut self, key: &Name, id: PeerId, name: Option<Name>) {
         let Some(group) = self.groups.get_mut(key) else { return };
         group.settled = false;
@@ -268,8 +271,8 @@ impl History {
         peer.name = peer.name.take().or(name);
     }
 
-    /// Takes in what a server says about its own health. Returns whether this may change what the next epoch
-    /// shows.
+    /// Records what a server reports about its own health. Returns whether this may change what the next
+    /// epoch shows.
     pub(crate) fn apply_health_report(&mut self, server: &Server, report: HealthReport) -> bool {
         let Some(key) = self.group_of(&ServerKey::of(server)).cloned() else { return false };
         let (Some(group), Some((_, now))) = (self.groups.get_mut(&key), self.openings.back()) else {
@@ -285,12 +288,13 @@ impl History {
         self.gateways.contains(cluster)
     }
 
-    /// Returns the clusters to which servers have reported gateway connections, but of which no server is known.
+    /// Returns the clusters to which servers have reported gateway connections, but of which no server is
+    /// known.
     pub(crate) fn clusters_without_servers(&self) -> impl Iterator<Item = &Name> {
         self.gateways.iter().filter(|cluster| self.servers().all(|(_, server)| server.cluster != **cluster))
     }
 
-    /// Takes in the cluster of a peer from a saved alert. The peer's own replies take precedence.
+    /// Records the cluster of a peer from a saved alert. The peer's own replies take precedence.
     pub(crate) fn place_peer(&mut self, key: &Name, id: PeerId, cluster: &Name) {
         if let Some(peer) = self.groups.get_mut(key).and_then(|group| group.peers.get_mut(&id)) {
             peer.trackers.change(|trackers| trackers.routes.on_route_from(cluster));
@@ -337,12 +341,12 @@ impl History {
         self.last_informative.is_some_and(|last| epoch.opened.since(last) > rules.gap_max())
     }
 
-    /// Returns what is remembered of the servers, ordered by key.
+    /// Returns the history of every server, ordered by key.
     pub(super) fn servers(&self) -> impl Iterator<Item = (&ServerKey, &ServerHistory)> {
         self.servers.iter().map(|(key, server)| (key, &**server))
     }
 
-    /// Takes in who answered, before the groups are merged.
+    /// Records which servers responded. Called before the groups are merged.
     pub(super) fn begin(&mut self, epoch: &EpochData, rules: &Rules) {
         let blind = self.is_blind(epoch, rules);
         if blind {
@@ -352,7 +356,7 @@ impl History {
             matches!(epoch.ended, Ended::Disconnected | Ended::Denied | Ended::NoResponders);
         if denied_or_disconnected || blind {
             self.blind_until = Some(if denied_or_disconnected { epoch.closed } else { epoch.opened });
-            // A time in which nothing could be heard does not count towards forgetting a group.
+            // Time during which the watcher was blind does not count towards a group's expiry.
             for group in self.groups.values_mut().filter(|group| group.first_heard.is_none()) {
                 group.last_heard = Some(epoch.closed);
             }
@@ -380,7 +384,7 @@ impl History {
                     let once = server.missed == 0 && server.answered < RESPONSES_MIN;
                     server.missed = server.missed.saturating_add(1);
                     server.answered = 0;
-                    // A server outside every group that answered only once is not expected any more.
+                    // Stop expecting a server that is in no meta group and responded only once.
                     server.stopped |= once && !of_a_group;
                 }
             }

@@ -14,7 +14,7 @@ use crate::observe::wire::{Advisory, AdvisoryKind};
 pub(super) struct Inconsistencies(Vec<(RemarkKind, String)>);
 
 impl Inconsistencies {
-    /// Adds a contradiction from which nothing is concluded.
+    /// Adds a contradiction that is only informational.
     pub(super) fn note(&mut self, text: String) {
         self.0.push((RemarkKind::Contradiction, text));
     }
@@ -35,7 +35,7 @@ impl Inconsistencies {
     }
 }
 
-/// Warns of the servers under whose names someone else answers.
+/// Adds a warning for each server name under which conflicting replies arrived.
 pub(super) fn conflicts(epoch: &EpochData, remarks: &mut Remarks) {
     for conflict in &epoch.conflicts {
         let ServerKey { domain, peer } = conflict.server.clone();
@@ -44,7 +44,7 @@ pub(super) fn conflicts(epoch: &EpochData, remarks: &mut Remarks) {
     }
 }
 
-/// Members that report different sizes do not agree on who is in the group. A change that is under way ends
+/// Adds a remark if peers report different group sizes. During a normal membership change, they agree again
 /// within a few epochs.
 pub(super) fn sizes(group: &GroupView, remarks: &mut Remarks) {
     let Some((streak, reported)) = &group.sizes else { return };
@@ -60,7 +60,8 @@ pub(super) fn sizes(group: &GroupView, remarks: &mut Remarks) {
     remarks.add(kind, RemarkScope::Group(group.key.clone()), text);
 }
 
-/// Counts the reported elections of leaders that no group has. Anyone can publish such a report.
+/// Adds a remark about leader-elected advisories that name an unknown peer. Any client in the system account
+/// can publish such an advisory.
 pub(super) fn unknown_leader_elections(epoch: &EpochData, groups: &[GroupView], remarks: &mut Remarks) {
     let has_unknown_leader = |advisory: &&Advisory| {
         let mut known =
@@ -80,7 +81,7 @@ pub(super) fn unknown_leader_elections(epoch: &EpochData, groups: &[GroupView], 
     }
 }
 
-/// Notes the flaws of answers that were used in part, and the announcements that exceeded their limit.
+/// Adds remarks about partly unreadable replies, and about stop announcements that were dropped.
 pub(super) fn flaws(epoch: &EpochData, remarks: &mut Remarks) {
     let dropped = epoch.counts.announcements_dropped;
     if dropped > 0 {

@@ -1,4 +1,7 @@
-//! Who leads a meta group: whose claim counts, what the leader's list holds, and since when nobody leads.
+//! Decides which server leads a meta group, and tracks how long the group has had no leader.
+//!
+//! A claim to lead is not enough. After a partition, for example, the isolated old leader keeps claiming to
+//! lead for a while, and trusting its stale peer list would hide a lost quorum.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -11,10 +14,10 @@ use crate::base::rules::{HEARD_LATELY, LEADERLESS_MIN};
 use crate::observe::epoch::EpochData;
 use crate::observe::wire::{Meta, Reply, Row};
 
-/// At most this many leaders without a list are remembered.
+/// At most this many leaders without a peer list are remembered.
 const WITHOUT_LIST_MAX: usize = 16;
 
-/// The replies of the members of one group, one per peer.
+/// The replies of the peers of one group, one per peer.
 pub(super) type PeerReplies<'a> = BTreeMap<PeerId, (&'a Reply, &'a Meta)>;
 
 /// Whether a reply names its own server as the leader.
@@ -27,18 +30,19 @@ pub(super) fn complete(meta: &Meta) -> bool {
     meta.unreadable_rows == 0 && i64::try_from(meta.rows.len() + 1) == Ok(meta.size)
 }
 
-/// Whether a claim to lead comes with a list, even if that cannot be read. A leader without a list has no
-/// peers: servers that were all renamed keep electing such leaders forever (measured, 2.12.8).
+/// Whether a claim to lead comes with a list, even if that cannot be read. A leader without a peer list has
+/// no peers: servers that were all renamed keep electing such leaders forever (measured, 2.12.8).
 pub(super) fn has_list(meta: &Meta) -> bool {
     !meta.rows.is_empty() || meta.unreadable_rows > 0 || meta.size <= 1
 }
 
-/// Returns the members that name themselves as leader.
+/// Returns the peers that name themselves as leader.
 pub(super) fn claimants<'a>(members: &PeerReplies<'a>) -> Vec<(&'a Reply, &'a Meta)> {
     members.values().copied().filter(|(reply, meta)| claims(reply, meta)).collect()
 }
 
-/// Notes the servers that name themselves as leader under the peer id of another. That is no claim to lead.
+/// Adds a remark for each server that names itself as leader with another server's peer ID. Such a claim is
+/// ignored.
 pub(super) fn false_claims(members: &PeerReplies<'_>, inconsistent: &mut Inconsistencies) {
     for (reply, meta) in members.values() {
         let name = &reply.server.name;
@@ -52,10 +56,10 @@ pub(super) fn false_claims(members: &PeerReplies<'_>, inconsistent: &mut Inconsi
     }
 }
 
-/// Returns the leader whose list counts. A claimant without a list is ignored. If there is only one claimant,
-/// its list counts, however stale it is. Among several, a claimant whose rows are all stale loses. Then the
-/// one that more members name wins, and then the one that is in contact with a majority. If two are still
-/// equal, no list counts.
+/// Returns the leader whose list counts. A claimant without a peer list is ignored. If there is only one
+/// claimant, its list counts, however stale it is. Among several, a claimant whose rows are all stale loses.
+/// Then the one that more peers name wins, and then the one that is in contact with a majority. If two are
+/// still equal, no list counts.
 pub(super) fn authority<'a>(
     claimants: &[(&'a Reply, &'a Meta)],
     members: &PeerReplies<'_>,
@@ -130,15 +134,14 @@ pub(super) fn list_of<'a>(
     list
 }
 
-/// Returns the leader that the members name, if they all name the same one and it did not answer as a member.
-/// Members that name no leader do not count.
+/// Returns the leader if all peers that name a leader agree on it, and its own reply is not among `members`.
 pub(super) fn silent_leader(members: &PeerReplies<'_>) -> Option<PeerId> {
     let mut named = members.values().filter_map(|(_, meta)| meta.leader_id);
     let first = named.next().filter(|leader| !members.contains_key(leader))?;
     named.all(|other| other == first).then_some(first)
 }
 
-/// Returns the leader that each answering member names.
+/// Returns the leader that each responding peer names.
 pub(super) fn named_leaders(members: &PeerReplies<'_>) -> BTreeMap<Name, Option<Name>> {
     members.values().map(|(reply, meta)| (reply.server.name.clone(), meta.leader.clone())).collect()
 }
@@ -158,9 +161,9 @@ impl GroupHistory {
         epoch: &EpochData,
     ) {
         let Some(authority) = authority else {
-            // Members still name a leader whose answer was lost. Once none of them does, it no longer leads.
+            // The leader's reply may just have been lost, so keep its term for as long as any peer names it.
             let named = |leader| members.values().any(|(_, meta)| meta.leader_id == Some(leader));
-            // A leader that answers without claiming to lead has stepped down, even if others still name it.
+            // A leader that responds without claiming to lead has stepped down, even if others still name it.
             let stepped_down =
                 |leader| members.get(&leader).is_some_and(|(reply, meta)| !claims(reply, meta));
             let kept = self
@@ -185,7 +188,7 @@ impl GroupHistory {
         }
     }
 
-    /// Updates the clocks of the whole group, once its peers are known.
+    /// Updates the timers of the whole group, once its peers are known.
     pub(super) fn run_clocks(&mut self, view: &GroupView, members: &PeerReplies<'_>, epoch: &EpochData) {
         let claims_of = |listed: bool| {
             let of = |(reply, meta): &(&Reply, &Meta)| claims(reply, meta) && (has_list(meta) || !listed);
@@ -200,8 +203,8 @@ impl GroupHistory {
             self.claimed = claims_of(false).then(|| Streak::again(self.claimed, epoch));
             let settled = self.claimed.is_some_and(|claim| claim.duration() >= LEADERLESS_MIN);
             let running = self.leaderless.is_some();
-            // The clock starts with an epoch in which no leader has a list. It continues through claims that
-            // nobody follows, until one of them has lasted longer than an election.
+            // The leaderless timer starts when no claimant has a peer list. A claim without enough followers
+            // stops it only after lasting longer than an election.
             let goes_on = !claims_of(true) || (running && !settled);
             self.leaderless = goes_on.then(|| Streak::again(self.leaderless, epoch));
         }
@@ -213,7 +216,7 @@ impl GroupHistory {
         let sizes = members.values().map(|(_, meta)| meta.size).filter(|size| *size > 0);
         self.sizes = differ(sizes).then(|| Streak::again(self.sizes, epoch));
         // A peer whose row or flag cannot be read may be online. So may one that has just come back: its
-        // leader hears it within a heartbeat, and its flag remains for a moment.
+        // leader hears from it within a heartbeat, and its flag remains for a moment.
         let is_back = |peer: &&PeerView| {
             let lately = |back| epoch.closed.since(back) <= HEARD_LATELY;
             let answers_again = peer.answer == Answer::Member && peer.back_since.is_some_and(lately);
@@ -230,11 +233,11 @@ impl GroupHistory {
         };
     }
 
-    /// Whether there is positive evidence for a leader: its complete list shows contact to a quorum, or a
-    /// quorum of members name it. A member that answers without following the leader is no such evidence,
-    /// because a leader that was cut off claims to lead until it hears of a later term. Such a leader still
+    /// Whether there is positive evidence for a leader: its complete list shows contact with a quorum, or a
+    /// quorum of peers name it. A peer that responds without following the leader is no such evidence,
+    /// because a leader that was isolated claims to lead until it hears of a later term. Such a leader still
     /// lists its old contacts, and its followers still name it for some seconds. So after a time without a
-    /// leader, only recent contact to a quorum shows that there is one again.
+    /// leader, only recent contact with a quorum shows that there is one again.
     pub(super) fn is_led(&self, view: &GroupView, members: &PeerReplies<'_>) -> bool {
         let Some(authority) = &view.authority else { return false };
         let Some(quorum) = view.quorum else { return true };
@@ -256,15 +259,16 @@ impl GroupHistory {
         };
         let supports = |peer: &&PeerView| match peer.row.as_ref().and_then(Row::last_contact) {
             Some(ago) => ago <= HEARD_LATELY,
-            // The leader itself has no row, and it may not have heard the peer yet in its term.
+            // The leader itself has no row, and it may not have heard from the peer yet in its term.
             None => peer.leader || follows(peer),
         };
         view.peers.iter().filter(supports).count() as u64
     }
 
-    /// Whether a quorum of members, or all that answer, name one leader that we cannot hear or read. A leader
-    /// that answers but does not claim to lead, or has no list, leads nobody. Members stop naming a lost leader
-    /// after some seconds (measured: 3.5 to 7.5 s), so in the long run only a running leader is followed.
+    /// Whether a quorum of peers, or all that respond, name one leader that sends us no readable reply. A
+    /// leader that responds but does not claim to lead, or has no list, leads nobody. Peers stop naming a
+    /// lost leader after some seconds (measured: 3.5 to 7.5 s), so in the long run only a running leader is
+    /// followed.
     pub(super) fn follows_hidden_leader(&self, members: &PeerReplies<'_>) -> bool {
         let mut followers: BTreeMap<PeerId, u64> = BTreeMap::new();
         for leader in members.values().filter_map(|(_, meta)| meta.leader_id) {
@@ -273,7 +277,7 @@ impl GroupHistory {
             }
         }
         let is_followed = |(leader, count): (&PeerId, &u64)| {
-            // The leader counts too. A member that was just started names no leader for a moment.
+            // The leader counts too. A peer that was just started names no leader for a moment.
             let known = self.followers_of(*leader, members) + u64::from(self.members.contains(leader));
             // A server that was removed keeps naming its last leader, and is no part of a quorum.
             let voters = if self.knows_all { known } else { known.max(*count) };
@@ -282,7 +286,7 @@ impl GroupHistory {
         followers.iter().any(is_followed)
     }
 
-    /// Returns how many known members that answer name this leader, including itself.
+    /// Returns how many known peers that respond name this leader, including itself.
     fn followers_of(&self, leader: PeerId, members: &PeerReplies<'_>) -> u64 {
         let of_it = |(id, (_, meta)): &(&PeerId, &(&Reply, &Meta))| {
             self.members.contains(*id) && meta.leader_id == Some(leader)
@@ -290,9 +294,9 @@ impl GroupHistory {
         members.iter().filter(of_it).count() as u64
     }
 
-    /// Whether a quorum of known members follows a known member that claims to lead without a list, and no
+    /// Whether a quorum of known peers follows a known peer that claims to lead without a peer list, and no
     /// other has claimed to lead since the group lost its leader. A server that was just started lists only
-    /// peers that it has already heard from. Servers that were all renamed are not known members.
+    /// peers that it has already heard from. Servers that were all renamed are not known peers.
     pub(super) fn is_claim_followed(&self, view: &GroupView, members: &PeerReplies<'_>) -> bool {
         let mut claimants = members.iter().filter(|(_, (reply, meta))| claims(reply, meta));
         let (Some((leader, _)), None) = (claimants.next(), claimants.next()) else { return false };
@@ -303,7 +307,7 @@ impl GroupHistory {
             && view.quorum.is_some_and(|quorum| followers >= quorum)
     }
 
-    /// Remembers who has claimed to lead without a list since the group lost its leader.
+    /// Remembers who has claimed to lead without a peer list since the group lost its leader.
     fn track_without_list(&mut self, members: &PeerReplies<'_>) {
         if self.leaderless.is_none() {
             self.without_list.clear();

@@ -1,4 +1,4 @@
-//! The load of a member, how fast its storage grows, and whether its server was restarted.
+//! The load of a peer, how fast its storage grows, and whether its server was restarted.
 
 use std::collections::VecDeque;
 use std::sync::LazyLock;
@@ -10,12 +10,12 @@ use crate::base::rules::{CHANGE_SHOWN, GROWTH_MAX, GROWTH_MIN};
 use crate::base::stamp::Stamp;
 use crate::observe::wire::{Reading, Server, Usage};
 
-/// What a member reports about itself besides its part in the group.
+/// The load, version and restart status of a peer.
 #[derive(Clone, Debug)]
 pub struct Load {
-    /// How much it stores and has to process.
+    /// How much the peer stores and has to process.
     pub usage: Usage,
-    /// The version of its server.
+    /// The version of the peer's server.
     pub version: Name,
     /// How fast its storage has grown recently. `None` if it has not grown, or if that is not known yet.
     pub growth: Option<Growth>,
@@ -23,12 +23,12 @@ pub struct Load {
     pub run: Run,
 }
 
-/// How much the storage of a member has grown.
+/// How much the storage of a peer has grown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Growth {
-    /// By how many bytes it has grown.
+    /// By how many bytes the storage has grown.
     pub bytes: u64,
-    /// Within which time it has grown by that much.
+    /// The period over which the growth was measured.
     pub within: Duration,
 }
 
@@ -40,29 +40,29 @@ impl Growth {
     }
 }
 
-/// Whether a member answers from the same run of its server as before.
+/// Whether a peer responds from the same run of its server as before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Run {
-    /// It is heard for the first time, so nothing is known about an earlier run.
+    /// This is the server's first response, so nothing is known about an earlier run.
     First,
-    /// It was not restarted within the time for which a restart is reported.
+    /// The server has not restarted recently.
     Same,
-    /// It was restarted with the same version.
+    /// The server was restarted with the same version.
     Restarted(Restart),
 }
 
 /// A restart of a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Restart {
-    /// When the new run was first heard.
+    /// When the server first responded after the restart.
     pub at: Stamp,
-    /// How long the server had not been heard before that.
+    /// The time between the last response before the restart and the first response after it.
     pub away: Duration,
     /// How many restarts there were, each soon after the one before.
     pub times: u32,
 }
 
-/// At most this many ids of earlier runs are remembered.
+/// At most this many IDs of earlier runs are remembered.
 const EARLIER_MAX: usize = 3;
 
 /// The remembered runs of one server.
@@ -76,18 +76,18 @@ pub(super) struct RunHistory {
 /// What is remembered of a server once it has had more than one run.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct EarlierRuns {
-    /// The ids of the runs, the latest first. If one of them answers again, it is another server with the
-    /// same name, or a late answer.
+    /// The previous server IDs, newest first. A response with one of these IDs is not a restart: it is late,
+    /// or comes from another server with the same name.
     ids: [Name; EARLIER_MAX],
     restart: Option<Restart>,
     new: Option<NewRun>,
 }
 
-/// The last change of the run, whatever its reason.
+/// The most recent change of a server's ID, whether by a restart or an upgrade.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct NewRun {
     pub(super) at: Stamp,
-    /// The run before it, and when that was last heard.
+    /// The previous server ID, which last responded at `last_heard`.
     pub(super) after: Name,
     pub(super) last_heard: Stamp,
     pub(super) is_upgrade: bool,
@@ -105,7 +105,7 @@ impl RunHistory {
         Self { version: server.version.clone(), ..Self::default() }
     }
 
-    /// Takes in another answer from the server. `id` is the run that was last heard, at `last_heard`.
+    /// Records a response. `id` and `last_heard` are the server ID and the time of the previous response.
     pub(super) fn receive(&mut self, id: &Name, server: &Server, last_heard: Stamp, closed: Stamp) {
         self.heard = true;
         if *id == server.id {
@@ -114,7 +114,7 @@ impl RunHistory {
             return;
         }
         let mut earlier = self.earlier.take();
-        // Two runs that answer the same request exist at the same time, under one name.
+        // Two IDs in the same epoch mean two servers with one name, not a restart.
         let is_new = !server.id.is_empty()
             && !id.is_empty()
             && last_heard != closed
@@ -134,7 +134,7 @@ impl RunHistory {
             });
         }
         self.earlier = earlier.into();
-        // A restart with a new version was intended.
+        // A restart with a new version is a planned upgrade, so it was not counted above.
         self.version = server.version.clone();
     }
 
@@ -154,7 +154,7 @@ impl RunHistory {
 /// How often the stored amount is sampled.
 const SAMPLE_EVERY: Duration = Duration::from_secs(30);
 
-/// The remembered samples of how much a member stored.
+/// The remembered samples of how much a peer stored.
 #[derive(Clone, Debug, Default)]
 pub(super) struct StorageHistory {
     samples: VecDeque<(Stamp, u64)>,
@@ -201,6 +201,7 @@ mod tests {
         history.record(&usage, at(seconds)).map(|growth| (growth.bytes, growth.within.as_secs()))
     }
 
+    /// Growth is reported after a minute, measured over the last ten, and reset by a deletion.
     #[test]
     fn storage_growth_rate() {
         let mut history = StorageHistory::default();
@@ -233,7 +234,8 @@ mod tests {
         }
     }
 
-    /// Checks which restart is reported after these answers, each with its second, run and version.
+    /// Asserts the restart count and the downtime after these responses, each given as time in seconds,
+    /// server ID and version.
     #[track_caller]
     fn check(answers: &[(i64, &str, &str)], expected: Option<(u32, u64)>) {
         let (first, rest) = answers.split_first().expect("an answer");
@@ -250,6 +252,7 @@ mod tests {
         assert_eq!(restart, expected, "{answers:?}");
     }
 
+    /// A new server ID is a restart, unless the version changed or both IDs respond at the same time.
     #[test]
     fn restart_detection_from_server_ids() {
         check(&[(0, "A", "2.14.6")], None);
@@ -258,15 +261,16 @@ mod tests {
         check(&[(0, "A", "2.14.6"), (9, "B", "2.14.6"), (12, "C", "2.14.6")], Some((2, 3)));
         check(&[(0, "A", "2.14.6"), (9, "B", "2.15.1")], None);
         check(&[(0, "A", "2.14.6"), (9, "B", "2.15.1"), (19, "C", "2.15.1")], Some((1, 10)));
-        // Two servers with the same name both answer each request, in any order.
+        // Two servers with the same name both respond to each request, in any order.
         check(&[(0, "A", "2.14.6"), (0, "B", "2.14.6"), (1, "B", "2.14.6"), (1, "A", "2.14.6")], None);
         check(&[(0, "A", "2.14.6"), (0, "B", "2.14.6"), (1, "A", "2.14.6"), (1, "B", "2.14.6")], None);
-        // Nothing is known about a run without an id.
+        // Nothing is known about a run without an ID.
         check(&[(0, "A", "2.14.6"), (1, "", "2.14.6"), (2, "A", "2.14.6")], None);
         // A restart that was long ago is not reported any more.
         check(&[(0, "A", "2.14.6"), (1, "B", "2.14.6"), (602, "B", "2.14.6")], None);
     }
 
+    /// A restart is reported only if this watcher has seen the previous run, and so knows its version.
     #[test]
     fn restart_detection_after_takeover() {
         let mut runs = RunHistory::default();

@@ -1,10 +1,12 @@
-//! Who is a member of a meta group, and how large the group is by the last agreement.
+//! Tracks the committed membership and size of a meta group. Suppose that an operator removes a dead peer
+//! after the quorum is lost. The leader's list shrinks although the removal cannot commit, and trusting it
+//! would resolve the alert.
 //!
-//! A leader's complete list shows the members. If the list lacks a member, it counts only if a majority of
-//! the *remaining* members could have agreed: that is the quorum under which servers commit a removal.
+//! A leader's complete list shows the peers. If the list omits a peer, it counts only if a majority of the
+//! *remaining* peers could have agreed: that is the quorum under which servers commit a removal.
 //!
-//! No smaller number proves a removal. A leader shrinks its list and its `quorum_needed` before the commit,
-//! and from 2.12.12 and 2.14.3 on so does each follower that has stored the entry (nats-server,
+//! A smaller reported size does not prove a removal. A leader shrinks its list and its `quorum_needed` before
+//! the commit, and from 2.12.12 and 2.14.3 on so does each follower that has stored the entry (nats-server,
 //! `server/raft.go`, `sendMembershipChange`; measured on 2.10.25, 2.14.6 and 2.15.1).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,10 +22,10 @@ use crate::base::rules::{HEARD_LATELY, STANDING_EPOCHS_MIN};
 use crate::observe::epoch::{EpochData, ServerKey};
 use crate::observe::wire::{AdvisoryKind, Meta, Reply, Row, decides_alone};
 
-/// At most this many peers are remembered, apart from those that an epoch shows or a complete list has.
+/// Above this many peers, those that neither respond nor appear in the leader's list are forgotten.
 const PEERS_MAX: usize = 4_096;
 
-/// What one epoch shows of the members of one group.
+/// One epoch's evidence about the membership of one group.
 pub(super) struct MembershipEvidence<'a> {
     pub(super) epoch: &'a EpochData,
     pub(super) reply_index: &'a ReplyIndex<'a>,
@@ -37,8 +39,8 @@ pub(super) struct MembershipEvidence<'a> {
 }
 
 impl MembershipEvidence<'_> {
-    /// Learns names, members, size and quorum from a list. Before the first list, it learns them from the
-    /// members that answer and the peers that they list.
+    /// Learns names, peers, size and quorum from a list. Before the first list, it learns them from the peers
+    /// that respond and the peers that they list.
     pub(super) fn learn(&self, group: &mut GroupHistory) {
         self.learn_names_and_clusters(group);
         match (self.authority, self.leader) {
@@ -55,9 +57,9 @@ impl MembershipEvidence<'_> {
         }
     }
 
-    /// Saved alerts only name the members that they are about. The peers that the answering members list
-    /// belong to the group too, and up to 2.14, where only a leader lists any, the answering members
-    /// themselves. This holds as long as the total does not exceed the known size.
+    /// Completes a membership that was restored from alerts, which name only the affected peers. It adds the
+    /// peers in the replies' lists and, up to 2.14, where only a leader sends a list, the responding servers
+    /// themselves. Nothing is added if the total would exceed the known size.
     fn learn_remaining_peers(&self, group: &mut GroupHistory) {
         if group.size.is_none_or(|size| group.members.len() as u64 >= size) {
             return;
@@ -87,7 +89,8 @@ impl MembershipEvidence<'_> {
         }
     }
 
-    /// Takes over a complete list, if enough members could have agreed on it.
+    /// Adopts the leader's complete peer list, unless it contains a removal that no quorum could have
+    /// committed.
     fn apply_list(&self, group: &mut GroupHistory, authority: &Authority, meta: &Meta) {
         let listed: BTreeSet<PeerId> = self.list.keys().copied().chain([authority.peer]).collect();
         let lacks: BTreeSet<PeerId> = group.members.difference(&listed).copied().collect();
@@ -108,7 +111,8 @@ impl MembershipEvidence<'_> {
             let removed = lacks.iter().map(|id| as_removed(*id, group.peers.get(id)));
             group.changes.record_removed(removed, from, self.epoch.closed);
         }
-        // After a restart, only the members with open alerts are known. The others are not new.
+        // After a watcher restart, only peers with open alerts are known, and the others must not count as
+        // new.
         if group.knows_all {
             let new = listed.difference(&group.members).copied();
             group.changes.record_joined(new, self.epoch.closed);
@@ -126,7 +130,7 @@ impl MembershipEvidence<'_> {
         if size == 1 && alone() == Some(false) { 2 } else { quorum_of(meta.quorum_needed, size) }
     }
 
-    /// Takes over the size from a list that does not name every peer. This never makes the group smaller.
+    /// Adopts the size from a list that does not name every peer. This never makes the group smaller.
     fn apply_size(&self, group: &mut GroupHistory, meta: &Meta) {
         let reported = u64::try_from(meta.size).ok().filter(|size| *size > self.list.len() as u64);
         let Some(size) = reported else { return };
@@ -136,8 +140,8 @@ impl MembershipEvidence<'_> {
         }
     }
 
-    /// Whether enough members could have agreed on the smaller list. Listed members count if they answer, or
-    /// if the leader has heard them since we first saw that list. Removed members count if they have left.
+    /// Whether enough peers could have agreed on the smaller list. Listed peers count if they respond, or if
+    /// the leader has heard from them since we first saw that list. Removed peers count if they have left.
     fn is_agreed(
         &self,
         group: &GroupHistory,
@@ -152,7 +156,7 @@ impl MembershipEvidence<'_> {
             is_later && !row.offline && !row.offline_unreadable
         };
         let agrees = |id: &&PeerId| {
-            // After a restart, it is not known who else was a member.
+            // After a watcher restart, the previous peers may be unknown, so any listed peer counts.
             (group.members.contains(*id) || !group.knows_all)
                 && (self.may_have_voted(**id, meta)
                     || self.list.get(*id).is_some_and(heard)
@@ -163,24 +167,24 @@ impl MembershipEvidence<'_> {
         agreeing as u64 >= self.quorum(meta, listed.len() as u64)
     }
 
-    /// Whether a member answers and may have agreed to the leader's list. One that has just come back cannot
-    /// have: it still reports the old size, and the leader has not heard it lately.
+    /// Whether a peer responds and may have agreed to the leader's list. One that has just come back cannot
+    /// have: it still reports the old size, and the leader has not heard from it recently.
     fn may_have_voted(&self, id: PeerId, list: &Meta) -> bool {
         let ago = self.list.get(&id).and_then(|row| row.last_contact());
         let is_unheard = ago.is_some_and(|ago| ago > HEARD_LATELY);
         self.members.get(&id).is_some_and(|(_, own)| own.size <= list.size || !is_unheard)
     }
 
-    /// Whether a member may have agreed in a time in which we saw nothing. It cannot have if the leader lost
-    /// it when we did.
+    /// Whether a peer may have voted during a gap in monitoring. It cannot have if the leader's last contact
+    /// with it was no later than the start of the gap.
     fn was_online_in_gap(&self, group: &GroupHistory, id: PeerId) -> bool {
         let Some((online, until)) = &group.online_before_gap else { return false };
         let ago = self.list.get(&id).and_then(|row| row.last_contact());
         online.contains(&id) && ago.is_none_or(|ago| ago + HEARD_LATER_MIN < self.epoch.opened.since(*until))
     }
 
-    /// Whether a removed member answers that it takes no part, and has no other reason for that: it did not do
-    /// so before its removal, and its disk is not full.
+    /// Whether a removed peer confirms its removal by responding without a meta group. That doesn't count if
+    /// its JetStream was already disabled before the removal, or if its disk is full.
     fn has_left(&self, group: &GroupHistory, id: PeerId) -> bool {
         let server = ServerKey { peer: id, domain: group.domain.clone() };
         let answer = self.reply_index.of(&server, self.history, &group.clusters);
@@ -191,8 +195,8 @@ impl MembershipEvidence<'_> {
         matches!(answer, Answer::Disabled | Answer::Standalone) && !was_off && !is_full
     }
 
-    /// Before the first complete list, every peer in any list is a member. If no server sends a list, every
-    /// server that answers as a member is one.
+    /// Infers the membership before the first complete list. It consists of the peers in all replies' lists
+    /// or, if no server sends a list, of the responding servers.
     fn learn_without_a_list(&self, group: &mut GroupHistory) {
         let rows = self.members.values().flat_map(|(_, meta)| &meta.rows);
         let listed: BTreeSet<PeerId> = rows.map(|row| row.peer).collect();
@@ -207,8 +211,7 @@ impl MembershipEvidence<'_> {
             let describes_group = |meta: &Meta| meta.size > 0 || meta.leader_id.is_some();
             let describing = self.members.iter().filter(|(_, (_, meta))| describes_group(meta));
             group.members.extend(describing.map(|(id, _)| *id));
-            // There are no more members than they report. A silent one was never a member, or has another
-            // name now.
+            // If we know more peers than the reported size, the silent ones were renamed or were never peers.
             if self.reported_size().is_some_and(|size| group.members.len() as u64 > size) {
                 group.members.retain(|id| self.members.contains_key(id));
             }
@@ -221,7 +224,7 @@ impl MembershipEvidence<'_> {
         }
     }
 
-    /// Returns the size that most members report. If two sizes are equally common, it is the larger one.
+    /// Returns the size that most peers report. If two sizes are equally common, it is the larger one.
     fn reported_size(&self) -> Option<u64> {
         let mut reported: BTreeMap<u64, usize> = BTreeMap::new();
         let sizes = self.members.values().filter_map(|(_, meta)| u64::try_from(meta.size).ok());
@@ -231,10 +234,10 @@ impl MembershipEvidence<'_> {
         reported.into_iter().max_by_key(|(size, count)| (*count, *size)).map(|(size, _)| size)
     }
 
-    /// Whether leaders without a list come and go although enough servers answer. None of them is then a peer
-    /// of the group whose size they report.
+    /// Whether the group keeps electing leaders without a peer list although enough servers respond. That
+    /// means that the servers are not peers of the group whose size they report, for example after a rename.
     fn leaders_keep_changing(&self, group: &GroupHistory) -> bool {
-        // If a server is missing, its absence may be the reason.
+        // A missing server could also explain the failed elections.
         let enough = self.reported_size().is_some_and(|size| self.members.len() as u64 >= size);
         let lasting = group.leaderless.is_some_and(|leaderless| leaderless.epochs > STANDING_EPOCHS_MIN);
         enough && lasting && !group.without_list.is_empty()
@@ -251,20 +254,20 @@ fn as_removed(id: PeerId, peer: Option<&PeerHistory>) -> (String, Removed) {
     (label(peer.and_then(|peer| peer.name.as_ref()), id), state)
 }
 
-/// Returns how many peers must agree: what a server reports, if that is possible, otherwise more than half.
+/// Returns the reported `quorum_needed` if it is valid for this size, and otherwise a majority.
 fn quorum_of(needed: Option<i64>, size: u64) -> u64 {
     let needed = needed.and_then(|needed| u64::try_from(needed).ok());
     needed.filter(|needed| (1..=size).contains(needed)).unwrap_or(size / 2 + 1)
 }
 
-/// Returns every peer of the group that is shown or remembered, in order.
+/// Returns the sorted IDs of all peers in this epoch's replies or in the group's history.
 pub(super) fn peer_ids(
     group: &GroupHistory,
     members: &PeerReplies<'_>,
     list: &BTreeMap<PeerId, &Row>,
     opinions: &Opinions<'_>,
 ) -> Vec<PeerId> {
-    // The lists of other members can only name peers while nothing better is known.
+    // The followers' lists are used only until a leader's complete list is known.
     let hearsay = (!group.has_list).then(|| opinions.peers()).into_iter().flatten();
     let known = group.members.iter().chain(group.peers.keys());
     let mut ids: Vec<PeerId> =
@@ -275,8 +278,8 @@ pub(super) fn peer_ids(
     ids
 }
 
-/// Names the peers that neither answered nor were named by a leader, using any member's list or the saved
-/// names. A name is accepted only if the peer's id is derived from it.
+/// Names the peers that neither responded nor were named by a leader, using any peer's list or the saved
+/// names. A name is accepted only if the peer's ID is derived from it.
 pub(super) fn learn_names(
     group: &mut GroupHistory,
     members: &PeerReplies<'_>,
@@ -302,14 +305,15 @@ pub(super) fn learn_names(
     }
 }
 
-/// Returns the names of the servers that answer in the group but are not members. Empty while there is a
+/// Returns the names of the servers that respond in the group but are not peers. Empty while there is a
 /// leader that can list them.
 pub(super) fn outsiders(group: &GroupHistory, members: &PeerReplies<'_>, led: bool) -> BTreeSet<Name> {
     let outside = members.iter().filter(|(id, _)| !led && !group.members.contains(*id));
     outside.map(|(_, (reply, _))| reply.server.name.clone()).collect()
 }
 
-/// Forgets and returns the peers that a complete list has lacked for long enough. Their last view said so.
+/// Forgets and returns the peers that have been absent from the leader's complete list for long enough. This
+/// epoch's view still contains them, so the checks see the removal.
 pub(super) fn forget_absent(group: &mut GroupHistory, peers: &[PeerView]) -> Vec<PeerId> {
     let gone = |peer: &&PeerView| {
         peer.symptoms.absent_epochs >= STANDING_EPOCHS_MIN && !group.members.contains(&peer.id)
@@ -321,7 +325,7 @@ pub(super) fn forget_absent(group: &mut GroupHistory, peers: &[PeerView]) -> Vec
     gone
 }
 
-/// Forgets the peers that nothing shows any more, if there are too many, and returns them.
+/// If the group exceeds [`PEERS_MAX`], forgets and returns the peers that neither respond nor are listed.
 pub(super) fn forget_surplus(group: &mut GroupHistory, peers: &[PeerView]) -> Vec<PeerId> {
     if group.peers.len() <= PEERS_MAX {
         return Vec::new();

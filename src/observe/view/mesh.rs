@@ -1,5 +1,6 @@
-//! The routes that are missing between running members. A server passes no message on from one route to
-//! another, so each pair in a cluster needs its own. A route that delivers nothing counts as missing.
+//! Detects missing routes between running peers. If s2 and s3 lose their route, both still respond through
+//! s1, but cannot reach each other, because servers don't forward messages between routes. A route that
+//! delivers nothing also counts as missing.
 
 mod gateways;
 mod stalls;
@@ -17,12 +18,12 @@ use stalls::RouteStalls;
 
 /// Routes are compared in groups of up to this many peers, and checked in systems of up to this many servers.
 pub(crate) const MESH_MAX: usize = 64;
-/// A route is missing after this long. A lost one recovers by itself in 1.0 to 1.6 s (measured).
+/// A route counts as missing after this long. A dropped route reconnects in 1.0 to 1.6 s (measured).
 const MISSING_MIN: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RouteMesh {
-    /// By their ends, the smaller id first.
+    /// The missing routes by pair of peers, with the smaller ID first.
     missing: BTreeMap<[PeerId; 2], MissingRoute>,
     stalls: RouteStalls,
     pub(crate) gateways: Gateways,
@@ -30,15 +31,15 @@ pub(crate) struct RouteMesh {
     recovered: bool,
     /// The last epoch that showed that no route or gateway is missing.
     complete_at: Option<Stamp>,
-    /// The only member that answers, if it has no connection to any server; and whether it knows of none.
+    /// The only responding peer, if it has no route or gateway. The flag is set if its `active_servers` is 1.
     alone: Option<(PeerId, bool)>,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum MissingRoute {
-    /// It may still close by itself, or one end may be dead.
+    /// Recently lost. The route may still reconnect, or one of the two servers may be dead.
     New(Streak),
-    /// Missing since then, until an end reports it or leaves the group.
+    /// Confirmed missing since this time. Cleared when the route returns or either server leaves the group.
     Lasting(Stamp),
 }
 
@@ -51,7 +52,7 @@ impl RouteMesh {
         })
     }
 
-    /// Returns the ends of the routes that were not there lately, and may turn out to be missing.
+    /// Returns the pairs of peers whose route was recently absent, but is not yet confirmed missing.
     pub(crate) fn uncertain(&self, now: Stamp) -> impl Iterator<Item = &[PeerId; 2]> {
         let is_new = move |route: &MissingRoute| matches!(route, MissingRoute::New(streak) if now.since(streak.until) < MISSING_MIN);
         self.missing.iter().filter(move |(_, route)| is_new(route)).map(|(ends, _)| ends)
@@ -78,7 +79,8 @@ impl RouteMesh {
         self.gateways.after_gap();
     }
 
-    /// `reports`: the routes of each member that gave a readable list of them in this epoch.
+    /// Updates the missing routes and gateways. `reports` holds this epoch's `STATSZ` replies with a readable
+    /// list of routes.
     pub(super) fn update(
         &mut self,
         group: &GroupView,
@@ -102,12 +104,12 @@ impl RouteMesh {
         let holds = |from: &PeerView, to: &PeerView| {
             Some(reports.get(&from.id)?.route_to(to.id).is_some() && !self.stalls.is_stalled(from.id, to.id))
         };
-        // An end without any route is down or cut off, which is not the fault of one route.
+        // A server without any route is down or isolated, which doesn't count as a missing route.
         let has_routes = |end: &PeerView| {
             reports.get(&end.id).is_some_and(|own| !own.routes.is_empty())
                 || members.iter().any(|third| holds(third, end) == Some(true))
         };
-        // The one report that shows a link may come late.
+        // Some `STATSZ` replies may be late, including the only one that shows a route to a server.
         let is_partial =
             members.iter().any(|peer| peer.answer != Answer::None && !reports.contains_key(&peer.id));
         let before = std::mem::take(&mut self.missing);
@@ -151,7 +153,8 @@ impl RouteMesh {
     }
 }
 
-/// The routes of a frozen server time out one by one, so an open route does not show that it runs.
+/// Whether there is evidence that the peer is running. An open route is not enough, because the routes of a
+/// frozen server stay open until they time out.
 fn runs(peer: &PeerView) -> bool {
     peer.answer != Answer::None || peer.has_other_sign_of_life() || !peer.symptoms.still_receive.is_empty()
 }

@@ -1,5 +1,5 @@
-//! What the members of a group have said about their own meta Raft node, in replies to `HEALTHZ` and `RAFTZ`.
-//! No reply to `JSZ` shows that this node has stopped.
+//! What the peers of a group have reported about their own meta Raft node, in replies to `HEALTHZ` and
+//! `RAFTZ`. No reply to `JSZ` shows that this node has stopped.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,18 +9,18 @@ use crate::base::name::{Name, PeerId};
 use crate::base::rules::{HEALTH_REQUEST_INTERVAL, HEALTH_REQUEST_INTERVAL_MAX, HEARD_LATELY};
 use crate::base::stamp::Stamp;
 
-/// A server that lacks routes is still taken to run for this long after its last direct reply.
+/// A server that lacks routes is still assumed to be running for this long after its last direct reply.
 const DIRECT_REPLY_VALID: Duration = HEALTH_REQUEST_INTERVAL_MAX.saturating_add(Duration::from_secs(15));
 
-/// One reply of a server about itself.
+/// A server's report on the health of its own meta Raft node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct HealthReport {
-    /// The id of the run that replied.
+    /// The ID of the run that replied.
     pub(crate) run: Name,
     pub(crate) request: HealthRequest,
-    /// Set if it cannot write its meta log. Holds the server's error, which may be empty.
+    /// Set if the server cannot write its meta log. Holds the server's error, which may be empty.
     pub(crate) write_error: Option<String>,
-    /// Whether it says that it does not follow a leader.
+    /// Whether the server reports that it does not follow a leader.
     pub(crate) is_out: bool,
 }
 
@@ -32,17 +32,18 @@ pub(crate) enum HealthRequest {
     Direct,
 }
 
-/// A healthy group has no entry after an epoch.
+/// The health reports by peer. Each epoch removes the entries of healthy peers.
 #[derive(Clone, Debug, Default)]
 pub(super) struct MetaHealths(BTreeMap<PeerId, MetaHealth>);
 
-/// What one run of a server has said.
+/// The health reports from one run of a server.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MetaHealth {
     pub(crate) run: Name,
-    /// Each version shows a write error in only one of the two replies, so neither refutes the other.
+    /// The last report for each kind of request. They are kept apart because each version shows a write error
+    /// in only one of `HEALTHZ` and `RAFTZ`.
     reports: BTreeMap<HealthRequest, HealthReport>,
-    /// Its first and its last direct reply since it last answered an epoch.
+    /// The times of the first and the last direct reply since the server last responded to a poll.
     replied: Option<(Stamp, Stamp)>,
 }
 
@@ -56,8 +57,8 @@ impl MetaHealth {
         self.reports.values().any(|report| report.is_out)
     }
 
-    /// Whether a peer that answers no epoch replies when it is asked directly. A server that has just started or
-    /// thawed does that for a moment, until its routes are up, so it must reply twice.
+    /// Whether a peer that misses our polls responds on a direct connection. A server that has just started
+    /// or resumed from a freeze does that until its routes are up, so in those cases it must respond twice.
     pub(crate) fn replies_directly(&self, peer: &PeerView, may_have_thawed: bool) -> bool {
         let has_started = !peer.server_id.is_empty() && peer.server_id != self.run;
         let lasts = |(first, last): (Stamp, Stamp)| last.since(first) >= HEALTH_REQUEST_INTERVAL / 2;
@@ -70,7 +71,7 @@ impl MetaHealths {
         self.0.get(&peer)
     }
 
-    /// Takes in a reply. Returns whether it may change a verdict or a cause.
+    /// Records a reply. Returns whether it may change a verdict or a cause.
     pub(super) fn receive(
         &mut self,
         peer: PeerId,

@@ -1,5 +1,4 @@
-//! What people should know about a system although it is no fault: full disks, members that stay behind, and
-//! what an operator changed.
+//! Informational notes that accompany the verdicts: full disks, peers that stay behind, and operator actions.
 
 use std::time::Duration;
 
@@ -49,7 +48,7 @@ fn describe_advisory(advisory: &Advisory) -> Option<String> {
         AdvisoryKind::MetaRescue => {
             format!("{name} reports that an operator lowered the quorum of its meta group (rescue)")
         }
-        // The leader's list shows who leads.
+        // Elections need no note, because the view already shows the leader.
         AdvisoryKind::Elected => return None,
     })
 }
@@ -61,7 +60,7 @@ fn rescued(group: &GroupView) -> Option<String> {
     Some(format!("an operator lowered the quorum of meta group {key} to {quorum} of {size} (rescue)"))
 }
 
-/// Describes a member that has not been current for minutes: it is not offline, but cannot take over either.
+/// Describes a peer that has not been current for minutes: it is not offline, but cannot take over either.
 fn behind(peer: &PeerView, limit: Duration) -> Option<String> {
     let (streak, first, last) = peer.symptoms.behind.filter(|(streak, ..)| streak.duration() >= limit)?;
     let grows = if last > first { format!(", up from {first}") } else { String::new() };
@@ -69,7 +68,7 @@ fn behind(peer: &PeerView, limit: Duration) -> Option<String> {
     Some(format!("{} has not been current for {duration}, {last} operations behind{grows}", peer.label()))
 }
 
-/// Describes a storage that is too far above its limit to be believed.
+/// Describes a reported storage usage that is implausibly far above the server's limit.
 pub(super) fn overfull(peer: &PeerView) -> Option<String> {
     let usage = &peer.load.as_ref()?.usage;
     let (stored, limit) = (usage.storage.get()?, usage.max_storage.get().filter(|limit| *limit > 0)?);

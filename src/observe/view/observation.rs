@@ -1,4 +1,4 @@
-//! What one epoch shows of one peer: the input of its trackers.
+//! One epoch's observation of one peer, which is the input to the peer's trackers.
 
 use super::{Answer, GroupView};
 use crate::base::name::{Name, PeerId};
@@ -14,37 +14,38 @@ pub(crate) struct Observation<'a> {
     pub(super) answer: Answer,
     pub(super) epoch: &'a EpochData,
     pub(super) rules: &'a Rules,
-    /// Its group, still without peers and clocks.
+    /// The view of the peer's group, in which the peers and timers are not filled in yet.
     pub(super) group: &'a GroupView,
-    /// Its row in the authoritative list.
+    /// The peer's row in the authoritative list.
     pub(super) row: Option<&'a Row>,
-    /// Its own reply, as a member.
+    /// The peer's own reply, if it responded as part of a meta group.
     pub(super) reply: Option<(&'a Reply, &'a Meta)>,
-    /// The id of its last known run.
+    /// The ID of the peer's last known run.
     pub(super) run: Option<&'a Name>,
     pub(super) member: bool,
-    /// Whether it now belongs to another group.
+    /// Whether the peer now belongs to another group.
     pub(super) moved: bool,
-    /// Whether another member of its group answered.
+    /// Whether any other peer of the group responded.
     pub(super) others_respond: bool,
-    /// Whether too few members answer to tell that our side is not the one that is cut off.
+    /// Whether so few peers respond that we may be on the minority side of a partition.
     pub(super) may_be_partitioned: bool,
-    /// Whether the leader's list shows a recent contact to enough peers. If not, the list may be outdated.
+    /// Whether the leader's list shows a recent contact with enough peers. If not, the list may be outdated.
     pub(super) leader_hears_majority: bool,
 }
 
 impl Observation<'_> {
-    /// Whether it gave no answer although it had the time and others answered.
+    /// Whether the peer failed to respond although the epoch ended normally and other peers responded.
     pub(super) fn is_missed(&self) -> bool {
         self.answer == Answer::None && self.member && self.others_respond && self.epoch.proves_absence()
     }
 
-    /// Whether the list lacks it without an agreed removal.
+    /// Whether the leader's list omits the peer although no quorum could have committed its removal.
     pub(super) fn has_unagreed_removal(&self) -> bool {
         self.group.unagreed_removal.as_ref().is_some_and(|held| held.lacks.contains(&self.id))
     }
 
-    /// Whether a message is its own: not that of another run, or of a server of the same name elsewhere.
+    /// Whether a message with this domain and server ID came from the peer's current run, rather than from an
+    /// earlier run or another server with the same name.
     pub(super) fn has_sent(&self, domain: &Name, run: &Name) -> bool {
         *domain == self.group.domain && self.run.is_none_or(|known| known == run || known.is_empty())
     }

@@ -1,18 +1,19 @@
-//! What each reporter says of each peer.
+//! Collects the state of each peer according to each server's peer list. A server that sends a list is called
+//! a reporter.
 
 use super::leader::PeerReplies;
 use super::{Authority, Opinion};
 use crate::base::name::{Name, PeerId};
 use crate::observe::wire::Row;
 
-/// What one reporter's list says of a peer.
+/// A peer, the name of a reporter, and the peer's state in that reporter's list.
 pub(super) type ReportedOpinion<'a> = (PeerId, &'a Name, Opinion);
 
-/// What every list of one group says of each peer. The opinions stay separate until the checks see them.
+/// The state of each peer in every peer list of one group. Only the checks combine these opinions.
 pub(super) struct Opinions<'a> {
     /// Ordered by peer, and for each peer by reporter.
     opinions: Vec<ReportedOpinion<'a>>,
-    /// The reporters that sent a list, ordered by id.
+    /// The reporters that sent a list, ordered by ID.
     reporters: Vec<PeerId>,
 }
 
@@ -23,7 +24,7 @@ impl<'a> Opinions<'a> {
         for (id, (reply, meta)) in members {
             let leads = authority.is_some_and(|authority| authority.peer == *id);
             let before = opinions.len();
-            // A server of 2.15 without a leader lists itself. That is not an opinion.
+            // A 2.15 server without a leader lists itself, so skip that row.
             let rows = meta.rows.iter().filter(|row| row.peer != *id);
             opinions.extend(rows.map(|row| (row.peer, &reply.server.name, opinion(row, leads))));
             if opinions.len() > before {
@@ -34,7 +35,7 @@ impl<'a> Opinions<'a> {
         Self { opinions, reporters }
     }
 
-    /// Returns what is said of one peer.
+    /// Returns every reporter's opinion of one peer.
     pub(super) fn of(&self, peer: PeerId) -> &[ReportedOpinion<'a>] {
         let start = self.opinions.partition_point(|(other, ..)| *other < peer);
         let count = self.opinions[start..].partition_point(|(other, ..)| *other == peer);

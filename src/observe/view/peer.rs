@@ -1,4 +1,4 @@
-//! One peer: feeds its trackers with the evidence of this epoch, and makes its view.
+//! Updates a peer's trackers with this epoch's evidence, and builds the peer's view.
 
 use super::contact::contact_in_term;
 use super::history::{History, PeerHistory, ServerHistory};
@@ -18,7 +18,7 @@ pub(super) struct PeerEvidence<'a> {
     pub(super) observation: Observation<'a>,
     pub(super) reply_index: &'a ReplyIndex<'a>,
     pub(super) history: &'a History,
-    /// What is remembered of it as a server.
+    /// The history of the peer's server, if it has ever responded.
     pub(super) server: Option<&'a ServerHistory>,
 }
 
@@ -70,8 +70,8 @@ impl PeerEvidence<'_> {
         }
     }
 
-    /// Returns the leader's contact to a peer that needs no examination, like nearly all: it answers as a
-    /// member, it leads or is current, and nothing else arrived about it.
+    /// The fast path for healthy peers. Returns the leader contact if the peer responds normally, leads or is
+    /// current, and has sent nothing but its `JSZ` reply.
     fn contact_if_healthy(&self) -> Option<Contact> {
         let Observation { id, group, row, reply, moved, .. } = self.observation;
         let contact = match row {
@@ -83,7 +83,7 @@ impl PeerEvidence<'_> {
             .then_some(contact)
     }
 
-    /// Updates the trackers, and returns what they show. A tracker that needs another one comes after it.
+    /// Updates the trackers in dependency order, and returns the leader contact and the symptoms.
     fn examine(&self, peer: &mut PeerHistory) -> (Contact, Rare<Symptoms>) {
         let observation @ Observation { id, answer, group, epoch, .. } = &self.observation;
         let (mut trackers, mut shown) = (peer.trackers.take(), Symptoms::default());
@@ -94,7 +94,7 @@ impl PeerEvidence<'_> {
         shown.answers_statsz = epoch.asked_statsz && statsz.is_some();
         if *answer != Answer::None || shown.answers_statsz {
             let server = observation.reply.map(|(reply, _)| &reply.server).or(statsz.map(|own| &own.server));
-            // A version that falls silent in lame duck mode refutes its announcement with any answer.
+            // If this version stops responding in lame duck mode, any response disproves the announcement.
             let is_flagged = observation.row.is_some_and(|row| row.offline);
             let server = server.filter(|own| is_flagged || responds_in_lame_duck_mode(own.version.as_str()));
             trackers.announcement.on_response(epoch.opened, server.map(|server| &server.id));
@@ -116,7 +116,8 @@ impl PeerEvidence<'_> {
         } else if trackers.silence.streak().is_some() && epoch.asked_statsz && !cluster.is_empty() {
             self.deliver_routes(&cluster, &mut trackers, &mut shown);
         }
-        // A leader in its cluster that holds no route to it cannot have heard it, whatever its list shows.
+        // A leader in the same cluster cannot be in contact with the peer without a route, whatever its list
+        // shows.
         let route = group.authority.as_ref().and_then(|leader| shown.routes.get(&leader.name));
         let in_contact = contact == Contact::Fresh && route != Some(&Route::Lost);
         shown.leader_still_hears = in_contact && trackers.silence.on_contact(observation);
@@ -132,7 +133,7 @@ impl PeerEvidence<'_> {
         (contact, shown.into())
     }
 
-    /// Hands the trackers what was reported under the peer's name.
+    /// Passes the stop announcements and advisories with the peer's name to the trackers.
     fn deliver_reports(&self, trackers: &mut Trackers) {
         let Observation { id, answer, group, row, epoch, .. } = self.observation;
         for (at, stop) in self.reply_index.announcements_of(id) {
@@ -166,11 +167,12 @@ impl PeerEvidence<'_> {
         }
     }
 
-    /// Finds out who holds a connection to a silent peer. Routes only connect servers of one cluster. If none
-    /// of those answers, it counts whether other clusters hold a gateway connection to that cluster.
+    /// Records which servers in a silent peer's cluster still have a route to it. If none of them responds,
+    /// the other clusters' gateway connections to that cluster are used instead.
     fn deliver_routes(&self, cluster: &Name, trackers: &mut Trackers, shown: &mut Symptoms) {
         let Observation { id, group, epoch, .. } = self.observation;
-        // An unreadable connection may be the one.
+        // A connection counts as lost only if the server's list is complete, because it may be an unreadable
+        // entry.
         let reported = |by: &Statsz, held: bool, complete: bool| {
             (held || complete).then(|| (by.server.name.clone(), if held { Route::Held } else { Route::Lost }))
         };
@@ -183,7 +185,7 @@ impl PeerEvidence<'_> {
         }
         shown.more_routes = routes.len().saturating_sub(REPORTERS_MAX);
         let mut listed = &mut shown.routes;
-        // It must be known from earlier epochs that the cluster has gateways at all.
+        // A missing gateway is evidence only if the cluster is known to have had gateways.
         if routes.is_empty() && self.server.is_some_and(|own| self.history.has_gateways_to(&own.cluster)) {
             for by in self.reply_index.statsz_of_others(&group.domain, cluster) {
                 routes.extend(reported(by, by.has_gateway_to(cluster), by.unreadable_gateways == 0));
@@ -198,19 +200,20 @@ impl PeerEvidence<'_> {
             Some(_) => trackers.routes.on_held(shown.answers_statsz, &trackers.silence),
             None => {}
         }
-        // If two runs of one reporter answered, the one that holds a connection counts.
+        // If two runs of one reporter responded, the one that holds a connection counts.
         listed.extend(routes.into_iter().take(REPORTERS_MAX).rev());
     }
 
-    /// Returns the cluster from which it last answered, otherwise the one whose servers hold routes to it.
+    /// Returns the cluster from which the peer last responded, otherwise the one whose servers hold routes to
+    /// it.
     fn cluster(&self, trackers: &Trackers) -> Name {
         let ours = &self.observation.group.clusters;
-        // A server that never answered as a member may be a server outside the group with the same name.
+        // A server that has never been in a meta group may be an unrelated server with the peer's name.
         let known = self.server.filter(|own| own.member || ours.contains(&own.cluster) || ours.is_empty());
         known.map(|own| &own.cluster).or_else(|| trackers.routes.cluster()).cloned().unwrap_or_default()
     }
 
-    /// Whether the run that answers is not the one that was a member.
+    /// Whether the server has restarted since it last responded as a peer of the meta group.
     fn is_another_run(&self) -> bool {
         let key = ServerKey { domain: self.observation.group.domain.clone(), peer: self.observation.id };
         self.server.is_some_and(|server| !server.member_run.is_empty() && server.member_run != server.id)

@@ -1,4 +1,5 @@
-//! What is said beside the verdicts, and which groups it is about.
+//! Remarks are the warnings and notes that accompany the verdicts. Each has a scope, so that they can be
+//! filtered by group.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,16 +11,15 @@ use crate::observe::wire::Server;
 /// At most this many entries are in each list of a view, besides the caveats.
 const LISTED_MAX: usize = 32;
 
-/// What a remark means.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RemarkKind {
     /// A contradiction that shows a fault of the system itself.
     Warning,
-    /// A contradiction from which nothing is concluded.
+    /// A contradiction that is only informational.
     Contradiction,
-    /// Something that is no fault yet.
+    /// Information about a condition that is not a fault yet.
     Note,
-    /// A note that tells how to read the verdicts, and is therefore never left out.
+    /// A note that explains how to read the verdicts, and is therefore never left out.
     Caveat,
 }
 
@@ -29,7 +29,7 @@ pub(crate) enum RemarkScope {
     System,
     Domain(Name),
     Group(Name),
-    /// `run` is the server's id, and may be empty.
+    /// `run` is the server's ID, and may be empty.
     Server {
         domain: Name,
         peer: PeerId,
@@ -50,8 +50,8 @@ struct Remark {
     text: String,
 }
 
-/// All remarks of an epoch. The lists of a view are cut from them, so that no group's remarks crowd out
-/// those of a group that is selected later.
+/// All remarks of an epoch. They are kept in full, and only the view's lists are truncated, so that filtering
+/// by group later still finds that group's remarks.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Remarks(Vec<Remark>);
 
@@ -60,7 +60,7 @@ impl Remarks {
         self.0.push(Remark { kind, scope, text });
     }
 
-    /// Writes the lists of the view.
+    /// Fills in the view's `warnings`, `inconsistent` and `notes`.
     pub(crate) fn list_in(&self, view: &mut ClusterView) {
         let all = |kind| self.0.iter().filter(move |it| it.kind == kind).map(|it| it.text.clone());
         view.warnings = all(RemarkKind::Warning).take(LISTED_MAX).collect();
@@ -76,8 +76,8 @@ impl Remarks {
         warnings.flat_map(|warning| index.groups_of(&warning.scope)).collect()
     }
 
-    /// Drops the remarks that concern only groups that are not selected. One that concerns no group stays:
-    /// no selection would show it otherwise.
+    /// Drops the remarks that concern only unselected groups. A remark that concerns no group is kept,
+    /// because it would otherwise never be shown.
     pub(crate) fn select(&mut self, view: &ClusterView, is_selected: impl Fn(&Name) -> bool) {
         let index = GroupIndex::new(view);
         self.0.retain(|Remark { scope, .. }| {
@@ -115,7 +115,7 @@ impl<'a> GroupIndex<'a> {
             RemarkScope::Server { domain, peer, run } => {
                 let own = self.in_domain(domain).iter().filter(|group| group.peer(*peer).is_some());
                 let own: Vec<&Name> = own.map(|group| &group.key).collect();
-                // A member may answer with another domain than its group.
+                // A peer may respond with another domain than its group.
                 if own.is_empty() { self.of_run(*peer, run).into_iter().collect() } else { own }
             }
         }

@@ -1,4 +1,5 @@
-//! An index of what every server sent in one epoch. It also decides whether an answer is that of a peer.
+//! Indexes the messages of one epoch by server, and distinguishes a peer's response from that of another
+//! server with the same name.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,11 +14,11 @@ use crate::observe::wire::{Advisory, Announcement, JetStream, Reply, Statsz};
 /// Everything that was sent in one epoch, by server. Every group looks up its peers here.
 pub(super) struct ReplyIndex<'a> {
     epoch: &'a EpochData,
-    /// The domains and clusters from which a server answered that is no member of any group.
+    /// The domain and cluster of each responding server that is in no meta group.
     with_non_members: OnceCell<BTreeSet<(Name, Name)>>,
     /// The names of clusters that several groups have.
     shared_clusters: OnceCell<BTreeSet<Name>>,
-    /// The ids of the servers that should have answered and did not.
+    /// The IDs of the servers that should have responded and did not.
     missing: OnceCell<BTreeSet<PeerId>>,
     statsz: BTreeMap<&'a Name, BTreeMap<&'a Name, Vec<&'a Statsz>>>,
     statsz_of: BTreeMap<PeerId, Vec<&'a Statsz>>,
@@ -54,20 +55,19 @@ impl<'a> ReplyIndex<'a> {
         }
     }
 
-    /// Returns how a peer answered. `group` holds the clusters from which its group answers.
-    /// A server outside the group can have the same name (such as a
-    /// leaf node that is named like a server of the hub). The reply of such a server is not the peer's
-    /// answer.
+    /// Returns how a peer responded. `group` holds the clusters from which its group responds. A server
+    /// outside the group can have the same name (such as a leaf node that is named like a server of the hub).
+    /// The reply of such a server is not the peer's response.
     pub(super) fn of(&self, server: &ServerKey, history: &History, group: &BTreeSet<Name>) -> Answer {
         let mut replies = self.epoch.replies_of(server).peekable();
         if replies.peek().is_none() {
-            // A server that was heard is alive. If its answer cannot be read, there is no reply.
+            // An unreadable response is not among the replies, but still shows that the server is alive.
             if self.epoch.heard(server) {
                 return Answer::Unreadable;
             }
             return if self.is_off_without_domain(server, history) { Answer::Disabled } else { Answer::None };
         }
-        // If two servers have the same name, the member counts.
+        // If two servers have the same name, prefer the one that is in a meta group.
         if replies.clone().any(|reply| answer_of(reply) == Answer::Member) {
             return Answer::Member;
         }
@@ -80,26 +80,27 @@ impl<'a> ReplyIndex<'a> {
         replies.find(own).map_or(Answer::None, answer_of)
     }
 
-    /// Whether a member was started again without its `jetstream` block. It has no domain then (measured,
-    /// 2.15.1). A server of that name that has answered beside the member is another one.
+    /// Whether a peer was restarted without its `jetstream` block, in which case it reports no domain
+    /// (measured, 2.15.1). A server with the same name that was already responding alongside the peer doesn't
+    /// count.
     pub(super) fn is_off_without_domain(&self, member: &ServerKey, history: &History) -> bool {
         let key = ServerKey { domain: Name::default(), peer: member.peer };
         let (Some(old), Some(new)) = (history.server(member), history.server(&key)) else { return false };
         let follows = new.first_heard.is_some_and(|first| !old.last_heard.has_reached(first));
-        // Another watcher passes on only the members, so what answered beside them is not known.
+        // A restored history contains only peers, so it cannot rule out that the other server existed before.
         let was_watched = old.first_heard.is_some() || history.watched_since(old.last_heard);
         let is_off =
             |reply: &Reply| reply.jetstream == JetStream::Disabled && reply.server.cluster == old.cluster;
         follows && was_watched && self.epoch.replies_of(&key).any(is_off)
     }
 
-    /// Whether a server with this id, in whichever domain, should have answered and did not.
+    /// Whether a server with this ID, in whichever domain, should have responded and did not.
     pub(super) fn is_missing_somewhere(&self, peer: PeerId) -> bool {
         let missing = || self.epoch.missing().map(|missing| missing.key.peer).collect();
         self.missing.get_or_init(missing).contains(&peer)
     }
 
-    /// Whether a server of this cluster answered that is no member of any group.
+    /// Whether a server that is in no meta group responded from this cluster.
     pub(super) fn has_non_member(&self, domain: &Name, cluster: &Name) -> bool {
         let clusters = self.with_non_members.get_or_init(|| {
             let others = self.epoch.replies.iter().filter(|reply| answer_of(reply) != Answer::Member);
@@ -108,7 +109,7 @@ impl<'a> ReplyIndex<'a> {
         clusters.contains(&(domain.clone(), cluster.clone()))
     }
 
-    /// Whether several of all `groups` have a cluster of this name. They are looked at once in an epoch.
+    /// Whether several groups have a cluster with this name. `groups` is read only on the epoch's first call.
     pub(super) fn is_shared<'g>(
         &self,
         cluster: &Name,
@@ -121,12 +122,12 @@ impl<'a> ReplyIndex<'a> {
         shared.contains(cluster)
     }
 
-    /// Returns the answers to `STATSZ` from the servers of one cluster.
+    /// Returns the responses to `STATSZ` from the servers of one cluster.
     pub(super) fn statsz(&self, domain: &Name, cluster: &Name) -> &[&'a Statsz] {
         self.statsz.get(domain).and_then(|clusters| clusters.get(cluster)).map_or(&[], Vec::as_slice)
     }
 
-    /// Returns the answers to `STATSZ` from the servers of all other clusters.
+    /// Returns the responses to `STATSZ` from the servers of all other clusters.
     pub(super) fn statsz_of_others(&self, domain: &Name, cluster: &Name) -> impl Iterator<Item = &'a Statsz> {
         let clusters = self.statsz.get(domain).into_iter().flatten();
         clusters.filter(move |(other, _)| **other != cluster).flat_map(|(_, replies)| replies.iter().copied())
@@ -140,7 +141,7 @@ impl<'a> ReplyIndex<'a> {
         clusters.filter(|(_, replies)| replies.iter().any(holds)).map(|(cluster, _)| *cluster).next()
     }
 
-    /// Returns the server's own answer to `STATSZ` from this cluster, or from any if `cluster` is empty.
+    /// Returns the server's own response to `STATSZ` from this cluster, or from any if `cluster` is empty.
     pub(super) fn own_statsz(&self, peer: PeerId, domain: &Name, cluster: &Name) -> Option<&'a Statsz> {
         let is_its_own = |reply: &&Statsz| {
             reply.server.domain == *domain && (cluster.is_empty() || reply.server.cluster == *cluster)
@@ -148,19 +149,19 @@ impl<'a> ReplyIndex<'a> {
         self.statsz_of.get(&peer)?.iter().copied().find(is_its_own)
     }
 
-    /// Whether a server with this id sent anything but a reply to `JSZ`.
+    /// Whether a server with this ID sent anything but a reply to `JSZ`.
     pub(super) fn has_more_than_jsz(&self, peer: PeerId) -> bool {
         self.statsz_of.contains_key(&peer)
             || self.advisories.contains_key(&peer)
             || self.announcements.contains_key(&peer)
     }
 
-    /// Returns what servers with this id reported about themselves, ordered by time.
+    /// Returns what servers with this ID reported about themselves, ordered by time.
     pub(super) fn advisories_of(&self, peer: PeerId) -> &[(Stamp, &'a Advisory)] {
         self.advisories.get(&peer).map_or(&[], Vec::as_slice)
     }
 
-    /// Returns the announcements of servers with this id, ordered by time.
+    /// Returns the announcements of servers with this ID, ordered by time.
     pub(super) fn announcements_of(&self, peer: PeerId) -> &[(Stamp, &'a Announcement)] {
         self.announcements.get(&peer).map_or(&[], Vec::as_slice)
     }

@@ -1,4 +1,5 @@
-//! The unannounced restarts in a group, and whether they form a crash loop.
+//! Counts the unannounced restarts in a group to detect crash loops. A server that crashes every minute and
+//! is back within a second could otherwise look healthy in nearly every poll.
 
 mod stops;
 
@@ -20,7 +21,8 @@ const LOOP_MIN: usize = 3;
 pub(crate) const LOOP_WINDOW: Duration = Duration::from_secs(300);
 /// At most this many restarts and announced stops are remembered.
 const KEPT_MAX: usize = 32;
-/// A saved run is taken for the current one this long. A watcher confirms its file twice in that time.
+/// How long after its last confirmation a saved server ID is assumed to be current. A watcher confirms its
+/// state file twice in that time.
 const SAME_RUN_WITHIN: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug, Default)]
@@ -30,14 +32,15 @@ pub(crate) struct Restarts {
     stopped: VecDeque<Name>,
     pub(crate) announced: Stops,
     last_loop: Option<CrashLoop>,
-    /// The last runs that an earlier watcher heard, until their servers answer.
+    /// The server IDs restored from saved state. Each is kept until its server responds.
     earlier: BTreeMap<PeerId, EarlierRun>,
-    /// The runs that fell silent without an announcement. They have crashed if another run answers, even if the watcher
-    /// has restarted by then.
+    /// The runs that fell silent without an announcement. They have crashed if another run responds, even if
+    /// the watcher has restarted by then.
     silent: BTreeMap<PeerId, SilentRun>,
-    /// The runs that were seen to lead, until their servers answer as followers.
+    /// The server ID of each peer that was seen as leader, kept until the peer responds as a follower.
     leaders: BTreeMap<PeerId, Name>,
-    /// When a leader last outlived its term. The leaders that crashed before and after it are not in a row.
+    /// When a leader was last replaced without crashing. Leader crashes before and after this time are not
+    /// consecutive.
     leader_streak_ended: Option<Stamp>,
 }
 
@@ -45,27 +48,28 @@ pub(crate) struct Restarts {
 struct EarlierRun {
     run: Name,
     led: bool,
-    /// When the watcher that saved it last saw the servers.
+    /// When the watcher that saved this run last confirmed its state.
     confirmed: Stamp,
 }
 
 #[derive(Clone, Debug)]
 struct SilentRun {
     run: Name,
-    /// Whether it led when its silence began.
+    /// Whether the server led when its silence began.
     led: bool,
-    /// When it was last missed. After [`LOOP_WINDOW`], its crash may have been counted and forgotten.
+    /// When the run last missed an epoch. The entry expires after [`LOOP_WINDOW`], because by then its crash
+    /// may already have been counted and forgotten.
     missed: Stamp,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct Crash {
-    /// For how long the server was not heard; zero if that is not known.
+    /// How long the server was unreachable; zero if unknown.
     away: Duration,
-    /// When the next run was first heard.
+    /// When the server first responded after the crash.
     pub(crate) at: Stamp,
     pub(crate) peer: PeerId,
-    /// The run that ended.
+    /// The server ID of the process that crashed.
     run: Name,
     pub(crate) cost_leader: bool,
     /// Whether one more failure at that time would have cost the group its quorum.
@@ -103,13 +107,13 @@ impl Restarts {
         self.last_loop.is_some()
     }
 
-    /// Returns the servers that make a loop: those that crashed three times, and the leaders that crashed if three in
-    /// a row did.
+    /// Returns the servers in a crash loop: each server that crashed three times and, if three consecutive
+    /// leaders crashed, those leaders.
     pub(crate) fn looping(&self) -> BTreeSet<PeerId> {
         let of_leaders = || {
             self.recent.iter().filter(|crash| crash.cost_leader && Some(crash.at) >= self.leader_streak_ended)
         };
-        // Outages that overlap count once, because one power cut can take a leader and its successor.
+        // Outages that overlap count once, because one power cut can take down a leader and its successor.
         let (mut outages, mut back) = (0, None);
         for crash in of_leaders() {
             if back.is_none_or(|back| crash.at.since(back) >= crash.away) {
@@ -124,33 +128,36 @@ impl Restarts {
         self.recent.iter().filter(|crash| crash.peer == peer).count()
     }
 
-    /// Whether a peer keeps the running loop going. Any does if we know the loop, but not the crashes that began it.
+    /// Whether this peer's crashes extend the current loop. True for every peer if the crashes that started
+    /// the loop are no longer known.
     fn is_part_of_loop(&self, peer: PeerId) -> bool {
         let looping = self.looping();
         looping.is_empty() || looping.contains(&peer)
     }
 
-    /// Whether a peer loops by itself, and has not yet run for twice the time between its restarts.
+    /// Whether a peer has crashed three times, and its uptime is still below twice the average time between
+    /// those crashes.
     pub(crate) fn is_unstable(&self, peer: PeerId, now: Stamp) -> bool {
         let mut own = self.recent.iter().rev().filter(|crash| crash.peer == peer);
         let (Some(last), Some(third)) = (own.next(), own.nth(LOOP_MIN - 2)) else { return false };
         now.since(last.at) <= last.at.since(third.at).min(LOOP_WINDOW)
     }
 
-    /// A run has announced its stop.
+    /// Records a stop announcement.
     pub(super) fn on_stop(&mut self, at: Stamp, peer: PeerId, run: &Name) {
         self.announced.on_stop(at, peer, run);
         self.mark_stopped(run);
     }
 
-    /// The end of this run is no crash.
+    /// Marks a run as stopped on purpose, so that its restart does not count as a crash.
     fn mark_stopped(&mut self, run: &Name) {
         if !self.stopped.contains(run) {
             keep(&mut self.stopped, run.clone());
         }
     }
 
-    /// `new`: the peer's last change of its run. `leader`: the last leader that was seen.
+    /// Checks one peer for a crash in this epoch. `new` is the last change of its server ID, and `leader` is
+    /// the last known leader.
     pub(super) fn update(
         &mut self,
         group: &GroupView,
@@ -163,13 +170,15 @@ impl Restarts {
         let (is_ours, now) = (epoch.connected_to == Some(peer.id), epoch.closed);
         self.track_leader(group, peer, now);
         if peer.answer == Answer::None {
-            // Without a quorum the watcher may be cut off, and another server may have led for long.
+            // Without a quorum, the watcher may be partitioned, and its last known leader may be long out of
+            // date.
             let led = !group.quorum_gone() && has_led_since(group, peer.id, leader, peer.last_heard);
             self.track_silence(peer, led, now);
             if peer.symptoms.flag_announced {
                 self.on_flagged_stop(group, peer, now);
             }
-            // A supervisor waits longer and longer before the next start, Kubernetes for up to 5 minutes.
+            // Keep the loop open while a supervisor backs off before the next start (Kubernetes: up to 5
+            // minutes).
             let waits =
                 self.recent.iter().any(|crash| crash.peer == peer.id && now.since(crash.at) <= LOOP_WINDOW);
             if let Some(found) = self.running_loop(now).filter(|_| waits && self.is_part_of_loop(peer.id)) {
@@ -185,7 +194,8 @@ impl Restarts {
                 self.announced.on_upgrade(&new.after);
                 return self.mark_stopped(&new.after);
             }
-            // Nobody has missed it in a long silence, so the watcher was away, and has heard no announcement either.
+            // The server was unseen for a long time without missing an epoch, so the watcher itself was away
+            // and may have missed a stop announcement.
             (Some(new), _)
                 if !is_ours
                     && silent.is_none()
@@ -199,7 +209,8 @@ impl Restarts {
                 let led = silent.map_or_else(led, |silent| silent.led);
                 (new.after.clone(), led || earlier.is_some_and(|earlier| earlier.led))
             }
-            // Any other server may have announced its stop, and come back, while no watcher listened.
+            // Count only our own server, or a server that we saw down. Any other may have restarted cleanly
+            // while no watcher was listening.
             (None, Some(EarlierRun { run, led, .. }))
                 if run != peer.server_id && (is_ours || peer.back_since.is_some()) =>
             {
@@ -217,13 +228,15 @@ impl Restarts {
         }
     }
 
-    /// The leader's list shows that a silent peer has announced its stop, but not which run has.
+    /// Records a clean stop that is known only from the leader's `offline` flag, which doesn't identify the
+    /// run.
     fn on_flagged_stop(&mut self, group: &GroupView, peer: &PeerView, now: Stamp) {
         let ago_ns = peer.row.as_ref().map_or(0, |row| row.active_ns.max(0));
         let at = Stamp::at_wall(now.wall_ns().saturating_sub(ago_ns), now);
-        // Without a reply the flag is an old one, and the recalled run may have begun since.
+        // If no peer responds, the flag is stale and may predate the restored run.
         let earlier = (group.answering > 0).then(|| self.earlier.remove(&peer.id)).flatten();
-        // An older run may have crashed. Blaming it would take that crash back, and count this stop twice.
+        // Ignore an outdated run, which may have crashed. Attributing the stop to it would retract that crash
+        // and count this stop twice.
         let earlier = earlier.filter(|earlier| at.since(earlier.confirmed) <= SAME_RUN_WITHIN);
         self.on_stop(at, peer.id, earlier.as_ref().map_or(&peer.server_id, |earlier| &earlier.run));
     }
@@ -242,13 +255,15 @@ impl Restarts {
         }
     }
 
-    /// Remembers the run of a peer that does not answer, unless it lives or was stopped.
+    /// Remembers the run of a peer that does not respond, unless it is known to be alive or announced its
+    /// stop.
     fn track_silence(&mut self, peer: &PeerView, led: bool, now: Stamp) {
         let symptoms = &peer.symptoms;
         if peer.has_other_sign_of_life() || symptoms.announced.is_some() || symptoms.flag_announced {
             self.silent.remove(&peer.id);
         } else if symptoms.silence.is_some_and(|silence| silence.duration() >= SILENCE_MIN) {
-            // A watcher that has restarted in this silence has never heard the run.
+            // Keep the saved server ID, because a watcher that restarted during the silence has never seen
+            // it.
             let known =
                 self.silent.get(&peer.id).filter(|it| peer.server_id.is_empty() || it.run == peer.server_id);
             let (run, led) = known.map_or((&peer.server_id, led), |known| (&known.run, known.led));
@@ -266,7 +281,7 @@ impl Restarts {
         }
     }
 
-    /// Takes in the run that an earlier watcher last heard.
+    /// Records a peer's saved server ID, to compare with the ID in its next response.
     pub(super) fn expect_run(&mut self, peer: PeerId, run: Name, led: bool, confirmed: Stamp) {
         self.earlier.insert(peer, EarlierRun { run, led, confirmed });
     }
@@ -302,7 +317,7 @@ impl Restarts {
             .iter()
             .map(|it| (age(it.at), it.peer, it.cost_leader, it.cost_margin, it.run.clone()));
         fields.put("restarts", recent.collect::<Vec<_>>());
-        // Released watchers read `restarts`, so its entries cannot grow.
+        // A separate field, because older watchers could not parse `restarts` with longer tuples.
         fields.put("away_ms", self.recent.iter().map(|it| millis(it.away)).collect::<Vec<_>>());
         let silent = self.silent.iter().map(|(peer, it)| (*peer, it.run.clone(), it.led, age(it.missed)));
         fields.put("silent_runs", silent.collect::<Vec<_>>());
@@ -342,7 +357,7 @@ impl Restarts {
         fields.get::<Vec<Name>>("stopped_runs").into_iter().take(KEPT_MAX).collect()
     }
 
-    /// Returns the runs that are silent, without the times that change by themselves.
+    /// Returns the server IDs of the saved silent runs, without their ages.
     pub(super) fn silent_runs(fields: &TrackerFields) -> Vec<Name> {
         fields
             .get::<Vec<(PeerId, Name, bool, u64)>>("silent_runs")
@@ -351,14 +366,15 @@ impl Restarts {
             .collect()
     }
 
-    /// Takes back the crashes of runs whose stop another watcher has heard.
+    /// Retracts the crashes for which another watcher received a stop announcement.
     fn retract(&mut self, stopped: &VecDeque<Name>) {
         let counted = self.recent.len() as u64;
         self.recent.retain(|crash| !stopped.contains(&crash.run));
         let retracted = counted - self.recent.len() as u64;
         match self.last_loop {
             _ if retracted == 0 => {}
-            // It has more restarts than are remembered, so it stays a loop.
+            // The loop has more restarts than `recent` holds, so it cannot be recomputed. Only adjust its
+            // count.
             Some(found) if found.restarts > counted => {
                 self.last_loop = Some(CrashLoop { restarts: found.restarts - retracted, ..found });
             }
@@ -377,7 +393,7 @@ impl Restarts {
         self.retract(&other.stopped);
         other.silent.into_iter().for_each(|(peer, silent)| self.add_silent(peer, silent));
         for crash in other.recent {
-            // What we had to forget is counted already.
+            // If our list is full, older crashes were already counted and evicted.
             let is_forgotten = self.recent.len() == KEPT_MAX && crash.at <= self.recent[0].at;
             if now.since(crash.at) <= LOOP_WINDOW && !is_forgotten {
                 self.on_crash(crash);

@@ -1,12 +1,12 @@
-//! Whether a group is in a steady state: only then no routes need to be asked for, and a change of its domain
-//! is complete.
+//! Decides whether a group is in a healthy steady state. Such a group needs no extra route checks, and a
+//! domain change is complete only in this state.
 
 use super::history::GroupHistory;
 use super::{Answer, Contact, GroupView, PeerView, Symptoms};
 use crate::observe::epoch::EpochData;
 
-/// The group must have one leader with a complete list in which every peer is current. Every peer must answer as
-/// a member. There must be no suspicion, and no remembered evidence against a peer.
+/// Whether the group has one leader with a complete list, every peer is current and responds normally, and no
+/// timer or tracker holds evidence of a problem.
 pub(super) fn is_settled(view: &GroupView, group: &GroupHistory, epoch: &EpochData) -> bool {
     let led = view.authority.as_ref().is_some_and(|leader| {
         leader.complete && leader.accounts_for_all && leader.uncertain == 0 && view.claimants.len() == 1
@@ -35,7 +35,7 @@ fn is_healthy(peer: &PeerView, epoch: &EpochData) -> bool {
     let takes_part = peer.member && peer.online && peer.answer == Answer::Member;
     let has_a_place = peer.leader || (listed && peer.contact == Contact::Fresh && peer.known_to_leader);
     let watched = peer.watched_since_heard && peer.last_heard == Some(epoch.closed);
-    // Healthy servers are asked for their routes, too, and that they answer is no evidence against them.
+    // Ignore `answers_statsz`, because periodic route checks set it for healthy servers too.
     let healthy = Symptoms { answers_statsz: peer.symptoms.answers_statsz, ..Symptoms::default() };
     takes_part && has_a_place && !peer.outsider && *peer.symptoms == healthy && watched
 }

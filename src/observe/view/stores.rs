@@ -1,7 +1,8 @@
-//! Whether the members of a group still have their streams after a restart.
+//! Detects a group that has lost all its streams in a restart. If every server comes back on an empty volume,
+//! for example, the meta group elects a leader and looks healthy.
 //!
 //! A server loads its file streams before it joins the meta group (nats-server, `server/jetstream.go`,
-//! `enableJetStream`). So a member that answers without them has an empty store. Memory streams are created
+//! `enableJetStream`). So a peer that responds without them has an empty store. Memory streams are created
 //! again a moment later, from the log of the meta group.
 
 use std::collections::BTreeMap;
@@ -18,10 +19,10 @@ use crate::base::stamp::Stamp;
 /// How long a group with a leader may take to create its memory streams again.
 const RECREATED_WITHIN: Duration = Duration::from_secs(10);
 
-/// What one or more members store.
+/// The store usage of one peer, or the sum over several peers.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct StoreUsage {
-    /// Replicas of streams.
+    /// The number of stream replicas.
     pub(crate) streams: u64,
     /// Bytes on disk.
     pub(crate) bytes: u64,
@@ -33,7 +34,7 @@ impl StoreUsage {
         Some(Self { streams: usage.streams.get()?, bytes: usage.storage.get().unwrap_or(0) })
     }
 
-    /// Returns the sum over the members that answer.
+    /// Returns the sum over the peers that respond.
     pub(crate) fn of_group(group: &GroupView) -> Self {
         group.peers.iter().filter_map(Self::of).fold(Self::default(), Self::plus)
     }
@@ -50,11 +51,13 @@ impl StoreUsage {
 #[derive(Clone, Debug)]
 pub(crate) struct LostStores {
     pub(crate) since: Stamp,
-    /// How much was on disk before; `None` if only an alert of an older version tells of the loss.
+    /// The bytes on disk before the loss; `None` if the loss was restored from an older release's alert.
     pub(crate) bytes: Option<u64>,
-    /// The members that came back empty, and what they stored before; `None` if only an alert tells of it.
+    /// The peers that came back empty, and what they stored before; `None` if the loss was restored from an
+    /// alert.
     pub(crate) emptied: Option<(Vec<PeerId>, StoreUsage)>,
-    /// Whether the group has had streams again for long enough, or with enough in them.
+    /// Whether the loss is resolved: the group has streams again, and either half of the data is back or the
+    /// loss has been reported for long enough.
     pub(crate) is_over: bool,
 }
 
@@ -68,14 +71,14 @@ impl LostStores {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct PeerStore {
     run: Name,
-    /// What it stored last, or before the restart if it `is_emptied`.
+    /// The peer's latest usage or, if `is_emptied` is set, its usage before the restart.
     stored: StoreUsage,
-    /// Whether it was restarted and has had no stream since.
+    /// Whether the peer was restarted and has had no stream since.
     is_emptied: bool,
 }
 
 impl PeerStore {
-    /// Returns its run, whether it had streams, and whether it has lost them.
+    /// Returns the peer's run, whether it had streams, and whether it has lost them.
     pub(super) fn facts(&self) -> (&Name, bool, bool) {
         (&self.run, self.stored.streams > 0, self.is_emptied)
     }
@@ -84,7 +87,7 @@ impl PeerStore {
 #[derive(Clone, Debug, Default)]
 struct GroupStores {
     members: BTreeMap<PeerId, PeerStore>,
-    /// Since when a quorum of emptied members has had a leader.
+    /// Since when a quorum of emptied peers has had a leader.
     empty_since: Option<Stamp>,
     loss: Option<LostStores>,
 }
@@ -94,7 +97,7 @@ struct GroupStores {
 pub(crate) struct Stores(BTreeMap<Name, GroupStores>);
 
 impl Stores {
-    /// Takes in a view.
+    /// Records each peer's store usage and checks for losses.
     pub(crate) fn update(&mut self, view: &ClusterView) {
         if self.0.len() > view.groups.len() {
             self.0.retain(|key, _| view.group(key).is_some());
@@ -110,12 +113,12 @@ impl Stores {
         Some(&self.0.get(group)?.members)
     }
 
-    /// Continues with what another watcher knew of these members.
+    /// Restores the peers' saved store usage.
     pub(super) fn restore(&mut self, group: &Name, members: BTreeMap<PeerId, PeerStore>) {
         self.0.entry(group.clone()).or_default().members.extend(members);
     }
 
-    /// Continues with the loss that an open alert is about, unless this watcher has seen it itself.
+    /// Restores a loss from its open alert, unless this watcher is already tracking it.
     pub(crate) fn resume_loss(&mut self, group: &Name, since: Stamp, bytes: Option<u64>) {
         let loss = &mut self.0.entry(group.clone()).or_default().loss;
         if loss.as_ref().is_none_or(|loss| loss.is_over) {
@@ -131,7 +134,7 @@ impl Stores {
 
 impl GroupStores {
     fn follow_members(&mut self, group: &GroupView) {
-        // Without a leader, a member that has not started yet may not be among the peers.
+        // Without a leader, the view may omit a peer that has not started yet, so keep its entry.
         let may_come = !group.led && self.members.len() <= MESH_MAX;
         self.members.retain(|id, _| may_come || group.peer(*id).is_some());
         for (peer, stored) in group.peers.iter().filter_map(|peer| Some((peer, StoreUsage::of(peer)?))) {
@@ -145,7 +148,7 @@ impl GroupStores {
     fn follow_loss(&mut self, group: &GroupView, now: Stamp) {
         let stored = StoreUsage::of_group(group);
         if stored.streams > 0 {
-            // Applications create their streams again, without the messages.
+            // Having streams again is not enough, because applications recreate them without the messages.
             if let Some(loss) = &mut self.loss {
                 loss.is_over |= loss.is_repaired(stored) || now.since(loss.since) >= CHANGE_SHOWN;
             }
@@ -154,7 +157,7 @@ impl GroupStores {
         }
         let emptied = || self.members.iter().filter(|(_, member)| member.is_emptied);
         let before = emptied().map(|(_, member)| member.stored).fold(StoreUsage::default(), StoreUsage::plus);
-        // Without a leader, a member that is still away may bring the streams back.
+        // Without a leader, a peer that is still away may bring the streams back.
         let needed = if group.led { group.quorum } else { group.size };
         let is_empty = before.streams > 0 && needed.is_some_and(|needed| emptied().count() as u64 >= needed);
         self.empty_since = (is_empty && group.led).then(|| self.empty_since.unwrap_or(now));

@@ -8,11 +8,11 @@ use crate::observe::epoch::EpochData;
 /// A condition that has lasted for a while, by our own clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Streak {
-    /// When the first epoch that showed it opened.
+    /// When the first epoch that showed the condition opened.
     pub since: Stamp,
-    /// When the last epoch that showed it ended. Later epochs may have shown nothing at all.
+    /// When the last epoch that showed the condition ended. Later epochs may have shown nothing at all.
     pub until: Stamp,
-    /// How many consecutive epochs have shown it.
+    /// How many consecutive epochs have shown the condition.
     pub epochs: u32,
 }
 
@@ -23,7 +23,7 @@ impl Streak {
         Self { since, until: epoch.closed, epochs: epochs.saturating_add(1) }
     }
 
-    /// Returns how long it has lasted, as far as epochs showed it.
+    /// Returns how long the condition has lasted, as far as epochs showed it.
     pub fn duration(self) -> Duration {
         self.until.since(self.since)
     }

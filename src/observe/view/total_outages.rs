@@ -1,8 +1,8 @@
-//! Whether all servers of a group were down at once.
+//! Detects afterwards that all servers of a group were down at once, for example in a power failure.
 //!
-//! Nobody can be asked or told meanwhile, and a cut network looks the same. But a server takes a new id at every
-//! start: if no run that was heard before the silence is heard after it, all servers have restarted. They may have done
-//! so one after the other while the watcher was away or locked out, unless they come back without a leader.
+//! During the outage, the watcher can neither poll nor publish, and a partition looks the same. But a server
+//! gets a new ID at every start, so if all IDs have changed afterwards, all servers have restarted. That
+//! could also be a rolling restart that the watcher missed, unless the servers come back without a leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,47 +15,48 @@ use crate::base::name::{Name, PeerId};
 use crate::base::rules::SILENT_EPOCHS_MIN;
 use crate::base::stamp::{Stamp, millis};
 
-/// No rolling restart fits into a shorter gap.
+/// The minimum duration of a rolling restart. If all servers restart faster, they were down together.
 const ROLLING_RESTART_MIN: Duration = Duration::from_secs(3);
-/// By this time after its first answer, a server has connected to the other clusters that run. It dials its gateways
-/// 1 s after it starts, and can win an election before that (nats-server `server/gateway.go`, `startGateways`).
+/// By this time after its first response, a server has connected to the other clusters that run. It dials its
+/// gateways 1 s after it starts, and can win an election before that (nats-server `server/gateway.go`,
+/// `startGateways`).
 const GATEWAYS_DIALED: Duration = Duration::from_secs(3);
-/// A server that ran throughout may go on sending into its old gateway connection until the pings time out, which
-/// took up to 53 s (measured, 2.12.8 and 2.15.3).
+/// A server that ran throughout may go on sending into its old gateway connection until the pings time out,
+/// which took up to 53 s (measured, 2.12.8 and 2.15.3).
 const STALE_GATEWAY_MAX: Duration = Duration::from_secs(60);
 
-/// Why a group was not heard.
+/// Why no responses were received from a group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum SilenceReason {
-    /// It was not asked.
+    /// The group responded in the last epoch, and has not been polled since.
     #[default]
     BetweenEpochs,
-    /// Other servers answered, so other checks report it.
+    /// Servers of other groups responded, so other checks report this group's outage.
     OnlyThisGroup,
     NoServerAnswered,
     WatcherDied,
     WatcherStopped,
 }
 
-/// A time in which no member of a group was heard, and after which only new runs were.
+/// A period in which no peer of a group responded, and after which all responding peers had new server IDs.
 #[derive(Clone, Debug)]
 pub(crate) struct TotalOutage {
-    /// The last answer before it.
+    /// The time of the last response before the outage.
     pub(crate) since: Stamp,
-    /// The first answer after it.
+    /// The time of the first response after the outage.
     pub(crate) until: Stamp,
     pub(crate) facts: TotalOutageFacts,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TotalOutageFacts {
-    /// False if the servers may as well have restarted one after the other.
+    /// False if a rolling restart could also explain the new server IDs.
     pub(crate) is_certain: bool,
-    /// Whether a watcher asked all the time.
+    /// Whether a watcher kept polling throughout the outage.
     pub(crate) was_watched: bool,
-    /// The members that have answered with a new id.
+    /// The peers that have responded with a new ID.
     pub(crate) restarted: BTreeSet<PeerId>,
-    /// The earlier runs of the others.
+    /// The previous server IDs of the peers that have not responded yet.
     awaited: BTreeMap<PeerId, Name>,
     pub(crate) stage: OutageStage,
 }
@@ -63,28 +64,28 @@ pub(crate) struct TotalOutageFacts {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum OutageStage {
-    /// An earlier run may still answer.
+    /// Unconfirmed, because a peer may still respond with its old server ID.
     Possible,
     Confirmed,
-    /// Its alert was opened.
+    /// An alert has been opened for the outage.
     Reported,
 }
 
-/// What is saved of a group, beside the runs of its members. Times are ages in milliseconds.
+/// The saved outage state of a group. Times are ages in milliseconds.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct SavedTotalOutage {
-    /// Absent if the group answered the last epoch.
+    /// The time since the group last responded. Absent if it responded in the last epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     unheard_ms: Option<u64>,
     #[serde(rename = "blackout", default, skip_serializing_if = "Option::is_none")]
     total_outage: Option<(u64, u64, TotalOutageFacts)>,
-    /// Releases up to 0.7.0 neither write nor read it.
+    /// Whether the group spans several clusters. Releases up to 0.7.0 neither write nor read this field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     spans_clusters: bool,
 }
 
 impl SavedTotalOutage {
-    /// Returns everything but its times.
+    /// Returns the fields that are compared to detect a change, which excludes the times.
     pub(super) fn facts(&self) -> (bool, bool, Option<&TotalOutageFacts>) {
         (self.unheard_ms.is_some(), self.spans_clusters, self.total_outage.as_ref().map(|(.., facts)| facts))
     }
@@ -100,12 +101,13 @@ pub(super) struct SavedGroupState<'a> {
 
 #[derive(Clone, Debug, Default)]
 struct GroupOutages {
-    /// The last run of each member.
+    /// The last run of each peer.
     runs: BTreeMap<PeerId, Name>,
     heard: Option<Stamp>,
     silence_reason: SilenceReason,
     last: Option<TotalOutage>,
-    /// Whether members have answered from several clusters. A restarted watcher may hear only one of them at first.
+    /// Whether peers have responded from several clusters. A restarted watcher may reach only one of them at
+    /// first.
     spans_clusters: bool,
 }
 
@@ -114,7 +116,7 @@ struct GroupOutages {
 pub(crate) struct TotalOutages(BTreeMap<Name, GroupOutages>);
 
 impl TotalOutages {
-    /// Takes in a view.
+    /// Checks every group in the view for a total outage.
     pub(super) fn update<'a>(
         &mut self,
         view: &ClusterView,
@@ -123,7 +125,7 @@ impl TotalOutages {
         for group in &view.groups {
             self.0.entry(group.key.clone()).or_default().follow(group, view, mesh_of(&group.key));
         }
-        // A group that was only recalled is in no view before it answers.
+        // Keep restored groups, which appear in no view until they respond.
         let is_restored = |group: &GroupOutages| {
             matches!(group.silence_reason, SilenceReason::WatcherDied | SilenceReason::WatcherStopped)
         };
@@ -157,7 +159,7 @@ impl TotalOutages {
         }
     }
 
-    /// Continues with what an earlier run of this watcher, or the active watcher, knew.
+    /// Merges in the state that this watcher saved before a restart, or that the active watcher sent.
     pub(super) fn restore(&mut self, key: &Name, saved_state: SavedGroupState<'_>) {
         let SavedGroupState { saved, runs, times, was_stopped } = saved_state;
         let heard = saved.unheard_ms.map_or(times.confirmed, |age| times.ago(age));
@@ -171,7 +173,8 @@ impl TotalOutages {
         let is_newer = group.heard.is_none_or(|own| heard > own);
         let stays = group.last.as_ref().is_some_and(|own| match own.facts.stage {
             OutageStage::Reported => last.as_ref().is_none_or(|other| other.since < own.until),
-            // If the other watcher has seen the new runs and found no total outage, only we were away.
+            // If the other watcher has seen the new server IDs, trust its result: we may just have been
+            // disconnected during a rolling restart.
             OutageStage::Possible | OutageStage::Confirmed => {
                 !own.facts.restarted.iter().any(|peer| runs.get(peer) == group.runs.get(peer))
             }
@@ -214,7 +217,8 @@ impl GroupOutages {
             self.last = self.possible_total_outage(group, now).or(self.last.take());
         }
         if let Some(last) = self.last.as_mut().filter(|last| last.facts.stage == OutageStage::Possible) {
-            // One server knows no leader for a moment in a rolling restart, too.
+            // A missing leader is not conclusive at first, because a single server also knows no leader for a
+            // moment in a rolling restart.
             let is_conclusive = !group.quorum_gone() || now.since(last.until) >= ROLLING_RESTART_MIN;
             last.facts.is_certain |= is_conclusive && !group.led && !group.followed;
         }
@@ -233,7 +237,7 @@ impl GroupOutages {
     fn possible_total_outage(&self, group: &GroupView, until: Stamp) -> Option<TotalOutage> {
         let since = self.heard?;
         let is_certain = until.since(since) < ROLLING_RESTART_MIN;
-        // Two epochs may be days apart if somebody asks by hand.
+        // New IDs between two epochs don't prove an outage, because on-demand polls can be days apart.
         if self.silence_reason == SilenceReason::OnlyThisGroup
             || (self.silence_reason == SilenceReason::BetweenEpochs && group.led && !is_certain)
         {
@@ -250,10 +254,11 @@ impl GroupOutages {
     }
 }
 
-/// Whether a member of a supercluster may be running although neither we nor the new leader hear it. Each direction of
-/// a gateway has its own connection, so the restarted servers reach a running cluster before it reaches them.
+/// Whether a peer of a supercluster may be running although neither we nor the new leader receive anything
+/// from it. Each direction of a gateway has its own connection, so the restarted servers reach a running
+/// cluster before it reaches them.
 fn may_run_unheard(peer: &PeerView, mesh: Option<&RouteMesh>, back_for: Duration) -> bool {
-    // The connections to a member are requested only after it has missed an epoch.
+    // The connections to a peer are requested only after it has missed an epoch.
     let were_requested = peer.symptoms.silence.is_some_and(|silence| silence.epochs >= SILENT_EPOCHS_MIN);
     let is_connected = peer.symptoms.routes_held
         || mesh.is_some_and(|mesh| mesh.gateways.is_connected_but_silent(&peer.cluster));
@@ -261,7 +266,8 @@ fn may_run_unheard(peer: &PeerView, mesh: Option<&RouteMesh>, back_for: Duration
 }
 
 impl TotalOutageFacts {
-    /// Takes in the members that answer. Returns false if one of them has run all the time.
+    /// Records the responding peers. Returns false if any still has its old server ID, which disproves the
+    /// outage.
     fn follow<'a>(
         &mut self,
         group: &GroupView,
@@ -275,7 +281,7 @@ impl TotalOutageFacts {
                 None => {}
             }
         }
-        // A member that stays away must not hide the outage, unless the new leader hears from it.
+        // A peer that stays away must not hide the outage, unless the new leader hears from it.
         let is_down = |id: &PeerId| {
             group.online.is_some() && group.peer(*id).is_none_or(|peer| !peer.online && !may_run(peer))
         };

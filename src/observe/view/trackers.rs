@@ -1,5 +1,5 @@
-//! What is remembered of a peer that is not well. Each tracker has one concern and private state, and owns its
-//! update, its reset after a gap and its saved form. None of them judges.
+//! Trackers hold the state of an unhealthy peer between epochs. Each tracks one kind of evidence, and handles
+//! its own updates, its reset after a gap in monitoring, and its saved form. Verdicts are left to the checks.
 
 mod announcement;
 mod flag;
@@ -42,7 +42,8 @@ impl Trackers {
         self.silence.streak().is_some() || self.announcement.get().is_some()
     }
 
-    /// Nothing counts as having lasted through a time in which we saw nothing.
+    /// Resets the timers after a gap in monitoring, because a condition may not have persisted during the
+    /// gap.
     pub(super) fn after_gap(&mut self) {
         self.silence.after_gap();
         self.contact.after_gap();

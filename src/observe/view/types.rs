@@ -1,4 +1,4 @@
-//! The types of a view: what this epoch and earlier ones show, before any check judges it.
+//! The types of the merged view, which is the input to the checks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
@@ -12,26 +12,27 @@ use crate::base::stamp::Stamp;
 use crate::observe::epoch::{Counts, Ended};
 use crate::observe::wire::{AnnouncementKind, JetStream, RejectReason, Row};
 
-/// What one epoch and earlier ones show of a whole NATS system.
+/// The state of a whole NATS system, merged from the current epoch and the history.
 #[derive(Clone, Debug)]
 pub struct ClusterView {
     /// The epoch that the view was made from.
     pub epoch: EpochFacts,
     /// The meta groups, ordered by key.
     pub groups: Vec<GroupView>,
-    /// How many of the groups have a member that answers.
+    /// How many of the groups have a peer that responds.
     pub answering_groups: usize,
     /// The keys of groups that continue under another key. Everything known under the old keys is obsolete.
     pub superseded: BTreeSet<Name>,
-    /// Every server that answered, ordered by domain and name.
+    /// Every server that responded, ordered by domain and name.
     pub servers: Vec<ServerView>,
-    /// The smallest id among the runs of these servers. A system without a name is named after it.
+    /// The smallest ID among the responding servers. An unnamed system derives its ID from it.
     pub smallest_run: Option<Name>,
-    /// The contradictions between the replies, in words. Nothing is concluded from the contradictory parts.
+    /// Descriptions of the contradictions between the replies. Nothing is concluded from the contradictory
+    /// parts.
     pub inconsistent: Vec<String>,
     /// The contradictions that a person should look at, although there is no evidence against any peer.
     pub warnings: Vec<String>,
-    /// What is worth knowing but is not a fault yet, such as a member that stays behind.
+    /// What is worth knowing but is not a fault yet, such as a peer that stays behind.
     pub notes: Vec<String>,
 }
 
@@ -49,75 +50,75 @@ impl ClusterView {
         ShortNames::of_groups(self.groups.iter().map(names))
     }
 
-    /// Returns what people should read beside the verdicts: first the contradictions, then the notes.
+    /// Returns the remarks to display with the verdicts: first the contradictions, then the notes.
     pub fn remarks(&self) -> impl Iterator<Item = &String> {
         self.inconsistent.iter().chain(&self.notes)
     }
 }
 
-/// The facts and numbers of an epoch.
+/// The timing and the response statistics of an epoch (one poll).
 #[derive(Clone, Debug)]
 pub struct EpochFacts {
     /// The number of the epoch.
     pub number: u64,
-    /// When its requests were sent.
+    /// When the epoch's requests were sent.
     pub opened: Stamp,
-    /// When it ended. All conclusions from the epoch use this as the current time.
+    /// When the epoch ended. All conclusions from the epoch use this as the current time.
     pub closed: Stamp,
-    /// Why it ended.
+    /// Why the epoch ended.
     pub ended: Ended,
-    /// How many servers should have answered.
+    /// How many servers should have responded.
     pub expected: usize,
-    /// How many servers answered.
+    /// How many servers responded.
     pub heard: usize,
-    /// The servers that did not answer; at most 32.
+    /// The servers that did not respond; at most 32.
     pub missing: Vec<Name>,
     /// How many messages could not be used.
     pub counts: Counts,
     /// The first rejected messages: the reason, and a description.
     pub rejects: Vec<(RejectReason, String)>,
-    /// The delay of the slowest answer.
+    /// The delay of the slowest response.
     pub slowest: Duration,
-    /// Whether the epoch showed anything at all of the system.
+    /// Whether the epoch received at least one readable reply.
     pub informative: bool,
 }
 
 impl EpochFacts {
-    /// Whether nothing cut the epoch short, so that every server had the time to answer.
+    /// Whether nothing cut the epoch short, so that every server had the time to respond.
     pub fn ended_normally(&self) -> bool {
         let in_time = matches!(self.ended, Ended::AllHeard | Ended::Quiet | Ended::Deadline);
         in_time && self.counts.dropped == 0
     }
 
-    /// Whether it ran its course and showed something of the system. Servers may still be missing.
+    /// Whether the epoch ended normally with at least one readable reply. Servers may still be missing.
     pub fn is_complete(&self) -> bool {
         self.informative && self.ended_normally()
     }
 }
 
-/// A server that answered.
+/// A server that responded.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ServerView {
-    /// Its name.
+    /// The server's name.
     pub name: Name,
-    /// The id of its current run.
+    /// The ID of the server's current run.
     pub id: Name,
-    /// Its cluster.
+    /// The server's cluster.
     pub cluster: Name,
-    /// Its domain.
+    /// The server's domain.
     pub domain: Name,
-    /// Its version.
+    /// The server's version.
     pub version: Name,
-    /// How it takes part in JetStream.
+    /// How the server takes part in JetStream.
     pub part: Part,
 }
 
 /// How a server takes part in JetStream, by its own report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Part {
-    /// A member of a meta group.
+    /// A peer of a meta group.
     Member,
-    /// It runs JetStream without a meta group.
+    /// The server runs JetStream without a meta group.
     Standalone,
     /// JetStream is off.
     Disabled,
@@ -141,13 +142,13 @@ pub struct GroupView {
     pub key: Name,
     /// The JetStream domain; empty if there is none.
     pub domain: Name,
-    /// The clusters from which its members answered.
+    /// The clusters from which the group's peers responded.
     pub clusters: BTreeSet<Name>,
     /// The server whose list is authoritative, if any.
     pub authority: Option<Authority>,
-    /// The members that name themselves as leader.
+    /// The peers that name themselves as leader.
     pub claimants: Vec<Name>,
-    /// The leader that each answering member names.
+    /// The leader that each responding peer names.
     pub named_leaders: BTreeMap<Name, Option<Name>>,
     /// How many peers the group has, including dead ones. `None` if unknown.
     pub size: Option<u64>,
@@ -155,63 +156,63 @@ pub struct GroupView {
     pub quorum: Option<u64>,
     /// Whether an operator lowered the quorum.
     pub rescue: bool,
-    /// How many enabled members answered.
+    /// How many peers responded with JetStream enabled.
     pub answering: u64,
-    /// The servers that answer in this group but are in no list. They are not members, whatever they report.
+    /// The servers that respond in this group but are in no list. They are not peers, whatever they report.
     pub outsiders: BTreeSet<Name>,
     /// How many peers are online: the leader, and the peers in its list that are neither offline nor out of
     /// contact. `None` if the list does not account for every peer. Rows that cannot be read count as not
-    /// online. A peer that is flagged offline still counts if it answers as a member and the leader is in
+    /// online. A peer that is flagged offline still counts if it responds normally and the leader is in
     /// contact with it.
     pub online: Option<u64>,
     /// The peers that were online in the last epoch that showed it, if that is recent enough.
     pub last_online: Option<BTreeSet<PeerId>>,
-    /// Since when members have answered without a leader among them. A claim to lead does not end this if it
-    /// is shorter than an election, or if it never comes with a list.
+    /// Since when the responding peers have had no leader. A claim to lead doesn't reset this if it is
+    /// shorter than an election or has no peer list.
     pub leaderless: Option<Streak>,
-    /// Since when a member has claimed to lead with too few followers, or without a list.
+    /// Since when a peer has claimed to lead with too few followers, or without a peer list.
     pub claimed: Option<Streak>,
-    /// Whether a quorum of known members follows that claimant, and no other member has claimed to lead since
-    /// the group lost its leader.
+    /// Whether a quorum of known peers follows a leader that has no peer list yet, and no other peer has
+    /// claimed to lead since the group lost its leader.
     pub claim_followed: bool,
-    /// Since when enough members for a quorum have answered.
+    /// Since when a quorum of peers has been responding.
     pub enough: Option<Streak>,
-    /// The members that have claimed to lead without a list of peers since the group lost its leader.
+    /// The peers that have claimed to lead without a list of peers since the group lost its leader.
     pub without_list: BTreeSet<Name>,
     /// Whether there is positive evidence for a leader: enough peers online in its list, or enough followers.
-    /// After a time without a leader, only recent contact to enough peers counts.
+    /// After a time without a leader, only recent contact with enough peers counts.
     pub led: bool,
     /// How long the authoritative leader has led. `None` without one, or if it led when we began to watch.
     pub led_for: Option<TermLength>,
-    /// How many peers the authoritative leader has heard within the last 2 s, including itself.
+    /// How many peers the authoritative leader has heard from within the last 2 s, including itself.
     pub heard_by_leader: u64,
-    /// The leader that the answering members name, if they all name the same one and it does not answer
-    /// itself. Members that name no leader do not count.
+    /// The leader that the responding peers name, if they all name the same one and it does not respond
+    /// itself. Peers that name no leader do not count.
     pub silent_leader: Option<PeerId>,
-    /// Whether a quorum of members, or all that answer, follow one leader that does not answer us or whose
-    /// answer cannot be read.
+    /// Whether a quorum of peers, or all that respond, follow one leader that does not respond to us or whose
+    /// response cannot be read.
     pub followed: bool,
-    /// A list that is smaller than the last agreed one, although too few members could have agreed on that.
+    /// Set while the leader's list omits peers whose removal no quorum could have committed.
     pub unagreed_removal: Option<UnagreedRemoval>,
-    /// Whether any member of the group gave a sign of life in this epoch.
+    /// Whether any peer of the group responded in this epoch.
     pub heard: bool,
-    /// When a member first gave a sign of life to this watcher.
+    /// When a peer first responded to this watcher.
     pub first_heard: Option<Stamp>,
-    /// Since when no member of the group has given a sign of life, while other servers answered.
+    /// Since when the group has been unreachable: no peer has responded, although other servers have.
     pub unheard: Option<Streak>,
-    /// Whether other servers of its own cluster answer although no member does.
+    /// Whether other servers of the group's own cluster respond although no peer does.
     pub neighbours_answer: bool,
-    /// Since when members have reported different sizes, and the size that each member reports.
+    /// Since when peers have reported different sizes, and the size that each peer reports.
     pub sizes: Option<(Streak, BTreeMap<Name, i64>)>,
-    /// The leader that members name, if its answer cannot be read.
+    /// The leader that peers name, if its response cannot be read.
     pub unreadable_leader: Option<Name>,
     /// Since when a complete list has shown fewer peers online than the quorum.
     pub short: Option<Streak>,
-    /// Since when members have named different leaders.
+    /// Since when peers have named different leaders.
     pub disagreement: Option<Streak>,
-    /// Whether a complete list of its peers has been seen, in this epoch or earlier.
+    /// Whether a complete list of the group's peers has been seen, in this epoch or earlier.
     pub had_list: bool,
-    /// The recent leader changes, within the time in which they count.
+    /// The leader changes within the configured time window.
     pub leader_changes: Vec<LeaderChange>,
     /// Set if the group has fewer peers than some time ago.
     pub shrunk: Option<Shrunk>,
@@ -221,17 +222,17 @@ pub struct GroupView {
     pub pending: Option<u64>,
     /// Since when more requests than allowed have waited at the leader.
     pub pending_over: Option<Streak>,
-    /// The peers, ordered by id.
+    /// The peers, ordered by ID.
     pub peers: Vec<PeerView>,
 }
 
 impl GroupView {
-    /// Returns the view of a group that nothing shows any more.
+    /// Returns an empty view, for a group that is no longer in the replies or the history.
     pub fn unshown(key: Name, domain: Name) -> Self {
         Self { key, domain, ..Self::default() }
     }
 
-    /// Returns the peer with this id.
+    /// Returns the peer with this ID.
     pub fn peer(&self, id: PeerId) -> Option<&PeerView> {
         self.peers.binary_search_by_key(&id, |peer| peer.id).ok().map(|index| &self.peers[index])
     }
@@ -241,30 +242,31 @@ impl GroupView {
         self.peer(id).map_or_else(|| label(None, id), PeerView::label)
     }
 
-    /// Returns how many peers the authoritative leader has heard recently, including itself; 0 without one.
+    /// Returns how many peers the authoritative leader has heard from recently, including itself; 0 without
+    /// one.
     pub(super) fn count_heard_by_leader(&self) -> u64 {
         let Some(_) = self.authority else { return 0 };
         let lately = |ago: Duration| ago <= HEARD_LATELY;
         1 + self.peers.iter().filter(|peer| peer.leader_heard.is_some_and(lately)).count() as u64
     }
 
-    /// Whether a majority backs what the leader reports about contact: enough members for a quorum answer or
-    /// are only hidden from us, and the leader itself has recently heard that many. A leader that is cut off
-    /// hears nobody, and a monitor that sees the system through that leader hears nobody either.
+    /// Whether the leader's contact times can be trusted: a quorum of peers responds or is unreachable only
+    /// for us, and the leader has recently heard from a quorum. Otherwise both the leader and the watcher may
+    /// be on the minority side of a partition.
     pub fn has_majority(&self) -> bool {
         let hidden = self.peers.iter().filter(|peer| peer.symptoms.leader_still_hears).count() as u64;
         self.quorum.is_some_and(|quorum| self.answering + hidden >= quorum && self.heard_by_leader >= quorum)
     }
 
-    /// Whether fewer enabled members answer than the quorum. An epoch that shows nothing of the group changes
-    /// nothing: then the last one counts that did.
+    /// Whether fewer peers than the quorum respond with JetStream enabled. If no peer responded at all, the
+    /// result of the last epoch with a response applies.
     pub fn quorum_gone(&self) -> bool {
         let is_gone = |quorum: u64| if self.heard { self.answering < quorum } else { self.enough.is_none() };
         self.quorum.is_some_and(is_gone)
     }
 
-    /// Returns the members that fell silent last and together, without an announcement; none if it was only
-    /// one.
+    /// Returns the peers that most recently stopped responding at the same time, without an announcement.
+    /// Empty unless there are at least two.
     pub fn silenced_together(&self) -> Vec<&PeerView> {
         let is_silent = |peer: &&PeerView| {
             let stopped = peer.symptoms.announced.is_some() || peer.symptoms.flag_announced;
@@ -278,16 +280,16 @@ impl GroupView {
     }
 }
 
-/// A leader's list that lacks peers of the last agreed list, although too few members could have agreed on
-/// the removal. A leader without a majority shrinks its own list (measured: 2.10.25 at once and to nothing,
-/// 2.12.8 and 2.15.1 by one). The old members and the old quorum remain valid.
+/// A leader's list that omits peers of the last agreed list, although too few peers could have agreed on the
+/// removal. A leader without a majority shrinks its own list (measured: 2.10.25 at once and to nothing,
+/// 2.12.8 and 2.15.1 by one). The old peers and the old quorum remain valid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnagreedRemoval {
     /// Since when the list has been smaller.
     pub streak: Streak,
     /// The size that the leader reports.
     pub reported: u64,
-    /// The peers that its list lacks.
+    /// The peers that are missing from the leader's list.
     pub lacks: BTreeSet<PeerId>,
 }
 
@@ -302,17 +304,16 @@ pub struct LeaderChange {
     pub to: Name,
     /// Whether the previous leader had announced its stop, so that another one had to take over.
     pub announced: bool,
-    /// Whether no list showed the new leader: it reported its election and was replaced before the next
-    /// epoch.
+    /// Whether the new leader is known only from an advisory, because it was replaced before the next epoch.
     pub reported: bool,
 }
 
-/// A decrease in the number of peers that the members agreed on.
+/// A decrease in the group's size that a quorum has committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shrunk {
     /// When the last peer was removed, as we saw it.
     pub at: Stamp,
-    /// How many peers it had before.
+    /// The size of the group before the removal.
     pub from: u64,
     /// The removed peers by name, and their state. Only the first ones are listed.
     pub removed: BTreeMap<String, Removed>,
@@ -321,136 +322,147 @@ pub struct Shrunk {
 /// The state of a peer when it was removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Removed {
-    /// It answered as a member until then.
+    /// The peer was responding normally until its removal.
     Running,
-    /// It reported its own removal.
+    /// The peer reported its own removal.
     Reported,
-    /// It did not answer.
+    /// The peer did not respond.
     Down,
 }
 
-/// The server that names itself as leader and whose list counts.
+/// The server that names itself as leader and whose peer list is authoritative.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Authority {
-    /// Its peer id.
+    /// The leader's peer ID.
     pub peer: PeerId,
-    /// Its name.
+    /// The leader's name.
     pub name: Name,
-    /// Whether its list names every peer of the group (rows + 1 = `cluster_size`).
+    /// Whether the leader's list names every peer of the group (rows + 1 = `cluster_size`).
     pub complete: bool,
-    /// Whether it names every peer if the rows that cannot be read are counted too.
+    /// Whether the list has a row for every peer, including unreadable rows.
     pub accounts_for_all: bool,
     /// For how many peers the list does not show whether they are online: their rows or flags are unreadable.
     pub uncertain: u64,
 }
 
-/// One peer of a meta group, and what every reporter says of it.
+/// One peer of a meta group, with all the evidence about it.
 #[derive(Clone, Debug)]
 pub struct PeerView {
-    /// Its id, which identifies it within the group.
+    /// The peer's ID, which identifies it within the group.
     pub id: PeerId,
-    /// Its name, if any server ever reported it.
+    /// The peer's name, if any server ever reported it.
     pub name: Option<Name>,
-    /// The cluster from which it last answered; empty if unknown.
+    /// The cluster from which the peer last responded; empty if unknown.
     pub cluster: Name,
-    /// The id of its last known run (`N…`); empty if unknown.
+    /// The ID of the peer's last known run (`N…`); empty if unknown.
     pub server_id: Name,
-    /// Whether it is the authoritative leader itself.
+    /// Whether the peer is the authoritative leader itself.
     pub leader: bool,
-    /// Whether it counts as a member: it is in the last complete list or, before the first one, it answered.
+    /// Whether the server counts as a peer of the group: it is in the leader's last complete list or, before
+    /// the first such list, it has responded.
     pub member: bool,
-    /// Whether its server answers although no list has it. It is then not a member.
+    /// Whether the server responds although it is in no peer list, and so doesn't belong to the group.
     pub outsider: bool,
-    /// Whether it is counted as online.
+    /// Whether the peer is counted as online.
     pub online: bool,
-    /// Its row in the authoritative list.
+    /// The peer's row in the authoritative list.
     pub row: Option<Row>,
-    /// How it answered in this epoch.
+    /// How the peer responded in this epoch.
     pub answer: Answer,
-    /// Its load, if it answered as a member in this epoch.
+    /// The peer's load, if it responded as part of the meta group in this epoch.
     pub load: Option<Load>,
-    /// The leader's contact to it.
+    /// The leader's contact with the peer.
     pub contact: Contact,
-    /// How long ago the leader last heard it in the present term. `None` if it has not, or if unknown.
+    /// How long ago the leader last heard from the peer in the current term. `None` if it has not, or if
+    /// unknown.
     pub leader_heard: Option<Duration>,
-    /// When it took part again after a silence or with JetStream off.
+    /// When the peer returned after being silent or having JetStream disabled.
     pub back_since: Option<Stamp>,
-    /// Whether we have watched without a gap since its last answer, and so would have heard an announcement.
+    /// Whether we have watched without a gap since the peer's last response, and so would have received a
+    /// stop announcement.
     pub watched_since_heard: bool,
-    /// How many lists of other reporters flag it offline, and how many such lists there are. The first number
-    /// is 0 if there is an authoritative list.
+    /// How many lists of other reporters flag the peer offline, and how many such lists there are. The first
+    /// number is 0 if there is an authoritative list.
     pub hearsay: (u64, u64),
-    /// What each reporter says of it, ordered by reporter. Only the first ones are listed.
+    /// The peer's state in each server's peer list, ordered by that server's name. Only the first few are
+    /// listed.
     pub opinions: Vec<(Name, Opinion)>,
     /// How many more reporters there are. They count as evidence too.
     pub more_opinions: usize,
-    /// When it last answered.
+    /// When the peer last responded.
     pub last_heard: Option<Stamp>,
-    /// Whether any leader ever met it, as far as we know: it knew the peer's name, lag or last contact.
+    /// Whether we have seen any leader report the peer's name, lag or last contact.
     pub known_to_leader: bool,
-    /// What shows that it is not well.
+    /// The evidence that the peer is unhealthy.
     pub symptoms: Rare<Symptoms>,
 }
 
-/// What shows that a peer is not well, or was not lately. For a healthy peer, all of this is the default.
+/// The evidence that a peer is, or recently was, unhealthy. For a healthy peer, every field has its default.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Symptoms {
-    /// Since when it has answered without being current, with its lag in the first and the last such epoch.
+    /// Since when the peer has responded without being current, with its lag in the first and the last such
+    /// epoch.
     pub behind: Option<(Streak, u64, u64)>,
-    /// Whether the authoritative list flags it offline. This also holds if the list did so last, and now
-    /// lacks the peer without an agreed removal.
+    /// Whether the authoritative list flags the peer offline. This also holds if the list did so last, and
+    /// now omits the peer without an agreed removal.
     pub flagged: bool,
-    /// For how many consecutive epochs the authoritative list has flagged it offline.
+    /// For how many consecutive epochs the authoritative list has flagged the peer offline.
     pub flag_epochs: u32,
-    /// Whether the flag came so soon after its last sign of life that its stop must have been announced. This
-    /// also holds while no list is authoritative, if the last one showed it.
+    /// Whether the flag came so soon after the peer's last activity that its stop must have been announced.
+    /// This also holds while no list is authoritative, if the last one showed it.
     pub flag_announced: bool,
-    /// Whether the leader has heard it since it stopped answering us.
+    /// Whether the leader has heard from the peer since it stopped responding to us.
     pub leader_still_hears: bool,
-    /// Whether it answered the request for its routes (`STATSZ`) in this epoch.
+    /// Whether the peer responded to the request for its routes (`STATSZ`) in this epoch.
     pub answers_statsz: bool,
-    /// The end of the last epoch of this silence in which it did so.
+    /// The end of the last epoch in which the silent peer still responded to `STATSZ`.
     pub statsz_until: Option<Stamp>,
-    /// Whether the last leader that reported on it had lost contact, and it has shown no life since.
+    /// Whether the last leader that reported on the peer had lost contact, and it has shown no activity
+    /// since.
     pub contact_lost_earlier: bool,
-    /// The consecutive epochs that it has missed while others of its group answered.
+    /// The consecutive epochs that the peer has missed while others of its group responded.
     pub silence: Option<Streak>,
-    /// The first epoch since its last answer in which we were connected to it and no server answered.
+    /// The first epoch since the peer's last response in which we were connected to it and no server
+    /// responded.
     pub stalled_since: Option<Stamp>,
-    /// For how many consecutive epochs no server of its cluster had a route to it.
+    /// For how many consecutive epochs no server of the peer's cluster had a route to it.
     pub disconnected_epochs: u32,
-    /// Whether each server of its cluster holds a route to it, if this epoch asked. Only the first ones are
-    /// listed, those that hold a route before those that do not.
+    /// Whether each server of the peer's cluster holds a route to it, if this epoch asked. Only the first
+    /// ones are listed, those that hold a route before those that do not.
     pub routes: BTreeMap<Name, Route>,
     /// How many more servers reported their routes. They count as evidence too.
     pub more_routes: usize,
-    /// Whether each server of other clusters holds a gateway connection to its cluster, if no server of its
-    /// own cluster answers. Only the first ones are listed.
+    /// Whether each server of other clusters holds a gateway connection to the peer's cluster, if no server
+    /// of its own cluster responds. Only the first ones are listed.
     pub gateways: BTreeMap<Name, Route>,
-    /// Whether a server held a route to it during this silence, so that its process did not end at once.
+    /// Whether a server held a route to the peer during this silence, so that its process did not end at
+    /// once.
     pub routes_held: bool,
-    /// Whether no server held a route to it for some time during this silence, even if one does again.
+    /// Whether no server held a route to the peer for some time during this silence, even if one does again.
     pub routes_closed: bool,
-    /// The servers of its cluster that have received nothing from it over their route for more than 2 s of
-    /// its silence, each with the minimum time that this has lasted.
+    /// The servers of the peer's cluster that have received nothing from it over their route for more than
+    /// 2 s of its silence, each with the minimum time that this has lasted.
     pub receive_nothing: BTreeMap<Name, Duration>,
-    /// The servers of its cluster that received something from it over their route within the last 2 s, while
-    /// it does not answer us.
+    /// The servers of the peer's cluster that received something from it over their route within the last
+    /// 2 s, while it does not respond to us.
     pub still_receive: BTreeSet<Name>,
-    /// The stream that filled its storage, by its own report. The name is empty if it named no stream.
+    /// The stream that filled the peer's storage, by its own report. The name is empty if it named no stream.
     pub out_of_storage: Option<Name>,
-    /// Whether it reported its own removal from the group and has not been listed since.
+    /// Whether the peer reported its own removal from the group and has not been listed since.
     pub said_removed: bool,
-    /// Whether it answers with JetStream off, and has done so since its current run started.
+    /// Whether the peer responds with JetStream disabled, and has done so since its current run started.
     pub off_since_start: bool,
-    /// When and how it announced its stop, if it has not come back since. In lame duck mode it may still answer.
+    /// When and how the peer announced its stop, if it has not come back since. In lame duck mode it may
+    /// still respond.
     pub announced: Option<(Stamp, AnnouncementKind)>,
-    /// Since when it has answered and followed the leader, although the leader's complete list lacks it.
+    /// Since when the peer has responded and followed the leader, although the leader's complete list omits
+    /// it.
     pub unlisted: Option<Streak>,
-    /// For how many consecutive epochs a complete list has lacked it while it did not answer as a member.
+    /// For how many consecutive epochs the peer has been absent from the leader's complete list, and has not
+    /// responded as part of the group.
     pub absent_epochs: u32,
-    /// Since when it has been down. This ends when it answers as a member, or with something unreadable, and
-    /// is not flagged offline.
+    /// Since when the peer has been down. Cleared when it is not flagged offline and sends a normal or an
+    /// unreadable response.
     pub down_since: Option<Stamp>,
 }
 
@@ -467,26 +479,28 @@ impl PeerView {
         label(self.name.as_ref(), self.id)
     }
 
-    /// Whether there is evidence that it lives although it does not answer: the leader has heard it since, or
-    /// it answers the other request (`STATSZ`).
+    /// Whether the peer is known to be alive although it doesn't respond to `JSZ`, because the leader still
+    /// hears from it or it responds to `STATSZ`.
     pub fn has_other_sign_of_life(&self) -> bool {
         self.symptoms.leader_still_hears || self.symptoms.answers_statsz
     }
 
-    /// Whether it announced its stop, or lost its routes while our side could not be the one that is cut off.
+    /// Whether the peer announced its stop, or lost its routes while we could not have been on the minority
+    /// side of a partition.
     pub(crate) fn is_known_to_be_down(&self) -> bool {
         self.symptoms.announced.is_some() || self.symptoms.flag_announced || self.symptoms.routes_closed
     }
 
-    /// Whether its offline flag contradicts the other evidence: it answers and is in contact with the leader.
+    /// Whether the peer's offline flag contradicts the other evidence: it responds and is in contact with the
+    /// leader.
     pub fn contradicts_its_flag(&self) -> bool {
         let lives =
             self.answer == Answer::Member || (self.answer == Answer::None && self.symptoms.answers_statsz);
         self.symptoms.flagged && lives && self.contact == Contact::Fresh
     }
 
-    /// Whether the peer answers again, but the leader has had no contact to it since. That contact was lost
-    /// during the silence and is no new evidence.
+    /// Whether the peer responds again, but the leader has had no contact with it since. That contact was
+    /// lost during the silence and is no new evidence.
     pub fn is_coming_back(&self, now: Stamp) -> bool {
         let Contact::Away(away) = self.contact else { return false };
         self.answer == Answer::Member && self.back_since.is_some_and(|back| now.since(back) < away)
@@ -498,25 +512,25 @@ pub(crate) fn label(name: Option<&Name>, id: PeerId) -> String {
     name.map_or_else(|| format!("peer {id}"), |name| printable(name.as_str()).into_owned())
 }
 
-/// How a peer answered in an epoch.
+/// How a peer responded in an epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// Not at all.
+    /// The peer did not respond.
     None,
-    /// With something that could not be read. It lives; nothing else is known.
+    /// The response was unreadable, so it shows only that the peer is alive.
     Unreadable,
-    /// As a server with JetStream off.
+    /// The peer responded with JetStream disabled.
     Disabled,
-    /// As a server that runs JetStream without a meta group.
+    /// The peer responded with JetStream enabled, but without a meta group.
     Standalone,
-    /// As an enabled member.
+    /// The peer responded normally, as part of a meta group.
     Member,
 }
 
-/// The authoritative leader's contact to a peer.
+/// The authoritative leader's contact with a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Contact {
-    /// No authoritative list reports on it.
+    /// No authoritative list reports on the peer.
     Unknown,
     /// The peer is current, or the last contact is within the limit.
     Fresh,
@@ -528,13 +542,13 @@ pub enum Contact {
 /// Whether a server holds a route (or a gateway connection) to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Route {
-    /// It holds one.
+    /// The connection is open.
     Held,
-    /// It holds none.
+    /// There is no connection.
     Lost,
 }
 
-/// What one reporter's list says of a peer.
+/// A peer's state according to one server's peer list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Opinion {
     /// Flagged as offline.

@@ -1,7 +1,8 @@
-//! For how long the leaders of a group have not heard from a peer that still answers us.
+//! Tracks how long no leader has heard from a peer that still responds to us.
 //!
-//! A leader's own figure starts again with each term, and a peer that is cut off from the leader starts one
-//! election after another. So the time is added up here, over all leaders that a majority backs.
+//! A peer that is partitioned from the leader starts one election after another, and the leader's `active`
+//! time restarts with each term, so it might never reach the threshold. The time is therefore added up here,
+//! across all leaders that have a majority.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,21 +12,21 @@ use crate::base::name::{Name, PeerId};
 use crate::base::rules::{HEARD_LATELY, SILENT_EPOCHS_MIN};
 use crate::base::stamp::Stamp;
 
-/// A healthy group has no entry.
+/// A timer for each responding peer that the leader does not hear from. Empty in a healthy group.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct UnheardPeers(BTreeMap<PeerId, UnheardSince>);
 
 #[derive(Clone, Debug)]
 struct UnheardSince {
-    /// The id of the server's run. A new run starts a new clock.
+    /// The server ID. A restart resets the timer.
     run: Name,
     elapsed: Duration,
-    /// When the last epoch opened, if it showed that the leader does not hear the peer.
+    /// When the last epoch opened, if it showed that the leader does not hear from the peer.
     running_at: Option<Stamp>,
 }
 
 impl UnheardPeers {
-    /// Returns for how long we have seen this, if the last epoch showed it too.
+    /// Returns how long no leader has heard from the peer; `None` unless the last epoch showed that too.
     pub(crate) fn elapsed(&self, peer: PeerId) -> Option<Duration> {
         self.0.get(&peer).filter(|clock| clock.running_at.is_some()).map(|clock| clock.elapsed)
     }
@@ -34,7 +35,7 @@ impl UnheardPeers {
         let (mut before, has_majority) = (std::mem::take(&mut self.0), group.has_majority());
         for peer in group.peers.iter().filter(|peer| peer.member && !is_heard(peer, has_majority)) {
             let answers = peer.answer != Answer::None || peer.symptoms.answers_statsz;
-            // One lost reply does not start the clock again. A longer silence has rules of its own.
+            // One lost reply doesn't reset the timer. A longer silence does, and is handled by other rules.
             if !answers && peer.symptoms.silence.is_some_and(|silence| silence.epochs >= SILENT_EPOCHS_MIN) {
                 continue;
             }

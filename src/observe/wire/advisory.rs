@@ -21,11 +21,11 @@ pub const ELECTIONS: &str = "$JS.EVENT.ADVISORY.DOMAIN.LEADER_ELECTED";
 /// An advisory about one server, apparently sent by that server.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Advisory {
-    /// The server name; empty if the advisory contains only the peer id.
+    /// The server name; empty if the advisory contains only the peer ID.
     pub name: Name,
-    /// The peer id of the server.
+    /// The peer ID of the server.
     pub peer: PeerId,
-    /// The id of this run of the server; empty if not sent.
+    /// The ID of this run of the server; empty if not sent.
     pub id: Name,
     /// The JetStream domain; empty if there is none.
     pub domain: Name,
@@ -36,16 +36,17 @@ pub struct Advisory {
 /// What an advisory reports.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum AdvisoryKind {
-    /// Its storage is full, and it is about to switch its JetStream off (2.10; not observed with 2.15.1).
+    /// The server's storage is full, and it is about to switch its JetStream off (2.10; not observed with
+    /// 2.15.1).
     OutOfStorage {
         /// The stream that could not be stored; empty if not sent.
         stream: Name,
     },
-    /// It was removed from the meta group.
+    /// The server was removed from the meta group.
     Removed,
     /// An operator lowered the quorum of the meta group (2.15).
     MetaRescue,
-    /// It was elected leader of the meta group.
+    /// The server was elected leader of the meta group.
     Elected,
 }
 
@@ -61,7 +62,7 @@ struct AdvisoryJson<'a> {
     stream: Cow<'a, str>,
 }
 
-/// The advisory about an election. It identifies the leader only by its peer id.
+/// The advisory about an election. It identifies the leader only by its peer ID.
 #[derive(Deserialize)]
 struct ElectionJson<'a> {
     #[serde(borrow)]

@@ -1,7 +1,7 @@
 //! The numbers of a `JSZ` reply for which the public [`Usage`] has no field.
 //!
-//! To add one, give it a field in [`ExtraUsage`] and a row in [`FIELDS`]. Every decoder reads that table, and a
-//! check finds the number in `load.usage.extra()`.
+//! To add one, give it a field in [`ExtraUsage`] and a row in [`FIELDS`]. Every decoder reads that table, and
+//! a check finds the number in `load.usage.extra()`.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -16,16 +16,16 @@ use super::fields::{Fields, Flaws};
 use super::shapes::Amount;
 use super::{Reading, Usage, UsageField};
 
-/// What a member reports beyond the fields of [`Usage`]. A number is `None` if it was not sent or is invalid.
+/// What a peer reports beyond the fields of [`Usage`]. A number is `None` if it was not sent or is invalid.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ExtraUsage {
-    /// How many bytes its streams use in memory.
+    /// How many bytes the peer's streams use in memory.
     pub(crate) memory: Option<u64>,
-    /// How many bytes of memory its streams have reserved.
+    /// How many bytes of memory the peer's streams have reserved.
     pub(crate) reserved_memory: Option<u64>,
     /// How many bytes of memory JetStream may use.
     pub(crate) max_memory: Option<u64>,
-    /// No server sends this number. It shows that a field and a row are all that a new one needs.
+    /// A test-only number, which shows that adding a number needs only a field here and a row in [`FIELDS`].
     #[cfg(test)]
     pub(crate) example: Option<u64>,
 }
@@ -39,7 +39,7 @@ pub(super) const FIELDS: &[Field] = &[
     Field::amount(Section::MetaCluster, "example", |extra| &mut extra.example),
 ];
 
-/// An object of a reply that can contain such numbers.
+/// A JSON object in a `JSZ` reply that can contain extra numbers.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Section {
     /// `data`
@@ -116,7 +116,7 @@ impl Usage {
 pub(super) struct ExtraAmounts([Option<Amount>; FIELDS.len()]);
 
 impl ExtraAmounts {
-    /// Reads them from an object that the strict decoder has refused.
+    /// Reads the extra numbers from an object that the strict decoder rejected.
     pub(super) fn lenient(section: Section, object: &Fields<'_>, flaws: &mut Flaws) -> Self {
         Self(std::array::from_fn(|index| {
             let field = Some(&FIELDS[index]).filter(|field| field.section == section)?;
@@ -130,7 +130,7 @@ impl ExtraAmounts {
     }
 }
 
-/// A struct that stands for a [`Section`].
+/// Maps a deserialized struct to its [`Section`] of the reply.
 pub(super) trait InSection {
     const SECTION: Section;
 }

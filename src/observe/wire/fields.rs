@@ -78,7 +78,7 @@ impl<'a> Fields<'a> {
         i64::try_from(number).ok()
     }
 
-    /// Does the same for a number that is never negative, with the range of `u64`.
+    /// Like [`Self::number`], but with the range of `u64`.
     pub(super) fn count(&self, name: &str, flaws: &mut Flaws) -> Option<u64> {
         let number = self.number_between(name, 0, u64::MAX.into(), flaws)?;
         u64::try_from(number).ok()
@@ -92,8 +92,8 @@ impl<'a> Fields<'a> {
         Some(number.clamp(least, most))
     }
 
-    /// Returns a flag: false if it is absent, `None` if it is present but not a flag. If it occurs twice with
-    /// different values, `worse` wins.
+    /// Returns a boolean: false if it is absent, `None` if it is present but of another type. If it occurs
+    /// twice with different values, `worse` wins.
     pub(super) fn flag(&self, name: &str, worse: bool, flaws: &mut Flaws) -> Option<bool> {
         self.check_agreement(name, flaws);
         let read = |text| match text {

@@ -1,5 +1,5 @@
-//! The replies to two further questions: `HEALTHZ`, which a server answers about its own JetStream, and
-//! `RAFTZ`, which a member answers about its Raft group.
+//! Decodes the replies to `HEALTHZ`, which describes a server's JetStream health, and `RAFTZ`, which
+//! describes its Raft groups.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::base::name::{Name, PeerId};
 
 /// The name of the meta group among the Raft groups.
 const META_GROUP: &str = "_meta_";
-/// The server's error follows these words in `HEALTHZ` (nats-server 2.14 and later, `server/monitor.go`).
+/// The prefix of a meta log write error in `HEALTHZ` (nats-server 2.14 and later, `server/monitor.go`).
 pub(crate) const META_WRITE_ERROR: &str = "JetStream meta layer write error: ";
 /// A contact longer ago than this counts as none: servers send "never" as the time since the year 1.
 const LAST_SEEN_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
@@ -23,30 +23,30 @@ const LAST_SEEN_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// A decoded reply to `HEALTHZ`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Health {
-    /// The server that answered.
+    /// The server that responded.
     pub server: Server,
-    /// What is wrong, in the words of the server, printable and bounded; `None` if it reports no error.
+    /// The server's error message, printable and truncated; `None` if it reports no error.
     pub error: Option<String>,
 }
 
-/// A decoded reply to `RAFTZ`: what one member reports about the meta group as a Raft group.
+/// A decoded reply to `RAFTZ`: what one peer reports about the meta group as a Raft group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Raft {
-    /// The server that answered.
+    /// The server that responded.
     pub server: Server,
-    /// Its role in the group.
+    /// The peer's role in the group.
     pub role: Role,
-    /// The leader that it follows.
+    /// The leader that the peer follows.
     pub leader: Option<PeerId>,
-    /// Its current term, if it reports it. Each election starts a new term.
+    /// The peer's current term, if it reports it. Each election starts a new term.
     pub term: Option<u64>,
-    /// Whether it has known any leader since it started.
+    /// Whether the peer has known any leader since it started.
     pub ever_had_leader: bool,
-    /// Whether it only observes the group of the hub that its leaf node extends. An observer cannot take part
-    /// in an election.
+    /// Whether the peer only observes the group of the hub that its leaf node extends. An observer cannot
+    /// take part in an election.
     pub observer: bool,
-    /// Set if its write-ahead log has failed. Contains the error if the server sends it (most versions do
-    /// not).
+    /// Set if the peer's write-ahead log has failed. Contains the error if the server sends it (most versions
+    /// do not).
     pub wal_error: Option<String>,
     /// The other peers. A follower reports a last contact only for its leader (measured, 2.12 to 2.15).
     pub peers: BTreeMap<PeerId, RaftPeer>,
@@ -54,25 +54,25 @@ pub struct Raft {
     pub unreadable_peers: u32,
 }
 
-/// The role of a member in a Raft group.
+/// The role of a peer in a Raft group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// It is the leader.
+    /// The peer is the leader.
     Leader,
-    /// It follows a leader.
+    /// The peer follows a leader.
     Follower,
-    /// It asks to be elected.
+    /// The peer is a candidate in an election.
     Candidate,
     /// Anything else: it is about to stop, or a later version has more roles.
     Other,
 }
 
-/// What a member reports about another one.
+/// A peer as it appears in another server's `RAFTZ` reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RaftPeer {
-    /// Its name, if the member knows it.
+    /// The peer's name, if the responding server knows it.
     pub name: Option<Name>,
-    /// How long ago the member last heard from it, if reported.
+    /// How long ago the responding server last heard from the peer, if reported.
     pub last_seen: Option<Duration>,
 }
 
@@ -115,7 +115,8 @@ fn lenient_health(envelope: Envelope<'_>) -> Result<(Server, Option<Object<Healt
     ReplyJson { server: Object(server), data, error }.open()
 }
 
-/// If an account cannot be read, the meta group may be in it. Its absence is then an error.
+/// Decodes a malformed `RAFTZ` reply. Fails if the meta group is absent and part of the reply is unreadable,
+/// because the group may be in that part.
 fn lenient_raft(envelope: Envelope<'_>) -> Result<(Server, Option<Object<RaftData>>), Reject> {
     let Envelope { server, error, fields, mut flaws } = envelope;
     let data = fields.object("data", &mut flaws);
@@ -191,14 +192,15 @@ struct RaftData {
     #[serde(default)]
     leader: String,
     term: Option<u64>,
-    // Absent in the first versions that answer `RAFTZ`. The default claims nothing about the group.
+    // Absent in the first versions with `RAFTZ`. Defaults to true, because false would be evidence of a
+    // fault.
     #[serde(default = "yes")]
     ever_had_leader: bool,
     #[serde(default)]
     observer: bool,
     wal_error: Option<Value>,
     peers: Option<BTreeMap<String, Object<PeerData>>>,
-    /// How many peers are not in `peers`.
+    /// How many peers were unreadable, and so are not in `peers`.
     #[serde(skip)]
     unread: usize,
 }
@@ -232,7 +234,7 @@ impl RaftData {
                 "CANDIDATE" => Role::Candidate,
                 _ => Role::Other,
             },
-            // No server can have a damaged id, so no leader can either.
+            // Ignore a corrupt peer ID, because it cannot belong to a real leader.
             leader: PeerId::parse(&self.leader).filter(PeerId::is_valid),
             term: self.term,
             ever_had_leader: self.ever_had_leader,
@@ -244,8 +246,8 @@ impl RaftData {
     }
 }
 
-/// Go encodes an error of the file system by its fields, with the number that the operating system gave, and most
-/// other errors as an empty object.
+/// Describes a JSON-encoded Go error. A file system error has an operation, a path and an errno, while most
+/// other errors are an empty object.
 fn describe_error(error: &Value) -> String {
     let (Some(operation), Some(path)) = (error["Op"].as_str(), error["Path"].as_str()) else {
         return error.as_str().unwrap_or_default().to_owned();
@@ -254,7 +256,7 @@ fn describe_error(error: &Value) -> String {
     format!("{operation} {path}{reason}")
 }
 
-/// Returns the reason for such an error. These numbers mean the same on Linux, macOS and the BSDs.
+/// Describes the errno in a JSON-encoded Go error. These numbers mean the same on Linux, macOS and the BSDs.
 pub(crate) fn describe_errno(error: &Value) -> Option<String> {
     Some(match error["Err"].as_u64()? {
         5 => "input/output error".to_owned(),

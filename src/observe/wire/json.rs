@@ -82,12 +82,12 @@ impl ApiError<'_> {
     }
 }
 
-/// The default of a flag that is absent: false. `None` stands for a value that is present but not a flag.
+/// An absent boolean defaults to false. `None` is reserved for a value of the wrong type.
 fn absent() -> Option<bool> {
     Some(false)
 }
 
-/// Only the lenient reader produces `None` for a value that is not a flag.
+/// Deserializes a boolean strictly. Only the lenient decoder turns a value of the wrong type into `None`.
 fn flag<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<bool>, D::Error> {
     bool::deserialize(deserializer).map(Some)
 }
@@ -221,7 +221,8 @@ impl JszData<'_> {
                 JetStream::Member(meta)
             }
             (None, None) => return Err(malformed("`disabled` is not a boolean", Some(server))),
-            // Every JetStream report contains the configuration. Other endpoints answer in the same envelope.
+            // Every JetStream report contains the configuration. Other endpoints respond in the same
+            // envelope.
             (Some(false), None) if self.config.is_none() => {
                 return Err(malformed("the data is not a JetStream report", Some(server)));
             }
@@ -250,8 +251,8 @@ impl MetaCluster<'_> {
         let sent = replicas.entries.len() + replicas.unread;
         let mut rows = Vec::with_capacity(replicas.entries.len());
         rows.extend(replicas.entries.into_iter().filter_map(|Object(replica)| replica.into_row(flaws)));
-        // Servers that know no leader send no peer id, or the hash of the empty name. No server can have a
-        // damaged id.
+        // Servers that know no leader send no peer ID, or the hash of the empty name. A corrupt ID is ignored
+        // too.
         let reported = PeerId::parse(&self.peer).filter(PeerId::is_valid);
         let named = (!self.leader.is_empty()).then(|| Name::new(&self.leader));
         let leader_id = reported.or_else(|| named.is_some().then(|| PeerId::of_server(&self.leader)));
@@ -301,12 +302,13 @@ impl Replica<'_> {
     }
 }
 
-/// Whether the text in a row is a name. `server/jetstream_cluster.go` writes a sentence for an unknown one.
+/// Whether a row's `name` is a real name, rather than the placeholder that `server/jetstream_cluster.go`
+/// writes for an unknown server.
 pub(super) fn is_name(text: &str) -> bool {
     !text.is_empty() && !text.starts_with("Server name unknown")
 }
 
-/// Returns the id in `Server name unknown at this time (peerID: …)`. 2.9.0 has no separate field for it.
+/// Returns the ID in `Server name unknown at this time (peerID: …)`. 2.9.0 has no separate field for it.
 fn id_from_placeholder_name(name: &str) -> Option<PeerId> {
     let (_, id) = name.split_once("(peerID: ")?;
     PeerId::parse(id.strip_suffix(')')?)

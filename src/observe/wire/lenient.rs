@@ -92,7 +92,7 @@ impl<'a> Text<'a> {
         super::statsz_of(StatszReply { server: Object(server), statsz, error }, flaws)
     }
 
-    /// Decodes a payload that is itself a server, as in events.
+    /// Decodes a payload with the server's fields at the top level, as in shutdown and lame duck events.
     pub(super) fn flat_server(&self, error: &serde_json::Error) -> Result<super::Server, Reject> {
         let (fields, broken) = Fields::up_to_error(&self.0);
         let server = server_of(&fields, &mut Flaws::default());

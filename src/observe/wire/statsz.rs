@@ -10,20 +10,21 @@ use super::fields::{Fields, Flaws};
 use super::shapes::{Bounded, Object};
 use crate::base::name::{Name, PeerId};
 
-/// How many connections a route has for all accounts that have none of their own, by default.
+/// The default size of a route's connection pool, which is shared by all accounts without a pinned
+/// connection.
 const POOL_SIZE: usize = 3;
 
 /// A decoded reply to `STATSZ`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Statsz {
-    /// The server that answered.
+    /// The server that responded.
     pub server: super::Server,
-    /// The servers of its own cluster to which it has a route, ordered by peer id and without duplicates.
+    /// The server's routes within its cluster, ordered by peer ID and without duplicates.
     pub routes: Vec<RouteTo>,
     /// How many routes could not be read or were over the limit. If there are any, a server that is missing
     /// from [`Self::routes`] may still have a route.
     pub unreadable_routes: u32,
-    /// The other clusters to which it has a gateway connection, sorted and without duplicates.
+    /// The other clusters to which the server has a gateway connection, sorted and without duplicates.
     pub gateways: Vec<Name>,
     /// How many gateway connections could not be read or were over the limit.
     pub unreadable_gateways: u32,
@@ -37,10 +38,10 @@ pub struct Statsz {
 /// The route to another server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RouteTo {
-    /// The peer id of that server.
+    /// The peer ID of the remote server.
     pub peer: PeerId,
-    /// How many messages were received from it, over the connection that carries the system account and
-    /// Raft; `None` if not reported.
+    /// How many messages were received from the remote server, over the connection that carries the system
+    /// account and Raft; `None` if not reported.
     pub received: Option<u64>,
 }
 
@@ -51,7 +52,7 @@ impl Statsz {
         Some(&self.routes[place])
     }
 
-    /// Whether it has a gateway connection to this cluster.
+    /// Whether the server has a gateway connection to this cluster.
     pub fn has_gateway_to(&self, cluster: &Name) -> bool {
         self.gateways.binary_search(cluster).is_ok()
     }
@@ -132,12 +133,12 @@ impl StatszData<'_> {
     }
 }
 
-/// Returns one route for each peer, from the peer and the count of each connection.
+/// Returns one route for each peer, given the peer and the received message count of each connection.
 ///
-/// Applications can keep the pool of a route busy while the system account's own connection delivers nothing, so the
-/// pool does not count. `STATSZ` names no accounts, but it lists the whole pool of one peer after the other, and then
-/// the connections of single accounts (nats-server 2.10 to 2.15, `server/route.go`, `forEachRoute`). If other accounts
-/// have one too, they cannot be told from that of the system account.
+/// Applications can keep the pool of a route busy while the system account's own connection delivers nothing,
+/// so the pool does not count. `STATSZ` names no accounts, but it lists the whole pool of one peer after the
+/// other, and then the connections of pinned accounts (nats-server 2.10 to 2.15, `server/route.go`,
+/// `forEachRoute`). Other pinned accounts cannot be distinguished from the system account.
 fn system_routes(connections: &[(PeerId, Option<u64>)]) -> Vec<RouteTo> {
     let mut by_peer: BTreeMap<PeerId, Vec<Option<u64>>> = BTreeMap::new();
     connections.iter().for_each(|(peer, received)| by_peer.entry(*peer).or_default().push(*received));
@@ -171,7 +172,8 @@ mod tests {
 
     #[test]
     fn counts_only_system_account_traffic() {
-        // Each letter is a connection to that server, and has received a power of ten by its place among those.
+        // Each letter is a connection to the server of that name. A server's connections have received 1, 10,
+        // 100, … messages, so the sum shows which were counted.
         let received_from_a = |letters: &str| {
             let rows = letters.char_indices().map(|(place, peer)| {
                 let earlier = u32::try_from(letters[..place].matches(peer).count()).unwrap();

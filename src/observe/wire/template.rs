@@ -23,14 +23,14 @@ const TEMPLATE_BYTES_MAX: usize = 256 << 10;
 /// At most this many templates are kept: enough for the usual replies of a few versions. An unusual reply is
 /// compared with each of them in vain.
 const TEMPLATES_MAX: usize = 8;
-/// After this many replies without a template, none is tried until the unused ones are forgotten. An attempt
-/// costs more than the decoding.
+/// After this many failed attempts to build a template, no more are made until [`Templates::forget_unused`]
+/// is called, because an attempt costs more than decoding.
 const FAILURES_MAX: u32 = 64;
 
 /// The text that many replies have in common.
 #[derive(Debug)]
 pub struct Template {
-    /// The text that stays the same, without the gaps.
+    /// The text that stays the same, without the placeholders.
     fixed: Box<[u8]>,
     placeholders: Box<[Placeholder]>,
     /// What the decoder produces for such a reply, without its strings.
@@ -40,12 +40,12 @@ pub struct Template {
 /// A position at which the replies of one template differ.
 #[derive(Clone, Copy, Debug)]
 struct Placeholder {
-    /// How many bytes of the fixed text come before it.
+    /// How many bytes of the fixed text come before the placeholder.
     after: usize,
     value: Value,
 }
 
-/// The kind of value in a gap.
+/// The kind of value in a placeholder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Value {
     /// An integer that the decoder ignores.
@@ -54,7 +54,7 @@ enum Value {
     String,
     /// The inside of a string that the decoder uses.
     Text(Text),
-    /// Nothing: the next row of `data.meta_cluster.replicas` begins here.
+    /// A zero-length marker at the start of each row of `data.meta_cluster.replicas`.
     Row,
     /// `server.seq`
     Sequence,
@@ -67,7 +67,7 @@ enum Value {
 }
 
 impl Value {
-    /// Whether it is the inside of a string that the decoder uses.
+    /// Whether the value is the inside of a string that the decoder uses.
     fn is_string(self) -> bool {
         matches!(self, Self::Text(_) | Self::Usage(UsageField::SnapshotTime))
     }
@@ -120,13 +120,14 @@ impl Template {
         strict::<JszReply<'_>>(payload).ok()?.ok()?;
         let (fixed, placeholders) = scan::scan(payload)?;
         let template = Self { fixed, placeholders, blank: blank(reply.clone()) };
-        // The scan must have seen the same as the decoder, and the decoder must have derived no name or id.
+        // Accept the template only if it reproduces the decoder's result. It doesn't if the decoder derived a
+        // name or ID from another field.
         (template.read(std::str::from_utf8(payload).ok()?)? == *reply).then_some(template)
     }
 
-    /// Compares a payload with the template. Calls `fill` for each gap whose value the decoder uses, with the
-    /// payload from there on; `fill` returns the length of the value. Returns `None` if the payload does not
-    /// fit.
+    /// Compares a payload with the template. Calls `fill` for each placeholder whose value the decoder uses,
+    /// with the payload from there on; `fill` returns the length of the value. Returns `None` if the payload
+    /// does not fit.
     fn walk<'a>(
         &self,
         payload: &'a [u8],
@@ -298,7 +299,8 @@ impl Changes {
     }
 }
 
-/// The templates of recent replies, each with how many it has read lately. The most frequent is tried first.
+/// The templates of recent replies, each with how many it has read recently. The most frequent is tried
+/// first.
 #[derive(Debug, Default)]
 pub struct Templates {
     known: Vec<(Arc<Template>, u32)>,
@@ -310,7 +312,7 @@ impl Templates {
     /// reply, if it has one.
     pub fn decode_jsz(&mut self, payload: &[u8]) -> Result<(Reply, Option<Arc<Template>>), Reject> {
         let Self { known, failures } = self;
-        // Checking the text once as a whole saves checking each string.
+        // Validating UTF-8 once for the whole payload is faster than validating each string.
         let text = std::str::from_utf8(payload).ok().filter(|text| text.len() <= REPLY_BYTES_MAX);
         for (template, uses) in known.iter_mut() {
             if let Some(reply) = text.and_then(|text| template.read(text)) {
@@ -459,6 +461,7 @@ mod tests {
         }
     }
 
+    /// An escaped path still fits the template. After too many failures, no new templates are built.
     #[test]
     fn windows_paths_and_failure_limit() {
         for path in [r"C:\\nats\\data", r"D:\\", r"/a\u0026b"] {

@@ -81,7 +81,7 @@ fn decodes_usage_and_drops_invalid_values() {
         [None; 7],
         4,
     );
-    // Numbers of another type. Each wrong one loses only itself.
+    // A value of the wrong type doesn't affect the other fields.
     let odd = r#""streams":"3","consumers":4,"storage":1e3,"#;
     check_usage(odd, "null", r#""pending":[],"#, [None, Some(4), Some(1_000), None, None, None, None], 2);
 }
@@ -143,7 +143,7 @@ fn malformed_reply_keeps_sender() {
     assert_eq!(decode_jsz(disabled.as_bytes()).unwrap().jetstream, JetStream::Disabled);
 }
 
-/// Returns the reply of a member in one line, and its flaws.
+/// Returns the reply of a peer in one line, and its flaws.
 fn read(meta: &str) -> (String, Vec<String>) {
     let text = reply(meta);
     let decoded = decode_jsz(text.as_bytes()).unwrap_or_else(|reject| panic!("{meta}: {reject:?}"));
@@ -176,7 +176,7 @@ fn led(rest: &str) -> String {
     format!(r#"{{"leader":"s1","peer":"k2My6qdB","cluster_size":3,{rest}}}"#)
 }
 
-/// The same with the row of s2 and one more row.
+/// The reply of the leader s1, listing s2 and the given row.
 fn rows(row: &str) -> String {
     led(&format!(r#""replicas":[{S2},{row}]"#))
 }
@@ -209,7 +209,7 @@ fn invalid_replica_row_keeps_other_rows() {
     check_read(&[
         (rows(DAMAGED), after_s2(" · ?/\"kCGheKT 0 0 offline"), &[]),
         (rows(r#"{"name":"s3"}"#), after_s2(" · s3/3ahZoO2Q 0 0"), &[]),
-        // As sent by 2.9.0, which has no field for the id.
+        // As sent by 2.9.0, which has no field for the ID.
         (
             rows(r#"{"name":"Server name unknown at this time (peerID: 3ahZoO2Q)","offline":true}"#),
             after_s2(" · ?/3ahZoO2Q 0 0 offline"),
@@ -316,7 +316,7 @@ fn invalid_field_keeps_other_fields() {
             group(""),
             &["quorum_needed is not of type number", "rescue is not a boolean"],
         ),
-        // The leader: if its name or its id is missing, the other one is used.
+        // The leader: if its name or its ID is missing, the other one is used.
         (r#"{"leader":"s1","peer":7,"cluster_size":3}"#.into(), group(""), &["peer is not of type text"]),
         (r#"{"leader":"s1","peer":"x","cluster_size":3}"#.into(), group(""), &[]),
         (

@@ -25,7 +25,7 @@ pub(crate) fn release(text: &str) -> Option<(u32, u32)> {
     Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
 }
 
-/// Returns the numbers of a version, which its pre-releases share.
+/// Returns the major, minor and patch numbers, ignoring any pre-release suffix.
 fn numbers(text: &str) -> Option<(u32, u32, u32)> {
     version(text).map(|(major, minor, patch, _)| (major, minor, patch))
 }
@@ -34,8 +34,8 @@ fn numbers(text: &str) -> Option<(u32, u32, u32)> {
 /// text is not a version.
 ///
 /// If it cannot, it stays leader while every request to the JetStream API waits forever (measured on 2.10.25
-/// and 2.11.11; nats-server `server/raft.go`, `sendAppendEntryLocked`: entries were committed only after an
-/// answer of another member, and 2.12.3 makes an exception for removals only). Such a leader also removes
+/// and 2.11.11; nats-server `server/raft.go`, `sendAppendEntryLocked`: entries were committed only after a
+/// response of another peer, and 2.12.3 makes an exception for removals only). Such a leader also removes
 /// peers from its own list without a majority. Later versions step down when they lose the majority (measured
 /// on 2.12.8).
 pub fn decides_alone(text: &str) -> Option<bool> {
@@ -47,8 +47,8 @@ pub fn decides_alone(text: &str) -> Option<bool> {
     })
 }
 
-/// Whether a server of this version may go on answering and voting in lame duck mode, while its leader flags it
-/// as offline. Measured: 2.14.10 and 2.15.3 do; 2.10.25 to 2.14.6 and 2.15.1 fall silent at once.
+/// Whether a server of this version may go on responding and voting in lame duck mode, while its leader flags
+/// it as offline. Measured: 2.14.10 and 2.15.3 do; 2.10.25 to 2.14.6 and 2.15.1 fall silent at once.
 pub(crate) fn responds_in_lame_duck_mode(text: &str) -> bool {
     version(text).is_some_and(|(major, minor, patch, _)| match (major, minor) {
         (2, 14) => patch > 6,
@@ -62,13 +62,14 @@ pub(crate) fn has_rescue(text: &str) -> bool {
     version(text).is_none_or(|(major, minor, ..)| (major, minor) >= (2, 15))
 }
 
-/// Whether a server of this version answers `RAFTZ`.
+/// Whether a server of this version responds to `RAFTZ`.
 pub(crate) fn has_raftz(text: &str) -> bool {
     numbers(text).is_none_or(|it| it >= (2, 10, 26))
 }
 
-/// Whether a `HEALTHZ` about a stream that is being deleted can leave JetStream locked for good on a server of this
-/// version (nats-server `server/jetstream_cluster.go`, `isConsumerHealthy` returns without its unlock).
+/// Whether a `HEALTHZ` about a stream that is being deleted can leave JetStream locked for good on a server
+/// of this version (nats-server `server/jetstream_cluster.go`, `isConsumerHealthy` returns without its
+/// unlock).
 pub(crate) fn healthz_can_deadlock(text: &str) -> bool {
     matches!(numbers(text), Some((2, 11, 9..=17) | (2, 12, 0..=11) | (2, 14, 0..=2)))
 }
@@ -78,13 +79,15 @@ pub(crate) fn hides_write_error_from_healthz(text: &str) -> bool {
     version(text).is_some() && has_raftz(text) && !healthz_names_write_errors(text)
 }
 
-/// Whether `HEALTHZ` names a write error, and the Raft node stops (nats-server `server/raft.go`, `setWriteErrLocked`).
+/// Whether `HEALTHZ` names a write error, and the Raft node stops (nats-server `server/raft.go`,
+/// `setWriteErrLocked`).
 pub(crate) fn healthz_names_write_errors(text: &str) -> bool {
     numbers(text) >= Some((2, 14, 0))
 }
 
-/// Whether a `HEALTHZ` about a stream leaves the server as it is. Before 2.11.5 the check may reset a Raft node, and
-/// before 2.10.25 it also starts streams (nats-server `server/jetstream_cluster.go`, `isStreamHealthy`).
+/// Whether a `HEALTHZ` about a stream leaves the server as it is. Before 2.11.5 the check may reset a Raft
+/// node, and before 2.10.25 it also starts streams (nats-server `server/jetstream_cluster.go`,
+/// `isStreamHealthy`).
 pub(crate) fn healthz_is_read_only(text: &str, is_replicated: bool) -> bool {
     numbers(text) >= Some(if is_replicated { (2, 11, 5) } else { (2, 10, 25) })
 }
@@ -115,7 +118,8 @@ pub(crate) fn has_message_tracing(text: &str) -> bool {
     release(text) >= Some((2, 11))
 }
 
-/// Whether a server tells each client its account (nats-server `server/client.go`, `processPing`).
+/// Whether a server reports each client's account to that client (nats-server `server/client.go`,
+/// `processPing`).
 pub(crate) fn reports_account(text: &str) -> bool {
     release(text) >= Some((2, 12))
 }

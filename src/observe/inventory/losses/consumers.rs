@@ -1,5 +1,6 @@
-//! Consumers that are ahead of their stream. A consumer keeps its position when its stream loses its last messages,
-//! and then skips the new messages that reuse those sequences. That shows a loss which no earlier inventory saw.
+//! Consumers that are ahead of their stream. A consumer keeps its position when its stream loses its last
+//! messages, and then skips the new messages that reuse those sequences. That shows a loss which no earlier
+//! inventory saw.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,15 +19,16 @@ pub(crate) struct ConsumersAhead(BTreeMap<Arc<str>, BTreeMap<Arc<str>, StreamBeh
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct StreamBehindConsumer {
     pub(crate) last_sequence: u64,
-    /// The stream sequence up to which each such consumer has delivered.
+    /// The last delivered stream sequence of each consumer that is ahead.
     pub(crate) consumers: BTreeMap<Arc<str>, u64>,
-    /// A replicated stream must be seen so twice, because a Raft log that is being replayed brings messages back.
+    /// Whether the loss is confirmed. That takes two refreshes for a replicated stream, because replaying the
+    /// Raft log can restore the messages.
     pub(crate) is_confirmed: bool,
 }
 
 impl ConsumersAhead {
-    /// Whether a consumer seems to be ahead. A server reads a stream before its consumers, so a message that
-    /// arrives in between looks the same. Only a later list of the streams tells.
+    /// Whether any consumer appears to be ahead of its stream. This needs a second snapshot to confirm,
+    /// because a server reads a stream before its consumers, and a message can arrive in between.
     pub(crate) fn are_suspected(snapshot: &AssetSnapshot) -> bool {
         let is_ahead = |(key, consumer): (&AssetKey, &Asset)| {
             consumer.delivered.is_some_and(|delivered| {
@@ -52,15 +54,15 @@ impl ConsumersAhead {
         self.0.entry(key.account.clone()).or_default().insert(key.stream.clone(), behind);
     }
 
-    /// Keeps what was known of a stream that cannot be judged now.
+    /// Carries over the confirmed entry of a stream that this refresh cannot evaluate.
     pub(crate) fn keep(&mut self, key: &AssetKey, before: &Self) {
         if let Some(behind) = before.get(key).filter(|it| it.is_confirmed) {
             self.set(key, behind.clone());
         }
     }
 
-    /// Compares the consumers in the first snapshot with their stream in both. When that first proves a loss, it
-    /// returns the highest sequence that was delivered.
+    /// Compares the consumers in the first snapshot with their stream in both snapshots. Returns the highest
+    /// delivered sequence if this newly confirms a loss.
     pub(crate) fn follow(
         &mut self,
         stream: &JudgedAsset<'_>,
@@ -74,7 +76,7 @@ impl ConsumersAhead {
             return None;
         };
         let last_sequence = one.max(other);
-        // The keys of a stream's consumers follow its own.
+        // A stream's consumers sort directly after the stream.
         let own = first.assets.range(key..).skip(1).map_while(|(key, it)| Some((key.consumer.as_ref()?, it)));
         let ahead = own.filter_map(|(name, consumer)| {
             Some((name.clone(), consumer.delivered.filter(|delivered| *delivered > last_sequence)?))
@@ -87,7 +89,7 @@ impl ConsumersAhead {
         (is_confirmed && !earlier.is_some_and(|it| it.is_confirmed)).then_some(highest)
     }
 
-    /// Whether the next refresh decides about this stream.
+    /// Whether this stream has a suspected loss that the next refresh must confirm.
     pub(crate) fn is_unconfirmed(&self, key: &AssetKey) -> bool {
         self.get(key).is_some_and(|it| !it.is_confirmed)
     }
@@ -97,7 +99,8 @@ impl ConsumersAhead {
     }
 }
 
-/// Returns the highest sequence that a replica has; `None` for a mirror, which fetches the same messages again.
+/// Returns the highest sequence that a replica has; `None` for a mirror, which fetches the same messages
+/// again.
 fn last_sequence(snapshot: &AssetSnapshot, stream: &AssetKey) -> Option<u64> {
     let stream = snapshot.assets.get(stream).filter(|stream| !stream.settings.is_mirror)?;
     stream.replicas.iter().map(|replica| replica.sequence).max()

@@ -1,8 +1,9 @@
-//! Tells a stream that was lost with the meta group's log from one that somebody deleted.
+//! Distinguishes a stream that was lost with the meta group's log from a stream that was deleted.
 //!
-//! Servers that start on older copies of their stores deny a newer stream, just as they deny a deleted one. The log
-//! can go back only while all servers are down, and a stream can be deleted only while a quorum runs. So this
-//! follows the server processes of the last inventory until they end.
+//! Suppose that all servers restart from older copies of their store directories. They report a newer stream
+//! as unassigned, exactly as if it had been deleted. But the log can roll back only while all servers are
+//! down, and a stream can be deleted only while a quorum is running. So this module tracks the server
+//! processes of the last inventory until they exit.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,30 +13,31 @@ use crate::base::name::{Name, PeerId};
 use crate::observe::asset_snapshot::{AssetSnapshot, TargetServer};
 use crate::observe::view::{Answer, GroupView};
 
-/// What the epochs have shown of the processes that listed their streams.
+/// Tracks the server processes that listed their streams in the last inventory.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct ProcessContinuity {
     #[serde(rename = "runs")]
     processes: BTreeMap<PeerId, ServerProcess>,
-    /// When one of them last answered.
+    /// When any of the tracked processes last responded.
     seen_ns: i64,
-    /// Whether none of them answered in the last epoch.
+    /// Whether none of the tracked processes responded in the last epoch.
     has_ended: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct ServerProcess {
     id: Name,
-    /// How many streams it listed, and how many fewer it has reported since.
+    /// How many streams the server listed. `given_up` is the largest drop in its stream count since then.
     streams: u64,
     given_up: u64,
-    /// Whether it was offline while the others had a quorum. Its streams may have been deleted unseen.
+    /// Whether the server was offline while the others had a quorum. Its streams may have been deleted
+    /// unseen.
     was_away: bool,
 }
 
 impl ProcessContinuity {
-    /// Begins anew with the servers of a snapshot.
+    /// Starts tracking the servers of a snapshot.
     pub(crate) fn of(snapshot: &AssetSnapshot) -> Self {
         let processes = snapshot.servers.iter().map(|(peer, server)| {
             (
@@ -51,7 +53,8 @@ impl ProcessContinuity {
         Self { processes: processes.collect(), seen_ns: snapshot.began.wall_ns(), has_ended: false }
     }
 
-    /// Takes in an epoch. Returns whether a server has given up a stream, which is worth saving.
+    /// Records an epoch. Returns whether a server's stream count has dropped, in which case the state should
+    /// be saved.
     pub(crate) fn follow(&mut self, group: &GroupView, now_ns: i64) -> bool {
         let answering = |peer: PeerId, run: &ServerProcess| {
             group.peer(peer).filter(|it| it.answer == Answer::Member && it.server_id == run.id)
@@ -75,7 +78,7 @@ impl ProcessContinuity {
         has_dropped
     }
 
-    /// Whether every server has restarted since, and no inventory has seen an old and a new one run together.
+    /// Whether all servers restarted together: every tracked process is gone, and none appears in `snapshot`.
     pub(crate) fn is_broken(&self, snapshot: &AssetSnapshot) -> bool {
         let has_stayed = |(peer, run): (&PeerId, &ServerProcess)| {
             snapshot.servers.get(peer).is_some_and(|it| it.run == run.id)
@@ -83,17 +86,19 @@ impl ProcessContinuity {
         self.has_ended && !self.processes.is_empty() && !self.processes.iter().any(has_stayed)
     }
 
-    /// Whether one of these servers ran for as long as their stream could be deleted.
+    /// Whether one of these servers stayed online for as long as the group had a quorum, so that its stream
+    /// count would have revealed a deletion.
     pub(crate) fn has_watched(&self, members: &BTreeSet<PeerId>) -> bool {
         members.iter().any(|peer| self.processes.get(peer).is_some_and(|run| !run.was_away))
     }
 
-    /// Whether this time came after the last of the processes had ended.
+    /// Whether all tracked processes were last seen before `time_ns`.
     pub(crate) fn ended_before(&self, time_ns: i64) -> bool {
         self.seen_ns < time_ns
     }
 
-    /// Whether the servers gave up so many streams before they ended. An epoch does not show which ones.
+    /// Whether deletions can explain `gone` missing streams, because a server's stream count dropped by that
+    /// many before it exited. An epoch doesn't show which streams were deleted.
     pub(crate) fn explains(&self, gone: usize) -> bool {
         self.processes.values().map(|run| run.given_up).max() >= Some(gone as u64)
     }

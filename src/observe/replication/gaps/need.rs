@@ -1,4 +1,5 @@
-//! How much a stream is known to need. Servers keep messages that nobody needs, so the fullest replica does not tell.
+//! Estimates how many messages a complete replica must have. The fullest replica is not a reliable reference:
+//! after a crash it can keep acknowledged or purged messages, which would make the others look incomplete.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -10,8 +11,9 @@ use crate::observe::asset_snapshot::{Asset, ReplicaCounts, Retention, StreamSamp
 /// How many tokens of a filter are compared.
 const TOKENS_MAX: usize = 32;
 
-/// Whether the replica on `peer`, which has fewer messages than that on `other`, has less than the stream needs in the
-/// first of two successive samples. Returns `None` if that depends on consumers, and the samples do not list them.
+/// Whether the replica on `peer`, which has fewer messages than that on `other`, has less than the stream
+/// needs in the first of two successive samples. Returns `None` if that depends on consumers, and the samples
+/// do not list them.
 pub(super) fn is_below_need(
     stream: &Asset,
     peer: PeerId,
@@ -27,7 +29,8 @@ pub(super) fn is_below_need(
     if depends_on_consumers {
         return Some(own.messages < expected_count(own, [awaited(stream, sample)?, awaited(stream, next)?]));
     }
-    // A crash can bring back the revisions of a purged key. Without a number of subjects, every message counts.
+    // Compare KV buckets by subject count, because a crash can bring back the revisions of a purged key. Fall
+    // back to messages if the server reports no subject count.
     let count = |it: &ReplicaCounts| {
         if settings.limits_each_subject && it.subjects > 0 { it.subjects } else { it.messages }
     };
@@ -35,7 +38,8 @@ pub(super) fn is_below_need(
     // A replica that has lost a block can keep its old number of subjects.
     let missing = expected_count(own, of_other).saturating_sub(count(&own).min(own.messages));
 
-    // In these streams a crash can bring back whole subjects, but hardly the same ones on two servers.
+    // With deletes, TTLs or rollups, a crash can bring back removed subjects, but hardly the same subjects on
+    // two servers. So the other replicas must agree with each other.
     let may_undo_deletes = settings.limits_each_subject && settings.allows_deletes;
     let others_must_agree = may_undo_deletes || settings.has_ttls || settings.may_undo_rollups;
     let others = || sample.replicas.iter().filter(|(server, _)| **server != peer).map(|(_, it)| count(it));
@@ -44,14 +48,16 @@ pub(super) fn is_below_need(
     Some(missing > 0 && (others_agree || !others_must_agree))
 }
 
-/// Returns how many different messages the consumers wait for at least, and the last sequence that they can include.
+/// Returns a lower bound on the number of distinct messages in the consumers' backlogs, and the highest
+/// sequence that the backlogs can include.
 fn awaited(stream: &Asset, sample: &StreamSample) -> Option<(u64, u64)> {
     let mut backlogs: Vec<_> =
         sample.backlogs.as_ref()?.iter().filter(|(_, backlog)| **backlog > 0).collect();
     backlogs.sort_by_key(|(_, backlog)| Reverse(**backlog));
     let (mut counted, mut total) = (Filters::default(), 0_u64);
     for (name, backlog) in backlogs {
-        // A consumer that is younger than the list of the configurations may want any subject.
+        // A consumer that was created after the snapshot has unknown filters, so assume that it matches every
+        // subject.
         let filters = stream.consumer_filters.get(name).map_or(">", |filters| filters).split(' ');
         if !filters.clone().any(|filter| counted.overlap(filter)) {
             filters.for_each(|filter| counted.insert(filter));
@@ -70,7 +76,8 @@ struct Filters<'a> {
 
 impl<'a> Filters<'a> {
     fn insert(&mut self, filter: &'a str) {
-        // The depth is limited for the stack. A filter that is cut short overlaps more, which only lowers the need.
+        // Limit the depth to protect the stack. A truncated filter overlaps more, which only lowers the
+        // estimate.
         let tokens =
             filter.splitn(TOKENS_MAX, '.').map(|token| if token.contains('.') { ">" } else { token });
         tokens.fold(self, |node, token| node.next.entry(token).or_default()).ends_here = true;

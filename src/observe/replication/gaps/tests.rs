@@ -21,18 +21,18 @@ type Stores = [[u64; 3]; 3];
 
 #[derive(Debug, PartialEq)]
 struct Compared {
-    /// The servers whose replica has holes.
+    /// The servers whose replica has gaps.
     with_gaps: Vec<u8>,
     difference: Option<Difference>,
     samples: usize,
     /// How many of the samples list consumers.
     with_consumers: usize,
     failures: usize,
-    /// Whether an inventory would have looked beyond its first snapshot.
+    /// Whether the inventory would have taken a second snapshot.
     needed_recheck: bool,
 }
 
-/// Takes two snapshots and the samples. `before` changes the world for the list with this number.
+/// Takes two snapshots and any samples. `before` edits the cluster before each of them, given its index.
 fn take_snapshots(
     cluster: &FakeCluster,
     targets: &[TargetServer],
@@ -103,7 +103,8 @@ fn bucket(cluster: &mut FakeCluster) {
     cluster.change_all("S", "/state/num_subjects", 300);
 }
 
-/// Expects these holes in an idle stream with so many messages, and that any other difference is named.
+/// Asserts which servers have a gap in an idle stream with these message counts. If none has, the difference
+/// must still be reported.
 fn expect(what: &str, edits: &[Edit], messages: [u64; 3], with_gaps: &[u8]) {
     let stores = messages.map(|messages| [1, 3_000, messages]);
     let found =
@@ -171,8 +172,9 @@ fn undone_rollup_on_2_10_is_not_gap() {
     expect("later versions keep none", &[rollups], [40, 150, 40], &[1, 3]);
 }
 
-/// Returns the counts of a stream through which `rate` messages pass each second, beside 700 old ones. s3 lacks
-/// `gap` of those. A third of the replies is up to 40 ms late, and in a queue some have not applied the last acks.
+/// Returns the counts of a stream that passes `rate` messages per second and retains 700 old messages, of
+/// which s3 is missing `gap`. A third of the replies are up to 40 ms late, and in a queue some replicas have
+/// not applied the latest acks.
 fn busy(random: &mut Random, list: usize, rate: u64, is_queue: bool, gap: u64) -> Stores {
     let ms = if list == 0 { 0 } else { 1_050 + 50 * list as u64 };
     [0, 0, gap].map(|gap| {
@@ -182,6 +184,7 @@ fn busy(random: &mut Random, list: usize, rate: u64, is_queue: bool, gap: u64) -
     })
 }
 
+/// Traffic must neither hide a real gap nor cause a false one.
 #[test]
 fn gap_detection_under_traffic() {
     let kinds: [(&str, Edit, u64, u64); 4] = [
@@ -225,13 +228,14 @@ fn clearly_complete_streams_skip_sampling() {
     }
 }
 
-/// Returns the counts of a queue whose replicas are apart by another number of messages in each list.
+/// Returns the counts of a queue whose replicas differ by a different amount in each sample.
 fn swinging(list: usize) -> Stores {
     let (last, swing) =
         (10_000 + 200 * list as u64, [1, 2, 4, 7, 11, 17, 26, 40, 60, 90, 140, 210][list % 12]);
     [swing, 2 * swing, 0].map(|more| [1, last, if list.is_multiple_of(2) { 700 + more } else { 700 - more }])
 }
 
+/// Samples that never agree are reported as unclear. They neither prove a gap nor clear a persistent one.
 #[test]
 fn unstable_counts_keep_confirmed_gap() {
     let found = compare(interest, |cluster, list| store(cluster, swinging(list)));
@@ -260,7 +264,7 @@ fn unstable_counts_keep_confirmed_gap() {
     assert_eq!(refreshes.map(&mut is_broken_after), [true, false, true, true, true, true, false]);
 }
 
-/// Asks whether s2 may stop, while a stream has these counts in each list.
+/// Runs `ok-to-stop` for s2. `stores` returns the stream's counts for each snapshot or sample.
 fn gate(setup: Edit, strict: bool, mut stores: impl FnMut(usize) -> Stores) -> GateDecision {
     let mut cluster = FakeCluster::new(3, &[("S", &[1, 2, 3]), ("S/c", &[1, 2, 3])]);
     setup(&mut cluster);
@@ -276,9 +280,10 @@ fn gate(setup: Edit, strict: bool, mut stores: impl FnMut(usize) -> Stores) -> G
     evidence.decision(&stop)
 }
 
+/// Overloaded servers cause no false gap, and hide only a gap that is within the variation of their counts.
 #[test]
 fn gap_detection_with_delayed_acks() {
-    // Each server has applied the acknowledgements of 200 messages a second up to another point.
+    // How many acks the leader and a follower have yet to apply in each sample, at 200 messages a second.
     let unapplied = [[30, 0], [2, 45], [14, 1], [0, 25], [60, 3], [1, 20], [35, 2], [3, 50]];
     let starved = |gap: u64| {
         move |list: usize| {
@@ -291,6 +296,7 @@ fn gap_detection_with_delayed_acks() {
     assert_eq!(gate(interest, true, starved(0)).safety(), Safety::Safe);
 }
 
+/// The server that responds last has the fewest messages, which must not count as a gap.
 #[test]
 fn slow_reply_in_draining_queue() {
     for (leftovers, gap, with_gaps) in [(0, 0, &[][..]), (900, 0, &[]), (0, 400, &[3])] {
@@ -353,6 +359,7 @@ fn unproven_gap_blocks_only_strict_stop() {
     }
 }
 
+/// A replica with a gap may stop if a complete replica and a voting quorum remain.
 #[test]
 fn stopping_replica_with_gap() {
     let lagging: Edit = |cluster| cluster.change(1, "S", "/cluster/replicas/1/lag", 5_000);

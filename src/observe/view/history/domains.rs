@@ -1,8 +1,8 @@
-//! A rolling restart that gives a group another JetStream domain.
+//! Prevents false alerts while a rolling restart changes a group's JetStream domain.
 //!
-//! Servers are told apart by domain and name, so a restarted member would be a stranger beside a missing one.
-//! Its messages are therefore filed under the old domain until all members have moved and the group has
-//! been well for a while. Each incident thus ends under the name under which it began.
+//! Servers are identified by domain and name, so a restarted peer would look like one missing server and one
+//! new server. Its messages are therefore recorded under the old domain until all peers have moved and the
+//! group has been healthy for a while. Each incident thus resolves under the group key with which it began.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,9 +15,10 @@ use crate::observe::epoch::{EpochData, Plan, ServerKey};
 use crate::observe::view::Streak;
 use crate::observe::wire::{Reply, Server};
 
-/// At most this many groups are followed into another domain at once.
+/// At most this many domain changes are tracked at once.
 const MOVES_MAX: usize = 16;
-/// All members answer under the new domain for so many epochs and for so long before the group takes its name.
+/// For how many epochs, and how long, all peers must respond under the new domain before the group is
+/// renamed.
 const ARRIVED_MIN: (u32, Duration) = (5, Duration::from_secs(10));
 
 /// The groups that are changing their domain, by key.
@@ -29,9 +30,9 @@ struct DomainMove {
     old: Name,
     new: Name,
     members: BTreeSet<PeerId>,
-    /// The members that last answered under the new domain.
+    /// The peers that last responded under the new domain.
     moved: BTreeSet<PeerId>,
-    /// Since when all of them do.
+    /// Since when all peers have responded under the new domain.
     arrived: Option<Streak>,
 }
 
@@ -40,7 +41,8 @@ fn key(domain: &Name, peer: PeerId) -> ServerKey {
 }
 
 impl DomainMove {
-    /// Whether a name answers under both domains. These are two sites from one template, not one group.
+    /// Whether a server name responds under both domains, which indicates two sites with the same server
+    /// names rather than a domain change.
     fn has_namesakes(&self, epoch: &EpochData) -> bool {
         self.members
             .iter()
@@ -67,7 +69,7 @@ impl DomainMove {
 }
 
 impl DomainMoves {
-    /// Makes a plan wait for the members under the domain that they have now.
+    /// Makes a plan wait for the peers under the domain that they have now.
     pub(super) fn redirect(&self, mut plan: Plan) -> Plan {
         for DomainMove { old, new, moved, .. } in self.0.values() {
             let keys = plan.expected.iter_mut().map(|(key, _)| key);
@@ -80,8 +82,8 @@ impl DomainMoves {
         plan
     }
 
-    /// Returns the epoch with each moving group under one domain. It is borrowed if no group is moving or has
-    /// just arrived.
+    /// Returns the epoch with the peers that have moved rewritten to their old domain. The epoch is not
+    /// copied unless a domain change is involved.
     fn apply<'a>(&mut self, epoch: &'a EpochData, history: &mut History) -> Cow<'a, EpochData> {
         let phantoms = self.detect(epoch, history);
         if self.0.is_empty() && phantoms.is_empty() {
@@ -103,8 +105,9 @@ impl DomainMoves {
         Cow::Owned(epoch)
     }
 
-    /// Finds members that are missing while their name answers from their cluster under another domain. Returns
-    /// those whose group is not known yet: only their leader's list made the epoch expect them.
+    /// Detects domain changes: a peer is missing while a server with its name and cluster responds under
+    /// another domain. Returns the old keys of such peers whose group is not known yet, which the epoch
+    /// expected only because their leader lists them.
     fn detect(&mut self, epoch: &EpochData, history: &History) -> BTreeSet<ServerKey> {
         let missing: BTreeMap<PeerId, &ServerKey> =
             epoch.missing().map(|server| (server.key.peer, &server.key)).collect();
@@ -163,7 +166,7 @@ impl History {
         epoch
     }
 
-    /// Returns a note about each moving group.
+    /// Returns a note about each group that is changing its domain.
     pub(crate) fn notes_on_domains(&self) -> impl Iterator<Item = (&Name, String)> {
         self.moves.0.iter().map(|(key, DomainMove { new, moved, members, .. })| {
             let domain = if new.is_empty() { "no domain".to_owned() } else { format!("the domain `{new}`") };
@@ -173,7 +176,7 @@ impl History {
     }
 }
 
-/// Whether a member follows a leader in its own cluster that answers only under this other domain.
+/// Whether a peer follows a leader in its own cluster that responds only under this other domain.
 fn follows_into(domain: &Name, reply: &Reply, epoch: &EpochData) -> bool {
     let Some(leader) = reply.jetstream.meta().and_then(|meta| meta.leader_id) else { return false };
     !epoch.heard(&key(&reply.server.domain, leader))

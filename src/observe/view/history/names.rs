@@ -1,8 +1,8 @@
-//! The names of peers that an earlier run of this watcher, or another watcher, knew.
+//! Keeps peer names across restarts, so that an alert says "s3" instead of showing a peer ID.
 //!
-//! Servers store only the ids of their peers. After all of them have restarted, none can name a peer that stays
-//! away. An id is a hash of the name, so a saved name is right at any age and in any group. It only labels a peer
-//! that the servers list, and never makes one a member.
+//! Servers store only the IDs of their peers. After all of them have restarted, none can name a peer that
+//! stays away. An ID is a hash of the name, so a saved name is right at any age and in any group. It only
+//! labels a peer that the servers list, and never adds a peer to a group.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,13 +20,14 @@ impl RestoredNames {
         self.0.get(&peer)
     }
 
-    /// Adds the names of a saved copy. The known ones stay, because the copy's watcher may have known fewer.
+    /// Merges in saved names. Existing names are kept, because the watcher that saved these may have known
+    /// fewer.
     pub(super) fn add(&mut self, saved: &BTreeSet<Name>) {
         let names = self.merged_with(saved.iter());
         self.0 = names.into_iter().map(|name| (PeerId::of_server(name.as_str()), name)).collect();
     }
 
-    /// Returns the newer names, and as many recalled ones as fit beside them.
+    /// Returns the `newer` names, plus as many restored names as fit within [`NAMES_MAX`].
     pub(super) fn merged_with<'a>(&'a self, newer: impl Iterator<Item = &'a Name>) -> BTreeSet<Name> {
         let mut names = BTreeSet::new();
         for name in newer.chain(self.0.values()) {
@@ -47,7 +48,7 @@ mod tests {
     use crate::base::stamp::Stamp;
     use crate::observe::view::History;
 
-    /// Recalls a copy that is decades old.
+    /// Restores a saved state whose timestamp is decades old.
     fn restore(history: &mut History, mut copy: Value) {
         (copy["at_ns"], copy["stopped"], copy["groups"]) = (json!(0), json!(false), json!({}));
         history.restore_runs(serde_json::from_value(copy).unwrap(), Stamp::new(0, 1 << 60));

@@ -10,22 +10,23 @@ use crate::base::stamp::Stamp;
 use crate::observe::epoch::{Expected, Plan, SETTLE_FIRST_MAX, ServerKey};
 use crate::observe::view::mesh::MESH_MAX;
 
-/// The minimum and usual reply timeout: how long an epoch waits for a server that answered the last one.
+/// The minimum and usual reply timeout: how long an epoch waits for a server that responded to the last one.
 const REPLY_TIMEOUT_MIN: Duration = Duration::from_millis(500);
-/// The reply timeout as a multiple of the slowest known answer.
+/// The reply timeout as a multiple of the slowest known response time.
 const REPLY_TIMEOUT_FACTOR: u32 = 5;
-/// At most this many servers outside every leader's list are awaited: those with the most answers in a row.
+/// An epoch waits for at most this many servers that no leader lists, preferring those with the most
+/// consecutive responses.
 const OUTSIDERS_AWAITED_MAX: usize = 64;
 /// At most this many domains are asked for their routes one by one. Every server receives every request, and
 /// then applies its filter (nats-server `server/events.go`, `filterRequest`).
 const STATSZ_DOMAINS_MAX: usize = 8;
 /// How often the servers of a healthy system are asked for their routes.
 const ROUTE_CHECK_EVERY: Duration = Duration::from_secs(10);
-/// How long the one route check of a single check waits for routes after the last other reply.
+/// How long a one-shot command's route check waits for `STATSZ` replies after the last other reply.
 const ROUTE_CHECK_SETTLE: Duration = Duration::from_millis(250);
 
 impl History {
-    /// Returns the plan of the next epoch: who should answer, whom to wait for, and for how long at most.
+    /// Returns the plan of the next epoch: who should respond, whom to wait for, and for how long at most.
     pub fn plan(&self, number: u64, now: Stamp, timeout: Duration) -> Plan {
         self.plan_with_routes(number, now, timeout, BTreeSet::new())
     }
@@ -50,8 +51,8 @@ impl History {
         } else {
             REPLY_TIMEOUT_MIN.max(slowest(true) * REPLY_TIMEOUT_FACTOR).min(timeout)
         };
-        // A silent server gets the time that it needed itself, whatever the others need. Otherwise one slow
-        // server would delay every alert.
+        // Base the wait for a silent server on its own past response time. Otherwise one slow server would
+        // delay every alert.
         let settle = slowest(false) * 2;
         domains.extend(self.domains_needing_route_check());
         if self.is_route_check_due(now) {
@@ -63,21 +64,23 @@ impl History {
         self.moves.redirect(Plan { number, expected, learning, ask_statsz, statsz_domains, patience, settle })
     }
 
-    /// A missing route between two other servers shows in no answer to `JSZ`.
+    /// Whether to request `STATSZ` from all servers, because `JSZ` doesn't reveal a missing route between two
+    /// other servers.
     pub(super) fn is_route_check_due(&self, now: Stamp) -> bool {
         self.servers.len() <= MESH_MAX
             && (self.route_check_wanted
                 || self.routes_checked.is_some_and(|last| now.since(last) >= ROUTE_CHECK_EVERY))
     }
 
-    /// Makes a route check due, if it can show anything. Returns whether it can.
+    /// Requests a route check in the next epoch. Returns false if the system is too small or too large for
+    /// one, or has no meta group.
     #[cfg(feature = "shell")]
     pub(crate) fn check_routes_next(&mut self) -> bool {
         self.route_check_wanted = (3..=MESH_MAX).contains(&self.servers.len()) && !self.groups.is_empty();
         self.route_check_wanted
     }
 
-    /// Returns the domains in which a member of a group has missed the last epoch, or may lack routes.
+    /// Returns the domains in which a peer of a group has missed the last epoch, or may lack routes.
     fn domains_needing_route_check(&self) -> BTreeSet<&Name> {
         let has_one = |group: &GroupHistory| {
             let silent = |peer: &PeerId| {
@@ -92,7 +95,7 @@ impl History {
     }
 
     /// Returns the domains to which the request for routes can be limited; none if all servers must get it.
-    /// Only routes in the domain of a silent member are evidence about it.
+    /// Only routes in the domain of a silent peer are evidence about it.
     fn statsz_domains(&self, silent: BTreeSet<&Name>) -> Vec<Name> {
         let can_be_named = |domain: &&Name| !domain.is_empty() && !domain.may_be_truncated();
         let saves_replies = silent.len() <= STATSZ_DOMAINS_MAX && silent.len() < self.group_of.len();
@@ -103,8 +106,8 @@ impl History {
         }
     }
 
-    /// Returns the members of all groups, ordered by the key of their server. No server can answer under a
-    /// damaged id.
+    /// Returns the peers of all groups, ordered by server key. Corrupt peer IDs are skipped, because no
+    /// server can respond with them.
     fn members(&self) -> Vec<Member<'_>> {
         let mut members = Vec::with_capacity(self.servers.len());
         for (key, group) in self.groups() {
@@ -121,8 +124,8 @@ impl History {
         members
     }
 
-    /// Returns every server that should answer. The epoch waits for the members that a leader lists, and for
-    /// the most constant of the others. Servers and members are ordered, so one pass matches them.
+    /// Returns every server that should respond. The epoch waits for the peers that a leader lists, and for
+    /// the other servers that respond most reliably. Servers and peers are ordered, so one pass matches them.
     fn expected(&self, now: Stamp) -> (Vec<(ServerKey, Expected)>, ReplyDelays) {
         let is_steady = |server: &ServerHistory| server.missed == 0 && server.answered >= RESPONSES_MIN;
         let any_steady = self.servers().any(|(_, server)| is_steady(server));
@@ -156,7 +159,7 @@ impl History {
     }
 }
 
-/// How long servers take to answer, each with its index among the expected ones.
+/// The index of each known server in the list of expected servers, and its response time.
 type ReplyDelays = Vec<(usize, Duration)>;
 
 /// Whether a server is expected even if it belongs to no group.
@@ -164,12 +167,11 @@ fn is_expected(server: &ServerHistory, now: Stamp) -> bool {
     now.since(server.last_heard) <= OUTSIDER_EXPECTED && !server.stopped
 }
 
-/// A member of a group.
 struct Member<'a> {
     peer: PeerId,
     domain: &'a Name,
     group: &'a GroupHistory,
-    /// Whether a leader lists it.
+    /// Whether a leader lists the peer.
     listed: bool,
 }
 
@@ -178,7 +180,7 @@ impl<'a> Member<'a> {
         (self.domain, self.peer)
     }
 
-    /// Adds a member that has not been heard recently, unless another group has just added it.
+    /// Adds a peer that has not responded recently to `expected`, unless another group has just added it.
     fn expect(&self, expected: &mut Vec<(ServerKey, Expected)>) {
         let key = ServerKey { peer: self.peer, domain: self.domain.clone() };
         if expected.last().is_none_or(|(last, _)| *last != key) {

@@ -1,4 +1,4 @@
-//! What checks may ask of the history, beyond the view.
+//! Queries that give the checks access to history that is not part of the view.
 
 use std::time::Duration;
 
@@ -20,7 +20,8 @@ impl History {
         Some(&self.group(&group.key)?.peers.get(&peer.id)?.trackers)
     }
 
-    /// Returns when a silent peer last gave another sign of life than an answer.
+    /// Returns when a silent peer was last known to be alive, from its `STATSZ` reply or its leader's
+    /// contact.
     pub(crate) fn last_sign_of_life(&self, group: &Name, peer: PeerId) -> Option<Stamp> {
         self.group(group)?.peers.get(&peer)?.trackers.silence.last_sign_of_life()
     }
@@ -33,28 +34,30 @@ impl History {
         Some(&self.group(&group.key)?.mesh)
     }
 
-    /// Returns what a peer has said about its own health, if that is of any concern.
+    /// Returns a peer's own health report. Reports of healthy peers are not kept.
     pub(crate) fn meta_health(&self, group: &GroupView, peer: PeerId) -> Option<&MetaHealth> {
         self.group(&group.key)?.meta_health.of(peer)
     }
 
-    /// Returns for how long we have seen a peer answer while no leader heard from it, if that still goes on.
+    /// Returns how long a peer has been responding to us while no leader hears from it, if that is still the
+    /// case.
     pub(crate) fn unheard_for(&self, group: &GroupView, peer: PeerId) -> Option<Duration> {
         self.group(&group.key)?.unheard_peers.elapsed(peer)
     }
 
-    /// Whether different answers came under the leader's name lately. An epoch may end after the first of them.
+    /// Whether conflicting replies recently arrived under the leader's name. This is remembered because an
+    /// epoch can close before the second reply arrives.
     pub(crate) fn has_conflicting_leader_replies(&self, group: &GroupView) -> bool {
         let last = self.group(&group.key).and_then(|group| group.conflicting_leader_replies);
         last.zip(group.authority.as_ref()).is_some_and(|((id, _), leader)| id == leader.peer)
     }
 
-    /// Returns the peer that we ask through.
+    /// Returns the peer to which we are connected.
     pub(crate) fn own_server<'a>(&self, group: &'a GroupView) -> Option<&'a PeerView> {
         group.peer(self.connected_to?)
     }
 
-    /// Returns when a peer first answered, if this watcher saw that.
+    /// Returns when a peer first responded, if this watcher saw that.
     pub(crate) fn first_heard(&self, group: &GroupView, peer: PeerId) -> Option<Stamp> {
         self.server_of(group, peer)?.first_heard
     }
@@ -63,7 +66,7 @@ impl History {
         Some(self.server_of(group, peer)?.runs.new_run()?.at)
     }
 
-    /// Returns the only member that answers, if it has had no route since it started. The silence of the
+    /// Returns the only peer that responds, if it has had no route since it started. The silence of the
     /// others then says nothing about them.
     pub(crate) fn started_alone<'a>(&self, group: &'a GroupView) -> Option<&'a PeerView> {
         let (id, knows_nobody) = self.mesh(group)?.alone()?;
@@ -72,24 +75,26 @@ impl History {
             Some(heard) => self.restarted_at(group, id) > Some(heard),
             None => knows_nobody,
         };
-        // Without enough others that may run, the quorum is lost on either side.
+        // If too few of the other peers can be running, the quorum is lost regardless of this peer's
+        // isolation.
         let down = others().filter(|peer| peer.member && peer.is_known_to_be_down()).count() as u64;
         let may_work = group.size? > group.quorum? + down;
         group.peer(id).filter(|_| never_met && may_work && group.authority.is_none())
     }
 
-    /// Whether the servers that answer have lost all connections to a silent peer, whichever side is at fault.
+    /// Whether the servers that respond have lost all connections to a silent peer, whichever side is at
+    /// fault.
     pub(crate) fn is_unreachable(&self, group: &GroupView, peer: &PeerView) -> bool {
         self.trackers_of(group, peer).is_some_and(|of| of.routes.is_unreachable())
             && !peer.has_other_sign_of_life()
     }
 
-    /// Whether the routes to a silent peer stayed open for a while although it gave no sign of life.
+    /// Whether the routes to a silent peer stayed open for a while although it showed no activity.
     pub(crate) fn routes_went_stale(&self, group: &GroupView, peer: &PeerView) -> bool {
         self.trackers_of(group, peer).is_some_and(|of| of.routes.went_stale())
     }
 
-    /// Whether this is the first epoch in which a silent peer shows life on such routes.
+    /// Whether this is the first epoch in which a silent peer whose routes went stale shows activity again.
     pub(crate) fn has_just_revived(&self, group: &GroupView, peer: &PeerView) -> bool {
         let revived = self.trackers_of(group, peer).and_then(|of| of.routes.revived());
         peer.symptoms.silence.is_some_and(|silence| revived == Some(silence.until))
@@ -100,15 +105,16 @@ impl History {
         self.trackers_of(group, peer).is_some_and(|of| of.routes.outlived_pings())
     }
 
-    /// Whether a member answers that already ran when we last heard a member that is silent now. Servers that
-    /// have just started have lost nobody: they may not have connected yet.
+    /// Whether some responding peer was already running when the silent peers last responded. A server that
+    /// has just started is no evidence of a partition, because it may not have connected yet.
     pub(crate) fn has_survivor(&self, group: &GroupView) -> bool {
         let with = |answer| group.peers.iter().filter(move |peer| peer.member && peer.answer == answer);
         let Some(lost_at) = with(Answer::None).filter_map(|peer| peer.last_heard).max() else { return false };
         with(Answer::Member).any(|peer| self.run_first_heard(&group.domain, peer.id) <= Some(lost_at))
     }
 
-    /// Whether a peer does not answer although we are connected to it, or our own server holds a route to it.
+    /// Whether a peer does not respond although we are connected to it, or our own server holds a route to
+    /// it.
     pub(crate) fn is_within_reach(&self, group: &GroupView, peer: &PeerView) -> bool {
         let own = self.own_server(group).filter(|own| own.cluster == peer.cluster);
         let is_lost = |own: &PeerView| {
@@ -119,7 +125,8 @@ impl History {
         peer.answer == Answer::None && own.is_some_and(reaches)
     }
 
-    /// Whether a silent peer within reach has sent a flood of messages in this silence, and still sends.
+    /// Whether a silent peer that we should be able to reach has flooded its routes since it stopped
+    /// responding, and is still sending.
     pub(crate) fn is_flooding(&self, group: &GroupView, peer: &PeerView) -> bool {
         self.trackers_of(group, peer).is_some_and(|of| of.routes.is_flooding())
             && self.is_within_reach(group, peer)

@@ -1,5 +1,4 @@
-//! Takes in the answers of an epoch: when each server was last heard, in which run, and how long it takes to
-//! answer.
+//! Records the responses of an epoch: when each server last responded, with which server ID, and how quickly.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -30,7 +29,7 @@ impl ServerHistory {
         }
     }
 
-    /// Takes in an answer from the same run or from another one.
+    /// Records a response, and handles a restart if the server ID has changed.
     fn receive(&mut self, server: &Server, closed: Stamp, delay: Duration, member: bool) {
         let same_cluster = self.cluster == server.cluster;
         if self.member && !member && !same_cluster {
@@ -65,8 +64,8 @@ impl ServerHistory {
 }
 
 impl History {
-    /// Takes in the replies. The replies, the respondents and the known servers are all ordered by key, so
-    /// one pass over the three is enough.
+    /// Records the replies. The replies, the respondents and the known servers are all ordered by key, so one
+    /// pass over the three is enough.
     pub(super) fn receive_all(&mut self, epoch: &EpochData) {
         let mut known = self.servers.iter_mut().peekable();
         let mut replies = epoch.replies.iter();
@@ -89,7 +88,7 @@ impl History {
             new_servers.extend(new_server.map(|server| (key.clone(), Box::new(server))));
         }
         new_servers.truncate(REPLIES_MAX.saturating_sub(self.servers.len()));
-        // Servers that are added one by one, in order, leave half of the map's memory empty.
+        // Insert in bulk, because inserting sorted keys one by one leaves the map's nodes half empty.
         self.servers.append(&mut new_servers.into_iter().collect());
     }
 
@@ -104,11 +103,11 @@ impl History {
         }
     }
 
-    /// Takes in late answers. A server that answers too late is alive and needs more time, so the next epochs
-    /// wait for it.
+    /// Records late responses. A server that responds too late is alive and needs more time, so the next
+    /// epochs wait for it.
     ///
-    /// A server that was frozen answers all waiting requests at once. The delay of the latest request comes
-    /// closest to the time that it really needs.
+    /// A server that was frozen responds to all waiting requests at once. The delay of the latest request
+    /// comes closest to the time that it really needs.
     pub(super) fn receive_late(&mut self, epoch: &EpochData) {
         let mut latest: BTreeMap<ServerKey, (&Server, Stamp, Duration)> = BTreeMap::new();
         for late in &epoch.late {
@@ -126,7 +125,8 @@ impl History {
                 None => self.heard(server, heard, delay, false),
                 Some(server) => {
                     server.missed = 0;
-                    // A member is awaited at once. Otherwise epochs in quick succession would never hear it.
+                    // Count a peer's late response twice, so that the next epoch already waits for it.
+                    // Otherwise rapid epochs would always close before its response.
                     server.answered = server.answered.saturating_add(1 + u32::from(server.member));
                     server.delay = server.delay.max(delay);
                 }
@@ -134,8 +134,9 @@ impl History {
         }
     }
 
-    /// Takes in that a server was alive at this moment: it answered a question that was sent then, however
-    /// late. Its silence cannot have begun before, an earlier stop may be over, and its group is heard.
+    /// Records that a server was alive at `at`, because it responded, however late, to a request sent then.
+    /// That shortens its silence, may cancel an earlier stop announcement, and shows that its group is
+    /// reachable.
     fn was_alive(&mut self, server: &Server, at: Stamp) {
         let group_of = self.group_of.get(&server.domain);
         let Some(group) = group_of.and_then(|group_of| group_of.get(&server.peer)) else { return };

@@ -1,9 +1,8 @@
-//! What must outlive a watcher that restarts together with its server: the name and the last run of each member,
-//! what it stored, and the recent restarts. Without it, such a watcher sees no crash loop, no emptied volume and
-//! no total outage.
+//! Saves each peer's name, server ID and store usage, and the recent restarts. Without this, a watcher that
+//! restarts together with its server would miss a crash loop, an emptied volume or a total outage.
 //!
-//! Every watcher saves its own copy, and adds those of the others to it. A restart is known by the run that it
-//! ended, so it counts once.
+//! Every watcher saves its own copy and merges in the other watchers' copies. A restart is identified by the
+//! server ID that it ended, so it is counted only once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,22 +21,24 @@ use crate::observe::view::stores::PeerStore;
 use crate::observe::view::total_outages::{SavedGroupState, SavedTotalOutage};
 use crate::observe::wire::{JetStream, Reply};
 
-/// A copy is renewed after this long, even if only the stored amounts have changed.
+/// The state is saved again after this long, even if only the store usage has changed.
 const RENEWED_AFTER: Duration = Duration::from_secs(600);
-/// Streams that were there longer ago may have been deleted on purpose since.
+/// Saved store usage is ignored after this long, because the streams may have been deleted on purpose since.
 const STORES_VALID_FOR: Duration = Duration::from_secs(24 * 60 * 60);
-/// A watcher that has heard a group for less than this has only begun, and knows no earlier runs itself.
+/// Saved runs are adopted only within this long after a group's first response. After that, the watcher
+/// relies on its own observations.
 const NEW_FOR: Duration = Duration::from_secs(15);
 
-/// The document.
+/// The saved server IDs, store usage and restarts of all groups.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct SavedRuns {
-    /// When it was made, in nanoseconds since 1970. Its ages count back from then.
+    /// When the state was saved, in nanoseconds since 1970. All ages in it are relative to this time.
     at_ns: i64,
-    /// When it was last known to be current, if that was later.
+    /// When the state was last confirmed to be current, if that was after `at_ns`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     confirmed_ns: Option<i64>,
-    /// Whether its watcher was stopped. It may then have missed the announcement of its server.
+    /// Whether the watcher was shut down, in which case it may have missed its own server's stop
+    /// announcement.
     stopped: bool,
     groups: BTreeMap<Name, GroupRuns>,
     /// The names of the peers of all groups. Releases up to 0.5.0 neither write nor read them.
@@ -57,11 +58,11 @@ pub(super) struct GroupRuns {
     total_outage: SavedTotalOutage,
 }
 
-/// What a copy says about a group, until an epoch merges that group.
+/// A group's restored state, which is held until an epoch merges that group.
 #[derive(Clone, Debug)]
 pub(super) struct RestoredRuns {
     runs: GroupRuns,
-    /// Whether a run that has ended since counts as a crash.
+    /// Whether a server ID that has changed since the save counts as a crash.
     counts_crashes: bool,
     times: HistoryTimes,
 }
@@ -94,7 +95,8 @@ impl SavedRuns {
 }
 
 impl History {
-    /// Returns the document; `None` if the system is large, or if this watcher knows less than it was given.
+    /// Returns the state to save; `None` if the system is too large, or if a group's restored state has not
+    /// been merged yet and would be lost.
     pub(crate) fn save_runs(&self, stopped: bool, now: Stamp) -> Option<SavedRuns> {
         if self.servers.len() > MESH_MAX {
             return None;
@@ -114,7 +116,8 @@ impl History {
         };
         let groups: BTreeMap<_, _> = self.groups().map(of).collect::<Option<_>>()?;
         let peers = self.groups().flat_map(|(_, group)| group.peers.values());
-        // Without a leader, no server may list a peer that is away. Its name must outlast the next restart too.
+        // Without a leader, no server may list a peer that is away. Its name must outlast the next restart
+        // too.
         let names = self.restored_names.merged_with(peers.filter_map(|peer| peer.name.as_ref()));
         (!groups.is_empty()).then_some(SavedRuns {
             at_ns: now.wall_ns(),
@@ -125,7 +128,7 @@ impl History {
         })
     }
 
-    /// Adds the copy of an earlier run of this watcher, or of another watcher.
+    /// Merges in the state that this watcher saved before a restart, or that another watcher sent.
     pub(crate) fn restore_runs(&mut self, saved: SavedRuns, now: Stamp) {
         let at = |wall_ns: i64| Stamp::at_wall(wall_ns.min(now.wall_ns()), now);
         let (made, confirmed) = (at(saved.at_ns), at(saved.confirmed_ns.unwrap_or(saved.at_ns)));
@@ -149,15 +152,16 @@ impl History {
         }
     }
 
-    /// Whether a server outside the group could pass for a member that has lost its `jetstream` block.
+    /// Whether a server outside the group could pass for a peer that has lost its `jetstream` block.
     fn has_namesake(&self, group: &GroupHistory) -> bool {
         let without_domain = |peer: &PeerId| self.server(&ServerKey { peer: *peer, domain: Name::default() });
         !group.domain.is_empty()
             && group.members.iter().filter_map(without_domain).any(|it| group.clusters.contains(&it.cluster))
     }
 
-    /// Restores the saved groups that no reply shows, because their servers are down or run without JetStream.
-    /// Otherwise, if only one of two sites returns from a power cut, that site would pass for the whole system.
+    /// Restores the saved groups that no reply shows, because their servers are down or run without
+    /// JetStream. Otherwise, if only one of two sites returns from a power cut, that site would pass for the
+    /// whole system.
     pub(in crate::observe::view) fn restore_missing_groups(&mut self, epoch: &EpochData) {
         let is_unheard = |key: &Name| self.group(key).is_none_or(|group| group.first_heard.is_none());
         let saved: Vec<_> = (self.restored_runs.iter().filter(|(key, _)| is_unheard(key)))
@@ -168,10 +172,12 @@ impl History {
             })
             .collect();
         for (key, group, times, is_missing) in &saved {
-            // A group that has moved to a new domain must not be restored under its old one in a later outage.
+            // A group that has moved to a new domain must not be restored under its old one in a later
+            // outage.
             self.restored_runs.entry(key.clone()).and_modify(|restored| restored.runs.membership = None);
             let others = || saved.iter().filter(|(other, ..)| other != key);
-            // Unless it is restored too, a site with the same names would pass for the missing one.
+            // Also restore a site with the same domain or cluster name, or it would be mistaken for the
+            // missing site.
             let resembles_missing = others().any(|(_, other, _, is_missing)| {
                 *is_missing && (other.domain == group.domain || other.shares_cluster_with(group))
             });
@@ -204,7 +210,8 @@ impl History {
         (is_down || is_disabled).then_some(true)
     }
 
-    /// Records that no other server had the names of these peers, so that a reply without a domain counts as theirs.
+    /// Records that no other server had the names of these peers, so that a reply without a domain counts as
+    /// theirs.
     fn mark_peers_as_seen(&mut self, key: &Name) {
         let Some(group) = self.groups.get(key) else { return };
         for peer in &group.members {
@@ -216,9 +223,10 @@ impl History {
         }
     }
 
-    /// Hands what was recalled to a group that is about to be merged.
+    /// Applies the restored state to a group that is about to be merged.
     pub(super) fn apply_restored_runs(&mut self, key: &Name, group: &mut GroupHistory) {
-        // A group with a saved alert is merged even before any server replies, and may still have to be restored.
+        // A group with a saved alert is merged even before any server replies, and may still have to be
+        // restored.
         if group.first_heard.is_none()
             && self.restored_runs.get(key).is_some_and(|it| it.runs.membership.is_some())
         {

@@ -1,9 +1,9 @@
-//! The document from which another watcher can continue: which servers exist, when each was last heard, and
-//! since when they have been silent.
+//! The history that lets another watcher take over without relearning the system: which servers exist, when
+//! each last responded, and how long any has been silent.
 //!
-//! Clocks differ, so the document holds ages instead of times. A server that was heard in the last epoch has
-//! no age: it counts as heard when its watcher last confirmed the document. What nobody saw between that
-//! moment and the next epoch does not count against any server. The time without a leader starts again.
+//! Clocks differ between watchers, so the document holds ages instead of times. A server that responded in
+//! the last epoch has no age, and counts as seen when the document was last confirmed. The unobserved time
+//! until the next epoch does not count against any server, and the timer for a missing leader restarts.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -35,7 +35,7 @@ const SIZE_MAX: u64 = 100_000;
 /// Shorter delays are not saved, because they do not change the reply timeout.
 const DELAY_MIN: Duration = Duration::from_millis(100);
 
-/// What one watcher remembers of the servers, for the watchers that may continue in its place.
+/// One watcher's history of the servers, saved so that another watcher can take over.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedHistory {
     v: u32,
@@ -45,12 +45,12 @@ pub struct SavedHistory {
     gateways: Vec<Name>,
 }
 
-/// What a saved alert shows of a group before any epoch does: the affected peer, and the size of the group.
+/// What a saved alert reveals about a group before the first epoch: the affected peer and the group's size.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AlertedGroup {
     /// The key of the group.
     pub group: Name,
-    /// Its domain.
+    /// The group's domain.
     pub domain: Name,
     /// The peer that the alert is about, with its name; `None` if the alert is about the whole group.
     pub peer: Option<(PeerId, Name)>,
@@ -65,7 +65,7 @@ pub(super) struct SavedGroup {
     pub(super) domain: Name,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     clusters: Vec<Name>,
-    /// Whether its members come from a complete list.
+    /// Whether the peers come from a leader's complete list.
     #[serde(default)]
     listed: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -77,10 +77,10 @@ pub(super) struct SavedGroup {
     /// How long the leader has led, at most and at least. Absent if it already led when watching began.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     led_ms: Option<(u64, u64)>,
-    /// How long no member has been heard.
+    /// The time since any peer last responded. Absent if a peer responded in the last epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     unheard_ms: Option<u64>,
-    /// A removal that too few members could agree on: its age, the reported size, and the removed peers.
+    /// A removal that too few peers could agree on: its age, the reported size, and the removed peers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     unagreed: Option<(u64, u64, BTreeSet<PeerId>)>,
     #[serde(flatten)]
@@ -90,18 +90,18 @@ pub(super) struct SavedGroup {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct SavedPeer {
-    /// Absent if it follows from the name.
+    /// Absent if the peer ID can be derived from the name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     id: Option<PeerId>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     name: Option<Name>,
-    /// Whether it is shown although it is not a member.
+    /// Whether the server is tracked although it is not a peer of the group.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     outside: bool,
-    /// Whether no leader has ever met it.
+    /// Whether no leader has ever reported the peer's name, lag or last contact.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     unmet: bool,
-    /// Absent if it has never answered.
+    /// Absent if the peer has never responded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     server: Option<SavedServer>,
     #[serde(flatten)]
@@ -110,25 +110,25 @@ struct SavedPeer {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct SavedServer {
-    /// The id of its current run.
+    /// The ID of the server's current run.
     run: Name,
     #[serde(default, skip_serializing_if = "Name::is_empty")]
     cluster: Name,
-    /// The run in which it was last a member. Absent if that is the current run.
+    /// The server ID with which the server last responded as a peer. Absent if it equals `run`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     member_run: Option<Name>,
-    /// Whether it has never answered as a member.
+    /// Whether the server has never responded as part of a meta group.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     no_member: bool,
-    /// How long ago it was heard. Absent if that was in the last epoch.
+    /// The time since the server last responded. Absent if it responded in the last epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     heard_ms: Option<u64>,
-    /// How long it takes to answer. Absent if that is short.
+    /// The server's response time. Absent if it is below [`DELAY_MIN`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     delay_ms: Option<u64>,
 }
 
-/// Whether a group can have this size and quorum. A single member of an old version needs a second one.
+/// Whether a group can have this size and quorum. On old servers, a group of one peer has a quorum of two.
 pub(crate) fn is_possible_size((size, quorum): &(u64, u64)) -> bool {
     (1..=SIZE_MAX).contains(size) && (1..=(*size).max(2)).contains(quorum)
 }
@@ -150,7 +150,7 @@ impl SavedHistory {
             && self.groups.iter().all(SavedGroup::is_valid)
     }
 
-    /// Whether another document says the same, apart from ages and counts that grow by themselves.
+    /// Whether two saved histories are equal, ignoring the ages and counts that change with every epoch.
     pub fn tells_the_same(&self, other: &Self) -> bool {
         self.groups.len() == other.groups.len()
             && self.gateways == other.gateways
@@ -159,7 +159,8 @@ impl SavedHistory {
 }
 
 impl SavedGroup {
-    /// Whether a server has the name and the cluster of a member. Without JetStream, it tells no domain.
+    /// Whether a server has the name and the cluster of a peer. The domain is ignored, because a server
+    /// without JetStream reports none.
     pub(super) fn has_member(&self, server: &Server) -> bool {
         self.clusters.contains(&server.cluster)
             && self.peers.iter().any(|peer| !peer.outside && peer.name.as_ref() == Some(&server.name))
@@ -309,7 +310,7 @@ impl SavedPeer {
 }
 
 impl SavedServer {
-    /// Returns everything but its times.
+    /// Returns the fields that are compared to detect a change, which excludes the times.
     fn facts(&self) -> (&Name, &Name, &Option<Name>, bool) {
         (&self.run, &self.cluster, &self.member_run, self.no_member)
     }
@@ -347,7 +348,7 @@ impl SavedServer {
 }
 
 impl History {
-    /// Takes over what saved alerts show, unless something better is known.
+    /// Restores the groups and peers that saved alerts name, without overwriting what epochs have shown.
     pub fn remember(&mut self, remembered: impl IntoIterator<Item = AlertedGroup>, now: Stamp) {
         for reported in remembered {
             let mut group = self.take(&reported.group);
@@ -357,13 +358,13 @@ impl History {
                 group.last_heard = group.last_heard.or(Some(now));
                 group.size = group.size.max(reported.size.map(|(size, _)| size));
                 group.quorum = group.quorum.max(reported.size.map(|(_, quorum)| quorum));
-                // If the agreed size is known, a later list can lack a peer only after an agreed removal.
+                // Treat a known size like a known peer list, so that only a quorum can remove the peer.
                 group.has_list |= reported.size.is_some();
                 group.members.extend(reported.peer.iter().map(|(id, _)| *id));
             }
             if let Some((id, name)) = reported.peer {
                 let peer = group.peers.entry(id).or_default();
-                // An alert about a peer without a known name carries the id as its name.
+                // An alert about a peer without a known name carries the ID as its name.
                 let named = (name.as_str() != id.as_str()).then_some(name);
                 peer.name = peer.name.take().or(named);
             }
@@ -388,7 +389,7 @@ impl History {
         }
     }
 
-    /// Continues with what another watcher remembered, where that is newer than what is known here.
+    /// Restores another watcher's saved history, except where this watcher has newer information.
     pub fn restore(&mut self, saved: SavedHistory, at: HistoryTimes) {
         if self.last_informative.is_none_or(|last| at.confirmed.has_reached(last)) {
             self.last_informative = Some(at.confirmed);

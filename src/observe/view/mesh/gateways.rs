@@ -1,9 +1,9 @@
-//! The gateways that are missing between running clusters. A cluster never forwards a message from one gateway to
-//! another, so each pair of clusters needs its own connections in both directions.
+//! The gateways that are missing between running clusters. A cluster never forwards a message from one
+//! gateway to another, so each pair of clusters needs its own connections in both directions.
 //!
-//! `STATSZ` lists a cluster under `gateways` only while the server has an outbound connection to it (nats-server 2.10
-//! to 2.15, `server/events.go`, `sendStatsUpdate`). Single servers lose that connection whenever the server at its
-//! other end restarts, so only whole clusters are compared.
+//! `STATSZ` lists a cluster under `gateways` only while the server has an outbound connection to it
+//! (nats-server 2.10 to 2.15, `server/events.go`, `sendStatsUpdate`). Single servers lose that connection
+//! whenever the server at its other end restarts, so only whole clusters are compared.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,21 +15,21 @@ use crate::observe::epoch::EpochData;
 use crate::observe::view::{Answer, PeerView, Streak};
 use crate::observe::wire::Statsz;
 
-/// A gateway is missing after this long. A server reconnects after 1.1 s, plus 1 s for each address that doesn't
-/// respond (`server/gateway.go`, `reconnectGateway`).
+/// A gateway is missing after this long. A server reconnects after 1.1 s, plus 1 s for each address that
+/// doesn't respond (`server/gateway.go`, `reconnectGateway`).
 const MISSING_MIN: Duration = Duration::from_secs(5);
-/// How long the servers may take to reconnect to a cluster that was away. With `connect_backoff`, they wait up to 30 s
-/// between attempts.
+/// How long the servers may take to reconnect to a cluster that was away. With `connect_backoff`, they wait
+/// up to 30 s between attempts.
 const RECONNECT_MAX: Duration = Duration::from_secs(35);
 
 /// The pairs of clusters that lack a gateway, with their names in order.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Gateways {
     outages: BTreeMap<[Name; 2], GatewayOutage>,
-    /// The pairs that needed a gateway in the last epoch. The gateways to a cluster that crashes all close at once, and
-    /// then no list places it in the supercluster any more.
+    /// The pairs that needed a gateway in the last epoch. The gateways to a cluster that crashes all close at
+    /// once, and then no reply shows that it belongs to the supercluster.
     pairs: Vec<[Name; 2]>,
-    /// The clusters from which no member answered, although a member listed a gateway to them.
+    /// The clusters from which no peer responded, although a peer listed a gateway to them.
     connected_but_silent: BTreeSet<Name>,
     /// Whether we saw a missing gateway come back.
     recovered: bool,
@@ -37,18 +37,18 @@ pub(crate) struct Gateways {
 
 #[derive(Clone, Debug)]
 enum GatewayOutage {
-    /// One of the clusters was last seen to be away at this time, which explains the gap.
+    /// One of the clusters was down as of this time, which explains the missing gateway.
     Away(Stamp),
     /// Both clusters run, and their servers may still reconnect.
     New(Streak),
-    /// Stays until each cluster lists the other, or one of them leaves the group.
+    /// Confirmed missing. Cleared when each cluster lists the other, or either leaves the group.
     Lasting(MissingGateway),
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct MissingGateway {
     pub(crate) since: Stamp,
-    /// The directions in which it was last seen to be missing, as source and destination.
+    /// The directions in which the gateway was last seen to be missing, as source and destination.
     pub(crate) directions: Vec<[Name; 2]>,
 }
 
@@ -60,7 +60,7 @@ impl Gateways {
         })
     }
 
-    /// Whether a gateway was not there lately, and may turn out to be missing.
+    /// Whether a gateway was recently absent, but is not yet confirmed missing.
     pub(crate) fn is_uncertain(&self, now: Stamp) -> bool {
         self.outages.values().any(|outage| match outage {
             GatewayOutage::New(streak) => now.since(streak.until) < MISSING_MIN,
@@ -68,7 +68,7 @@ impl Gateways {
         })
     }
 
-    /// Whether any gateway is absent that the absence of a cluster doesn't explain.
+    /// Whether a gateway is absent for a reason other than a cluster being down.
     pub(super) fn has_missing_connections(&self) -> bool {
         self.outages.values().any(|outage| match outage {
             GatewayOutage::New(_) | GatewayOutage::Lasting(_) => true,
@@ -81,8 +81,8 @@ impl Gateways {
         !self.pairs.is_empty()
     }
 
-    /// Whether a member holds a connection into this cluster, from which no member answers. An empty name stands for
-    /// any cluster.
+    /// Whether a peer holds a connection into this cluster, from which no peer responds. An empty name stands
+    /// for any cluster.
     pub(in crate::observe::view) fn is_connected_but_silent(&self, cluster: &Name) -> bool {
         self.connected_but_silent.iter().any(|name| cluster.is_empty() || name == cluster)
     }
@@ -157,17 +157,17 @@ impl Gateways {
     }
 }
 
-/// What one epoch shows of the clusters of a group.
+/// The state of a group's clusters in one epoch.
 #[derive(Default)]
 struct Clusters<'a> {
-    /// The clusters of the members, as far as they are known.
+    /// The clusters of the peers, as far as they are known.
     known: BTreeSet<&'a Name>,
-    /// Whether the cluster of some member is unknown, because it has never answered.
+    /// Whether the cluster of some peer is unknown, because it has never responded.
     has_unplaced: bool,
     running: BTreeSet<&'a Name>,
-    /// The clusters to which the members of each cluster list a gateway.
+    /// The clusters to which the peers of each cluster list a gateway.
     listed: BTreeMap<&'a Name, BTreeSet<&'a Name>>,
-    /// The clusters with a member that answers, but whose list of gateways is absent or incomplete.
+    /// The clusters with a peer that responds, but whose list of gateways is absent or incomplete.
     partial: BTreeSet<&'a Name>,
 }
 
@@ -188,8 +188,9 @@ impl<'a> Clusters<'a> {
             }
         }
         clusters.has_unplaced = !unplaced.is_empty();
-        // Seen from one end of a broken link, the members at the other end never answer. Their leader still hears
-        // them, and the gateways of a third cluster name theirs.
+        // Peers behind a broken gateway never respond to us, so their cluster is unknown. If their leader
+        // still hears from them, assume that they run in the unknown clusters to which other servers have
+        // gateways.
         if unplaced.into_iter().any(runs) {
             let others = clusters.listed.values().flatten().filter(|name| !clusters.known.contains(*name));
             clusters.running.extend(others);
@@ -201,14 +202,14 @@ impl<'a> Clusters<'a> {
         self.has_unplaced || self.known.contains(cluster)
     }
 
-    /// Whether any member of `from` lists a gateway to `to`; `None` if this epoch doesn't show it.
+    /// Whether any peer of `from` lists a gateway to `to`; `None` if this epoch doesn't show it.
     fn lists(&self, from: &Name, to: &Name) -> Option<bool> {
         let is_listed = self.listed.get(from)?.contains(to);
         (is_listed || !self.partial.contains(from)).then_some(is_listed)
     }
 
-    /// Returns the pairs that need a gateway: those that other gateways join into one supercluster. Leaf nodes can
-    /// extend a meta group, too, and have no gateway to their hub.
+    /// Returns the pairs that need a gateway: those that other gateways join into one supercluster. Leaf
+    /// nodes can extend a meta group, too, and have no gateway to their hub.
     fn pairs(&self) -> Vec<[Name; 2]> {
         let mut superclusters: Vec<BTreeSet<&Name>> = Vec::new();
         for (from, listed) in &self.listed {
@@ -222,7 +223,8 @@ impl<'a> Clusters<'a> {
         let mut pairs = Vec::new();
         for mut names in superclusters {
             names.retain(|name| self.known.contains(name) || self.running.contains(name));
-            // A gap shows only in the list of one of its ends.
+            // A missing gateway is visible only if at least one of its two clusters has sent a `STATSZ`
+            // reply.
             for from in names.iter().filter(|name| self.listed.contains_key(*name)) {
                 let others = names.iter().filter(|to| *to != from);
                 pairs.extend(others.map(|to| [from.min(to), from.max(to)].map(|name| (*name).clone())));

@@ -1,9 +1,9 @@
-//! Routes that stay open, but deliver nothing. If a network drops the packets between two servers, they keep their
-//! route until its pings fail, for about 90 s.
+//! Routes that stay open, but deliver nothing. If a network drops the packets between two servers, they keep
+//! their route until its pings fail, for about 90 s.
 //!
 //! Every server sends its statistics to all others every 10 s, or every 30 s before 2.10.21 (nats-server
-//! `server/events.go`, `statsHBInterval`). So the number of messages received over a route never stands still for
-//! longer, even between two followers in an idle system.
+//! `server/events.go`, `statsHBInterval`). So the number of messages received over a route never stands still
+//! for longer, even between two followers in an idle system.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,25 +14,25 @@ use crate::observe::epoch::EpochData;
 use crate::observe::view::PeerView;
 use crate::observe::wire::version;
 
-/// The longest time between two messages on a route that works (measured: 12.5 s) ...
+/// The longest time between two messages on a working route (measured: 12.5 s).
 const IDLE_MAX: Duration = Duration::from_secs(13);
-/// ... and the same for old servers.
+/// Replaces [`IDLE_MAX`] for servers before 2.10.21.
 const IDLE_MAX_OF_OLD: Duration = Duration::from_secs(33);
-/// For this long before a route counts as stalled, every epoch asks for its count.
+/// For this long before a route counts as stalled, every epoch requests its message count.
 const STALL_CHECK_WINDOW: Duration = Duration::from_secs(4);
 
-/// What one server has received from another.
+/// The message counter of a route in one direction.
 #[derive(Clone, Copy, Debug)]
 struct ReceivedCount {
     messages: u64,
-    /// Since when it has stood still while both servers ran; `None` until it has been seen to grow.
+    /// Since when the count has been unchanged while both servers ran; `None` until it has changed once.
     since: Option<Stamp>,
-    /// Whether it had stood still for nearly too long in the last report.
+    /// Whether the route has been idle for longer than its limit minus [`STALL_CHECK_WINDOW`].
     is_uncertain: bool,
     is_stalled: bool,
 }
 
-/// The counts, by receiver and sender.
+/// The message counters of all routes, by receiver and sender.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RouteStalls(BTreeMap<[PeerId; 2], ReceivedCount>);
 
@@ -41,7 +41,7 @@ impl RouteStalls {
         self.0.get(&[receiver, sender]).is_some_and(|count| count.is_stalled)
     }
 
-    /// Whether a route may turn out to have stalled, so that every epoch should ask.
+    /// Whether a route is stalled or nearly so, in which case every epoch should request `STATSZ`.
     pub(super) fn is_uncertain(&self) -> bool {
         self.0.values().any(|count| count.is_uncertain)
     }
@@ -50,7 +50,8 @@ impl RouteStalls {
         self.0.retain(|ends, _| ends.iter().all(|end| is_member(*end)));
     }
 
-    /// Takes in the report of `receiver`. `messages` is `None` if it shows no route, or no number.
+    /// Records how many messages `receiver` has received from `sender`. `messages` is `None` if the reply has
+    /// no such route or no count.
     pub(super) fn record(
         &mut self,
         [receiver, sender]: [&PeerView; 2],
@@ -63,7 +64,7 @@ impl RouteStalls {
         match before {
             None => {}
             Some(before) if before.messages != messages => count.since = Some(epoch.closed),
-            // The routes to a server that is frozen or cut off from all others stand still, too.
+            // A frozen or isolated server sends nothing either, so this time doesn't count against the route.
             Some(before) if !super::runs(sender) => {
                 count = ReceivedCount {
                     since: before.since.and(Some(epoch.closed)),
@@ -83,7 +84,7 @@ impl RouteStalls {
     }
 }
 
-/// If the sender does not answer us, its version is taken to be that of the receiver.
+/// Returns the idle limit for the sender's version, or for the receiver's if the sender doesn't respond.
 fn idle_max(sender: &PeerView, receiver: &PeerView) -> Duration {
     let load = sender.load.as_ref().or(receiver.load.as_ref());
     let is_new = load.is_some_and(|load| version::has_frequent_heartbeats(load.version.as_str()));

@@ -1,4 +1,5 @@
-//! The announced stops in a group, and whether one server is stopped again and again, as by a liveness probe.
+//! Detects a server that is shut down cleanly again and again, for example by a failing liveness probe. Each
+//! stop on its own would look like planned maintenance.
 
 use std::time::Duration;
 
@@ -7,12 +8,13 @@ use crate::base::stamp::{Stamp, millis};
 use crate::observe::view::ages::{HistoryTimes, TrackerFields};
 use crate::observe::view::{GroupView, PeerView};
 
-/// From this many stops in a row on, they are not planned. A change and its rollback are two.
+/// This many consecutive stops no longer count as planned. A change and its rollback need only two.
 const REPEATED_MIN: usize = 3;
-/// Stops are in a row if they are at most this far apart. Kubernetes waits up to 5 minutes before the next start,
-/// and the probe and lame duck mode take minutes, too.
+/// Stops are in a row if they are at most this far apart. Kubernetes waits up to 5 minutes before the next
+/// start, and the probe and lame duck mode take minutes, too.
 const APART_MAX: Duration = Duration::from_secs(600);
-/// The leader's last contact to a server is at most a heartbeat before its announcement.
+/// Two stops of one peer within this time are the same stop. The time may come from the leader's last
+/// contact, which is up to one Raft heartbeat before the announcement.
 const SAME_WITHIN: Duration = Duration::from_millis(1_500);
 /// At most this many stops are remembered.
 const KEPT_MAX: usize = 32;
@@ -31,8 +33,8 @@ struct Stop {
 }
 
 impl Stops {
-    /// Whether the last stop of a peer is at least its third in a row. An upgrade ends the row, and so does a
-    /// rolling restart of its cluster.
+    /// Whether the last stop of a peer is at least its third in a row. An upgrade resets the count, and so
+    /// does a rolling restart of its cluster.
     pub(crate) fn are_repeated(&self, group: &GroupView, peer: &PeerView) -> bool {
         let own: Vec<&Stop> = self.0.iter().filter(|stop| stop.peer == peer.id).collect();
         let Some(row @ [first, .., last]) = own.last_chunk::<REPEATED_MIN>() else { return false };
@@ -51,13 +53,14 @@ impl Stops {
         self.insert(Stop { at, peer, run: run.clone(), upgraded: false });
     }
 
-    /// The run after this one has another version.
+    /// Records that this run was followed by a different server version.
     pub(super) fn on_upgrade(&mut self, run: &Name) {
         self.0.iter_mut().filter(|stop| stop.run == *run).for_each(|stop| stop.upgraded = true);
     }
 
     fn insert(&mut self, stop: Stop) {
-        // A watcher that was away finds the stop in the leader's list, and may blame an older run for it.
+        // Also match by time, because a watcher that missed the announcement infers the stop from the
+        // leader's list, and may attribute it to an older run.
         let is_same = |known: &&mut Stop| {
             let apart = known.at.since(stop.at).max(stop.at.since(known.at));
             known.run == stop.run || (known.peer == stop.peer && apart <= SAME_WITHIN)
@@ -72,7 +75,7 @@ impl Stops {
         }
     }
 
-    /// Adds the stops that another watcher has heard.
+    /// Adds the stops that another watcher has recorded.
     pub(super) fn add(&mut self, other: Self) {
         other.0.into_iter().for_each(|stop| self.insert(stop));
     }

@@ -1,4 +1,5 @@
-//! The announcement of a stop. It remains valid until another run of the peer answers.
+//! Tracks a peer's shutdown or lame duck announcement, which applies until the peer has restarted and
+//! responds.
 
 use crate::base::name::Name;
 use crate::base::stamp::Stamp;
@@ -10,7 +11,7 @@ const FIELDS: [(&str, AnnouncementKind); 2] = [("shutdown_ms", Shutdown), ("lame
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct AnnouncementTracker {
     made: Option<(Stamp, AnnouncementKind)>,
-    /// The run that is in lame duck mode. It may go on answering until it exits.
+    /// The run that is in lame duck mode. It may go on responding until it exits.
     lame_duck: Option<Name>,
 }
 
@@ -27,8 +28,9 @@ impl AnnouncementTracker {
         }
     }
 
-    /// A run of the peer has answered a request that was sent at this time. A later announcement remains.
-    /// SHUTDOWN is the last message of a run, so any answer to a later request refutes it.
+    /// Records a response to a request that was sent at `requested`. This clears an earlier announcement,
+    /// because SHUTDOWN is a run's last message, unless the response comes from the run that is in lame duck
+    /// mode.
     pub(crate) fn on_response(&mut self, requested: Stamp, run: Option<&Name>) {
         let is_lame_duck = run.is_some() && run == self.lame_duck.as_ref();
         if !is_lame_duck && self.made.is_some_and(|(at, _)| at <= requested) {

@@ -1,4 +1,5 @@
-//! The `offline` flag in the leader's list: how long it has stood, and whom it is meant for.
+//! Tracks the `offline` flag in the leader's peer list. The flag can be wrong: when a server with the same
+//! name stops in another domain, the leader flags its own healthy peer.
 
 use crate::base::rules::{ANNOUNCED_FLAG_MAX, NAMESAKE_FLAG_MAX, STANDING_EPOCHS_MIN};
 use crate::base::stamp::Stamp;
@@ -10,7 +11,7 @@ use crate::observe::view::{Answer, Symptoms};
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct OfflineFlagTracker {
     state: State,
-    /// When another server with its name recently announced a stop.
+    /// When another server with the peer's name recently announced a stop.
     namesake_stopped: Option<Stamp>,
 }
 
@@ -18,9 +19,11 @@ pub(crate) struct OfflineFlagTracker {
 enum State {
     #[default]
     Clear,
-    /// Set, but perhaps for a server of the same name that has stopped elsewhere. Such a flag does not age.
+    /// Set, but possibly because a server with the same name stopped elsewhere. Epochs are not counted in
+    /// this state.
     Uncertain,
-    /// `announced`: it came too soon for the server's periodic check, which needs 150 s of silence.
+    /// Set for `epochs` epochs. `announced` means that a stop announcement must have caused the flag, because
+    /// the server's periodic check sets it only after 150 s of silence.
     Set { epochs: u32, announced: bool },
 }
 
@@ -29,7 +32,7 @@ impl OfflineFlagTracker {
         self.state != State::Clear
     }
 
-    /// Returns for how many epochs the flag has stood, and whether it shows an announced stop.
+    /// Returns for how many epochs the flag has been set, and whether it shows an announced stop.
     fn standing(&self) -> (u32, bool) {
         match self.state {
             State::Clear => (0, false),
@@ -38,17 +41,19 @@ impl OfflineFlagTracker {
         }
     }
 
-    /// A server of this name has announced its stop.
+    /// Records a stop announcement from the peer (`is_own`), or from another server with the same name.
     pub(crate) fn on_stop(&mut self, at: Stamp, is_own: bool) {
         self.namesake_stopped = (!is_own).then_some(at);
     }
 
-    /// A namesake is missing, and may have stopped before we began to listen.
+    /// Records that another server with the same name is missing. It may have announced its stop before we
+    /// subscribed.
     pub(crate) fn on_missing_namesake(&mut self, now: Stamp) {
         self.namesake_stopped = self.namesake_stopped.or((!self.is_set()).then_some(now));
     }
 
-    /// Returns whether the peer counts as flagged. `stops`: it has announced its stop.
+    /// Updates the flag, and returns whether the peer counts as flagged. `stops` is set if the peer has
+    /// announced its stop.
     pub(crate) fn update(
         &mut self,
         observation: &Observation<'_>,
@@ -61,19 +66,19 @@ impl OfflineFlagTracker {
         let may_be_healthy =
             observation.answer == Answer::Member || (epochs < STANDING_EPOCHS_MIN && is_mute && !stops);
         match observation.row.filter(|row| row.offline) {
-            // A flag outlives its row while the list lacks the peer without an agreed removal.
+            // Keep the flag if the peer's row disappeared in a removal that no quorum committed.
             _ if observation.has_unagreed_removal() && self.is_set() && is_mute => {}
             None => {
                 if observation.group.authority.is_some() {
                     self.state = State::Clear;
                 } else if let State::Set { announced, .. } = &mut self.state {
-                    // A peer that answers has been started again, unless it is still stopping.
+                    // A peer that responds has been started again, unless it is still stopping.
                     *announced &= is_mute || stops;
                 }
                 return false;
             }
             Some(_) if self.namesake_stopped.is_some() && may_be_healthy => {
-                // Until the flag counts, a peer that falls silent is judged by the other evidence alone.
+                // While the flag is uncertain, it is not used as evidence against a silent peer.
                 self.state = State::Uncertain;
                 return !is_mute;
             }

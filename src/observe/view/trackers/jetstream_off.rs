@@ -1,4 +1,4 @@
-//! Whether a peer runs with its JetStream off, and what is known of the reason.
+//! Whether a peer runs with JetStream disabled, and what is known of the reason.
 
 use crate::base::name::Name;
 use crate::base::rules::{STANDING_EPOCHS_MIN, STORAGE_SAID_MAX};
@@ -9,10 +9,11 @@ use crate::observe::view::{Answer, Symptoms};
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct JetStreamOff {
-    /// In how many epochs it was off while a leader still listed it; `None` while it is on.
+    /// For how many epochs JetStream was disabled while a leader still listed the peer; `None` while it is
+    /// enabled.
     listed_epochs: Option<u32>,
     since_start: bool,
-    /// When which run reported that its storage is full, and the stream that did not fit.
+    /// The time, server ID and stream of the peer's last out-of-storage advisory.
     full: Option<(Stamp, Name, Name)>,
 }
 
@@ -21,7 +22,7 @@ impl JetStreamOff {
         self.listed_epochs >= Some(STANDING_EPOCHS_MIN)
     }
 
-    /// Whether there is another reason than a removal for its JetStream to be off.
+    /// Whether something other than a peer removal explains why JetStream is disabled.
     pub(crate) fn has_own_reason(&self) -> bool {
         self.was_listed() || self.full.is_some()
     }
@@ -30,11 +31,12 @@ impl JetStreamOff {
         self.full = Some((at, run.clone(), stream.clone()));
     }
 
-    /// Returns whether its JetStream has just come back. `restarted`: this is not the run that was a member.
+    /// Returns whether JetStream has just been enabled again. `restarted` returns whether the server has
+    /// restarted since it was last in the meta group.
     pub(crate) fn update(&mut self, observation: &Observation<'_>, restarted: impl Fn() -> bool) -> bool {
         self.since_start = observation.answer == Answer::Disabled && (self.since_start || restarted());
         self.full.take_if(|(at, run, _)| {
-            // Another run may have its JetStream off for another reason.
+            // Discard the advisory after a restart, because JetStream may now be disabled for another reason.
             (observation.answer != Answer::None && observation.run.is_some_and(|now| now != run))
                 || (observation.answer == Answer::Member
                     && observation.epoch.opened.since(*at) > STORAGE_SAID_MAX)

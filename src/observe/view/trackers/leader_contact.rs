@@ -1,4 +1,4 @@
-//! Since when the leader has had no contact to a peer, or has not called it current.
+//! Tracks how long the leader has had no contact with a peer, or has listed it as not current.
 
 use super::silence::SilenceTracker;
 use crate::base::stamp::Stamp;
@@ -11,14 +11,14 @@ use crate::observe::view::{Answer, Contact, Streak, Symptoms};
 pub(crate) struct LeaderContact {
     /// Since when a leader's row has shown no contact in the leader's term.
     none_since: Option<Stamp>,
-    /// Whether the last row showed a lost contact, and the peer has shown no life since.
+    /// Whether the last row showed a lost contact, and the peer has shown no activity since.
     lost: bool,
-    /// Since when it has answered without being current, with its lag in the first such epoch.
+    /// Since when the peer has responded without being current, with its lag in the first such epoch.
     behind: Option<(Streak, u64)>,
 }
 
 impl LeaderContact {
-    /// The leader could not hear the peer while its JetStream was off.
+    /// Resets the timer, because the leader could not hear from the peer while its JetStream was disabled.
     pub(crate) fn on_jetstream_back(&mut self) {
         self.none_since = None;
     }
@@ -42,8 +42,8 @@ impl LeaderContact {
             (self.none_since, self.lost) = (None, false);
             return Contact::Fresh;
         }
-        // A long age counts against the peer only if it certainly belongs to this term. Otherwise our own
-        // clock counts, without the time in which an earlier leader still heard it.
+        // Use a large `active` only if it certainly lies within this leader's term. Otherwise measure with
+        // our own clock, excluding the time in which an earlier leader still heard from the peer.
         let active = active.filter(|active| group.led_for.is_none_or(|led| *active <= led.at_least));
         let missed = silence.streak().map_or(epoch.opened, |streak| streak.since);
         let missed = silence.leader_heard_until().map_or(missed, |until| until.max(missed));

@@ -1,4 +1,4 @@
-//! Whether the leader's complete list has a peer.
+//! Tracks whether a peer is missing from the leader's complete peer list.
 
 use crate::observe::view::ages::TrackerFields;
 use crate::observe::view::observation::Observation;
@@ -16,15 +16,15 @@ impl PeerListTracker {
         self.said_removed
     }
 
-    /// The peer has reported its own removal.
+    /// Records the peer's advisory about its own removal.
     pub(crate) fn on_removal(&mut self) {
         self.said_removed = true;
     }
 
     pub(crate) fn update(&mut self, observation: &Observation<'_>) {
         self.said_removed &= observation.answer != Answer::Member || observation.row.is_none();
-        // A server that was removed while it ran answers with JetStream off. A server whose answer cannot be
-        // read may be in any state.
+        // A server that was removed while it ran responds with JetStream disabled. A server whose response
+        // cannot be read may be in any state.
         let may_be_gone = observation.reply.is_none() && observation.answer != Answer::Unreadable;
         let leader =
             observation.group.authority.as_ref().filter(|leader| leader.complete).map(|leader| leader.peer);
@@ -42,7 +42,7 @@ impl PeerListTracker {
 
     pub(crate) fn show(&self, symptoms: &mut Symptoms) {
         (symptoms.unlisted, symptoms.said_removed) = (self.unlisted, self.said_removed);
-        // The peer's own report of its removal counts as much as a second list.
+        // The peer's removal advisory counts as one more epoch of absence.
         let confirms = self.said_removed && self.absent_epochs > 0;
         symptoms.absent_epochs = self.absent_epochs.saturating_add(confirms.into());
     }

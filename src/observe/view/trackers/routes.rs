@@ -1,4 +1,4 @@
-//! What other servers report about their connections to a peer that does not answer us: whether they hold
+//! What other servers report about their connections to a peer that does not respond to us: whether they hold
 //! one, and whether they receive anything over it.
 //!
 //! Source: `STATSZ` of nats-server, measured on 2.10.25, 2.12.8 and 2.15.1. Within 0.5 s after `kill -9`, no
@@ -31,23 +31,24 @@ const FLOOD_MIN: u128 = 500;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct RouteTracker {
     state: State,
-    /// The same as the answering servers see it, even if they may be the ones that are cut off.
+    /// Like `state`, but also updated when the responding servers may be the minority side of a partition.
     our_side: State,
-    /// For how many epochs no answering server held a connection to it, even if few answered.
+    /// For how many epochs no responding server held a connection to the peer, even if few responded.
     closed_epochs: u32,
     were_held: bool,
     were_lost: bool,
-    /// Whether connections stayed open to a peer that gave no sign of life. The other servers close those
+    /// Whether connections stayed open to a peer that showed no activity. The other servers close those
     /// themselves, when a write or their pings time out (measured: after 85 to 92 s with the default pings).
     went_stale: bool,
-    /// The first epoch in which the stale connections showed life again.
+    /// The first epoch in which the peer showed activity again after its connections went stale.
     revived: Option<Stamp>,
-    /// Whether they stayed open until pings could time out. In a one-way partition, the peer still sends on them.
+    /// Whether the connections stayed open until pings could time out. In a one-way partition, the peer still
+    /// sends on them.
     outlived_pings: bool,
     flooded: bool,
-    /// How many messages each run of a server has received from it.
+    /// How many messages each server has received from the peer, by server ID.
     received: BTreeMap<Name, TrafficCounter>,
-    /// The cluster of the servers that held a route to it, if it had not answered by then.
+    /// The cluster of a peer that has never responded, inferred from the servers that have a route to it.
     cluster: Option<Name>,
 }
 
@@ -55,14 +56,15 @@ pub(crate) struct RouteTracker {
 enum State {
     #[default]
     Open,
-    /// Lost since then, for no longer than a route takes to recover by itself.
+    /// Lost at this time, so recently that the route may still reconnect.
     BrieflyLost(Stamp),
-    /// Lost since then, for this many epochs.
+    /// Lost at this time, and confirmed for this many epochs.
     Lost(Stamp, u32),
 }
 
 impl State {
-    /// Returns since when and for how many epochs they have been lost. A brief loss is one epoch.
+    /// Returns since when and for how many epochs the connections have been lost. A brief loss counts as one
+    /// epoch.
     fn lost(self) -> Option<(Stamp, u32)> {
         match self {
             Self::Open => None,
@@ -75,30 +77,32 @@ impl State {
         matches!(self, Self::Lost(_, STANDING_EPOCHS_MIN..))
     }
 
-    /// Takes in an epoch that shows no connection.
+    /// Records an epoch in which no server has a connection to the peer.
     fn on_lost(&mut self, epoch: &EpochData, silence: &SilenceTracker) {
         let EpochData { opened, closed, .. } = *epoch;
         let (since, epochs) = self.lost().unwrap_or((opened, 0));
-        // The silence of a peer that was only hidden from us does not show how long it has been gone. Any
-        // other silence may have begun with a lost answer, for which an epoch waited for seconds.
+        // Time the loss itself, because the silence may have begun with a lost response for which an epoch
+        // waited for seconds. Wait longer if the leader still heard from the peer, because its silence then
+        // says nothing about when it failed.
         let least = if silence.leader_heard_until().is_some() { SILENCE_MIN } else { DISCONNECTED_MIN };
-        // A request that finds no route is lost at once. The peer may return while the epoch waits for others.
+        // Measure up to when the request was sent. A request without a route is dropped at once, and the peer
+        // may have reconnected while the epoch waited for others.
         let asked_for = silence.streak().map_or(Duration::ZERO, |streak| opened.since(streak.since));
         let is_brief = closed.since(since) < least || asked_for < RECONNECT_MAX;
         *self = if is_brief { Self::BrieflyLost(since) } else { Self::Lost(since, epochs.saturating_add(1)) };
     }
 }
 
-/// The counter of one run of a server.
+/// The number of messages that one server has received from the peer.
 #[derive(Clone, Debug, PartialEq)]
 struct TrafficCounter {
     server: Name,
     messages: u64,
     /// The end of the first epoch that showed this number.
     since: Stamp,
-    /// The opening of the last epoch that showed it. Later, the server may have received more.
+    /// The start of the last epoch that showed this number. The server may have received more since.
     until: Stamp,
-    /// Whether the number was smaller before.
+    /// Whether the count's last change was an increase.
     grew: bool,
 }
 
@@ -107,7 +111,7 @@ impl RouteTracker {
         self.cluster.as_ref()
     }
 
-    /// Whether it has sent a flood of messages in this silence, and has not come to a standstill since.
+    /// Whether the peer has flooded a route since it stopped responding, and is still sending.
     pub(crate) fn is_flooding(&self) -> bool {
         self.flooded && self.received.values().any(|count| count.until.since(count.since) < STANDSTILL_MIN)
     }
@@ -120,7 +124,7 @@ impl RouteTracker {
         *self = Self { cluster: self.cluster.take(), ..Self::default() };
     }
 
-    /// A server holds a connection to the peer, or the peer itself has answered `STATSZ` (`lives`).
+    /// Records that a server has a connection to the peer, or that the peer responded to `STATSZ` (`lives`).
     pub(crate) fn on_held(&mut self, lives: bool, silence: &SilenceTracker) {
         // If all connections to the peer had closed, it was not frozen: it is being started.
         let reopened = self.closed_epochs >= STANDING_EPOCHS_MIN;
@@ -132,19 +136,20 @@ impl RouteTracker {
         let sent = self.received.values().filter(|count| count.grew).map(|count| count.since).max();
         let alive = sent.max(silence.last_sign_of_life());
         let lately = |at: Stamp| streak.until.since(at) < STANDSTILL_MIN;
-        // A silence that begins again after a gap is no sign of life.
+        // Require real activity, because a gap in monitoring also restarts the silence timer.
         let has_life = lives || alive.is_some_and(lately);
         if self.went_stale && has_life {
-            // Only the first time may be a thaw. A peer that is partly cut off sends now and then.
+            // Only the first activity can be the end of a freeze. A partly partitioned peer sends
+            // intermittently.
             self.revived.get_or_insert(streak.until);
         }
         self.went_stale = !has_life && (self.went_stale || !lately(streak.since));
     }
 
-    /// No server that answers holds a connection to the peer.
+    /// Records that no responding server has a connection to the peer.
     pub(crate) fn on_lost(&mut self, observation: &Observation<'_>, silence: &SilenceTracker) {
         if let Some(streak) = silence.streak().filter(|_| self.were_held && self.closed_epochs == 0) {
-            // The fault began before the first request that it swallowed.
+            // Add two intervals, because the fault began before the first request that the peer missed.
             let lasted = observation.epoch.closed.since(streak.since) + observation.rules.interval * 2;
             self.outlived_pings = lasted >= ROUTE_TIMEOUT_MIN;
         }
@@ -155,7 +160,8 @@ impl RouteTracker {
         }
         self.state.on_lost(observation.epoch, silence);
         if self.state.is_lasting() {
-            // Connections that were held earlier in this silence show nothing any more.
+            // After a lasting loss, the earlier open connections are no longer evidence that the process is
+            // alive.
             (self.were_held, self.were_lost) = (false, true);
         }
     }
@@ -164,12 +170,13 @@ impl RouteTracker {
         self.state.lost()
     }
 
-    /// Whether no answering server has had a connection to it for longer than one takes to recover.
+    /// Whether all responding servers have been disconnected from the peer for longer than a reconnect takes.
     pub(crate) fn is_unreachable(&self) -> bool {
         self.our_side.is_lasting()
     }
 
-    /// Whether the closing of its connections shows nothing about its process.
+    /// Whether the connections stayed open without activity. If they close later, that may be a timeout, and
+    /// is no evidence of a crash.
     pub(crate) fn went_stale(&self) -> bool {
         self.went_stale
     }
@@ -182,7 +189,7 @@ impl RouteTracker {
         self.outlived_pings
     }
 
-    /// A server has reported how many messages it has received from the peer.
+    /// Records how many messages the server `by` has received from the peer.
     pub(crate) fn on_count(&mut self, by: &Server, messages: u64, epoch: &EpochData) {
         let (since, until) = (epoch.closed, epoch.opened);
         if let Some(known) = self.received.get_mut(&by.id) {
@@ -190,7 +197,7 @@ impl RouteTracker {
             self.flooded |= more * 1_000 > FLOOD_MIN * since.since(known.until).as_millis();
             known.until = until;
             if known.messages != messages {
-                // If the number decreases, it belongs to new connections and shows nothing yet.
+                // A lower count comes from a new connection, and is not yet evidence of traffic.
                 (known.grew, known.messages, known.since) = (known.messages < messages, messages, since);
             }
         } else if self.received.len() < COUNTED_MAX {

@@ -1,4 +1,4 @@
-//! Since when a peer has not answered, and until when it gave other signs of life.
+//! Tracks how long a peer has not responded, and when other evidence last showed it to be alive.
 
 use crate::base::rules::{HEARD_LATELY, SILENCE_MIN};
 use crate::base::stamp::{Stamp, millis};
@@ -27,7 +27,7 @@ impl SilenceTracker {
         self.streak
     }
 
-    /// Returns the last epoch of this silence in which a leader still heard the peer.
+    /// Returns the last epoch of this silence in which a leader still heard from the peer.
     pub(super) fn leader_heard_until(&self) -> Option<Stamp> {
         self.leader_heard_until
     }
@@ -48,9 +48,9 @@ impl SilenceTracker {
             self.interrupted = self.streak.is_some_and(|streak| opened.since(streak.until) > SILENCE_MIN);
         }
         self.statsz_until = self.streak.and(answers_statsz.then_some(closed).or(self.statsz_until));
-        // An epoch in which nobody answered counts only against the server that we asked through, which may be
-        // any if a recording does not name it. After a longer gap than a move to another server takes, the
-        // peer may have been well in between.
+        // An epoch without any response counts only against the server that we were connected to, or against
+        // all if a recording doesn't name it. Forget the stall after a gap that is longer than a failover,
+        // because the peer may have been healthy in between.
         let gap = self.streak.zip(self.stalled_since).map(|(streak, since)| streak.since.since(since));
         let is_ours = connected_to.is_none_or(|own| own == observation.id);
         if gap.is_some_and(|gap| gap > observation.rules.gap_max() + SILENCE_MIN) {
@@ -58,7 +58,7 @@ impl SilenceTracker {
         } else if !answers && heard == 0 && observation.epoch.proves_absence() && is_ours {
             self.stalled_since.get_or_insert(opened);
         }
-        // A server whose answer cannot be read is not down.
+        // A server whose response cannot be read is not down.
         if matches!(observation.answer, Answer::Member | Answer::Unreadable) && !flagged {
             self.down_since = None;
         } else if answers || flagged || self.streak.is_some() {
@@ -66,10 +66,11 @@ impl SilenceTracker {
         }
     }
 
-    /// The leader's contact to the peer is fresh. Returns whether it is later than the peer's last answer.
+    /// Records a fresh leader contact. Returns whether the leader has heard from the peer since it stopped
+    /// responding to us.
     pub(crate) fn on_contact(&mut self, observation: &Observation<'_>) -> bool {
-        // A peer that was only hidden from us at first may have failed since. Its silence cannot confirm when,
-        // so it gets a little more time than others.
+        // A peer that was only unreachable for us at first may have failed since. Its silence cannot confirm
+        // when, so it gets a slightly longer limit.
         let limit = observation.rules.lost_contact_silent + HEARD_LATELY;
         let row = observation.row.filter(|row| row.last_contact().is_some_and(|ago| ago <= limit));
         let heard = row.is_some_and(|row| leader_still_hears(row, self.streak, observation.epoch));
@@ -77,7 +78,7 @@ impl SilenceTracker {
         heard
     }
 
-    /// The silence cannot have begun before a request that the peer has answered, however late.
+    /// Records a late response. The silence cannot have begun before that request was sent.
     pub(crate) fn on_late_response(&mut self, requested: Stamp) {
         self.streak = self.streak.map(|streak| Streak { since: streak.since.max(requested), ..streak });
         self.stalled_since = None;
@@ -95,7 +96,8 @@ impl SilenceTracker {
     pub(super) fn save(&self, fields: &mut TrackerFields, now: Stamp) {
         fields.put("silent_ms", self.streak.map(|streak| (millis(now.since(streak.since)), streak.epochs)));
         fields.put_time("down_ms", self.down_since, now);
-        // A sign of life in the last epoch has no age: it holds for as long as the document is confirmed.
+        // Evidence from the last epoch is saved as a flag instead of an age, so that it stays current for as
+        // long as the saved history is confirmed.
         for ((holds, age), until) in [(STATSZ, self.statsz_until), (HEARD, self.leader_heard_until)] {
             if self.streak.is_some_and(|streak| until >= Some(streak.until)) {
                 fields.put(holds, true);

@@ -16,7 +16,7 @@ fn decoded(text: &str) -> (ExtraUsage, Vec<String>) {
     (reply.jetstream.usage().unwrap().extra(), reply.flaws)
 }
 
-/// Nothing but its field and its row knows `example`.
+/// `example` is declared only in `ExtraUsage` and `FIELDS`, yet every decoder must pass it on to the view.
 #[test]
 fn extra_field_reaches_view() {
     let (mut history, mut last_replies, rules) = (History::default(), LastReplies::new(), Rules::default());

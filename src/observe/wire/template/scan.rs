@@ -1,4 +1,4 @@
-//! Finds the gaps in a reply that the decoder has already read.
+//! Builds a template by finding the variable values in a reply that the decoder has already accepted.
 
 use super::token::{ignored_string, number, string};
 use super::{Placeholder, Text, Value};
@@ -75,7 +75,7 @@ impl Place {
     }
 }
 
-/// The fixed text of a template, and the gaps in it.
+/// The fixed text of a template, and the placeholders in it.
 type Form = (Box<[u8]>, Box<[Placeholder]>);
 
 /// Returns the template of a payload; `None` if something in it is unusual.

@@ -1,10 +1,10 @@
 //! Reads numbers and strings at the beginning of a text.
 
-/// Numbers of so many digits fit into 64 bits whatever they are.
+/// Any number with up to this many digits fits into a `u64`.
 const DIGITS_MAX: usize = 19;
 
-/// Does the same as `strip_prefix`. The texts between two gaps are short, and comparing them in place costs
-/// less than calling `memcmp`.
+/// Does the same as `strip_prefix`. The texts between two placeholders are short, and comparing them in place
+/// costs less than calling `memcmp`.
 #[inline(always)]
 pub(super) fn after_prefix<'a>(text: &'a [u8], prefix: &[u8]) -> Option<&'a [u8]> {
     let (start, rest) = text.split_at_checked(prefix.len())?;
@@ -44,7 +44,7 @@ pub(super) fn natural(text: &[u8], value: &mut u64) -> Option<usize> {
         sum = std::str::from_utf8(&text[..length]).ok()?.parse().ok()?;
     }
     *value = sum;
-    // A number that ends with the text may be cut.
+    // A number at the very end of the text may be truncated.
     let is_complete = length > 0 && length < text.len();
     (is_complete && (length == 1 || text[0] != b'0')).then_some(length)
 }
@@ -70,7 +70,7 @@ pub(super) fn integer(text: &[u8], value: &mut i64) -> Option<usize> {
 #[inline(always)]
 pub(super) fn string(text: &[u8]) -> Option<usize> {
     let is_special = |byte: &u8| matches!(byte, b'"' | b'\\' | ..b' ');
-    // Most strings are ids and times. Checking 8 bytes at once takes a fraction of the time.
+    // Most strings are IDs and times. Checking 8 bytes at once takes a fraction of the time.
     let mut length = 0;
     loop {
         let Some(bytes) = text[length..].first_chunk() else {
@@ -88,7 +88,8 @@ pub(super) fn string(text: &[u8]) -> Option<usize> {
     (text[length] == b'"').then_some(length)
 }
 
-/// The same for a string whose value is not needed. It may have escapes, as a path on Windows does.
+/// Like [`string`], but for a string whose value is not needed. It may have escapes, as a path on Windows
+/// does.
 #[inline(always)]
 pub(super) fn ignored_string(text: &[u8]) -> Option<usize> {
     string(text).or_else(|| {
@@ -110,7 +111,8 @@ pub(super) fn ignored_string(text: &[u8]) -> Option<usize> {
 fn first_special(bytes: [u8; 8]) -> usize {
     const ONES: u64 = u64::from_le_bytes([1; 8]);
     const HIGH_BITS: u64 = ONES << 7;
-    // The first byte is the lowest one. A borrow can only mark further bytes above the first that is marked.
+    // In little-endian order, the first byte is the lowest. A borrow in the subtraction can cause false
+    // matches only after the first real match.
     let word = u64::from_le_bytes(bytes);
     let below = |word: u64, limit: u64| word.wrapping_sub(ONES * limit) & !word & HIGH_BITS;
     let equal = |byte: u8| below(word ^ (ONES * u64::from(byte)), 1);

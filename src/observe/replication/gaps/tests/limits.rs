@@ -4,8 +4,8 @@ use super::{Difference, Edit, bucket, compare, interest, store, work_queue};
 
 const LIMITS: [&str; 3] = ["/config/max_age", "/config/max_bytes", "/config/max_msgs"];
 
-/// Compares a stream that grows by `rate` messages per list. s3 starts `front` sequences later than the others, and
-/// lacks `inside` further messages.
+/// Compares a stream that grows by `rate` messages per list. s3 starts `front` sequences later than the
+/// others, and lacks `inside` further messages.
 fn growing(setup: Edit, limit: Option<&'static str>, rate: u64, front: u64, inside: u64) -> (Vec<u8>, bool) {
     let found = compare(setup, |cluster, list| {
         limit.into_iter().for_each(|limit| cluster.change_all("S", limit, 86_400_000_000_000_u64));

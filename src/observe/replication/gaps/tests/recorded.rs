@@ -1,4 +1,4 @@
-//! The rule against counts that real servers gave. `tests/data/counts/README.md` describes them.
+//! Tests gap detection on counts recorded from real servers; see `tests/data/counts/README.md`.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader};
@@ -17,7 +17,7 @@ fn recordings(name: &str) -> impl Iterator<Item = Value> {
     BufReader::new(GzDecoder::new(file)).lines().map(|line| serde_json::from_str(&line.unwrap()).unwrap())
 }
 
-/// Lets the servers report one list of a recording.
+/// Makes the fake cluster report the counts of one recorded snapshot or sample.
 fn report(cluster: &mut FakeCluster, stream: &Value, list: &Value) {
     let name = stream["stream"].as_str().unwrap();
     let replicas = list["replicas"].as_object().unwrap();
@@ -29,7 +29,7 @@ fn report(cluster: &mut FakeCluster, stream: &Value, list: &Value) {
         cluster.change(server, name, "/state", state.clone());
         cluster.change(server, name, "/state/first_ts", cluster.ago(age as u64));
     }
-    // The rule does not ask which server leads a consumer.
+    // Gap detection doesn't depend on which server leads a consumer, so s1 leads them all.
     let consumers = list["consumers"].as_object().unwrap().iter().map(|(name, it)| {
         json!({"name": name, "cluster": {"leader": "s1"}, "config": {"filter_subjects": it["filters"]},
             "num_pending": it["num_pending"], "num_ack_pending": it["num_ack_pending"]})
@@ -37,7 +37,7 @@ fn report(cluster: &mut FakeCluster, stream: &Value, list: &Value) {
     cluster.change(1, name, "/consumer_detail", consumers.collect::<Value>());
 }
 
-/// Asks whether any one server may stop. Where the gate wants more samples than were recorded, they are repeated.
+/// Runs `ok-to-stop --any` on a recording. The samples are repeated if it needs more than were recorded.
 fn ask(stream: &Value, strict: bool) -> Safety {
     let mut cluster = FakeCluster::new(3, &[(stream["stream"].as_str().unwrap(), &[1, 2, 3])]);
     let (snapshots, samples) = stream["lists"].as_array().unwrap().split_at(2);
@@ -52,6 +52,7 @@ fn ask(stream: &Value, strict: bool) -> Safety {
     evidence.decision(&stop).safety()
 }
 
+/// Real gaps block the stop, and leftover messages on one replica do not.
 #[test]
 fn ok_to_stop_on_recorded_counts() {
     for stream in one_in(3, recordings("holes")) {
