@@ -1,7 +1,7 @@
-//! The promises of metawatch, checked with real replies, recordings of real clusters, scripted histories, the
-//! command line, and a few stories on real servers. `tests/live` has the other tests with real servers.
+//! Integration tests that use captured responses, recordings of real clusters, scripted scenarios and the
+//! CLI, plus a few end-to-end tests on real servers. The other tests with real servers are in `tests/live`.
 //!
-//! `UPDATE=1 cargo test --test metawatch` rewrites the golden files. Read the difference before you keep it.
+//! `UPDATE=1 cargo test --test metawatch` rewrites the golden files. Review the diff before you commit it.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

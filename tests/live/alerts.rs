@@ -1,4 +1,4 @@
-//! The main task: what a subscriber receives when a server stops, returns, or is removed.
+//! Tests the events that a subscriber receives when a server stops, returns or is removed.
 
 use futures_util::StreamExt;
 use metawatch::alert::{Reason, State};
@@ -26,7 +26,8 @@ async fn alert_reaches_reconnecting_subscriber() {
     client.flush().await.unwrap();
     cluster.stop(&follower).await.unwrap();
     let firing = watch.expect_peer(&follower, State::Firing).await;
-    // This client was reconnecting to another server when the alert was published.
+    // The client was reconnecting when the alert was first published, so it depends on the watcher repeating
+    // the event.
     let reported = async {
         loop {
             let message = alerts.next().await.unwrap();
@@ -98,7 +99,7 @@ async fn no_false_alert_after_full_outage() {
     }
     cluster.wait_until_healthy().await.unwrap();
     watch.expect_status(Status::Ok).await;
-    // That all servers were down is true, and may be told once they are back.
+    // META_108 is allowed, because it correctly reports afterwards that all servers were down.
     let seen = watch.stop().await;
     let fired = seen.iter().filter(|seen| seen.event.state == State::Firing);
     assert_eq!(fired.filter(|seen| seen.event.check != "META_108").count(), 0, "{seen:#?}");
@@ -112,6 +113,7 @@ fn restricted(name: &'static str, besides: &[&str]) -> User {
     User { account: "SYS", name, publish, subscribe }
 }
 
+/// `JSZ` is enough to detect a crash. Permission for `STATSZ` lets the watcher confirm the cause.
 #[tokio::test]
 async fn crash_detected_with_minimal_permissions() {
     let statsz = ["$SYS.REQ.SERVER.PING.STATSZ", "$SYS.REQ.SERVER.*.STATSZ"];
@@ -134,6 +136,8 @@ async fn crash_detected_with_minimal_permissions() {
     }
 }
 
+/// Missing permissions give the status `unknown` and no alerts. A user outside the system account gets an
+/// error.
 #[tokio::test]
 async fn missing_permissions_or_wrong_account() {
     let mut cannot_subscribe = restricted("deaf", &[]);

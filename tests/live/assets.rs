@@ -1,4 +1,4 @@
-//! The impact of crashes and the gate for stops, on clusters with streams.
+//! Tests `impact` and `ok-to-stop` on clusters with streams.
 
 mod replicas;
 pub(crate) mod writes;
@@ -32,7 +32,7 @@ async fn impact_correct_after_watcher_and_server_crash() {
     let (app, all) = (Application(cluster.client("app").await.unwrap()), assets(&[(1, 6), (2, 2), (3, 2)]));
     app.create(&all, "file").await.unwrap();
     app.fill(&all, 50).await.unwrap();
-    // The victim holds a stream that no survivor knows of.
+    // Kill the server that holds this R1 stream, which the surviving servers don't list.
     let info = app.request_with_retry("$JS.API.STREAM.INFO.R1_0", &json!({})).await.unwrap();
     let mut servers = ["s1", "s2", "s3"];
     servers.sort_by_key(|name| info["cluster"]["leader"] == *name);
@@ -86,7 +86,8 @@ async fn rolling_restart_keeps_memory_streams() {
     }
     let mut cluster = crate::fixtures::three().await;
     let (app, mut all) = (Application(cluster.client("app").await.unwrap()), assets(&[(3, 1)]));
-    // In memory, a consumer of one replica would lose its position, and so keep the gate closed.
+    // An R1 consumer with memory storage would lose its position, so `ok-to-stop` would never allow the
+    // restart.
     all.retain(|(_, replicas)| *replicas == 3);
     app.create(&all, "memory").await.unwrap();
     app.fill(&all, 2_000).await.unwrap();
@@ -106,7 +107,8 @@ async fn rolling_restart_keeps_memory_streams() {
     let script = |servers: &[&str], settings: &[(&str, &str)]| {
         let mut command =
             Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/examples/deploy/rolling-restart.sh"));
-        // The command returns at once, and the test restarts the server.
+        // The script's restart command only appends the server's name to a file. The test does the actual
+        // restart.
         command.arg(r#"printf %s "$1" >>"$WANTED""#).args(servers).env_clear().env("WANTED", &wanted);
         command.envs([
             ("PATH", &*path),
@@ -125,11 +127,12 @@ async fn rolling_restart_keeps_memory_streams() {
         (output.status.code() == Some(2) && names_it, json!(format!("{output:?}")))
     })
     .await;
-    // The command fails, because it cannot write there.
+    // `KEEP_MESSAGES=0` allows the stop. The restart command then fails, because `WANTED` is not a valid
+    // path.
     let let_go = script(&[holder], &[("KEEP_MESSAGES", "0"), ("WANTED", "")]).await.unwrap();
     assert!(String::from_utf8_lossy(&let_go.stderr).contains("the restart command failed"), "{let_go:?}");
     let rolled = async {
-        // With --strict, the consumer of one replica would block.
+        // With `--strict`, the R1 consumer would block the stop.
         let output =
             script(&["s1", "s2", "s3"], &[("STRICT", "0"), ("IGNORE", "LAB APP/ONLY")]).await.unwrap();
         assert!(output.status.success(), "{output:?}");
@@ -172,7 +175,7 @@ async fn many_accounts_odd_names_oversized_response() {
     );
     assert_eq!(run_json(&url, ADMIN, "ok-to-stop n2").await.0, 3);
 
-    // Noise stays large when it is compressed.
+    // Random metadata keeps the response above `max_pending` even when it is compressed.
     let mut random = crate::support::Random::new(1);
     for name in (0..8).map(|number| format!("LARGE{number}")) {
         let noise: String = (0..1_000).map(|_| format!("{:015x}", random.next() >> 4)).collect();
@@ -187,6 +190,7 @@ async fn many_accounts_odd_names_oversized_response() {
     .await;
 }
 
+/// Streams are evaluated across gateways, and during a partition the stop is not allowed from any side.
 #[tokio::test]
 async fn ok_to_stop_in_partitioned_supercluster() {
     let mut layout = Layout::cluster(3).proxied();

@@ -1,4 +1,4 @@
-//! Thousands of servers that answer at once: no reply may be lost.
+//! Checks that no response is dropped when thousands of simulated servers respond at once.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ mod fleet;
 #[path = "../fleet/system.rs"]
 mod system;
 
-/// More would take too long with an unoptimised build next to other tests.
+/// A debug build simulates fewer servers, because it would be too slow alongside other tests.
 const SERVERS: usize = if cfg!(debug_assertions) { 3_000 } else { 10_000 };
 
 #[tokio::test]
@@ -42,7 +42,8 @@ async fn no_responses_dropped_from_thousands_of_servers() {
     let mut collector = Collector::new(connection, clock, CollectorOptions::default()).await;
     let mut pipeline = Pipeline::new(settings(Duration::from_secs(1)));
     let mut lost = Vec::new();
-    // The first epochs may come before the real server has counted all of them.
+    // The first polls may be incomplete, because the real server hasn't counted all the simulated servers
+    // yet.
     let (mut number, mut complete, begun) = (0, 0, clock.now());
     while complete < 3 {
         number += 1;

@@ -1,4 +1,4 @@
-//! All checks except META_001, against real servers that give them a reason.
+//! Triggers checks other than META_001 on real servers.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::cluster::watch::{Seen, Watch, Watching};
 use crate::cluster::{Cluster, Layout, tested_version};
 use crate::fixtures::three;
 
-/// Returns options with every check, and with limits that a test can reach.
+/// Returns watcher options that enable every check, with these thresholds.
 fn all(limits: Limits) -> Watching {
     let checks = Some(CHECKS.iter().map(|check| check.code).collect());
     Watching { rules: Rules { checks, limits, ..Rules::default() }, ..Watching::default() }
@@ -76,7 +76,7 @@ async fn storage_alert_escalates_to_critical() {
     let over = watch.expect("room in the storage", over).await;
     assert_eq!(over.event.severity, Severity::Critical);
     watch.expect_status(Status::Ok).await;
-    // The end of each incident must arrive on the same subject as its beginning, for each server.
+    // Every incident that fired on `metawatch.critical.>` must also resolve there.
     let mut open = 1;
     while open > 0 {
         let copy = tokio::time::timeout(Duration::from_secs(30), critical.next()).await.unwrap().unwrap();
@@ -104,6 +104,8 @@ async fn change_leader(cluster: &Cluster) {
     panic!("{before} is still the leader");
 }
 
+/// By default, a rolling restart fires only META_001. With all checks enabled, leader changes, a restart and
+/// a smaller meta group each fire an alert.
 #[tokio::test]
 async fn leader_flapping_restart_and_shrink_checks() {
     let mut cluster = three().await;
@@ -125,7 +127,7 @@ async fn leader_flapping_restart_and_shrink_checks() {
     watch.expect_status(Status::Ok).await;
     for _ in 0..2 {
         change_leader(&cluster).await;
-        // The watcher must see each leader.
+        // Give the watcher time to observe each leader.
         tokio::time::sleep(Duration::from_secs(2)).await;
     }
     let flapping = expect(&mut watch, "META_003", State::Firing).await.event;
@@ -191,7 +193,7 @@ async fn rescue_resolves_only_quorum_alert() {
     let lost = expect(&mut watch, "META_006", State::Firing).await.event;
     let admin = cluster.client_soon("admin").await;
     let mut response = String::new();
-    // The surviving server refuses the request as long as it knows a leader.
+    // The surviving server rejects the request until it notices that the leader is gone.
     for _ in 0..60 {
         response = api_request(&admin, "$JS.API.META.RESCUE", r#"{"quorum_needed":1}"#).await;
         if response.contains(r#""new_quorum":1"#) {

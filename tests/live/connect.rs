@@ -1,4 +1,4 @@
-//! Connections to real servers: every login, every kind of encryption, and every way to fail.
+//! Tests connecting to real servers: authentication methods, reconnects and error messages.
 
 mod authentication;
 mod dns;
@@ -129,7 +129,7 @@ impl Operator {
         Self { account, user, config }
     }
 
-    /// Returns the JWT of the user. It expires at this second since 1970; 0 means never.
+    /// Returns the user's JWT. `expires` is a Unix time, or 0 for no expiry.
     pub(super) fn user_jwt(&self, expires: u64) -> String {
         self.jwt_by(&self.account, expires)
     }

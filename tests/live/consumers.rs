@@ -1,7 +1,8 @@
-//! One set of stories for all example pagers: with the recommended logins, on servers that require TLS.
+//! Runs the same scenarios against all example pagers, with the recommended users, on servers that require
+//! TLS.
 //!
-//! The certificate has only a host name, and the servers advertise their IP addresses. So a client knows each server
-//! twice, which makes it slow to leave a frozen server.
+//! The certificate has only a host name, while the servers advertise their IP addresses. A client therefore
+//! has two addresses for each server, which slows its failover from a frozen one.
 
 mod operator_mode;
 mod pagers;
@@ -21,9 +22,9 @@ use crate::cluster::{Cluster, LONG, Layout, tested_version};
 use crate::fixtures::server::Server;
 
 const ALL: [&str; 3] = ["s1", "s2", "s3"];
-/// A pager that ends a page too early has done so after this time.
+/// How long to wait to catch a pager that resolves an alert too early.
 const HOLD: Duration = Duration::from_secs(8);
-/// A pager that has heard no heartbeat for this many seconds has paged.
+/// The number of seconds without a heartbeat after which every pager must have paged.
 const SILENCE: u64 = 22;
 
 /// Returns the accounts of `user.conf`, with the manual's user `pager` and the users of the test itself.
@@ -42,7 +43,8 @@ fn accounts(password: &str) -> String {
     placeholders.iter().fold(accounts, |text, it| text.replace(it, &format!("{password:?}")))
 }
 
-/// Three servers. The harness's own clients cannot reach them: with `allow_non_tls`, nats-py would not use TLS.
+/// Three servers that require TLS, so the harness's plain clients cannot connect. `allow_non_tls` is not an
+/// option, because nats-py would then skip TLS.
 struct Site {
     cluster: Cluster,
     /// The user with which the pagers log in.
@@ -60,7 +62,7 @@ impl Site {
         let key = home.write("key.pem", &signed.signing_key.serialize_pem());
         let tls = format!("tls {{ cert_file: {ca:?}, key_file: {key:?}, timeout: 10 }}\n");
         let layout = Layout {
-            // The accounts are among the extra lines, which a reload can change.
+            // The accounts go in `extra`, so that the test can change passwords with a reload.
             accounts: Some(String::new()),
             extra: accounts(PASSWORD) + &tls,
             advertised: true,
@@ -129,7 +131,7 @@ impl Site {
         self.request_until(server, "CONNZ", request, |data| data["num_connections"] == pagers).await;
     }
 
-    /// Changes the pagers' password on these servers. A server disconnects the clients that have another.
+    /// Changes the pagers' password on these servers, which then disconnect clients that used the old one.
     fn set_password(&mut self, servers: &[&str], password: &str) {
         self.cluster.set_extra(&(accounts(password) + &self.tls));
         for server in servers {
@@ -137,14 +139,14 @@ impl Site {
         }
     }
 
-    /// Moves all pagers to one server, by refusing their login on the others meanwhile.
+    /// Forces all pagers onto `server` by temporarily rejecting their password on `others`.
     async fn move_pagers_to(&mut self, pagers: &Pagers, server: &str, others: &[&str]) {
         self.set_password(others, "refused");
         self.wait_for(pagers.count(), server).await;
         self.set_password(others, PASSWORD);
     }
 
-    /// Starts a watcher with the default interval. Returns it with its first heartbeat of this status.
+    /// Starts a watcher with the default interval, and waits for a heartbeat with `status`. Returns both.
     async fn watcher(&self, server: &str, user: &str, status: &str) -> (Sidecar, Value) {
         let admin = self.client(server, "admin").await;
         let mut heartbeats = admin.subscribe("metawatch.heartbeat").await.unwrap();
@@ -329,6 +331,7 @@ async fn repeat(sender: &Client, seconds: u64, beats: &[&Value]) {
     }
 }
 
+/// Invalid heartbeats, truncated alert lists and heartbeats from another system must not resolve a page.
 #[tokio::test]
 async fn pagers_resolve_only_on_confirmed_recovery() {
     let mut site = Site::prepare("pager").await;
@@ -359,7 +362,7 @@ async fn pagers_resolve_only_on_confirmed_recovery() {
 
     pagers.step("a second system");
     let other = with(&healthy, json!({"system": "other", "system_aliases": []}));
-    // One heartbeat with a long interval delays no page.
+    // A single heartbeat that claims a long interval must not delay the page for missing heartbeats.
     repeat(&sender, 1, &[&down, &with(&down, json!({"interval_ms": 3_600_000}))]).await;
     repeat(&sender, SILENCE, &[&other]).await;
     pagers.expect(&["+META_001", "+quiet no heartbeats"]).await;

@@ -85,7 +85,7 @@ async fn rejected_password_does_not_hide_outage() {
     }
     let (page, receiver) = (free_address(), Mock::default());
     let password = servers[0].write("password", "old");
-    // The other servers are only advertised.
+    // Configure only the first server, so that metawatch has to discover the others.
     let flags = format!("--server {} --user u --password file://{password}", servers[0].url());
     let _watcher = start(&servers[0], &format!("run {flags} --state none --listen {page}"));
     wait_for(r#""status":"OK","summary""#, async || get(page, "/status.json").await).await;
@@ -98,7 +98,8 @@ async fn rejected_password_does_not_hide_outage() {
         text.lines().last().unwrap_or_default().to_owned()
     };
     wait_for(" OK ", view).await;
-    // A forwarder that has never connected doesn't know the advertised servers, so it cannot miss them later.
+    // Wait until the forwarder has connected. Otherwise it wouldn't know the advertised servers, and couldn't
+    // report them as unreachable later.
     wait_for("forwarding to", async || std::fs::read_to_string(homes[0].join("forward.log")).unwrap()).await;
 
     for (number, server) in servers.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! Where alerts go: into other accounts, into streams, and over connections that come and go.
+//! Tests publishing alerts to other accounts, to streams, and over unreliable connections.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -50,7 +50,7 @@ async fn until<F: Future<Output = bool>>(what: &str, condition: impl Fn() -> F) 
     assert!(tokio::time::timeout(LONG, waiting).await.is_ok(), "not within {LONG:?}: {what}");
 }
 
-/// Returns a client of the account of the subscribers, as soon as one can connect.
+/// Connects to the subscribers' account, retrying until a server is up.
 async fn app_of(cluster: &Cluster) -> Client {
     cluster.client_soon("app").await
 }
@@ -114,7 +114,7 @@ async fn no_duplicates_after_stream_leader_crash() {
     let more: Vec<&str> = APP.into_iter().chain(["--publish-mode", "jetstream"]).collect();
     let sidecar = watcher(&cluster, &more);
     watch.expect_status(Status::Ok).await;
-    // Without a stream, alerts wait, and the log says what is missing.
+    // Without a stream, the alerts are queued, and the log explains that the stream is missing.
     let follower = cluster.follower("").await.unwrap();
     cluster.stop(&follower).await.unwrap();
     watch.expect_heartbeat("an alert that waits", |beat| beat.waiting > 0).await;
@@ -126,7 +126,7 @@ async fn no_duplicates_after_stream_leader_crash() {
     keep_alerts(&app, 3).await;
     watch.expect_heartbeat("nothing waits", |beat| beat.waiting == 0 && beat.status == Status::Ok).await;
     until("the first alert in the stream", || async { stored(&app).await.len() >= 2 }).await;
-    // Now the leader of the stream stops. Its alert is stored after a new leader is elected.
+    // Kill the stream's leader. The alert about that server is stored once the stream has a new leader.
     let info = api(&app, "$JS.API.STREAM.INFO.ALERTS", json!({})).await;
     let leader = info["cluster"]["leader"].as_str().unwrap().to_owned();
     cluster.kill(&leader).unwrap();
@@ -146,7 +146,7 @@ async fn no_duplicates_after_stream_leader_crash() {
 #[tokio::test]
 async fn no_events_lost_while_alert_server_down() {
     let mut cluster = three().await;
-    // A stream on that server stores what is published before any subscriber has reconnected.
+    // Capture the alerts in a stream, because the watcher may publish before a subscriber could reconnect.
     let mut alert_server =
         Cluster::prepare(Layout::cluster(1).version(tested_version().as_deref())).await.unwrap();
     alert_server.boot("s1").unwrap();
@@ -160,11 +160,11 @@ async fn no_events_lost_while_alert_server_down() {
     assert!(sidecar.log().contains("alerts: not connected"), "{}", sidecar.log());
     cluster.stop(&follower).await.unwrap();
     until("an alert in the log", || async { sidecar.log().contains("is offline") }).await;
-    // The alert was decided, but there was no server to publish it to.
+    // The alert fired while the alert server was down, so it must be published when that server returns.
     alert_server.boot("s1").unwrap();
     let app = app_of(&alert_server).await;
     until("the alert in the stream", || async { count(&app).await > 0 }).await;
-    // The server is gone again while the end of the incident is published.
+    // The alert server is down again when the incident resolves.
     alert_server.stop("s1").await.unwrap();
     cluster.boot(&follower).unwrap();
     until("the end in the log", || async { sidecar.log().contains("is back") }).await;
@@ -203,7 +203,7 @@ async fn wrong_alert_credentials_logged_once() {
 
 const FIRING: &str = include_str!("../data/events/v1/meta_001-firing-reported.json");
 
-/// Returns the events of many incidents, each with this many events. The incidents take turns.
+/// Returns `events` events for each of `incidents` incidents, interleaved.
 fn burst(incidents: u64, events: u64) -> Vec<Outgoing> {
     let model: AlertEvent = serde_json::from_str(FIRING).unwrap();
     let each = |seq, number| {
@@ -220,7 +220,7 @@ fn burst(incidents: u64, events: u64) -> Vec<Outgoing> {
         .collect()
 }
 
-/// Returns the event numbers of each incident.
+/// Groups the sequence numbers in these event IDs by incident.
 fn sequences(ids: &[String]) -> BTreeMap<String, Vec<u64>> {
     let mut sequences: BTreeMap<String, Vec<u64>> = BTreeMap::new();
     for id in ids {
@@ -301,7 +301,8 @@ async fn subjects_without_stream_do_not_block_others() {
         Cluster::prepare(Layout::cluster(1).version(tested_version().as_deref())).await.unwrap();
     alert_server.boot("s1").unwrap();
     let app = app_of(&alert_server).await;
-    // The stream accepts only the last incidents. They wait behind more refused events than may be in flight.
+    // The stream covers only the last two incidents. They are queued behind more rejected events than the
+    // in-flight limit allows.
     let subjects = ["metawatch.alert.*.*.s599.*", "metawatch.alert.*.*.s600.*"];
     let create = json!({ "name": "ALERTS", "subjects": subjects });
     until("a stream", || async {
@@ -369,7 +370,7 @@ async fn delivery_confirmed_with_minimal_permissions() {
     alert_server.boot("s1").unwrap();
     keep_alerts(&app_of(&alert_server).await, 1).await;
     for (name, mode) in [("usual", Mode::Core), ("least", Mode::Core), ("least", Mode::JetStream)] {
-        // More events than may be published without confirmation.
+        // The burst exceeds the limit on unconfirmed events, so it completes only if confirmations arrive.
         done(deliver(&alert_server.url("s1"), name, "_ALERTS", mode, burst(40, 50))).await;
     }
     let app = app_of(&alert_server).await;

@@ -1,5 +1,5 @@
-//! Further questions after an alert is published: what real servers answer, and that alerts also work without
-//! them.
+//! Tests the follow-up `RAFTZ` and `HEALTHZ` requests that add a diagnosis to an alert, and that alerts work
+//! without them.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use metawatch::event::heartbeat::Status;
 use crate::cluster::watch::{Seen, Watch, Watching};
 use crate::cluster::{Cluster, Layout, User, tested_version};
 
-/// Whether the servers answer `RAFTZ`. 2.10.25 and earlier do not.
+/// Whether the servers support `RAFTZ`, which 2.10.25 and earlier do not.
 fn has_raftz() -> bool {
     tested_version().is_none_or(|version| version != "2.10.25")
 }

@@ -1,4 +1,4 @@
-//! Real servers that run and answer, but take no part in the meta group.
+//! Tests servers that are running but cannot take part in the meta group, because of a disk or route failure.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::cluster::{Cluster, Layout, Mode, tested_version};
 use crate::fixtures::commands::{ADMIN, allowed, connect, refused};
 use crate::support::skipped;
 
-/// Returns the headlines of the faults that a check finds without a watcher.
+/// Runs a one-shot check through these servers, and returns the headlines of its faults.
 async fn checked(cluster: &Cluster, through: &str) -> Vec<String> {
     let config =
         cluster.connection(&Watching { servers: through.to_owned(), ..Watching::default() }).unwrap();
@@ -93,7 +93,7 @@ async fn stalled_system_route_detected_despite_traffic() {
     let mut watch =
         cluster.watch(Watching { servers: through.clone(), ..Watching::default() }).await.unwrap();
     watch.expect_status(Status::Ok).await;
-    // A route counts as stalled only after it was seen to deliver.
+    // The watcher reports a route as stalled only if it has seen traffic on it before, so give it time.
     tokio::time::sleep(Duration::from_secs(12)).await;
     allowed(&through, ADMIN, &leader).await;
     cluster.route(&one, &other, Mode::HoldSystemAccount);

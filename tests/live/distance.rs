@@ -1,7 +1,8 @@
-//! The commands that give one answer, with servers that are far away.
+//! Tests the one-shot commands over high-latency connections.
 //!
-//! `METAWATCH_TEST_CALLS=20` calls each command that often, at round trips of 0, 150 and 300 ms. Otherwise each is
-//! called once at 400 ms, so that a wait which barely holds at 300 ms does not pass by luck.
+//! By default, each command runs once with a round-trip time of 400 ms, so that a timeout that is barely
+//! enough for 300 ms cannot pass by luck. `METAWATCH_TEST_CALLS=20` instead runs each command 20 times at 0,
+//! 150 and 300 ms.
 
 use std::path::Path;
 
@@ -18,7 +19,8 @@ use crate::fixtures::server::{Certificates, Server};
 
 const COMMANDS: [&str; 5] = ["check", "view", "impact", "doctor", "ok-to-stop --any"];
 
-/// Starts `s1` to `s3`, and the cluster of `e1` to `e3`: a leaf cluster with its own domain, or behind gateways.
+/// Starts two clusters, `s1` to `s3` and `e1` to `e3`. The second is a leaf cluster with its own domain if
+/// `is_leaf` is set, and is connected by gateways otherwise.
 async fn two_regions(is_leaf: bool) -> Cluster {
     let mut layout = Layout { distant: true, ..Layout::cluster(3) };
     layout.nodes.extend(["e1", "e2", "e3"].map(|name| Node::new(name, "edge")));
@@ -33,7 +35,7 @@ async fn two_regions(is_leaf: bool) -> Cluster {
     cluster
 }
 
-/// Calls each command through `s1`, at each distance. Returns the wrong answers.
+/// Runs each command through `s1` at each latency, and describes the results that fail `is_right`.
 async fn wrong_results(cluster: &Cluster, is_right: impl Fn(&str, i32, &Value) -> bool) -> Vec<String> {
     let calls: Option<usize> = std::env::var("METAWATCH_TEST_CALLS").ok().map(|it| it.parse().unwrap());
     let (url, mut wrong) = (&cluster.url("s1"), Vec::new());
@@ -91,7 +93,7 @@ async fn commands_see_crash_in_distant_leaf_cluster() {
     let mut wrong =
         wrong_results(&cluster, |command, code, response| shows_health(2, command, code, response)).await;
     cluster.kill("e3").unwrap();
-    // Whatever e3 has led needs a new leader first.
+    // Wait until the Raft groups that e3 led have elected new leaders.
     allowed(&cluster.url("e1"), ADMIN, "e3").await;
     wrong.extend(wrong_results(&cluster, shows_dead_e3).await);
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
@@ -127,7 +129,8 @@ async fn commands_report_unreachable_meta_group() {
     futures_util::future::join_all(COMMANDS.into_iter().chain(["ok-to-stop e1"]).map(names_it)).await;
 }
 
-/// `check` and `impact` lead with the lost site, which must not block restarts in the hub.
+/// `check` and `impact` report the lost site in their headline, but `ok-to-stop` still allows restarts in the
+/// hub.
 #[tokio::test]
 async fn lost_leaf_site() {
     let mut cluster = two_regions(true).await;
@@ -171,7 +174,7 @@ async fn tls_connects_with_many_distant_addresses() {
     distance.set_millis(300);
     let urls = [(); 7].map(|()| format!("tls://127.0.0.1:{}", distance.proxy(server.port).unwrap()));
     let (_, response) = run_json(&urls.join(","), &format!("--tlsca {}", certificates.ca), "check").await;
-    // Only a command that has connected can find this out.
+    // The error about the system account proves that the command has connected.
     assert!(response["summary"].to_string().contains("system account"), "{response:#}");
 }
 
@@ -193,7 +196,8 @@ async fn timeout_applies_per_healthz_request() {
     }
     let port = cluster.distance().proxy(url.rsplit(':').next().unwrap().parse().unwrap()).unwrap();
     cluster.distance().set_millis(300);
-    // Eight requests go at once, so those for one server take at least 1.8 s.
+    // With eight concurrent requests, checking all accounts on one server takes at least 1.8 s, which exceeds
+    // `--timeout`.
     let response = allowed(&format!("127.0.0.1:{port}"), ADMIN, "s2 --timeout 1700ms").await;
     assert_eq!(response["unknown"], json!([]));
 }

@@ -1,5 +1,5 @@
-//! `metawatch doctor` against real servers: with everything in order, with each permission missing in turn,
-//! and in the wrong place.
+//! Tests `metawatch doctor` against real servers: with a correct setup, with each permission missing in turn,
+//! and with the wrong account or server.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -60,7 +60,8 @@ async fn run_doctor_at(cluster: &Cluster, urls: &str, user: &str, more: &[&str])
     (output.status.code(), report)
 }
 
-/// Returns the items with these outcomes: the permission to add if an item has one, else its topic and text.
+/// Describes the report items that have one of these outcomes, by the suggested permission if there is one,
+/// or else by topic and text.
 fn found(report: &Value, outcomes: &[&str]) -> Vec<String> {
     let items = report["items"].as_array().expect("items").iter();
     let wanted = items.filter(|item| outcomes.contains(&item["outcome"].as_str().expect("an outcome")));
@@ -78,7 +79,7 @@ fn found(report: &Value, outcomes: &[&str]) -> Vec<String> {
         .collect()
 }
 
-/// Returns everything that is not in order.
+/// Returns the report items whose outcome is `failed`, `warning` or `unknown`.
 fn problems(report: &Value) -> Vec<String> {
     found(report, &["failed", "warning", "unknown"])
 }
@@ -92,7 +93,8 @@ fn has_item(report: &Value, topic: &str, outcome: &str, words: &str) -> bool {
     })
 }
 
-/// Whether the servers support traces, which are messages that are not delivered.
+/// Whether the servers support message tracing, with which `doctor` tests a subject without delivering a
+/// message.
 fn traces() -> bool {
     tested_version().is_none_or(|version| metawatch::doctor::rights::knows_traces(&version))
 }
@@ -118,11 +120,11 @@ async fn shipped_config_passes_without_side_effects() {
         assert!(has_item(&report, "watchers", "note", "no running watcher found"), "{report:#}");
         assert!(!report.to_string().contains("forge"), "{report:#}");
     }
-    // Servers log whatever they refuse. Nothing that is tried may be refused to users who lack nothing.
+    // With the shipped permissions, `doctor` must not cause any permission violations in the server's log.
     let log = std::fs::read_to_string(cluster.dir().join("s1/log")).unwrap();
     assert!(!log.contains(" Violation - "), "{log}");
     check_undisturbed(&mut received).await;
-    // The same while a watcher is running.
+    // Repeat the check while a watcher is running.
     let mut watch = cluster.observe(Watching { user: "app", ..Watching::default() }).await.unwrap();
     let credentials = ["--user", "metawatch", "--password", "metawatch", "--inbox-prefix", "_METAWATCH"];
     let running = Sidecar::start(&cluster, Path::new(BINARY), "one", &cluster.urls(), &credentials).unwrap();
@@ -168,7 +170,7 @@ async fn credentials_checked_on_each_server() {
 
 #[tokio::test]
 async fn warns_of_forwarder_outside_system_account() {
-    // Only the second server tells a client its account.
+    // Of these two versions, only 2.15.1 reports a client's account to it.
     for version in ["2.10.25", "2.15.1"] {
         let mut cluster = Cluster::prepare(Layout::cluster(1).version(Some(version))).await.unwrap();
         cluster.boot("s1").unwrap();
@@ -187,8 +189,7 @@ async fn warns_of_forwarder_outside_system_account() {
     }
 }
 
-/// Returns the entries of the permission lists of a user in the shipped configuration: list, subject, and
-/// position.
+/// Returns a user's permissions in the shipped configuration, as pairs of operation and subject.
 fn permissions(user: &str) -> Vec<(&'static str, String)> {
     let text = shipped("user.conf");
     let start = text.find(&format!("user: {user}\n")).expect("the user");
@@ -208,9 +209,9 @@ fn permissions(user: &str) -> Vec<(&'static str, String)> {
     found
 }
 
-/// A user without one line of the shipped configuration.
+/// A copy of a user from the shipped configuration, with one permission removed.
 struct MissingPermission {
-    /// The user from whom the line was taken.
+    /// The name of the original user.
     user: &'static str,
     name: String,
     operation: &'static str,
@@ -218,7 +219,8 @@ struct MissingPermission {
     more: &'static [&'static str],
 }
 
-/// Returns the shipped configuration with one additional user for each of its lines.
+/// Returns the shipped configuration with one extra user for each permission that can be removed, and a list
+/// of those users.
 fn users_missing_one_permission() -> (String, Vec<MissingPermission>) {
     let text = shipped("user.conf");
     let mut accounts = text.clone();
@@ -268,12 +270,12 @@ async fn reports_each_missing_permission() {
                 ("publish", "$SYS.REQ.SERVER.PING.STATSZ") => {
                     return assert_eq!((code, problems(&report)), healthy, "{name}");
                 }
-                // The connection that monitors the servers does not need it.
+                // The monitoring connection doesn't need this permission.
                 ("publish", "$SYS.REQ.USER.INFO") if *user == "metawatch" && traces() => {
                     return assert_eq!((code, problems(&report)), healthy, "{name}");
                 }
                 ("publish", "$SYS.REQ.USER.INFO") if *user == "metawatch" => return,
-                // A watcher does not need it.
+                // A watcher doesn't need to subscribe to alerts.
                 ("subscribe", "metawatch.alert.>") => {
                     return assert_eq!((code, problems(&report)), healthy, "{name}");
                 }
@@ -307,8 +309,8 @@ async fn reports_each_missing_permission() {
                 .iter()
                 .any(|topic| reported.starts_with(topic))
             });
-            // Without its inbox the user can find out nothing else, and without its account not what it may
-            // publish.
+            // These two can cause further findings: without an inbox, `doctor` gets no responses, and without
+            // `USER.INFO` it cannot look up the publish permissions.
             let blind = ["_METAWATCH.>", "$SYS.REQ.USER.INFO"].contains(&subject.as_str());
             assert!(alone || blind || missing.len() > 1, "{name} lacks {line}: {reported:#?}");
             let optional = OPTIONAL.iter().any(|start| subject.starts_with(start));
@@ -320,6 +322,7 @@ async fn reports_each_missing_permission() {
     futures_util::stream::iter(trials).buffer_unordered(6).collect::<Vec<()>>().await;
 }
 
+/// `doctor` must list all the missing permissions in one run.
 #[tokio::test]
 async fn user_without_permissions() {
     let none = || vec!["nothing.at.all".to_owned()];
@@ -339,7 +342,7 @@ async fn user_without_permissions() {
     ] {
         assert!(reported.iter().any(|reported| reported == right), "{right}: {reported:#?}");
     }
-    // A permission that could not be tested must never be reported as in order.
+    // A permission that could not be tested must never be reported as `ok`.
     assert!(!found(&report, &["ok"]).iter().any(|reported| reported.starts_with("right:")), "{report:#}");
     assert!(has_item(&report, "account", "unknown", "no server responded"), "{report:#}");
 }
@@ -389,7 +392,8 @@ async fn detects_wrong_account_export_and_leaf_node() {
     );
     // A new leaf node counts too few servers until their next heartbeats, and `doctor` relies on that count.
     cluster.wait_until_counted("leaf1", 4).await.unwrap();
-    // A later address would overtake a leaf node that is slow to answer.
+    // Pass only the leaf node's address, or `doctor` might connect to another server if the leaf node is
+    // slow.
     let (_, report) = run_doctor_at(&cluster, &cluster.url("leaf1"), "admin", &[]).await;
     assert!(has_item(&report, "account", "note", "leaf1 is a leaf node"), "{report:#}");
     assert!(has_item(&report, "versions", "ok", "on 4 servers"), "{report:#}");
@@ -402,7 +406,7 @@ async fn detects_wrong_account_export_and_leaf_node() {
 
 #[tokio::test]
 async fn leaf_with_separate_system_account_fails() {
-    // Its hub is not running, and is not needed.
+    // The test doesn't need the hub, so the remote points to a closed port.
     let mut layout = Layout::cluster(1);
     layout.extra = "leafnodes { remotes: [{ url: \"nats-leaf://127.0.0.1:1\", account: APP }] }\n".to_owned();
     let cluster = alone(layout).await;
@@ -446,6 +450,8 @@ async fn reports_wrong_inbox_prefix() {
     assert!(code == Some(1) && is_named, "{report:#}");
 }
 
+/// Every command falls back to the `_METAWATCH` inbox prefix, and a test alert reaches the application's
+/// account.
 #[tokio::test]
 async fn inbox_prefix_fallback_and_test_alert() {
     let cluster = with_accounts("user.conf").await;

@@ -1,4 +1,4 @@
-//! Unannounced faults on real clusters: what fires, on which evidence, and what must not fire.
+//! Injects faults into real clusters, and checks which alerts fire and on what evidence.
 
 #![allow(clippy::disallowed_methods, reason = "a test waits in real time")]
 
@@ -62,7 +62,8 @@ async fn single_server_cluster_crash_seen_via_gateways() {
     watch.expect_peer(&follower, State::Resolved).await;
 }
 
-/// A longer pause may fire, and the real length of a pause depends on the machine.
+/// The longest pause that must not fire an alert. A busy machine can stretch a pause beyond this, in which
+/// case the test is skipped.
 const SHORT_PAUSE_MAX: Duration = Duration::from_millis(2_900);
 
 #[tokio::test]
@@ -118,7 +119,7 @@ async fn lame_duck_cause_kept_until_restart() {
     let leader = cluster.leader().await.unwrap();
     let follower = cluster.follower("").await.unwrap();
     let mut watch = watched_through(&cluster, &leader).await;
-    // Without a client it would exit at once.
+    // A server in lame duck mode exits immediately if it has no clients.
     let credentials = async_nats::ConnectOptions::with_user_and_password("app".into(), "app".into());
     let _client = credentials.connect(cluster.url(&follower)).await.unwrap();
     cluster.lame_duck(&follower).unwrap();
@@ -278,7 +279,7 @@ async fn leaf_domain_is_separate_meta_group() {
     admin.flush().await.unwrap();
     cluster.kill("e3").unwrap();
     let firing = watch.expect_peer("e3", State::Firing).await;
-    // The leaf cluster is asked for its routes by itself, and its servers answer that.
+    // The watcher must request the leaf cluster's routes with a `STATSZ` ping that is filtered by domain.
     let is_for_edge = |request: async_nats::Message| async move { request.payload == r#"{"domain":"edge"}"# };
     assert!(tokio::time::timeout(LONG, requests.by_ref().any(is_for_edge)).await.unwrap());
     check(&firing, Grounds::Observed, &[CauseKind::Crashed]);

@@ -85,6 +85,7 @@ pub(super) async fn https() -> (Mock, std::net::SocketAddr, String) {
     (mock, address, own.pem())
 }
 
+/// An HTTPS receiver is trusted only with its CA, and an unresponsive receiver doesn't block the others.
 #[tokio::test]
 async fn receiver_tls_timeout_and_proxy() {
     let cluster = alone(Layout::cluster(1)).await;
@@ -92,7 +93,7 @@ async fn receiver_tls_timeout_and_proxy() {
     let (mock, address, certificate) = https().await;
     let ca = dir.path().join("ca.pem");
     std::fs::write(&ca, certificate).unwrap();
-    // The operating system accepts connections to this port, but no program answers.
+    // The OS accepts connections to this port, but nothing ever responds.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let (hook, silent) = (format!("https://{address}/"), format!("http://{}/", silent.local_addr().unwrap()));
     let untrusting = Forwarder::start(&cluster, &["--webhook", &hook, "--webhook", &silent]);
@@ -111,7 +112,7 @@ async fn receiver_tls_timeout_and_proxy() {
     receivers::check_proxy(&address.to_string(), &ca).await;
 }
 
-/// Returns the header and the body of an answer.
+/// Sends a GET request, and returns the response's headers and body.
 async fn get(address: &str, path: &str) -> Option<(String, String)> {
     let mut stream = TcpStream::connect(address).await.ok()?;
     stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await.ok()?;
@@ -121,7 +122,7 @@ async fn get(address: &str, path: &str) -> Option<(String, String)> {
     Some((head.to_owned(), body.to_owned()))
 }
 
-/// An Alertmanager. It ends when this value is dropped.
+/// An Alertmanager. The process is killed on drop.
 pub(super) struct Alertmanager {
     _child: Child,
     _folder: TempDir,
@@ -129,7 +130,7 @@ pub(super) struct Alertmanager {
 }
 
 impl Alertmanager {
-    /// Starts it; `None` if it is not installed or does not start.
+    /// Starts Alertmanager, or returns `None` if it isn't installed or fails to start.
     pub(super) async fn start() -> Option<Self> {
         let dir = tempfile::tempdir().unwrap();
         let port = metawatch::shell::demo::process::free_port().unwrap();
@@ -165,7 +166,8 @@ impl Alertmanager {
         serde_json::from_str(&body).unwrap_or_default()
     }
 
-    /// Waits until an alert with these labels is active, or until none is.
+    /// Waits until an alert with this name and severity is active or, if `active` is false, until there is
+    /// none.
     pub(super) async fn wait(&self, name: &str, severity: &str, active: bool) -> Option<Value> {
         let waiting = async {
             loop {
@@ -215,7 +217,7 @@ async fn crash_and_dead_watcher_reach_alertmanager() {
         "{alert:#}"
     );
     assert!(alertmanager.wait("META_001", "warning", false).await.is_none());
-    // No watcher is running any more. This is reported, and open alerts stay open.
+    // Killing the only watcher must fire `MetawatchQuiet` and leave the open alert active.
     watcher.kill().unwrap();
     alertmanager.wait("MetawatchQuiet", "critical", true).await;
     assert!(alertmanager.wait("META_001", "critical", true).await.is_some());

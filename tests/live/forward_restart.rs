@@ -46,7 +46,7 @@ async fn queue_survives_crash_while_receiver_down() {
     forwarder.wait_for_log("3 events from before the restart").await;
     forwarder.stop().await;
 
-    // What has already arrived is not sent again, and the file contains no secret.
+    // Delivered events are not sent again after a restart, and the state file contains no secrets.
     let forwarder = Forwarder::start(&cluster, &flags);
     forwarder.wait_for_log("forwarding to webhook http").await;
     publish(&cluster, &event(3, "resolved")).await;

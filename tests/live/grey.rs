@@ -1,4 +1,4 @@
-//! Real servers that are neither cleanly up nor cleanly down.
+//! Tests grey failures on real servers, such as crash loops, missing routes and emptied volumes.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -31,7 +31,7 @@ async fn watch_at(cluster: &Cluster, server: &str) -> Watch {
     watch
 }
 
-/// Waits until a server that was just started listens, and so many answer through it.
+/// Waits until a newly started server accepts connections, and `count` servers respond through it.
 async fn wait_for_servers(cluster: &Cluster, server: &str, count: usize) {
     let listens = async {
         while cluster.wait_for_replies(server, count).await.is_err() {
@@ -131,13 +131,14 @@ async fn restart_with_empty_volumes_warns() {
         cluster.wipe(&name).unwrap();
         cluster.boot(&name).unwrap();
     }
-    // The subscriber connects again as well, and may miss the event.
+    // Check the heartbeat, because the subscriber is reconnecting too and may miss the event.
     let beat = watch.expect_heartbeat("META_105", |beat| has_open(beat, "META_105")).await;
     let lost: Vec<_> = beat.active.iter().filter(|it| it.check == "META_105").collect();
     assert!(matches!(lost[..], [one] if one.severity == Severity::Warning), "{beat:?}");
 }
 
-/// Before 2.12, the emptied server votes like any other.
+/// This needs 2.12 or later. On older versions, a server with an empty store votes normally, so the election
+/// wouldn't get stuck.
 #[tokio::test]
 async fn stuck_election_advises_starting_stopped_server() {
     let mut cluster = with_streams(Some("2.15.1")).await;
@@ -145,7 +146,8 @@ async fn stuck_election_advises_starting_stopped_server() {
     cluster.stop("s2").await.unwrap();
     cluster.stop("s3").await.unwrap();
     cluster.wipe("s3").unwrap();
-    // A leader that has not given up would take the emptied server back. One that stops may still be handing over.
+    // Wait until there is no leader, because a leader would let the wiped server rejoin. Check twice, because
+    // a stopping leader may still be transferring leadership.
     for _ in 0..2 {
         tokio::time::sleep(Duration::from_secs(1)).await;
         watch
@@ -183,7 +185,7 @@ async fn adding_domain_opens_one_incident_per_restart() {
     assert_eq!(incidents.len(), 3, "{}", watch.story());
 }
 
-/// Returns a sidecar with a state file once it has heard the present run of its server.
+/// Starts a watcher for the server `name`, and waits until it has saved that server's current ID to disk.
 async fn sidecar_of(cluster: &Cluster, name: &str) -> Sidecar {
     let program = Path::new(env!("CARGO_BIN_EXE_metawatch"));
     let sidecar = Sidecar::start(cluster, program, name, &cluster.url(name), &[]).unwrap();

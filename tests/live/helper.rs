@@ -1,4 +1,4 @@
-//! A helper in Python that runs a terminal or a browser and follows the commands of a test.
+//! Controls a Python helper process that drives a terminal or a browser for a test.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -9,10 +9,9 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
 use crate::support::path;
 
-/// The timeout of an answer.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A running helper. It ends when this value is dropped.
+/// A running helper. The process is killed on drop.
 pub(super) struct Helper {
     child: Child,
     commands: Option<ChildStdin>,
@@ -20,7 +19,7 @@ pub(super) struct Helper {
 }
 
 impl Helper {
-    /// Starts a script below `tests/`.
+    /// Starts a Python script, whose path is relative to `tests/data/`.
     pub(super) fn start(script: &str, arguments: &[&str], variables: &[(&str, &str)]) -> Self {
         let mut command = Command::new("python3");
         command.arg(path(script)).args(arguments).envs(variables.iter().copied()).kill_on_drop(true);
@@ -30,7 +29,7 @@ impl Helper {
         Self { child, commands, responses }
     }
 
-    /// Sends a command and returns the answer.
+    /// Sends a command and returns its result. Panics if the helper reports an error.
     #[track_caller]
     pub(super) fn send(&mut self, command: Value) -> impl Future<Output = Value> + '_ {
         let caller = std::panic::Location::caller();
@@ -49,7 +48,7 @@ impl Helper {
         }
     }
 
-    /// Lets it end in an orderly way.
+    /// Closes the helper's stdin and waits for it to exit.
     pub(super) async fn end(mut self) {
         drop(self.commands.take());
         tokio::time::timeout(RESPONSE_TIMEOUT, self.child.wait()).await.expect("an end").unwrap();

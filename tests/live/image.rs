@@ -1,5 +1,5 @@
-//! The files of a release: both unpacked programs and the image's program page for a real crash over https.
-//! The program of the other architecture runs under qemu-user.
+//! Tests the release artifacts. The binaries from both archives and from the container image must each report
+//! a real crash to an HTTPS receiver. The binary for the other architecture runs under qemu-user.
 
 use std::env::consts::ARCH;
 use std::ffi::OsStr;
@@ -20,7 +20,8 @@ use crate::support::skipped;
 const IMAGE_MAX: u64 = 20_000_000;
 const CERTIFICATES: &str = "etc/ssl/certs/ca-certificates.crt";
 
-/// Returns the folder of a release: `profile` itself if it is a path, else one built with this profile.
+/// Returns the directory of release artifacts. `profile` is either its path, or a Cargo profile to build them
+/// with.
 fn release(profile: &str) -> PathBuf {
     if profile.contains('/') {
         return fs::canonicalize(profile).unwrap();
@@ -38,7 +39,7 @@ fn done(command: &mut Command) -> String {
     String::from_utf8(output.stdout).unwrap().trim().to_owned()
 }
 
-/// A store for images in this folder.
+/// A buildah image store in this directory.
 struct Store<'a>(&'a Path);
 
 impl Store<'_> {
@@ -103,11 +104,11 @@ async fn release_artifacts_complete_and_report_crash() {
         check_crash_notification(contained, |certificate| fs::write(&bundle, certificate).unwrap()).await;
     let uid = status.lines().find(|line| line.starts_with("Uid:")).unwrap_or_default();
     assert!(uid.contains("65532") && status.contains("Name:\tmetawatch"), "{status}");
-    // This comes last, so that a large image hides no other fault.
+    // Check the size last, so that an oversized image doesn't hide other failures.
     assert!(profile == "dev" || sizes.iter().all(|size| *size < IMAGE_MAX), "{sizes:?}");
 }
 
-/// The image has one tag, and names its platform.
+/// Checks the image's tag and architecture.
 fn check_image(archive: &Path, platform: &str) {
     let read = |file: &str| -> Value {
         serde_json::from_str(&done(Command::new("tar").arg("xOf").arg(archive).arg(file))).unwrap()
@@ -118,7 +119,7 @@ fn check_image(archive: &Path, platform: &str) {
     assert_eq!(read(manifest["Config"].as_str().unwrap())["architecture"], platform);
 }
 
-/// The archive has its manual and completions, and a licence for each crate of the SBOM.
+/// Checks that the archive has the man page, the shell completions and a licence for each crate in the SBOM.
 fn check_docs_and_licences(files: &Path, sbom: &Path) {
     let shared =
         ["man/man1/metawatch.1", "bash-completion/completions/metawatch", "zsh/site-functions/_metawatch"];
@@ -139,8 +140,8 @@ fn check_docs_and_licences(files: &Path, sbom: &Path) {
     assert!(!text.contains(env!("CARGO_MANIFEST_DIR")) && !text.contains("proptest"));
 }
 
-/// Runs a watcher and a forwarder of a program, and kills a server. The receiver is refused until `trust` has got
-/// its certificate. Returns the `/proc` status of the watcher.
+/// Runs `program` as a watcher and a forwarder, kills a server, and expects a notification. The receiver's
+/// certificate must be rejected until `trust` installs it. Returns the watcher's `/proc` status.
 async fn check_crash_notification(program: impl Fn() -> Command, trust: impl FnOnce(&str)) -> String {
     let (mut cluster, (receiver, address, certificate)) = (three().await, https().await);
     let (urls, hook) = (cluster.urls(), format!("https://{address}/"));
@@ -179,11 +180,12 @@ async fn check_crash_notification(program: impl Fn() -> Command, trust: impl FnO
     status
 }
 
-/// A process that ends when this value is dropped.
+/// A child process that is stopped on drop.
 struct Running(Child);
 
 impl Running {
-    /// Each process started the next one. The last one is metawatch itself.
+    /// Returns the process ID of metawatch itself, which is the innermost descendant of wrappers such as
+    /// buildah.
     fn innermost(&self) -> u32 {
         std::iter::successors(Some(self.0.id()), |parent| children(*parent).first().copied()).last().unwrap()
     }
@@ -202,7 +204,7 @@ impl Drop for Running {
     }
 }
 
-/// Returns the processes that any thread of this process has started.
+/// Returns the child processes of all threads of `parent`.
 fn children(parent: u32) -> Vec<u32> {
     let threads = fs::read_dir(format!("/proc/{parent}/task")).into_iter().flatten().flatten();
     let started = threads.filter_map(|thread| fs::read_to_string(thread.path().join("children")).ok());

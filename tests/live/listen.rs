@@ -42,17 +42,17 @@ impl Listening {
         Self { child: command.spawn().unwrap(), out, err }
     }
 
-    /// Waits for its end. Returns the exit code and the data.
+    /// Waits for the process to exit, and returns its exit code and stdout.
     async fn ended(&mut self) -> (Option<i32>, String) {
         (self.child.wait().await.unwrap().code(), fs::read_to_string(&self.out).unwrap())
     }
 
-    /// Returns its messages for people, without the data.
+    /// Returns what the process has written to stderr.
     fn warnings(&self) -> String {
         fs::read_to_string(&self.err).unwrap()
     }
 
-    /// Waits until one of its files contains these words.
+    /// Waits until `file` contains `words`.
     async fn expect(&self, file: &Path, words: &str) {
         let printed = async {
             while !fs::read_to_string(file).unwrap().contains(words) {
@@ -117,7 +117,8 @@ async fn once_flag_output_and_exit_codes() {
         begins[1].contains("last heartbeat at ") && begins[1].contains("3 of 3 servers responded"),
         "{begins:?}"
     );
-    // A `listen` that starts after the event fetches it, once that is no longer published again.
+    // Wait until the watcher has stopped repeating the event, so that a new `listen` has to request the open
+    // alert.
     tokio::time::sleep(Duration::from_secs(4)).await;
     let late = run(&["--once", "--state", "firing", "--for", "80s"]).await.unwrap();
     let reported = String::from_utf8_lossy(&late.stdout).into_owned();

@@ -1,4 +1,4 @@
-//! Data that is lost on disk is named, and a stream that somebody deleted is not.
+//! Checks that data lost from disk is reported, but a deliberately deleted stream is not.
 
 use std::fs;
 use std::path::Path;
@@ -17,7 +17,7 @@ use crate::cluster::{Cluster, LONG, Layout, tested_version};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
 
-/// Waits until the watcher has saved an inventory that fits.
+/// Waits until the watcher's saved inventory satisfies `is_expected`.
 async fn inventory_that(cluster: &Cluster, is_expected: impl Fn(&str) -> bool) {
     let saved = || fs::read_to_string(cluster.dir().join("watcher.state.inventory")).unwrap_or_default();
     let waiting = async {
@@ -48,7 +48,7 @@ async fn create(app: &Application, stream: &str, replicas: usize, messages: usiz
     app.fill(&assets, messages).await.unwrap();
 }
 
-/// Later servers move such a consumer back by themselves.
+/// This uses 2.12.8, because later servers automatically reset a consumer that is ahead of its stream.
 #[tokio::test]
 async fn reports_consumer_ahead_of_stream() {
     let mut cluster = Cluster::start(Layout::cluster(3).version(Some("2.12.8"))).await.unwrap();

@@ -21,7 +21,7 @@ async fn manual_steps_grant_permissions_and_exports() {
     cluster.run(&nsc_steps("docs/permissions.md"));
     let application = cluster.client("app.creds").await;
     let mut received = application.subscribe("metawatch.>").await.unwrap();
-    // The server rejects this. Otherwise it would be the first message to arrive.
+    // The server must reject this forged heartbeat, which would otherwise be the first message to arrive.
     application.publish("metawatch.heartbeat", "forged".into()).await.unwrap();
     application.flush().await.unwrap();
     let servers = cluster.urls();
@@ -60,7 +60,7 @@ async fn quick_start_with_credentials_file() {
 
 #[tokio::test]
 async fn quick_start_with_restricted_user() {
-    // Permissions tells readers of the quick start to edit the user that they already have.
+    // docs/permissions.md tells readers who followed the quick start to edit their existing user.
     let restrict = nsc_steps("docs/permissions.md").replace("nsc add user", "nsc edit user");
     follow_quick_start(&(nsc_steps("docs/start.md") + &restrict)).await;
 }

@@ -1,4 +1,5 @@
-//! The commands, the service, the status page and the metrics give one verdict on a real system.
+//! Checks that the commands, the service, the status page and the metrics all report the same status for a
+//! real cluster.
 
 use std::fs::{self, File};
 use std::net::SocketAddr;
@@ -17,7 +18,7 @@ use crate::fixtures::http::free_address;
 use crate::prometheus::get;
 use crate::support::skipped;
 
-/// The verdicts, by their codes.
+/// The status names, indexed by exit code.
 const VERDICTS: [&str; 4] = ["OK", "WARNING", "CRITICAL", "UNKNOWN"];
 const SCREEN: &str = "view --watch --format json";
 
@@ -66,7 +67,7 @@ impl Site {
         parsed(&line.unwrap().unwrap_or_default())
     }
 
-    /// Returns the last status of the `view --watch` that runs all the time.
+    /// Returns the latest status printed by the background `view --watch`.
     fn running_screen(&self) -> Value {
         let lines = fs::read_to_string(self.cluster.dir().join("screen")).unwrap();
         lines.lines().rev().map(parsed).find(Value::is_object).unwrap_or_default()
@@ -76,8 +77,8 @@ impl Site {
         parsed(&get(self.listen, "/status.json", "*/*").await.1)
     }
 
-    /// Waits until the watcher has exactly these incidents, and all outputs agree. Only `check` and `view` without
-    /// `--watch` may have a verdict of their own.
+    /// Waits until the open incidents are exactly those of `checks`, and all outputs report `verdict`. The
+    /// one-shot commands `check` and `view` must report `one_shot_verdict` instead.
     async fn expect(&self, checks: &[&str], verdict: &str, one_shot_verdict: &str) {
         let is_expected = |status: &Value| {
             let open =
@@ -127,6 +128,7 @@ async fn create(
     (leader.to_owned(), cluster.names().into_iter().filter(|server| server != leader).collect())
 }
 
+/// The history and the open incidents must also survive a restart with a different `--server` list.
 #[tokio::test]
 async fn all_outputs_agree_on_status() {
     let cluster = Cluster::start(Layout::cluster(3).version(Some("2.15.1"))).await.unwrap();

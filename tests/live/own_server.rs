@@ -1,5 +1,5 @@
-//! The server that metawatch is connected to can fail like any other. When it freezes or is about to stop,
-//! metawatch connects to another one and reports it.
+//! Tests failures of the server that metawatch is connected to. When that server freezes or enters lame duck
+//! mode, metawatch must fail over and report it.
 
 use std::path::Path;
 use std::process::{Output, Stdio};
@@ -54,13 +54,13 @@ async fn freezes(mut cluster: Cluster, servers: &str) {
     assert!(tokio::time::timeout(LONG, is_home).await.is_ok(), "{}", watcher.log());
     assert_eq!(cluster.server_of("watcher").await.unwrap(), "s1");
     let log = watcher.log();
-    // One line each for the connection, the fault, its end, and the return. There may be a suspicion before,
-    // and one update of the cause.
+    // Expect one line each for the failover, the alert, its resolution and the return to s1. There may also
+    // be a `suspected` event and one update of the cause.
     let count = |text: &str| log.lines().filter(|line| line.contains(text)).count();
     assert_eq!((count("; reconnected"), count("s1 is back")), (1, 1), "{log}");
     let reported = log.lines().count() - lines_before;
     assert!((4..=6).contains(&reported), "{reported} lines: {log}");
-    // All other lines are about the alerts.
+    // Every warning or error must be about s1 or its alert.
     let warnings = log.lines().filter(|line| line.contains(" WARN ") || line.contains(" ERROR "));
     let other: Vec<&str> =
         warnings.filter(|line| !line.contains("s1") && !line.contains("alerting")).collect();
@@ -145,8 +145,7 @@ async fn check_and_view_skip_unresponsive_server() {
     }
 }
 
-/// Starts a proxy to a server. After the connection is established, it returns nothing more from the server.
-/// Returns the address of the proxy.
+/// Starts a proxy that stops forwarding the server's data after the NATS handshake, and returns its address.
 async fn start_stalling_proxy(server: &str) -> String {
     let server = server.trim_start_matches("nats://").to_owned();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -60,7 +60,7 @@ async fn event_stream_reports_outage_and_recovery() {
     watch.stop().await;
 }
 
-/// Waits for an event that fits.
+/// Reads server-sent events until a status satisfies `wanted`.
 async fn receive(stream: &mut TcpStream, received: &mut String, wanted: impl Fn(&Value) -> bool) {
     let receiving = async {
         let mut part = vec![0; 65_536];
@@ -88,7 +88,7 @@ const SQUEEZED: &str = "[...document.querySelectorAll('td, dd, .timeline b')].fi
     const { width, height } = range.getBoundingClientRect(); return width < 100 && height > 100; \
     }).map(cell => cell.innerText)";
 
-/// A browser, and the folder for its screenshots.
+/// A browser, and the directory for its screenshots.
 struct Browser {
     helper: Helper,
     pictures: PathBuf,
@@ -228,7 +228,8 @@ async fn browser_shows_outage_and_recovery() {
     let Some(mut browser) = Browser::start() else { return };
     let mut cluster = three().await;
     let listen = free_address();
-    // The watcher keeps its own server: after a move, it cannot know that no stop was announced.
+    // Keep the watcher on s1, which isn't killed. After a failover, it couldn't rule out a missed shutdown
+    // announcement, so it couldn't report a crash.
     let watching = Watching { listen: Some(listen), servers: cluster.url("s1"), ..Watching::default() };
     let mut watch = cluster.watch(watching).await.unwrap();
     watch.expect_status(Status::Ok).await;
@@ -238,7 +239,7 @@ async fn browser_shows_outage_and_recovery() {
         .await;
     browser.picture("healthy").await;
     let follower = cluster.follower("s1").await.unwrap();
-    // What the user has opened stays open from epoch to epoch.
+    // A section that the user has expanded must stay open when the status page refreshes.
     browser.helper.send(json!(["tell", "document.querySelector('details summary').click()"])).await;
     cluster.kill(&follower).unwrap();
     browser
@@ -251,7 +252,8 @@ async fn browser_shows_outage_and_recovery() {
         assert_eq!(first.matches(once).count(), 1, "{once:?} in {first}");
     }
     assert!(!first.contains("Replies"), "the counters of the watcher are folded away: {first}");
-    // A browser sends `toggle` later, so the next epoch could draw the page anew before it knows what is open.
+    // Dispatch `toggle` immediately. The browser fires it asynchronously, so a refresh could otherwise
+    // collapse the sections again.
     let unfold = "document.querySelectorAll('.incident details').forEach(folded => { \
                   folded.open = true; folded.dispatchEvent(new Event('toggle')); })";
     browser.helper.send(json!(["tell", unfold])).await;

@@ -39,7 +39,7 @@ fn program(name: &str) -> Option<PathBuf> {
     found
 }
 
-/// Returns the status and the body of an answer; status 0 if nothing listens there yet.
+/// Sends a GET request, and returns the status code and body. The code is 0 if nothing is listening yet.
 pub(crate) async fn get(address: SocketAddr, path: &str, accept: &str) -> (u16, String) {
     if tokio::net::TcpStream::connect(address).await.is_err() {
         return (0, String::new());
@@ -53,7 +53,7 @@ pub(crate) async fn get(address: SocketAddr, path: &str, accept: &str) -> (u16, 
 
 const OPENMETRICS: &str = "application/openmetrics-text;version=1.0.0";
 
-/// Waits until an answer fits, and returns it.
+/// Polls `path` until the response satisfies `is_expected`, and returns its body.
 async fn until(
     address: SocketAddr,
     path: &str,
@@ -71,14 +71,14 @@ async fn until(
     }
 }
 
-/// A Prometheus. It ends when this value is dropped.
+/// A Prometheus. The process is killed on drop.
 struct Prometheus {
     child: Child,
     address: SocketAddr,
 }
 
 impl Prometheus {
-    /// Starts it. It scrapes this address every second, with the shipped rules.
+    /// Starts Prometheus with the shipped rules, scraping the address `scraped` every second.
     fn start(binary: &Path, dir: &Path, scraped: SocketAddr) -> Self {
         let address = free_address();
         let rules = deployed("metawatch.rules.yml");
@@ -121,7 +121,7 @@ impl Prometheus {
                 let values: Vec<String> =
                     series.map(|one| one["value"][1].as_str().unwrap().to_owned()).collect();
                 assert!(!values.contains(&"NaN".to_owned()), "{query}");
-                // Queries that show only problems, or only what is known, may return nothing.
+                // A query that ends in a comparison with 0 filters its series, so it may return none.
                 assert!(!values.is_empty() || query.ends_with(" 0"), "nothing to draw: {query}");
                 drawn.entry(panel["title"].as_str().unwrap().to_owned()).or_default().extend(values);
             }
@@ -194,7 +194,7 @@ async fn rules_and_dashboard_follow_crash() {
     until(prometheus.address, "/-/ready", "ready", |status, _| status == 200).await;
     let healthy = until(listen, "/metrics", "OK", |_, body| body.contains("\nmetawatch_status 0\n")).await;
     let healthy = Samples::read(&healthy);
-    // Prometheus has read all series.
+    // Wait until Prometheus has scraped every series.
     until(prometheus.address, "/api/v1/query?query=scrape_samples_scraped", "all series", |_, body| {
         body.contains(&format!("\"{}\"", healthy.len()))
     })
@@ -218,7 +218,8 @@ async fn rules_and_dashboard_follow_crash() {
     }
     let second = cluster.names().into_iter().find(|name| *name != follower).unwrap();
     cluster.kill(&second).unwrap();
-    // If that was the watcher's own server, it first sees nobody. Then the number of online peers is unknown, too.
+    // If the watcher was connected to that server, it briefly sees no servers, which also makes the online
+    // count NaN. So wait until one server responds.
     let leaderless = "metawatch_meta_online and metawatch_meta_answering == 1";
     let leaderless = format!("/api/v1/query?query={}", filled(leaderless));
     until(prometheus.address, &leaderless, "no leader", |_, body| body.contains("NaN")).await;
@@ -228,7 +229,7 @@ async fn rules_and_dashboard_follow_crash() {
     prometheus.fires(&[]).await;
     cluster.kill(&follower).unwrap();
     prometheus.fires(&[("MetawatchPeerOffline", &offline)]).await;
-    // Stopping the watcher resolves no alert.
+    // Stopping the watcher must not resolve the open alert.
     watch.stop().await;
     let silent = ("MetawatchSilent", "JetStream may be unmonitored");
     prometheus.fires(&[("MetawatchPeerOffline", &offline), silent]).await;
@@ -277,6 +278,7 @@ async fn rules_and_metrics_pass_promtool() {
     watch.stop().await;
 }
 
+/// `/readyz` stays OK with one server down, and fails when all are down. `/healthz` stays OK even then.
 #[tokio::test]
 async fn health_probes_during_server_outage() {
     let mut cluster = three().await;
@@ -307,6 +309,8 @@ async fn health_probes_during_server_outage() {
     watch.stop().await;
 }
 
+/// One watcher is active, two are standbys and two are reserves. Reserves don't poll, so they export no meta
+/// group metrics.
 #[tokio::test]
 async fn role_metrics_with_five_watchers() {
     let cluster = three().await;

@@ -1,4 +1,4 @@
-//! Runs every command in the READMEs exactly as written there.
+//! Runs the commands in the README and the manual exactly as written.
 
 mod nats_cli;
 mod quick_start;
@@ -86,7 +86,7 @@ fn commands_in(text: &str) -> Vec<String> {
         match (line.strip_prefix("```"), block) {
             (Some(kind), "") => block = if kind.is_empty() { "text" } else { kind },
             (Some(_), _) => block = "",
-            // The first line of a loop stands for all of it.
+            // Record only the first line of a loop.
             (None, "sh") if line.starts_with("for ") && line.ends_with("; do") => {
                 found.push(line);
                 block = "loop";
@@ -116,7 +116,7 @@ pub(super) fn shell(dir: &Path, contexts: &[(&str, Value)], command: &str) -> Co
         if command.contains(['|', ';', '&']) { command.to_owned() } else { format!("exec {command}") };
     shell.args(["-c", &command]).current_dir(dir).env("PATH", path).env("HOME", dir);
     shell.env("XDG_CONFIG_HOME", dir).env("XDG_STATE_HOME", dir);
-    // The login of the person who runs this must not matter.
+    // Ignore any NATS settings and credentials in the developer's environment.
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
         if text.starts_with("NATS_") || text.starts_with("METAWATCH_") {
@@ -139,7 +139,7 @@ async fn check(cluster: &Cluster, dir: &Path, command: &str) {
     let system = json!({ "url": cluster.urls(), "user": "admin", "password": "admin" });
     let child = shell(dir, &[("system", system)], command).spawn().unwrap();
     if is_long_running(command) {
-        // This is long enough for a command to be refused or to miss its server.
+        // This is long enough for the command to fail on invalid arguments or an unreachable server.
         tokio::time::sleep(Duration::from_secs(3)).await;
         Command::new("kill").args(["-INT", &child.id().to_string()]).status().unwrap();
     }
@@ -166,8 +166,8 @@ async fn documented_commands_succeed() {
         let pages = fs::read_dir(root().join(dir)).unwrap();
         pages.map(move |page| format!("{dir}/{}", page.unwrap().file_name().display()))
     });
-    // The benchmarks take hours, and the path to a first page has a test of its own. The runbook's commands need a
-    // fault to repair, so `tests/recipes` runs them.
+    // Skip the benchmarks, which take hours, and the quick start, which has its own test. The runbook and the
+    // procedures need a broken cluster, so `tests/recipes` runs their commands.
     let apart = ["docs/internals/figures.md", quick_start::GUIDE, "docs/runbook.md", "docs/procedures.md"];
     let mut files: Vec<String> =
         pages.filter(|page| page.ends_with(".md") && !apart.contains(&page.as_str())).collect();
@@ -176,7 +176,7 @@ async fn documented_commands_succeed() {
     let mut ran = 0;
     for file in files {
         for command in commands(&file) {
-            // What follows these pipes changes the host, or a cluster.
+            // Drop the rest of the pipeline if it would modify the host or a Kubernetes cluster.
             let pipe = [" | sudo ", " | kubectl ", " | helm "].iter().find_map(|pipe| command.find(pipe));
             let command = &command[..pipe.unwrap_or(command.len())];
             if command == "echo $?" || ELSEWHERE.iter().any(|(start, _)| command.starts_with(start)) {

@@ -1,4 +1,4 @@
-//! The shipped configuration files on real servers, without changes.
+//! Tests the configuration files in `examples/deploy` on real servers.
 
 mod planned;
 mod rolling_restart;
@@ -31,7 +31,7 @@ fn seen_by(user: &'static str) -> Watching {
     Watching { user, ..Watching::default() }
 }
 
-/// The words with which a watcher reports a missing permission.
+/// Log fragments that show that a watcher is missing a permission.
 const PERMISSION_ERRORS: [&str; 4] =
     ["not permitted", "ermission", "cannot communicate with other watchers", "the micro service"];
 
@@ -94,7 +94,7 @@ async fn alert_user_publishes_to_shipped_streams() {
                 if response["config"].is_object() {
                     break;
                 }
-                // The servers may not be ready yet. Any other refusal is permanent.
+                // Retry, because JetStream may not be ready yet. A permanent error ends in the timeout.
                 tokio::time::sleep(Duration::from_millis(500)).await;
             }
         };
@@ -114,8 +114,9 @@ async fn alert_user_publishes_to_shipped_streams() {
     let response = app.request("metawatch.check", "".into()).await.expect("the service answers here, too");
     assert!(String::from_utf8_lossy(&response.payload).contains(r#""status":"OK""#), "{response:?}");
     assert_no_permission_errors(&sidecar);
-    // The stream keeps one message of the alert, which is its end. The end is published again, under a new id, when
-    // the server's replicas have caught up.
+    // The stream keeps only the alert's latest event, which is the resolution. Compare with the latest event
+    // received, because the resolution is published again under a new ID once the server's replicas have
+    // caught up.
     let subject = format!("metawatch.last.META_001.default.{follower}");
     let request = json!({ "last_by_subj": subject }).to_string();
     let read = async {
@@ -150,7 +151,7 @@ async fn alert_user_confirms_core_delivery() {
     let follower = cluster.follower("").await.unwrap();
     cluster.stop(&follower).await.unwrap();
     watch.expect_peer(&follower, State::Firing).await;
-    // Delivered events are not stored for the next run.
+    // Events leave the state file's queue once their delivery is confirmed.
     let state = cluster.dir().join("alone.state");
     let settled = async {
         while fs::read_to_string(&state).unwrap_or_default().contains("\"waiting\"") {
@@ -186,7 +187,8 @@ async fn pager_user_cannot_forge_alerts() {
     }
 }
 
-/// Returns the examples in the help and next to the shipped files that publish with a login of their own.
+/// Returns the `metawatch run` examples in the help and docs/connecting.md that use a separate connection for
+/// alerts.
 fn alert_connection_examples() -> Vec<String> {
     let help = Command::new(env!("CARGO_BIN_EXE_metawatch")).args(["run", "--help"]).output().unwrap();
     let help = String::from_utf8(help.stdout).unwrap();

@@ -15,7 +15,7 @@ use crate::fixtures::three;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
 
-/// Waits until the file has whole lines that contain these words, and returns them.
+/// Waits until the file contains `words` and ends with a complete line, and returns its contents.
 async fn written(file: &Path, words: &str) -> String {
     let wait = async {
         loop {

@@ -1,5 +1,5 @@
-//! A watcher in a failing environment: disks that hang, pauses of the process, floods, and servers that
-//! accept little.
+//! Tests a watcher under adverse conditions: a hung disk, process pauses, message floods and a small
+//! `max_payload`.
 
 use std::path::Path;
 use std::time::Duration;
@@ -48,21 +48,21 @@ async fn alerts_continue_while_state_disk_hangs() {
     assert!(disk.set_frozen(true));
     cluster.stop(&follower).await.unwrap();
     let firing = watch.expect_peer(&follower, State::Firing).await;
-    // The update with the impact may be on its way. It must get out while the disk hangs.
+    // An update with the impact may still be queued, and must be published although the disk hangs.
     let unsaved = watch.expect_heartbeat("unsaved, all sent", |beat| beat.unsaved && beat.waiting == 0).await;
     assert_eq!((unsaved.status, unsaved.waiting), (Status::Alerting, 0), "{unsaved:?}");
-    // The next events arrive too.
+    // Later events must be published too.
     cluster.boot(&follower).unwrap();
     let resolved = watch.expect_peer(&follower, State::Resolved).await;
     assert_eq!(resolved.event.incident, firing.event.incident);
     assert_eq!(sidecar.log().matches("the disk is not responding").count(), 1, "{}", sidecar.log());
-    // When the disk answers again, the missing state is saved.
+    // Once the disk recovers, the state is saved.
     assert!(disk.set_frozen(false));
     watch.expect_heartbeat("one that tells that all is saved", |beat| !beat.unsaved).await;
     until("the state file written again", || sidecar.log().contains("the state file can be written again"))
         .await;
-    // The process also ends while the disk hangs. (The kernel holds one of its threads, so the process
-    // remains, although everything else in it has ended.)
+    // Shutdown must also complete while the disk hangs. Check the log, because one thread is blocked in the
+    // kernel, so the process cannot exit until the disk recovers.
     assert!(disk.set_frozen(true));
     cluster.stop(&follower).await.unwrap();
     watch.expect_heartbeat("one that tells of the disk again", |beat| beat.unsaved).await;
@@ -229,7 +229,7 @@ async fn stays_active_during_watcher_subject_flood() {
     flooding.abort();
     let lost = last.lost.get("peer_messages").copied().unwrap_or_default();
     assert!(lost > 50_000, "{last:?}");
-    // The watcher stayed active: every epoch has its heartbeat.
+    // The flood must not have made the watcher give up the active role.
     let log = sidecar.log();
     assert!(
         !log.contains("lost contact") && !log.contains("cannot communicate with other watchers"),

@@ -1,5 +1,5 @@
-//! Logins and certificates that are renewed under a running watcher. It reads its files again at every
-//! connect, and needs no restart.
+//! Tests rotating credentials and certificates while a watcher is running. It rereads the files on every
+//! connection attempt, so it needs no restart.
 
 #![allow(clippy::disallowed_methods, reason = "a login expires in real time")]
 
@@ -20,12 +20,12 @@ use crate::fixtures::server::{Certificates, Server};
 struct Watcher {
     log: PathBuf,
     process: Process,
-    /// How often it has reconnected.
+    /// The number of reconnects so far.
     returns: usize,
 }
 
 impl Watcher {
-    /// Starts it and waits until it is connected.
+    /// Starts a watcher and waits until it is connected.
     async fn start(server: &mut Server, flags: &[&str], environment: &[(&str, &str)]) -> Self {
         let log = server.home.path().join("watcher.log");
         let mut command = Command::new(env!("CARGO_BIN_EXE_metawatch"));
@@ -53,7 +53,7 @@ impl Watcher {
         assert!(timeout(LONG, reported).await.is_ok(), "no {count} × {words}: {}", self.text());
     }
 
-    /// Waits until it has reconnected once more, without a refusal since the last time.
+    /// Waits for the next reconnect, and checks that no attempt was rejected since the previous one.
     async fn is_back(&mut self, what: &str) {
         const BACK: &str = "reconnected";
         self.returns += 1;
@@ -67,7 +67,7 @@ impl Watcher {
     }
 }
 
-/// Replaces the server by one with this configuration.
+/// Restarts the server with this configuration.
 async fn renew(server: &mut Server, config: &str) {
     server.stop();
     server.start(config).await;
@@ -131,7 +131,7 @@ async fn expired_jwt_replaced_without_restart() {
             reported.contains("the credentials have expired") && !reported.contains("ERROR"),
             "{reported}"
         );
-        // Once more: the expired login was not used again.
+        // Force another reconnect, to check that the expired JWT isn't used again.
         renew(&mut server, &operator.config).await;
         watcher.is_back("a renewed JWT").await;
         let lists = fs::read_to_string(format!("/proc/{}/cmdline", watcher.process.id())).unwrap();
@@ -151,8 +151,8 @@ async fn ca_and_client_certificate_rotation() {
     let (cert, key) = certificates.client.clone();
     let flags = ["--tlsca", &certificates.ca, "--tlscert", &cert, "--tlskey", &key];
     let mut watcher = Watcher::start(&mut server, &flags, &[]).await;
-    // Another certificate authority in the same files. A client that still trusts the old one rejects its
-    // certificates.
+    // Overwrite the files with a new CA and new certificates, which a client that cached the old CA would
+    // reject.
     let certificates = Certificates::new(&server);
     renew(&mut server, &tls(&certificates)).await;
     watcher.is_back("other certificates").await;

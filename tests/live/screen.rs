@@ -17,7 +17,7 @@ const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
 struct Terminal {
     helper: Helper,
     screen: vt100::Parser,
-    /// Everything that was written to it.
+    /// All bytes that the program has written to the terminal.
     written: Vec<u8>,
 }
 
@@ -35,7 +35,7 @@ impl Terminal {
         Self { helper, screen: vt100::Parser::new(rows, columns, 0), written: Vec::new() }
     }
 
-    /// Returns its current content.
+    /// Returns the text that is currently on the screen.
     async fn text(&mut self) -> String {
         let written = self.helper.send(json!(["screen"])).await;
         let written = base64::engine::general_purpose::STANDARD.decode(written.as_str().unwrap()).unwrap();
@@ -44,7 +44,7 @@ impl Terminal {
         self.screen.screen().contents()
     }
 
-    /// Waits until it shows all of these words.
+    /// Waits until the screen shows all of `words`.
     async fn expect(&mut self, words: &[&str]) -> String {
         let until = Instant::now() + LONG;
         loop {
@@ -71,7 +71,7 @@ impl Terminal {
     async fn expect_restored(&mut self, code: i64) {
         let ended = self.helper.send(json!(["end", 10])).await;
         let until = Instant::now() + LONG;
-        // Its last output may still be on the way.
+        // The program's last output may not have been read yet.
         while !self.written.ends_with(b"\x1b[?1049l") && Instant::now() < until {
             self.text().await;
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -91,8 +91,9 @@ impl Terminal {
     }
 }
 
-/// Counts how often a line was erased after it had been filled. The cursor of xterm is then still on the last
-/// column, whose character is lost; that of our emulator has moved on.
+/// Counts the erase-to-end-of-line sequences that directly follow a full line. In xterm, they delete the last
+/// character, because the cursor stays on the last column. Our emulator moves the cursor on, so its screen
+/// wouldn't show that bug.
 fn erasures_of_the_last_column(written: &[u8], columns: u16, rows: u16) -> usize {
     let mut screen = vt100::Parser::new(rows, columns, 0);
     let (mut full_lines, mut erased) = (0, 0);
@@ -127,7 +128,7 @@ async fn shows_outage_and_handles_keys() {
         ])
         .await;
     assert!(text.contains("CRITICAL"), "{text}");
-    // The length of the reasons decides whether the events are on the first page.
+    // Page down, because a long alert text can push the events off the first screen.
     terminal.type_in("d\x1b[6~").await;
     terminal.expect(&["RECENT EVENTS"]).await;
     assert_eq!(erasures_of_the_last_column(&terminal.written, 80, 24), 0, "{text}");
@@ -170,7 +171,7 @@ async fn terminal_resize_and_hangup() {
         let text = terminal.expect(words).await;
         assert!(text.lines().count() <= rows.into(), "{columns}x{rows}: {text}");
     }
-    // If an epoch contains nothing new, little is drawn, so nothing flickers.
+    // When nothing changes, little must be redrawn, or the screen would flicker.
     terminal.text().await;
     let before = terminal.written.len();
     tokio::time::sleep(Duration::from_secs(3)).await;
@@ -180,7 +181,7 @@ async fn terminal_resize_and_hangup() {
     assert!(!drawn.windows(4).any(|bytes| bytes == b"\x1b[2J"), "the screen is never cleared in between");
     terminal.helper.send(json!(["hangup"])).await;
     let ended = terminal.helper.send(json!(["end", 10])).await;
-    // Nothing reads the exit code any more. It only must not be a signal or a panic.
+    // After a hangup, the exit code doesn't matter, as long as it isn't from a signal or a panic.
     assert!(matches!(ended.as_i64(), Some(0 | 1)), "without a terminal it ends: {ended}");
     terminal.helper.end().await;
 }
@@ -210,7 +211,7 @@ async fn exits_while_terminal_is_blocked() {
     let mut terminal = Terminal::start(&cluster, 200, 60);
     terminal.expect(&["q quit"]).await;
     terminal.helper.send(json!(["stall"])).await;
-    // Each new size is drawn again, until the terminal is full.
+    // Each resize causes a redraw, which eventually fills the terminal's output buffer.
     for columns in 0..60 {
         terminal.helper.send(json!(["size", 100 + columns, 60])).await;
         tokio::time::sleep(Duration::from_millis(50)).await;

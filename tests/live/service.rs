@@ -1,4 +1,4 @@
-//! The micro service: the requests that a running watcher answers.
+//! Tests the NATS micro service that a running watcher provides.
 
 pub(super) mod assets;
 mod gate;
@@ -57,7 +57,8 @@ async fn rejects_bad_requests_and_limits_floods() {
         assert_eq!(code.as_deref(), Some("400"));
     }
     assert_eq!(call_endpoint(&client, "view", b" {} ".to_vec()).await.0, None);
-    // Without a reply subject, or with one that belongs to something else, nothing may be answered.
+    // The service must not respond if the reply subject is missing or reserved, such as an alert or system
+    // subject.
     let mut own = client.subscribe("metawatch.alert.>").await.unwrap();
     client.publish("metawatch.view", "".into()).await.unwrap();
     for reply in ["metawatch.alert.META_001.default.s1.firing", "$SYS.REQ.SERVER.PING", "$JS.API.STREAM.LIST"]
@@ -80,7 +81,7 @@ async fn rejects_bad_requests_and_limits_floods() {
     assert!(strange.is_err(), "an answer went to an alert subject: {strange:?}");
 }
 
-/// Returns all answers that arrive within a while, collected as a client does.
+/// Sends a request, and collects responses until none has arrived for a second.
 async fn request_all(client: &Client, subject: &str) -> Vec<Value> {
     let inbox = client.new_inbox();
     let mut responses = client.subscribe(inbox.clone()).await.unwrap();
@@ -92,6 +93,7 @@ async fn request_all(client: &Client, subject: &str) -> Vec<Value> {
     all
 }
 
+/// Both watchers are discoverable, but only one responds to each endpoint request.
 #[tokio::test]
 async fn service_discovery_with_two_watchers() {
     let cluster = three().await;
@@ -126,8 +128,8 @@ async fn service_discovery_with_two_watchers() {
     assert_eq!(checks, 1, "{stats:#?}");
     let own = format!("$SRV.PING.metawatch.{}", info["id"].as_str().unwrap());
     assert_eq!(request_all(&client, &own).await.len(), 1);
-    // Requests cannot redirect its answers to other subjects, and an answer that cannot be sent does not stop
-    // the service.
+    // A request must not be able to direct a response to a reserved subject, and an invalid reply subject
+    // must not stop the service.
     let mut strange = client.subscribe("metawatch.alert.>").await.unwrap();
     for reply in
         ["metawatch.alert.META_001.default.s1.firing", "$JS.API.STREAM.PURGE.A", "a..b", "a.*", ".", ">"]

@@ -74,7 +74,7 @@ async fn active_watcher_hands_over_on_sigterm() {
     leaving.signal("TERM").unwrap();
     assert_eq!(leaving.wait().unwrap(), Some(0), "{}", leaving.log());
     watch.expect_heartbeat("another speaker", |beat| beat.speaker != first).await;
-    // It may not have heard from the third one yet.
+    // The new active watcher may not have heard from the remaining standby yet.
     watch.expect_heartbeat("both that are left", |beat| beat.speaker != first && beat.watchers == 2).await;
 }
 
@@ -151,8 +151,8 @@ async fn repeated_watcher_crashes_publish_once() {
     for round in 0..4_u64 {
         let known = watch.seen().to_vec();
         cluster.stop(&follower).await.unwrap();
-        // These times range from before the alert to after it. The first epoch of a run comes about two
-        // seconds after its start.
+        // Vary the delays, so that the watcher is killed both before and after it publishes the alert. Its
+        // first poll comes about two seconds after it starts.
         tokio::time::sleep(Duration::from_millis(round * 7)).await;
         sidecar.restart().unwrap();
         tokio::time::sleep(Duration::from_millis(1_700 + round * 60)).await;

@@ -1,4 +1,4 @@
-//! What a service manager receives from the real binary, over real sockets.
+//! Tests the `sd_notify` messages and journal output of the real binary, over real sockets.
 
 use std::io;
 use std::os::linux::net::SocketAddrExt;
@@ -12,7 +12,7 @@ use crate::cluster::{Cluster, LONG, Layout, tested_version};
 
 const METAWATCH: &str = env!("CARGO_BIN_EXE_metawatch");
 
-/// The receiving side of a service manager.
+/// A stand-in for systemd that receives `sd_notify` messages.
 struct Manager {
     socket: UnixDatagram,
     received: Vec<String>,
@@ -27,7 +27,7 @@ impl Manager {
         Self { socket, received: Vec::new(), passed: 0 }
     }
 
-    /// Receives lines until one begins like this.
+    /// Receives lines until one starts with `wanted`.
     fn receive(&mut self, wanted: &str) {
         for _ in 0..1_000 {
             let is_expected = |line: &String| line.starts_with(wanted);
@@ -78,7 +78,8 @@ fn extends_start_timeout_while_connecting() {
         let mut watcher = alone(&socket);
         manager.receive("STATUS=connecting to NATS");
         assert!(manager.has_received("EXTEND_TIMEOUT_USEC=30000000"), "{:?}", manager.received);
-        // It asks for more time again, and is not ready. The watchdog of the shipped unit runs already.
+        // The watcher must keep extending the start timeout without reporting ready. It must also feed the
+        // watchdog, which is already running in the shipped unit.
         manager.receive("EXTEND_TIMEOUT_USEC=");
         watcher.kill().unwrap();
         watcher.wait().unwrap();
@@ -186,7 +187,7 @@ async fn ready_after_poll_and_watchdog_fed_in_outage() {
         cluster.boot(&name).unwrap();
     }
     manager.receive("READY=1");
-    // When it is ready, it has information about the servers.
+    // Once it is ready, the watcher's status must include the result of a poll.
     manager.receive("WATCHDOG=1");
     assert!(manager.received.iter().any(|line| line.contains("servers responded")), "{:?}", manager.received);
     manager.passed = 0;
@@ -194,7 +195,8 @@ async fn ready_after_poll_and_watchdog_fed_in_outage() {
     for name in cluster.names() {
         cluster.kill(&name).unwrap();
     }
-    // A new process could do no better, so the service manager must not restart this one.
+    // The watcher must keep feeding the watchdog, because restarting it wouldn't help while the servers are
+    // down.
     manager.receive("STATUS=unknown: 0 of");
     for _ in 0..4 {
         manager.receive("WATCHDOG=1");

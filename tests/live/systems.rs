@@ -1,5 +1,5 @@
-//! Two systems in one account: real clusters with the same names, where the watcher of one publishes into the
-//! other.
+//! Tests two active watchers that publish to one account, either for two clusters with identical names or for
+//! the same cluster.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -18,8 +18,8 @@ use crate::fixtures::three;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
 
-/// Starts `metawatch listen` in the account that both publish to. Returns a function that reads its data and
-/// its messages for people from files.
+/// Starts `metawatch listen` in the system account. Returns the process, and a function that reads its stdout
+/// (`"out"`) or stderr (`"err"`).
 fn listen(cluster: &Cluster) -> (tokio::process::Child, impl Fn(&str) -> String + use<>) {
     let dir = cluster.dir();
     let file = move |name: &str| dir.join(format!("both.{name}"));
@@ -61,7 +61,7 @@ async fn healthy_system_does_not_resolve_other_system() {
     let firing = watch.expect_peer(&follower, State::Firing).await;
     assert_eq!(firing.event.system.as_ref(), Some(&ours));
     wait("the alert is told", || printed("out").contains(&firing.summary)).await;
-    // Our watcher is silent, and theirs reports no problem. This must not end our incident.
+    // With this cluster's watcher dead, the other cluster's healthy heartbeats must not resolve the incident.
     own.kill().unwrap();
     let quiet =
         format!("no watcher is running, or its heartbeats are not reaching this subscriber (system {ours})");
@@ -70,7 +70,7 @@ async fn healthy_system_does_not_resolve_other_system() {
         watch.expect_heartbeat("theirs", by("there")).await;
     }
     assert!(!printed("out").contains("resolved"), "{}", printed("out"));
-    // After a restart of the watcher and its servers, it is still the same system.
+    // The system ID must survive a restart of the watcher and the stopped server.
     here.boot(&follower).unwrap();
     own.restart().unwrap();
     let again = watch.expect_heartbeat("ours again", by("here")).await;
@@ -79,8 +79,8 @@ async fn healthy_system_does_not_resolve_other_system() {
     wait("it is over", || printed("out").contains("resolved  META_001 default ")).await;
 }
 
-/// The permissions keep the two watchers from hearing each other, so both are active. They use the same id,
-/// because they generate it from the same servers.
+/// The permissions block the watchers' messages to each other, so both become active. They have the same
+/// system ID, because they derive it from the same servers.
 #[tokio::test]
 async fn listen_warns_of_two_active_watchers() {
     let owned = |subjects: &[&str]| subjects.iter().map(|subject| (*subject).to_owned()).collect();
@@ -111,7 +111,7 @@ async fn listen_warns_of_two_active_watchers() {
     })
     .await;
     assert_eq!(printed("err").matches("cannot reach each other").count(), 1, "{}", printed("err"));
-    // Both publish the fault, each with its own incident and its own end.
+    // Each watcher publishes its own incident for the fault.
     let follower = cluster.follower("").await.unwrap();
     cluster.stop(&follower).await.unwrap();
     for _ in 0..2 {

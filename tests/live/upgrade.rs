@@ -1,4 +1,5 @@
-//! The upgrade of the manual, from the previous release and during an outage. It is a step of each release.
+//! Follows the manual's upgrade procedure from the previous release, during an outage. Run it before each
+//! release.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -15,7 +16,7 @@ use crate::fixtures::commands::eventually;
 use crate::fixtures::forward::{Forwarder, Mock};
 use crate::fixtures::{BINARY, three};
 
-/// Longer than a forwarder that starts holds its pages back, or waits for a heartbeat.
+/// Longer than both a forwarder's notification delay at startup and its heartbeat timeout.
 const SETTLE: Duration = Duration::from_secs(20);
 
 fn start(cluster: &Cluster, program: &Path, host: &str, pagerduty: &str) -> (Sidecar, Forwarder) {
@@ -36,7 +37,7 @@ fn start(cluster: &Cluster, program: &Path, host: &str, pagerduty: &str) -> (Sid
     (watcher, Forwarder::start_program(program, cluster, &flags, &[]))
 }
 
-/// Returns the events that have opened or closed a page. PagerDuty ignores the others.
+/// Returns the actions that opened or resolved an alert, leaving out the repeats that PagerDuty ignores.
 async fn changes(pagerduty: &Mock) -> Vec<String> {
     let (mut open, mut changes) = (BTreeSet::new(), Vec::new());
     for (_, event) in pagerduty.sent(0).await {
@@ -77,6 +78,6 @@ async fn upgrade_during_outage_pages_once() {
         logs += &(watcher.log() + &forwarder.stop().await);
     }
     assert!(!logs.contains("aside"), "a state file was not read: {logs}");
-    // The mock leaves out the page about missing heartbeats.
+    // The mock doesn't record notifications about missing heartbeats, so check the logs instead.
     assert!(!logs.contains("heartbeats have resumed"), "{logs}");
 }

@@ -1,4 +1,4 @@
-//! What an operator reads and copies: at a first try, and during an outage.
+//! Tests the messages and suggested commands that an operator sees during setup and during an outage.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -54,7 +54,7 @@ async fn commands_agree_on_cause_and_advice_works() {
     for line in ["metawatch check --context system", &by_variable] {
         let output = command(&format!("{line} --no-impact --format json")).output().await.unwrap();
         let finding = serde_json::from_slice::<Value>(&output.stdout).unwrap()["findings"][0].take();
-        // Only the watcher has heard the announcement.
+        // Only the watcher received the shutdown announcement, so the command must get the cause from it.
         assert_eq!(finding["cause"], incident["cause"], "{line}");
         advice.push(finding["advice"].clone());
     }

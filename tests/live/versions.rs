@@ -1,5 +1,5 @@
-//! A crash, a freeze and a lost quorum on each version that the manual calls tested. `tests/stories` plays them on
-//! the default version.
+//! Tests a crash, a freeze and a lost quorum on each nats-server version that the manual lists as tested.
+//! `tests/stories` covers the default version.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! A test whose watcher needs a whole core.
+//! Checks that a real fault is still reported while forged responses list over 10,000 dead peers. The watcher
+//! needs a whole core for this.
 
 use futures_util::StreamExt;
 use metawatch::alert::State;
@@ -34,9 +35,10 @@ async fn real_fault_fires_despite_forged_peers() {
     let _core = Slot::whole_core().await;
     let mut cluster = three().await;
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
-    // Later, the stranger would answer this question, too.
+    // Pick the follower now, because the forged responses would confuse the lookup later.
     let follower = cluster.follower("").await.unwrap();
-    // Without optimisation, such an epoch takes seconds. A shorter interval leaves no time to publish.
+    // In a debug build, a poll of this size takes seconds, so a shorter interval would leave no time to
+    // publish.
     let sidecar = watcher(&cluster, &["--state", "none", "--interval", "10s"]);
     watch.expect_status(Status::Ok).await;
     let stranger = cluster.admin().await.unwrap();

@@ -12,7 +12,7 @@ fn demo(arguments: &[&str]) -> Child {
     let server = nats_server(tested_version().as_deref()).expect("a nats-server");
     let mut command = Command::new(env!("CARGO_BIN_EXE_metawatch"));
     command.arg("demo").args(arguments).env("NATS_SERVER", server);
-    // The login of the person who runs this must not matter.
+    // The demo must ignore any server and credentials in the user's environment.
     command.env("NATS_URL", "nats://127.0.0.1:1").env("METAWATCH_USER", "nobody");
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("a process")
 }
@@ -34,7 +34,7 @@ fn demo_shows_stop_crash_and_next_steps() {
         assert!(after_a_start.lines().next().is_some_and(|line| line.contains("is back after")), "{text}");
     }
     assert!(!text.contains('\u{1b}'), "no colour where there is no terminal");
-    // An address may make a line longer.
+    // Lines with a server URL may exceed 80 columns.
     let wide: Vec<&str> = text.lines().filter(|line| width(line) > 80 && !line.contains("nats://")).collect();
     assert!(wide.is_empty(), "{wide:?}");
 }

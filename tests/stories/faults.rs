@@ -1,4 +1,4 @@
-//! What a subscriber receives when a server stops, crashes, freezes or is cut off, and when the quorum is lost.
+//! Tests the alerts for a stopped, crashed, frozen or partitioned server, and for a lost quorum.
 
 use metawatch::alert::{Reason, State};
 use metawatch::check::{CauseKind, Grounds};

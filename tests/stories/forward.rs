@@ -1,4 +1,4 @@
-//! `metawatch forward` delivers to receivers that fail at first.
+//! End-to-end tests of how `metawatch forward` delivers to its receivers.
 
 use serde_json::Value;
 
@@ -39,7 +39,8 @@ async fn webhook_retries_keep_order_and_headers() {
     for event in &events {
         publish(&cluster, event).await;
     }
-    // If the beginning was accepted after its end had arrived, the end comes once more under a new id.
+    // If a receiver accepts a firing event after the resolution has reached the forwarder, the forwarder
+    // repeats the resolution under a new ID. That depends on timing, so ignore the repeat.
     let without_repeated_resolution = |mut sent: Vec<(String, Value)>| {
         sent.pop_if(|(_, last)| last["state"] == "resolved" && last["id"] != events[3]["id"]);
         sent
@@ -66,7 +67,7 @@ async fn webhook_retries_keep_order_and_headers() {
     assert!(!forwarder.log().contains(SECRET), "{}", forwarder.log());
 }
 
-/// Runs `forward` with a ping URL in its variable. Returns the exit code and the output.
+/// Runs `forward` with `METAWATCH_PING_URL` set to `url`. Returns the exit code and the output.
 async fn with_ping_url(url: &str, flags: &[&str]) -> (i32, String) {
     let mut command = tokio::process::Command::new(BINARY);
     command.arg("forward").args(flags).env_clear().env("METAWATCH_PING_URL", url);

@@ -1,4 +1,5 @@
-//! The main job on real servers of one version. All other tests with real servers are in `tests/live`.
+//! The main end-to-end tests, which use one version of nats-server. The other tests with real servers are in
+//! `tests/live`.
 
 mod demo;
 mod faults;

@@ -38,6 +38,8 @@ async fn tls_handshake_and_failure_hints() {
         .await;
 }
 
+/// A self-signed certificate is trusted when passed as `--tlsca`. Without the flag, the error explains what
+/// is wrong.
 #[tokio::test]
 async fn self_signed_server_certificates() {
     let mut server = Server::new();

@@ -1,4 +1,5 @@
-//! A running watcher offers all that the releases did, and works beside theirs.
+//! Checks that a running watcher keeps the interfaces of earlier releases, and works alongside their
+//! watchers.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -28,7 +29,7 @@ fn start(cluster: &Cluster, binary: &Path, number: usize) -> Sidecar {
     Sidecar::start(cluster, binary, &format!("watcher-{number}"), &servers.join(","), &[]).unwrap()
 }
 
-/// Returns the watchers that were active within a few intervals.
+/// Returns the names of the watchers that publish a heartbeat in the next 5 seconds.
 async fn active_watchers(heartbeats: &mut async_nats::Subscriber) -> BTreeSet<String> {
     let mut active_watchers = BTreeSet::new();
     while heartbeats.next().now_or_never().is_some() {}
@@ -40,7 +41,8 @@ async fn active_watchers(heartbeats: &mut async_nats::Subscriber) -> BTreeSet<St
     active_watchers
 }
 
-/// Stops a follower beside two watchers, and collects their messages, answers and pages until `is_enough`.
+/// Runs two watchers, stops a follower, and collects the subjects, JSON fields, HTTP routes and metrics that
+/// they expose, until `is_enough` returns true.
 async fn surface_of_watchers(
     program: &Path,
     with_page: bool,
@@ -55,7 +57,7 @@ async fn surface_of_watchers(
     let mut messages = client.subscribe("metawatch.>").await.unwrap();
     let watchers = ["a", "b"].map(|name| {
         let page = free_address();
-        // Only with a given name does a system always have an alias.
+        // `--system` ensures that the system has an alias, so that `system_aliases` appears in the messages.
         let listen = ["--listen", &page.to_string(), "--system", "test"];
         (Sidecar::start(&cluster, program, name, &url, if with_page { &listen } else { &[] }).unwrap(), page)
     });
@@ -95,7 +97,8 @@ async fn surface_of_watchers(
     surface
 }
 
-/// Adds the JSON and the exit codes of the commands that read no file, while one of three servers is down.
+/// Adds the JSON fields and exit codes of the commands that need live servers. One of the three servers is
+/// down.
 async fn add_commands(surface: &mut Surface, program: &Path, url: &str, running: &str) {
     for command in [&["history"][..], &["impact"], &["ok-to-stop", running]] {
         let mut run = tokio::process::Command::new(program);
@@ -139,7 +142,8 @@ async fn released_watcher_interfaces_still_exist() {
     assert!(missing.is_empty(), "{missing:#?}");
 }
 
-/// The library's own tests compare what is read from these files with what they hold.
+/// This only checks that the watcher accepts the files. The library's tests check that their contents are
+/// read correctly.
 #[tokio::test]
 async fn starts_with_released_state_files() {
     let cluster = three().await;
@@ -158,7 +162,8 @@ async fn start_with_files_of(release: &str, cluster: &Cluster) {
     let state = dir.path().join(names[0]).display().to_string();
     let watcher =
         Sidecar::start(cluster, Path::new(NEW), release, &cluster.urls(), &["--state", &state]).unwrap();
-    // These servers lack the streams that the files remember, which is an alert while the files are recent.
+    // The stored files list streams that this cluster doesn't have, which raises data loss alerts while the
+    // files are recent.
     let is_about_streams = |check: &str| ["META_105", "META_109"].contains(&check);
     let has_settled = |beat: &Heartbeat| {
         let is_explained = beat.incidents > 0 && beat.active.iter().all(|open| is_about_streams(&open.check));
@@ -206,7 +211,8 @@ async fn incident_handover_with_release_56180db() {
     assert_eq!(watch.expect_peer(&follower, State::Resolved).await.event.incident, incident);
 }
 
-/// The protocols differ, so one watcher of each is active until all are new.
+/// The two releases use different election protocols, so each has an active watcher until all are upgraded.
+/// Meanwhile, an alert fires at most twice, and a new watcher logs the incompatibility.
 #[tokio::test]
 #[ignore = "needs the program of ae79cf5, named by METAWATCH_OLD"]
 async fn mixed_watchers_with_release_ae79cf5() {
@@ -247,7 +253,8 @@ async fn mixed_watchers_with_release_ae79cf5() {
     cluster.boot(&follower).unwrap();
     watch.expect_peer(&follower, State::Resolved).await;
     tokio::time::sleep(Duration::from_secs(4)).await;
-    // Every published incident is over, or part of one that is.
+    // Every incident that fired must be resolved, either itself or as part of the incident that it was merged
+    // into.
     let seen = watch.stop().await;
     let over = seen.iter().filter(|seen| seen.event.state == State::Resolved);
     let over: BTreeSet<&String> =

@@ -14,7 +14,8 @@ pub(crate) fn path(below: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(below)
 }
 
-/// Returns the files with this ending below a directory of `tests/data/`, sorted. There must be at least one.
+/// Returns the sorted paths of all files with this suffix under a directory of `tests/data/`. Panics if there
+/// are none.
 #[track_caller]
 pub(crate) fn files(below: &str, ending: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
@@ -39,8 +40,9 @@ pub(crate) fn updating() -> bool {
     std::env::var_os("UPDATE").is_some()
 }
 
-/// Returns how many random inputs a test tries: `few`, or `all` if `ALL_SEEDS` is set, as by `tests/run`. Its value
-/// `integration` leaves out the tests of the library, which that script runs in an optimized build.
+/// Returns how many random inputs to try: `all` if `ALL_SEEDS` is set, and `few` otherwise.
+/// `ALL_SEEDS=integration` doesn't apply to the library's tests, which `tests/run` runs separately in an
+/// optimized build.
 pub(crate) fn tries(few: u64, all: u64) -> u64 {
     let is_integration_test = option_env!("CARGO_TARGET_TMPDIR").is_some();
     if std::env::var_os("ALL_SEEDS").is_some_and(|scope| scope != "integration" || is_integration_test) {
@@ -101,8 +103,8 @@ pub(crate) fn pipeline_with(rules: Rules, life: AlertRules) -> Pipeline {
     Pipeline::new(Settings { rules, life, monitor, prefix: PREFIX.into() })
 }
 
-/// Returns the subject of an event for people: the name of the peer, with the name of its group if that is
-/// not the default one.
+/// Returns a label for what an event is about: a peer's name or "the group", prefixed with the group's name
+/// unless that is `default`.
 pub(crate) fn about(event: &AlertEvent) -> String {
     let peer = event.peer.as_ref().map_or("the group".to_owned(), |peer| {
         peer.name.clone().unwrap_or_else(|| format!("peer {}", peer.id))
@@ -143,7 +145,7 @@ impl Random {
     }
 }
 
-/// Returns the event of a document with its description in the place of its summary.
+/// Parses an event document, and replaces its summary with the longer `description`.
 pub(crate) fn with_full_summary(document: impl serde::Serialize) -> AlertEvent {
     let mut document = serde_json::to_value(document).expect("JSON");
     if let Some(description) = document.get("description").cloned() {
@@ -169,13 +171,13 @@ pub(crate) fn texts(event: &AlertEvent) -> Vec<String> {
     texts
 }
 
-/// Returns the time of the machine in seconds since 1970. Real servers compare times with it.
+/// Returns the current Unix time in seconds, for values that real servers check, such as a JWT's expiry.
 #[expect(clippy::disallowed_methods, reason = "servers go by the time of the machine")]
 pub(crate) fn unix_seconds() -> u64 {
     std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).expect("after 1970").as_secs()
 }
 
-/// Prints something even if the test passes.
+/// Writes a line to stderr, bypassing the test harness's output capture.
 pub(crate) fn print_line(what: &str) {
     use std::io::Write;
     std::io::stderr().write_all(format!("{what}\n").as_bytes()).expect("stderr");

@@ -1,5 +1,5 @@
-//! Replicas that are broken, empty or uncounted while their servers run. Most of these faults need a certain
-//! version of nats-server, so each test names its own.
+//! Tests replicas that are broken, empty or unlisted although their servers are running. Most of these faults
+//! occur only on certain versions of nats-server, so the tests pin a version.
 
 mod gaps;
 
@@ -17,7 +17,7 @@ use crate::cluster::{Cluster, Layout, Mode, Node, User, tested_version};
 use crate::fixtures::BINARY;
 use crate::fixtures::commands::{ADMIN, allowed, connect, eventually, next_event, refused, run_json};
 
-/// A cluster, and an application that follows its servers through restarts.
+/// A cluster, and an application that reconnects when servers restart.
 struct Site {
     cluster: Cluster,
     app: Application,
@@ -34,7 +34,7 @@ impl Site {
         self.app.request_with_retry(&format!("$JS.API.{api}"), &request).await.unwrap()
     }
 
-    /// Creates a stream with so many messages. Returns its servers, the leader first.
+    /// Creates a stream and publishes `messages` messages. Returns its servers, with the leader first.
     async fn stream(&self, name: &str, mut config: Value, messages: usize) -> Vec<String> {
         config["name"] = json!(name);
         self.api(&format!("STREAM.CREATE.{name}"), config).await;
@@ -64,7 +64,7 @@ impl Site {
         info.await["state"]["messages"].take()
     }
 
-    /// Waits until a stream takes messages, or until it takes none.
+    /// Waits until the stream accepts publishes or, if `works` is false, until it doesn't.
     async fn expect_working(&self, stream: &str, works: bool) {
         let asset = [(stream.to_owned(), 0)];
         eventually(async || (self.app.unavailable(&asset).await.is_empty() == works, json!(stream))).await;
@@ -99,7 +99,8 @@ impl Site {
         self.cluster.boot(server).unwrap();
     }
 
-    /// Starts a watcher that knows this stream, and a subscriber, both on a server that stays.
+    /// Connects a watcher and an alert subscriber to `server`, and waits until `stream` is in the watcher's
+    /// inventory.
     async fn watch(&self, server: &str, stream: &str) -> (Sidecar, async_nats::Subscriber) {
         let url = self.cluster.url(server);
         let events = connect(&url, "admin").await.subscribe("metawatch.alert.>").await.unwrap();
@@ -118,7 +119,8 @@ fn set(names: &[&str]) -> BTreeSet<String> {
     names.iter().map(|name| (*name).to_owned()).collect()
 }
 
-/// Waits for an event of this check that names a stream. Its server must not be called caught up before.
+/// Waits for an event of `check` whose summary mentions `stream`. Panics if an event reports a server as
+/// caught up in the meantime.
 async fn expect_named(events: &mut async_nats::Subscriber, check: &str, stream: &str) {
     next_event(events, |event| {
         assert_ne!(event["catch_up"]["state"], "caught_up", "{event:#}");
@@ -127,11 +129,14 @@ async fn expect_named(events: &mut async_nats::Subscriber, check: &str, stream: 
     .await;
 }
 
+/// An R2 memory stream keeps its messages through restarts that `ok-to-stop` allows. Streams that a server
+/// fails to load after its storage limit was lowered are reported.
 #[tokio::test]
 async fn r2_memory_restart_and_stream_load_failure() {
     let mut site = Site::start(Layout::cluster(3), "2.10.25").await;
     let pair = site.stream("SCANS", json!({"num_replicas": 2, "storage": "memory"}), 20_000).await;
-    // Soon after the stop, the last replica steps down, and the stream gives no count any more.
+    // Read the count now: soon after the stop, the remaining replica steps down and the stream has no leader
+    // to report it.
     let stored = site.messages("SCANS").await;
     site.cluster.stop(&pair[1]).await.unwrap();
     let last_copy = site.expect_blocking(&pair[0], "SCANS", "is offline").await;
@@ -219,6 +224,8 @@ async fn missing_replica_blocks_stop_with_reason() {
     assert_eq!(names(&response["ignored"]), set(&["TRACKS"]));
 }
 
+/// A removed replica still counts towards the stream's quorum, but only `RAFTZ` shows it. Without permission
+/// for `RAFTZ`, the result must be unknown.
 #[tokio::test]
 async fn stale_raft_voter_blocks_stop() {
     let publish = ["JSZ", "STATSZ"].map(|endpoint| format!("$SYS.REQ.SERVER.PING.{endpoint}")).into();
@@ -267,7 +274,7 @@ async fn reports_sequence_reset_and_replica_loss() {
     let cache = site.stream("CACHE", json!({"num_replicas": 3, "storage": "memory"}), 10).await;
     site.stream("FILES", json!({"num_replicas": 3}), 10).await;
     site.expect_impact(&[], &[]).await;
-    // A leader that survives stays one.
+    // Kill the stream's leader too, because a surviving leader would keep its role.
     cache[..2].iter().for_each(|server| site.cluster.kill(server).unwrap());
     site.cluster.boot(&cache[1]).unwrap();
     site.cluster.wait_until_healthy().await.unwrap();
@@ -292,7 +299,8 @@ async fn lagging_distant_follower_allows_stop() {
         Site { app: Application(cluster.client("app").await.unwrap()), urls: cluster.urls(), cluster };
     let servers = site.stream("TICKS", json!({"num_replicas": 3, "storage": "memory"}), 1).await;
     let [leader, near, far] = &servers[..] else { panic!("three replicas") };
-    // The worst case: nothing can be said before the meta leader has answered.
+    // Make the distant server the meta leader. That is the worst case, because `ok-to-stop` has to wait for
+    // the meta leader's response.
     eventually(async || {
         let leader = site.cluster.leader().await.unwrap();
         if leader != *far {

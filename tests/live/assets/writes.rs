@@ -15,7 +15,8 @@ use crate::fixtures::BINARY;
 use crate::fixtures::commands::{ADMIN, allowed, connect, eventually, next_event, run_json};
 use crate::support::skipped;
 
-/// Returns three servers, their application, and the servers of its stream `TRACKS`, the leader first.
+/// Starts a cluster with the R3 stream `TRACKS`. Returns it with an application and the server names, with
+/// the stream's leader first.
 async fn with_a_stream(layout: Layout) -> (Cluster, Application, Vec<String>) {
     let cluster = Cluster::start(layout).await.unwrap();
     let app = Application(cluster.client("app").await.unwrap());
@@ -38,8 +39,8 @@ async fn watch(cluster: &Cluster, server: &str) -> (Sidecar, async_nats::Subscri
     (watcher, events)
 }
 
-/// Publishes while these servers can write no file above 500 kB, until the stream takes no more, and lifts the
-/// limit. Returns the last sequence that was acknowledged; `None` without `prlimit`.
+/// Limits the file size on `servers` to 500 kB, publishes until the stream stops acknowledging, and then
+/// lifts the limit. Returns the last acknowledged sequence, or `None` if `prlimit` isn't installed.
 pub(crate) async fn fail_writes(cluster: &mut Cluster, app: &Application, servers: &[String]) -> Option<u64> {
     let pids: Vec<u32> = servers.iter().map(|name| cluster.pid(name).unwrap()).collect();
     let limit = async |bytes: &str| {
@@ -51,7 +52,7 @@ pub(crate) async fn fail_writes(cluster: &mut Cluster, app: &Application, server
     };
     limit("500000").await?;
     let (mut random, mut sequence) = (crate::support::Random::new(1), 0);
-    // Servers compress their Raft logs.
+    // Use random data, because the servers compress their Raft logs.
     let mut noise = || (0..50_000).map(|_| char::from(b'0' + random.below(75) as u8)).collect();
     while let Ok(ack) = app.request("TRACKS", noise(), Duration::from_secs(5)).await {
         sequence = ack["seq"].as_u64().unwrap();
@@ -76,7 +77,7 @@ async fn follower_write_errors_critical_until_restart() {
     };
     let urls = cluster.urls();
     for format in ["nagios", "text", "json", "prometheus"] {
-        // No watcher has this prefix.
+        // No watcher uses this prefix, so `check` has to find the fault by itself.
         let words = format!("check {ADMIN} --server {urls} --no-context --prefix other --format {format}");
         eventually(async || {
             let output = Command::new(BINARY).args(words.split(' ')).env_clear().output().await.unwrap();
@@ -116,6 +117,8 @@ async fn leader_write_error_found_in_raftz() {
     .await;
 }
 
+/// A full `HEALTHZ` can deadlock this server version, so metawatch requests it only when there is evidence of
+/// a fault.
 #[tokio::test]
 async fn full_healthz_not_requested_when_healthy() {
     let (mut cluster, app, servers) = with_a_stream(Layout::cluster(3).version(Some("2.12.8"))).await;
@@ -146,13 +149,14 @@ async fn consumer_write_error_is_warning() {
     let info = app.request_with_retry("$JS.API.CONSUMER.INFO.TRACKS.worker", &json!({})).await.unwrap();
     allowed(&cluster.urls(), ADMIN, "s1").await;
     for follower in cluster.names().iter().filter(|name| info["cluster"]["leader"] != **name) {
-        // Only the consumer's log grows from now on, and the meta log is smaller than this.
+        // Only the consumer's Raft log will exceed this limit, because the meta log is smaller and has
+        // stopped growing.
         let words = [format!("--pid={}", cluster.pid(follower).unwrap()), "--fsize=10000:".to_owned()];
         if Command::new("prlimit").args(words).status().await.is_err() {
             return skipped("failed writes, because there is no prlimit");
         }
         for _ in 0..300 {
-            // A delivered message keeps its own subject, so it needs an inbox of its own.
+            // A pulled message keeps its original subject, so the request needs a dedicated inbox.
             let pull =
                 async_nats::Request::new().inbox(app.0.new_inbox()).timeout(Some(Duration::from_secs(3)));
             if app.0.send_request("$JS.API.CONSUMER.MSG.NEXT.TRACKS.worker", pull).await.is_err() {
@@ -184,7 +188,8 @@ async fn warns_when_server_at_max_connections() {
     let (cluster, ..) = with_a_stream(layout).await;
     let (_watcher, mut events) = watch(&cluster, "s1").await;
     let (url, mut clients) = (cluster.url("s1"), Vec::new());
-    // A connection that ends, such as that of an inventory, frees a place.
+    // Keep connecting, because a slot frees up whenever a connection closes, such as the watcher's inventory
+    // connection.
     let fill = async {
         loop {
             let options = async_nats::ConnectOptions::with_user_and_password("app".into(), "app".into());

@@ -1,4 +1,5 @@
-//! One table of logins, given word for word to metawatch and to the nats CLI.
+//! Runs metawatch and the nats CLI with the same authentication settings, and compares which of them
+//! connects.
 
 use std::process::Output;
 
@@ -11,19 +12,19 @@ use crate::support::skipped;
 const USER: &str = "authorization { user: u, password: 'pa$WORD' }";
 const TLS: &str = "cert_file: DIR/self.pem, key_file: DIR/self.key";
 
-/// How a login ends.
+/// The expected result of a connection attempt.
 #[derive(Clone, Copy)]
 enum Outcome {
     Connects,
-    /// Only metawatch connects, and says this.
+    /// Only metawatch connects, and its output contains this text.
     OnlyMetawatch(&'static str),
-    /// Neither connects, and metawatch says this.
+    /// Neither program connects, and metawatch's output contains this text.
     Fails(&'static str),
 }
 use Outcome::{Connects, Fails, OnlyMetawatch};
 
-/// A login is written as words: `NAME=value` is a variable, `.field=value` is part of the context, and the rest
-/// are flags.
+/// Returns server configurations, each with the client settings to try. In the settings, `NAME=value` is an
+/// environment variable, `.field=value` is a context field, and everything else is a command-line argument.
 fn table(operator: &Operator) -> Vec<(String, Vec<(&'static str, Outcome)>)> {
     let passwords = vec![
         ("--user u --password pa$WORD", Connects),
@@ -85,7 +86,8 @@ fn table(operator: &Operator) -> Vec<(String, Vec<(&'static str, Outcome)>)> {
     ]
 }
 
-/// Makes certificates as tutorials do: a self-signed one, and a client's without extensions.
+/// Creates certificates as tutorials do: a self-signed server certificate, and a client certificate without
+/// extensions.
 async fn openssl(server: &Server) {
     let key = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
     for line in [

@@ -1,5 +1,5 @@
-//! Host names with several addresses, and look-ups that fail. The program gets a hosts file of its own, and asks no
-//! name server.
+//! Tests host names with several addresses, and failing DNS lookups. metawatch runs with a private hosts
+//! file, and never queries a name server.
 
 use std::process::Command;
 use std::sync::{Arc, Mutex};
@@ -15,8 +15,8 @@ use crate::support::skipped;
 
 const HOSTS: &str = "127.0.0.11 s1.test all.test\n127.0.0.12 s2.test all.test\n127.0.0.13 s3.test all.test\n";
 
-/// Passes the connections to one address on to a server, and records a line for each: its `CONNECT`, or
-/// nothing if the client only reads the greeting.
+/// A TCP proxy that records one line per connection: the client's `CONNECT`, or an empty line if the client
+/// only read the server's `INFO`.
 #[derive(Clone, Default)]
 struct Relay {
     target: Arc<Mutex<String>>,
@@ -54,7 +54,7 @@ impl Relay {
         }
     }
 
-    /// Sends new connections to this server, and starts a new record.
+    /// Sends new connections to `url`, and clears the recorded lines.
     fn lead_to(&self, url: &str) {
         *self.target.lock().unwrap() = url.replace("nats://", "");
         self.connects.lock().unwrap().clear();
@@ -66,14 +66,15 @@ impl Relay {
 }
 
 fn layout() -> Layout {
-    // A login that needs the shipped inbox connects twice.
+    // This user may not subscribe to `_INBOX`, so metawatch connects a second time with the `_METAWATCH`
+    // prefix.
     let subscribe = ["_METAWATCH.>", "$SYS.>", "$JS.>", "metawatch.>"].map(str::to_owned).into();
     let user = User { account: "SYS", name: "watch", publish: Vec::new(), subscribe };
     Layout::cluster(3).user(user).version(tested_version().as_deref())
 }
 
-/// Starts three servers that advertise nothing. Returns the port that they have at the addresses of [`HOSTS`], and
-/// the relays at those addresses.
+/// Starts three servers that don't advertise their addresses, each behind a relay on an address from
+/// [`HOSTS`]. Returns the cluster, the relays' shared port and the relays.
 async fn three_hosts(layout: Layout) -> Option<(Cluster, u16, Vec<Relay>)> {
     if !with_hosts(&Server::new(), "--help").output().is_ok_and(|output| output.status.success()) {
         skipped("host names of our own take the rights to mount");
@@ -104,7 +105,8 @@ async fn check_meets_deadline_with_frozen_first_address() {
     let Some((mut cluster, port, _)) = three_hosts(layout()).await else { return };
     cluster.freeze("s1").unwrap();
     let mut place = Server::new();
-    // Two whole timeouts at the first address would be too long.
+    // metawatch connects twice, so waiting out the timeout at the frozen address both times would miss the
+    // deadline.
     let check = with_hosts(&place, &format!("check --server all.test:{port} --timeout 15s --deadline 30s"));
     let output = start(&mut place, check);
     wait_for_text(&output, "CRITICAL").await;
@@ -122,7 +124,7 @@ async fn reconnects_to_cached_addresses_without_dns() {
         wait_for_text(&log, "metawatch.alert.>").await;
         logs.push(log);
     }
-    // Nothing shows when a subscriber has looked up the names beside the one that it is connected to.
+    // Give the subscriber time to resolve its other host names, which it doesn't log.
     tokio::time::sleep(std::time::Duration::from_secs(3)).await;
     for place in &places {
         place.write("hosts", "");
@@ -133,7 +135,7 @@ async fn reconnects_to_cached_addresses_without_dns() {
     wait_for_text(&logs[1], "reconnected").await;
 }
 
-/// Starts a watcher for `all.test` with this hosts file. Returns what reads its log.
+/// Starts a watcher for `all.test` with this hosts file. Returns a function that reads its log.
 fn watcher(place: &mut Server, port: u16, hosts: &str) -> impl Fn() -> String + use<> {
     let state = place.home.path().join("state");
     let run =
@@ -151,7 +153,7 @@ async fn address_removed_from_dns_is_not_used() {
     let log = watcher(&mut place, port, &format!("{HOSTS}127.0.0.14 all.test\n"));
     wait_for_text(&log, "3 of 3 peers online").await;
     place.write("hosts", HOSTS);
-    // It has the same cluster name and the same credentials.
+    // A foreign cluster with the same name and credentials takes over the removed address.
     let stranger = Relay::start(&format!("127.0.0.14:{port}"), &theirs.url("s1")).await;
     for (killed, logged) in [(&["s2", "s3"][..], "META_006"), (&["s1"], "still not connected")] {
         killed.iter().for_each(|name| ours.kill(name).unwrap());
@@ -170,7 +172,7 @@ async fn no_password_sent_to_reassigned_address() {
     let mut place = Server::new();
     let log = watcher(&mut place, port, "127.0.0.11 all.test\n127.0.0.12 all.test\n");
     wait_for_text(&log, "s1 is offline").await;
-    // Without DNS, only the server's greeting shows that the address has changed hands.
+    // Without DNS, only the server's `INFO` shows that the address now belongs to another cluster.
     place.write("hosts", "");
     cluster.kill("s2").unwrap();
     wait_for_text(&log, "still not connected").await;
@@ -184,7 +186,7 @@ async fn inventory_connection_follows_failover() {
     let Some((cluster, port, relays)) = three_hosts(layout().proxied()).await else { return };
     let (silent, mut place) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Server::new());
     relays[0].lead_to(&silent.local_addr().unwrap().to_string());
-    // Only the second address answers at first.
+    // Only the second address responds at first.
     relays[2].lead_to(&silent.local_addr().unwrap().to_string());
     let log = watcher(&mut place, port, HOSTS);
     wait_for_text(&log, "3 of 3 peers online").await;

@@ -1,4 +1,4 @@
-//! With a single address, every lasting connection outlives its server.
+//! Tests failover to another server, including when only one address is configured.
 
 use std::path::Path;
 use std::process::Command;
@@ -35,7 +35,8 @@ pub(super) async fn wait_for_text(log: impl Fn() -> String, words: &str) {
     assert!(timeout(SOON, printed).await.is_ok(), "{words:?} is missing: {}", log());
 }
 
-/// Starts `metawatch listen` in the account APP. Returns what reads its output; it ends with `place`.
+/// Starts `metawatch listen` in the account APP, and returns a function that reads its output. The process is
+/// killed when `place` is dropped.
 fn listen(place: &mut Server, flags: &[&str]) -> impl Fn() -> String + use<> {
     start(place, command("listen", "app", flags))
 }
@@ -59,7 +60,7 @@ async fn tls_failover_to_discovered_server() {
     let named = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     let cert = place.write("cert.pem", &named.cert.pem());
     let key = place.write("key.pem", &named.signing_key.serialize_pem());
-    // Only the harness goes without TLS.
+    // `allow_non_tls` is only for the test harness's own clients.
     let extra = format!("tls {{ cert_file: {cert:?}, key_file: {key:?} }}\nallow_non_tls: true\n");
     let mut cluster = Cluster::prepare(Layout { extra, ..advertised() }).await.unwrap();
     cluster.boot("s1").unwrap();
@@ -122,7 +123,7 @@ async fn skips_foreign_cluster_at_saved_address() {
     wait_for_text(saved, &ours.url("s2")).await;
     watcher.kill().unwrap();
     ours.names().iter().for_each(|name| ours.kill(name).unwrap());
-    // It has the same name and the same login.
+    // Point a saved address at a foreign cluster with the same name and credentials.
     std::fs::write(&file, saved().replace(&ours.url("s2"), &theirs.url("s2"))).unwrap();
     watcher.restart().unwrap();
     wait_for_text(|| watcher.log(), "not connected; retrying").await;
@@ -139,7 +140,7 @@ async fn no_failback_to_foreign_cluster() {
     let watcher = Sidecar::start(&ours, Path::new(BINARY), "watcher", &servers, &[]).unwrap();
     let mut watch = ours.observe(Watching { servers: ours.url("s1"), ..Watching::default() }).await.unwrap();
     watch.expect_status(Status::Ok).await;
-    // It has the same names and the same credentials.
+    // The first configured address now leads to a foreign cluster with the same names and credentials.
     retired.set(Mode::Pass);
     // The watcher probes its first address every 4 seconds.
     sleep(Duration::from_secs(8)).await;
@@ -218,7 +219,7 @@ async fn reconnects_while_other_attempt_hangs() {
     let balancer = Proxy::start(server.port).unwrap();
     let unreachable = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let list = format!("127.0.0.1:{},{}", balancer.port(), unreachable.local_addr().unwrap());
-    // No attempt times out within this test.
+    // The timeout is so long that the hanging attempt outlasts the test.
     let flags = ConnectFlags { server: secret(&list), timeout: Some(SOON * 10), ..server.flags() };
     let mut connection = once(&flags).await.unwrap();
     balancer.set(Mode::Reset);
@@ -256,7 +257,8 @@ async fn leaves_isolated_server_behind_load_balancer() {
     let url = format!("nats://{}", balancer.local_addr().unwrap());
     let (partition, is_partitioned) = tokio::sync::watch::channel(false);
     tokio::spawn(async move {
-        // The connection that follows a good one is always bad.
+        // During the partition, only every third connection goes to the healthy server, so probing and then
+        // reconnecting would land on the isolated one.
         for turn in 0_u32.. {
             let (mut client, _) = balancer.accept().await.unwrap();
             let address = if *is_partitioned.borrow() && turn % 3 == 0 { &good } else { &bad };
@@ -303,7 +305,8 @@ async fn one_shot_commands_leave_isolated_server() {
         let output = command.output().await.unwrap();
         (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
     };
-    // The two others keep their quorum without it, which cannot be seen from there.
+    // The other two servers still have a quorum, but the command can see that only after leaving the isolated
+    // server.
     let (code, printed) = run(&format!("ok-to-stop {own} --wait 50s")).await;
     assert!(code == Some(0) && printed.contains("partitioned from other servers"), "{code:?}: {printed}");
     let (code, printed) = run(&format!("ok-to-stop {other}")).await;
@@ -338,7 +341,7 @@ async fn fails_back_then_leaves_frozen_server() {
     let mut cluster = Cluster::start(advertised()).await.unwrap();
     let beyond = Watching { servers: cluster.url("s2"), ..Watching::default() };
     let mut watch = cluster.observe(beyond).await.unwrap();
-    // With this interval, its pings would fail only after seconds.
+    // With this interval, missed pings alone would take several seconds to reveal the freeze.
     let (url, flags) = (cluster.url("s1"), ["--interval", "2s"]);
     let watcher = Sidecar::start(&cluster, Path::new(BINARY), "watcher", &url, &flags).unwrap();
     watch.expect_status(Status::Ok).await;

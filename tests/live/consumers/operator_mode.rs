@@ -1,4 +1,5 @@
-//! All example pagers against a cluster in operator mode, as the user `pager` that the manual creates with nsc.
+//! All example pagers against a cluster in operator mode, as the user `pager` that the manual creates with
+//! nsc.
 
 use super::pagers::{self, Pagers};
 use crate::fixtures::commands::eventually;
@@ -10,7 +11,7 @@ async fn pagers_authenticate_with_creds_file() {
     cluster.run(&nsc_steps("docs/consumers.md"));
     let watcher = format!("metawatch run --no-context --server {} --creds sys.creds", cluster.url("s1"));
     cluster.spawn("watcher", &format!("{watcher} --state none"));
-    // The user may also ask the watcher.
+    // The user `pager` must also be allowed to send requests to the watcher.
     let client = cluster.client("pager.creds").await;
     eventually(async || {
         let reply = client.request("metawatch.alerts", "".into()).await;
@@ -23,6 +24,6 @@ async fn pagers_authenticate_with_creds_file() {
     let commands = pagers::from_environment(&variables);
     let mut pagers = Pagers::start("a crash in operator mode", commands, None, &cluster.file(""));
     cluster.kill("s3");
-    // A pager that cannot connect reports missing heartbeats instead.
+    // This proves that the pagers have authenticated, because they would otherwise report missing heartbeats.
     pagers.expect(&["+: s3 "]).await;
 }

@@ -1,4 +1,4 @@
-//! Runs the five example pagers side by side, and compares what they print with a story.
+//! Runs the five example pagers side by side, and checks their output at each step of a scenario.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
@@ -10,25 +10,25 @@ use std::time::{Duration, Instant};
 
 use crate::cluster::LONG;
 
-/// The versions of the client libraries with which the consumers are tested.
+/// The client library versions that the example pagers are tested with.
 const PYTHON_CLIENT: &str = "nats-py[nkeys]==2.11.0";
 const GO_CLIENT: &str = "github.com/nats-io/nats.go@v1.53.1";
 const NODE_CLIENT: &str = "@nats-io/transport-node@3.2.0";
-/// If a registry does not answer within this time, the test treats it as missing.
+/// The timeout in seconds for installing a client library. If it expires, that pager is skipped.
 const INSTALL_MAX: &str = "120";
 
 fn consumer(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/consumers").join(name)
 }
 
-/// Returns the folder for installed client libraries, below `target`.
+/// Returns the directory for installed client libraries, below `target`.
 fn libraries(language: &str) -> PathBuf {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/consumers").join(language);
     std::fs::create_dir_all(&dir).unwrap();
     dir
 }
 
-/// Runs a program to its end. Returns whether it succeeded.
+/// Runs a program to completion, and returns whether it succeeded.
 fn succeeds(program: &str, arguments: &[&str], dir: &Path) -> bool {
     let mut command = Command::new("timeout");
     command.arg(INSTALL_MAX).arg(program).args(arguments).current_dir(dir);
@@ -56,7 +56,7 @@ fn node() -> Option<Command> {
         || succeeds("npm", &["install", "--silent", "--no-save", "--prefix", ".", NODE_CLIENT], &dir);
     // Node.js searches for a module next to the file that imports it.
     let copy = dir.join("alerts.mjs");
-    // Another test may be reading the copy.
+    // Replace the copy atomically, because another test may be reading it.
     std::fs::copy(consumer("alerts.mjs"), dir.join("next")).unwrap();
     std::fs::rename(dir.join("next"), &copy).unwrap();
     installed.then(|| {
@@ -102,7 +102,7 @@ fn rust() -> Option<Command> {
 
 /// The password of every pager.
 pub(super) const PASSWORD: &str = "a=b+c/d@e%=";
-/// People leave `=` and `+` as they are.
+/// [`PASSWORD`] as users write it in a URL, without percent-encoding `=` and `+`.
 const PASSWORD_IN_URL: &str = "a=b+c%2Fd%40e%25=";
 
 /// Pagers that are ready to start, with their names.
@@ -113,7 +113,8 @@ fn with_credentials(mut command: Command, servers: &str, user: &str) -> Command 
     command
 }
 
-/// Returns copies of the program on the library's front page, set up as that page says.
+/// Returns `copies` commands for the Rust example pager, configured by environment variables as its
+/// documentation describes.
 pub(super) fn rust_copies(copies: usize, servers: &str, user: &str) -> Commands {
     available(
         (0..copies).map(|_| ("subscriber.rs", rust().map(|it| with_credentials(it, servers, user)), &[][..])),
@@ -143,7 +144,7 @@ pub(super) fn from_environment(variables: &[(&str, &str)]) -> Commands {
 /// Returns one pager of each kind, configured by arguments if it takes any.
 pub(super) fn one_of_each(servers: &str, user: &str) -> Commands {
     let _alone = INSTALLING.lock().unwrap();
-    // Only the first address contains the login.
+    // Only the first URL contains the credentials.
     let credentials = servers.replacen("://", &format!("://{user}:{PASSWORD_IN_URL}@"), 1);
     let hosts = servers.replace("tls://", "");
     let all: [(&'static str, Option<Command>, &[&str]); 5] = [
@@ -190,7 +191,7 @@ struct Pager {
 
 impl Pager {
     fn start(name: &'static str, command: &mut Command) -> Self {
-        // Its own process group, so that a whole pipeline can be stopped.
+        // Use a separate process group, so that a signal reaches the shell pager's whole pipeline.
         let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).process_group(0).spawn().unwrap();
         let out = BufReader::new(child.stdout.take().unwrap()).lines().map_while(Result::ok);
         let (sender, lines) = mpsc::sync_channel(1_000);
@@ -200,7 +201,8 @@ impl Pager {
         Self { name, child, lines, open: Vec::new() }
     }
 
-    /// Returns the next change: `+` for a new page or `-` for an end, and then the page's key and text.
+    /// Returns the next change and its time: `+` for a new page or `-` for a resolution, followed by the
+    /// page's key and text.
     async fn next_change(&mut self) -> (Instant, String) {
         loop {
             let Ok((at, line)) = self.lines.try_recv() else {
@@ -240,13 +242,14 @@ pub(super) struct Pagers {
 }
 
 impl Pagers {
-    /// Starts them, as the first step of a story. Their errors go to files in `logs`.
+    /// Starts the pagers and begins the scenario's first step. Their stderr goes to files in `logs`.
     pub(super) fn start(step: &'static str, commands: Commands, ca: Option<&str>, logs: &Path) -> Self {
         let start = |(name, mut command): (&'static str, Command)| {
             if let Some(ca) = ca {
                 command.envs([("SSL_CERT_FILE", ca), ("NODE_EXTRA_CA_CERTS", ca)]);
             }
-            // async-nats would read all these certificates at each attempt, which is slow in a debug build.
+            // async-nats would load every certificate in this directory on each connection attempt, which is
+            // slow in a debug build.
             command.env_remove("SSL_CERT_DIR");
             Pager::start(name, command.stderr(std::fs::File::create(logs.join(name)).unwrap()))
         };
@@ -257,7 +260,8 @@ impl Pagers {
         self.all.len()
     }
 
-    /// Begins a step of the story. No pager may have printed more than was expected, such as an early end.
+    /// Begins the scenario's next step. Panics if a pager has printed anything unexpected, such as a
+    /// premature resolution.
     #[track_caller]
     pub(super) fn step(&mut self, step: &'static str) {
         for pager in &self.all {
@@ -272,8 +276,11 @@ impl Pagers {
         (self.step, self.step_began) = (step, now());
     }
 
-    /// Checks that the next changes of each pager are these, in any order, and prints the seconds since the step began.
-    /// Of several copies, the slowest counts. A change is `+` or `-`, and a part of the page.
+    /// Checks that each pager next prints these changes, in any order. A change is `+` (page) or `-`
+    /// (resolution), followed by a substring of the page.
+    ///
+    /// It also prints how long each pager took since the step began, using the slowest if there are several
+    /// copies.
     pub(super) async fn expect(&mut self, changes: &[&str]) {
         let mut slowest = BTreeMap::<&str, Duration>::new();
         for pager in &mut self.all {
@@ -293,7 +300,7 @@ impl Pagers {
         crate::support::print_line(&format!("{} {changes:?}: {}", self.step, seconds.join(", ")));
     }
 
-    /// Freezes them for this long, as on a suspended host.
+    /// Freezes all pagers for `time`, as on a suspended host.
     pub(super) async fn pause(&self, time: Duration) {
         assert!(self.all.iter().all(|pager| pager.signal("-STOP")));
         tokio::time::sleep(time).await;

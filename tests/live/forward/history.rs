@@ -1,4 +1,5 @@
-//! The history of real watchers: `metawatch history`, the service, and what `forward` gets from it.
+//! Tests the incident history of real watchers, as used by `metawatch history`, the service endpoint and
+//! `forward`.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +17,7 @@ async fn history(cluster: &Cluster, more: &[&str]) -> Result<String, String> {
     if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
 }
 
-/// Waits until the history lists all of these incidents as ended, and returns all that it lists.
+/// Waits until the history shows all these incidents as resolved, and returns all its incidents.
 async fn closed(cluster: &Cluster, ids: &[String]) -> Vec<Value> {
     let mut reported = Err(String::new());
     let polling = async {
@@ -78,7 +79,8 @@ async fn history_survives_replacing_all_watchers() {
             })
             .await
             .event;
-        // The active one goes first. Its files are lost with it.
+        // Replace one of the original watchers, preferably the active one. Its replacement starts without
+        // state files.
         let active =
             watchers.iter().position(|(name, _)| *name == firing.monitor.name && name.as_str() < "d");
         watchers.remove(active.unwrap_or(0));
@@ -102,7 +104,7 @@ async fn history_survives_replacing_all_watchers() {
         );
     }
 
-    // One of them alone has it from its file.
+    // With no other watcher left, a restarted watcher must restore the history from its own file.
     watchers.truncate(1);
     let (name, last) = &mut watchers[0];
     let file = cluster.dir().join(format!("{name}.state.incidents"));

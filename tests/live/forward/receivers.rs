@@ -1,4 +1,5 @@
-//! Local receivers that refuse what the vendors document as invalid, and the HTTP that reaches them.
+//! Tests notification payloads and HTTP requests, using mock receivers that enforce the vendors' documented
+//! limits.
 
 use serde_json::json;
 
@@ -54,7 +55,7 @@ async fn vendor(accepts: fn(&Value) -> bool) -> (Mock, String) {
     (mock, url)
 }
 
-/// Runs `metawatch forward --test`. Returns what it complains of.
+/// Runs `metawatch forward --test`, and returns its stderr as the error if it fails.
 async fn run_forward_test(flags: &[&str], variables: &[(&str, &str)]) -> Result<(), String> {
     let mut command = Command::new(BINARY);
     command.args(["forward", "--test"]).args(flags).env_clear().envs(variables.iter().copied());
@@ -93,7 +94,8 @@ async fn vendor_payloads_valid_and_escaped() {
     for (before, event) in events.iter().enumerate() {
         publish(&cluster, event).await;
         slack.0.sent(before + 1).await;
-        // PagerDuty gets no warning, and of the events that wait only the last.
+        // Wait for each delivery, because PagerDuty gets only the latest of several queued events. Its count
+        // is one lower because it doesn't get the warning.
         pagerduty.0.sent(before).await;
     }
     for (chat, _) in [&slack, &discord, &teams] {

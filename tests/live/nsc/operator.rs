@@ -26,7 +26,8 @@ pub(crate) fn nsc_steps(guide: &str) -> String {
     steps
 }
 
-/// Three servers with the accounts `SYS` and `APP`, whose unrestricted users are in `sys.creds` and `app.creds`.
+/// Three servers with the accounts `SYS` and `APP`, whose unrestricted users are in `sys.creds` and
+/// `app.creds`.
 pub(crate) struct OperatorCluster {
     urls: Vec<String>,
     processes: BTreeMap<String, Process>,
@@ -117,7 +118,7 @@ impl OperatorCluster {
         String::from_utf8(output.stdout).unwrap()
     }
 
-    /// Starts a command in the background. It ends together with the cluster.
+    /// Starts a command in the background. It is killed when the cluster is dropped.
     pub(crate) fn spawn(&mut self, name: &str, command: &str) {
         let (command, log) = (self.shell(&format!("exec {command}")), self.file(&format!("{name}.log")));
         self.processes.insert(name.to_owned(), Process::spawn(command, &log, &mut self.reaper).unwrap());

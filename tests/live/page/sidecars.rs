@@ -1,4 +1,5 @@
-//! An outage of a cluster with streams, in every output and on the page of a reserve.
+//! Checks how the commands, the metrics and a reserve watcher's status page show an outage that affects
+//! streams.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -29,7 +30,7 @@ async fn get(address: SocketAddr, path: &str) -> Option<String> {
     Some(response.split_once("\r\n\r\n")?.1.to_owned())
 }
 
-/// Returns the first of these watchers whose status fits, with that status.
+/// Polls these watchers until one's status satisfies `is_expected`, and returns its address and status.
 async fn status_of(addresses: &[SocketAddr], is_expected: impl Fn(&Value) -> bool) -> (SocketAddr, Value) {
     let mut last = Value::Null;
     let found = tokio::time::timeout(LONG, async {
@@ -161,7 +162,7 @@ async fn reserve_watcher_shows_full_status() {
     }
 }
 
-/// The final verdict would take 11 s.
+/// `check` would need 11 s for its final verdict, but must still report CRITICAL at its 9 s deadline.
 #[tokio::test]
 async fn check_reports_lost_quorum_by_deadline() {
     let mut cluster = with_accounts("user.conf").await;

@@ -1,4 +1,5 @@
-//! The shipped Prometheus and Alertmanager files without a forwarder. Only the addresses and paths in them are changed.
+//! Checks that the shipped Prometheus and Alertmanager configurations page when no forwarder is running. Only
+//! their addresses and paths are changed.
 
 use std::fs;
 use std::path::Path;
@@ -13,7 +14,7 @@ use crate::fixtures::forward::{Forwarder, Mock};
 use crate::fixtures::http::free_address;
 use crate::fixtures::three;
 
-/// Starts a program in `directory` with this configuration. It ends when the returned value is dropped.
+/// Starts a program in `directory` with this configuration. It is killed when the returned value is dropped.
 fn start(program: &Path, directory: &Path, config: &str, flags: &[&str]) -> Child {
     let file = directory.join(program.file_name().unwrap()).with_extension("yml");
     fs::write(&file, config).unwrap();

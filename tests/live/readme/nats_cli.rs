@@ -1,4 +1,4 @@
-//! The README's commands for the `nats` CLI, with each login that the manual recommends.
+//! Runs the README's `nats` CLI commands as each user that the manual recommends.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! The manual's path to a first page, on a cluster that already has logins and data.
+//! Follows the quick start guide on a cluster that already has users and data.
 
 use std::fs;
 use std::process::{Command, Stdio};
@@ -16,7 +16,7 @@ use crate::fixtures::forward::Mock;
 
 pub(super) const GUIDE: &str = "docs/start.md";
 
-/// Adds the user of the page to the system account of the running servers.
+/// Adds the guide's `metawatch` user to the system account, and reloads the servers.
 async fn add_user(cluster: &mut Cluster) {
     let page = fs::read_to_string(root().join(GUIDE)).unwrap();
     let user = page.lines().find(|line| line.contains("{ user: metawatch")).unwrap();
@@ -35,7 +35,7 @@ async fn add_user(cluster: &mut Cluster) {
     }
 }
 
-/// Returns the context that `nats context add` writes, for two servers as on the page.
+/// Returns the context that `nats context add` would write, with two servers as in the guide.
 fn context(command: &str, cluster: &Cluster) -> Value {
     let value = |flag: &str| command.split(' ').skip_while(|word| *word != flag).nth(1).unwrap();
     let url = format!("{},{}", cluster.url("s1"), cluster.url("s2"));
@@ -67,13 +67,14 @@ async fn quick_start_delivers_crash_notification() {
     // The tests of nsc run the variant with a credentials file.
     let mut steps =
         commands(GUIDE).into_iter().filter(|step| !step.contains("--creds") && !step.starts_with("nsc "));
-    // `add_user` has reloaded the servers. The tests of the recipes cover that step as Permissions gives it.
+    // Skip the reload, which `add_user` has done. The command must match the one in docs/permissions.md,
+    // whose steps the `recipes` tests cover.
     let reload = steps.next().unwrap();
     assert!(commands("docs/permissions.md").contains(&reload), "{reload}");
     let contexts = [("system", context(&steps.next().unwrap(), &cluster))];
     let mut running = Vec::new();
     for step in steps {
-        // Only the ports differ from the page.
+        // Only the ports differ from the guide.
         let step =
             step.replace("--listen 7778", &format!("--listen {port}")).replace("127.0.0.1:5001", &hook);
         let mut command = tokio::process::Command::from(shell(dir.path(), &contexts, &step));

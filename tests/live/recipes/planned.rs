@@ -1,4 +1,4 @@
-//! `--planned-grace` with watchers that come and go.
+//! Tests `--planned-grace`, including across a watcher takeover and restart.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! The script for rolling restarts stops no server unless the gate has just allowed it.
+//! Checks that `rolling-restart.sh` restarts a server only immediately after `ok-to-stop` has allowed it.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -6,7 +6,8 @@ use std::process::Command;
 
 use crate::support::skipped;
 
-/// Stands in for the program. The gate ends with each of `$CODES` in turn, and then with the last one for ever.
+/// A fake `metawatch`, whose `ok-to-stop` exits with each of `$CODES` in turn and then keeps repeating the
+/// last.
 const METAWATCH: &str = r#"#!/bin/sh
 echo "$1" >>calls
 case $1 in
@@ -18,7 +19,8 @@ esac
 /// Returns whether the script succeeded, and what it ran.
 fn roll(codes: &str, wait: &str) -> (bool, String) {
     let dir = tempfile::tempdir().unwrap();
-    // A shell writes it: a file that this process has open for writing cannot be run.
+    // Write the script from a child process, because it cannot be executed while this process has it open for
+    // writing (ETXTBSY).
     let mut write = Command::new("sh");
     write.args(["-c", r#"printf %s "$0" >metawatch"#, METAWATCH]).current_dir(&dir).status().unwrap();
     fs::set_permissions(dir.path().join("metawatch"), fs::Permissions::from_mode(0o755)).unwrap();
@@ -38,7 +40,7 @@ fn restarts_only_right_after_ok_to_stop() {
         let (succeeded, calls) = roll(codes, "60");
         assert!(succeeded && calls.contains("ok-to-stop\nrestart\n"), "{codes}: {calls}");
     }
-    // The last two are a program that is missing, and one that was killed.
+    // Exit code 127 means that metawatch is missing, and 137 that it was killed.
     for (codes, wait) in
         [("2", "60"), ("3", "60"), ("0 2", "60"), ("0", "10m"), ("127", "60"), ("0 137", "60")]
     {

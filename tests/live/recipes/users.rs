@@ -1,4 +1,4 @@
-//! The manual's steps for adding a user, on a running server that has a stream and a login.
+//! Tests the manual's steps for adding a user to a running server that already has clients and a stream.
 
 mod table;
 
@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::cluster::{Cluster, LONG, Layout, tested_version};
 
-/// Returns the first successful answer that a new connection with this login gets.
+/// Connects and sends a request, retrying both until it succeeds. Returns `None` on a timeout.
 async fn request_until_ok(
     url: &str,
     credentials: &dyn Fn() -> ConnectOptions,
@@ -55,7 +55,8 @@ fn blocks() -> impl Iterator<Item = &'static str> {
     MANUAL.split("```").filter_map(|block| block.strip_prefix("text\n"))
 }
 
-/// Returns the manual's extra server with our addresses. Of its routes, only the one to `route` answers.
+/// Returns the manual's configuration for an extra server, with local addresses filled in. Only `route` leads
+/// to a running server.
 fn extra_server(url: &str, route: &str) -> String {
     let recipe = blocks().find(|block| block.starts_with("# an extra server")).unwrap();
     let mut recipe = recipe.replace("NAME", "c1").replace("PRIVATE:4223", url).replace("HOST3:6222", route);
@@ -89,7 +90,8 @@ async fn reloaded_permissions_block_forged_alerts() {
     let watcher = password("metawatch", "metawatch").connect(&url).await.unwrap();
     let subjects =
         ["metawatch.alert.a.b.c.resolved", "metawatch.critical.a.b.c.resolved", "metawatch.heartbeat"];
-    // Returns the subjects of what a subscriber hears from the application, before an alert of the watcher.
+    // Publishes forged messages as the application, and then a real alert as an end marker. Returns the
+    // subjects of the forged messages that were delivered.
     let received = async || {
         let mut messages = app.subscribe(">").await.unwrap();
         for subject in subjects.into_iter().chain(["_METAWATCH.a", "metawatch.alerts"]) {
@@ -149,7 +151,8 @@ async fn token_cluster_monitored_via_extra_server() {
         .unwrap();
     assert_eq!(seen["data"]["meta_cluster"]["cluster_size"], 2);
     assert!(async_nats::connect(&url).await.is_err());
-    // Whoever reaches the route port can join the cluster without the token.
+    // The listeners must bind only the private address, because anyone who reaches the route port can join
+    // the cluster without the token.
     let log = fs::read_to_string(log).unwrap();
     let listeners: Vec<&str> = log.lines().filter(|line| line.contains("Listening for")).collect();
     assert!(listeners.len() == 2 && listeners.iter().all(|line| line.contains(" on 127.0.0.1:")), "{log}");

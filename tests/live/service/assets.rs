@@ -1,4 +1,4 @@
-//! Requests about streams and stops, and the critical alerts that commands get from a watcher.
+//! Tests the service's `impact` and `ok-to-stop` endpoints, and how commands use a watcher's critical alerts.
 
 use std::path::Path;
 use std::time::Duration;
@@ -24,7 +24,7 @@ async fn request(client: &Client, subject: &str, body: Value) -> Value {
     serde_json::from_slice(&client.send_request(subject.to_owned(), request).await.unwrap().payload).unwrap()
 }
 
-/// Asks until the answer fits.
+/// Repeats a request until the response satisfies `is_expected`.
 async fn until(client: &Client, subject: &str, body: Value, is_expected: impl Fn(&Value) -> bool) -> Value {
     let mut response = request(client, subject, body.clone()).await;
     let fitting = async {
@@ -44,7 +44,8 @@ pub(super) async fn command(url: &str, words: &str) -> Value {
     serde_json::from_slice(&output.stdout).unwrap()
 }
 
-/// Checks what commands and the service say between two crashes of a loop, of which the servers show nothing.
+/// Checks that the commands and the service report a crash loop between two crashes, when the servers look
+/// healthy and only the watcher knows about it.
 pub(crate) async fn check_crash_loop(cluster: &mut Cluster, victim: &str) {
     cluster.wait_until_healthy().await.unwrap();
     let (url, client) = (cluster.url("s1"), cluster.admin().await.unwrap());
@@ -90,7 +91,7 @@ async fn impact_and_ok_to_stop_through_exports() {
 
 #[tokio::test]
 async fn impact_and_ok_to_stop_endpoints() {
-    // The user for alerts has the permissions of 0.2.0.
+    // Give the user `alerts` the permissions from release 0.2.0, which had neither endpoint.
     let conf = shipped("user.conf");
     let (system, rest) = conf.split_once("user: alerts").unwrap();
     let rest = rest.replace("\"metawatch.impact\"", "").replace("\"metawatch.ok-to-stop\"", "");
@@ -121,7 +122,7 @@ async fn impact_and_ok_to_stop_endpoints() {
         .await;
     assert!(!watcher.log().contains("WARN") && !watcher.log().contains("ERROR"), "{}", watcher.log());
 
-    // Different questions share a round, in which each of three servers is asked a few times.
+    // Concurrent requests must share their `JSZ` queries, so that 100 requests cause only a few per server.
     let mut lists = client.subscribe("$SYS.REQ.SERVER.PING.JSZ").await.unwrap();
     let requests = (0..100).map(|number| stop(json!([format!("s{}", number % 2 + 1), format!("s{number}")])));
     let responses = join_all(requests).await;
@@ -135,7 +136,7 @@ async fn impact_and_ok_to_stop_endpoints() {
     let hostile = request(&client, "metawatch.ok-to-stop", json!({"a\r\nb": 1})).await;
     assert_eq!(hostile["error"]["code"], 400, "{hostile:#}");
 
-    // What was safe a moment ago is no answer now.
+    // A request made after the crash must not get a result that was collected before it.
     let safe = stop(json!(["s2"]));
     let after_the_crash = async {
         sleep(Duration::from_millis(300)).await;

@@ -1,4 +1,5 @@
-//! What an OK of the gate rests on: routes, a watcher's answer, and room to store messages.
+//! Tests what `ok-to-stop` requires besides a quorum: working routes, a response from any running watcher,
+//! and free storage.
 
 use std::path::Path;
 use std::time::Duration;
@@ -22,7 +23,8 @@ async fn allowed(url: &str, words: &str) -> Value {
     response
 }
 
-/// Asks until the answer fits. It must not be OK meanwhile.
+/// Repeats `ok-to-stop` until its result satisfies `is_expected`. Panics if it allows the stop in the
+/// meantime.
 async fn never_ok_until(url: &str, words: &str, is_expected: impl Fn(&Value) -> bool) -> Value {
     let mut response = Value::Null;
     let polling = async {
@@ -50,6 +52,7 @@ async fn partition_between_followers_blocks_leader_stop() {
     allowed(&url, &ends[0]).await;
 }
 
+/// The manual's script succeeds only on an explicit OK, and a frozen watcher makes the result unknown.
 #[tokio::test]
 async fn ok_to_stop_script_and_frozen_watcher() {
     let cluster = three().await;
@@ -88,11 +91,14 @@ async fn ok_to_stop_script_and_frozen_watcher() {
     assert_eq!((&response["code"], &response["watcher_heard"]), (&json!(3), &json!(false)));
 }
 
+/// Three things block a stop: an empty memory stream that has a mirror (with `--keep-messages`), a long-lived
+/// R1 consumer (with `--strict`), and another replica's server being at its storage limit.
 #[tokio::test]
 async fn mirror_origin_r1_consumer_full_storage_block_stop() {
     let cluster = three().await;
     let (url, app) = (cluster.url("s1"), Application(cluster.client("app").await.unwrap()));
-    // In memory, a consumer of one replica would block its server too, and that may be the origin's.
+    // Leave out the R1 consumer. With memory storage it would block its server's stop, and that server might
+    // also hold ORIGIN.
     let mut replicated = assets(&[(3, 1)]);
     replicated.retain(|(_, replicas)| *replicas == 3);
     app.create(&replicated, "memory").await.unwrap();

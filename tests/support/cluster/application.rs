@@ -1,4 +1,5 @@
-//! An application with streams and consumers, which finds out by itself which of them work.
+//! A test application that creates streams and consumers, and checks independently of metawatch which of them
+//! work.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -11,15 +12,15 @@ use tokio::time::{sleep, timeout};
 
 use super::LONG;
 
-/// A client of an account with JetStream. Each stream takes the subject of its name.
+/// A client in a JetStream account. Each stream uses its own name as its subject.
 #[derive(Clone)]
 pub struct Application(pub Client);
 
 /// A `STREAM` or a `STREAM/consumer`, and its number of replicas.
 pub type Asset = (String, usize);
 
-/// Returns `count` streams of each number of replicas, each with a consumer. Those of three replicas have a
-/// second consumer of one.
+/// Returns `count` streams for each `(replicas, count)` pair, each with the consumer `all`. R3 streams also
+/// get an R1 consumer called `one`.
 pub fn assets(counts: &[(usize, usize)]) -> Vec<Asset> {
     let mut assets = Vec::new();
     for &(replicas, count) in counts {
@@ -31,7 +32,7 @@ pub fn assets(counts: &[(usize, usize)]) -> Vec<Asset> {
     assets
 }
 
-/// Returns the names in a list that metawatch has printed as JSON.
+/// Returns the `STREAM` and `STREAM/consumer` names in a list from metawatch's JSON output.
 pub fn names(list: &Value) -> BTreeSet<String> {
     let name = |entry: &Value| {
         ["stream", "consumer"].iter().filter_map(|part| entry[part].as_str()).collect::<Vec<_>>().join("/")
@@ -40,7 +41,7 @@ pub fn names(list: &Value) -> BTreeSet<String> {
 }
 
 impl Application {
-    /// Returns the reply, unless it is late or an error.
+    /// Sends a request and returns its JSON response. Fails on a timeout or an API error.
     pub async fn request(&self, subject: &str, payload: String, limit: Duration) -> io::Result<Value> {
         let reply = timeout(limit, self.0.request(subject.to_owned(), payload.into())).await?;
         let reply: Value = serde_json::from_slice(&reply.map_err(io::Error::other)?.payload)?;
@@ -51,7 +52,7 @@ impl Application {
         }
     }
 
-    /// Repeats a request until it works.
+    /// Retries a request until it succeeds, for at most [`LONG`].
     pub async fn request_with_retry(&self, subject: &str, request: &Value) -> io::Result<Value> {
         let deadline = Instant::now() + LONG;
         loop {
@@ -88,13 +89,14 @@ impl Application {
         Ok(())
     }
 
-    /// Stores at least so many messages of 100 bytes in each stream.
+    /// Publishes 100-byte messages until each stream's last sequence is at least `messages`.
     pub async fn fill(&self, assets: &[Asset], messages: usize) -> io::Result<()> {
         let payload = json!("x".repeat(98));
         for (name, _) in assets.iter().filter(|(name, _)| !name.contains('/')) {
             let (subject, mut stored) = (async_nats::Subject::from(name.as_str()), 0);
             while stored < messages {
-                // The ack of the last message of a batch tells how many have arrived.
+                // Only the last message of a batch requests an ack, whose sequence shows how many were
+                // stored.
                 for _ in 1..(messages - stored).min(2_000) {
                     self.0
                         .publish(subject.clone(), [b'x'; 100].as_slice().into())
@@ -108,14 +110,15 @@ impl Application {
         Ok(())
     }
 
-    /// Returns the streams that acknowledge no message, and the consumers that deliver none or take no ack.
+    /// Returns the streams that don't acknowledge a publish, and the consumers that don't deliver a message
+    /// or don't confirm its ack.
     pub async fn unavailable(&self, assets: &[Asset]) -> BTreeSet<String> {
         let limit = Duration::from_secs(3);
         let works = async |name: &str| {
             let Some((stream, consumer)) = name.split_once('/') else {
                 return self.request(name, "x".to_owned(), limit).await.ok().map(drop);
             };
-            // A delivered message keeps its own subject, which `request` does not expect.
+            // `Client::request` matches replies by subject, but a pulled message keeps its original subject.
             let (next, inbox) =
                 (format!("$JS.API.CONSUMER.MSG.NEXT.{stream}.{consumer}"), self.0.new_inbox());
             let mut messages = self.0.subscribe(inbox.clone()).await.ok()?;

@@ -6,7 +6,8 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-/// Runs tasks that must neither wait for the test nor make it wait. They end when this value is dropped.
+/// Runs tasks on a separate thread, so that they and the test cannot block each other. The tasks are
+/// cancelled on drop.
 #[derive(Debug)]
 pub(super) struct Background {
     runtime: Handle,

@@ -1,5 +1,5 @@
-//! Limits how many tests run servers at once. Servers that wait for a core miss their heartbeats, which is a
-//! fault that no test asked for.
+//! Limits how many tests run servers at once. Servers that are starved of CPU miss their heartbeats, which
+//! would raise alerts that the test doesn't expect.
 
 use std::cell::RefCell;
 use std::sync::{Arc, LazyLock, Weak};
@@ -14,11 +14,12 @@ static CORES: LazyLock<u32> = LazyLock::new(|| {
 static FREE: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new((*CORES * SLOTS_PER_CORE) as usize));
 
 thread_local! {
-    /// The slot of the test on this thread. Tests that each waited for a second one could wait for ever.
+    /// The slot held by the test on this thread. It is reused, because tests could deadlock if each held one
+    /// slot while waiting for another.
     static HELD: RefCell<Weak<SemaphorePermit<'static>>> = const { RefCell::new(Weak::new()) };
 }
 
-/// The right of a test to run servers. All clusters of one test share it.
+/// A permit to run servers, shared by all clusters of one test.
 pub struct Slot {
     _permit: Arc<SemaphorePermit<'static>>,
 }
@@ -31,7 +32,7 @@ impl Slot {
 
     /// Waits for all slots of a core. A test that keeps a core busy calls this before it starts a cluster.
     pub async fn whole_core() -> Self {
-        // With one slot more, two such tests never fill a machine of two cores.
+        // The extra slot prevents two such tests from running at once on a two-core machine.
         Self::acquire_many((SLOTS_PER_CORE + 1).min(*CORES * SLOTS_PER_CORE)).await
     }
 

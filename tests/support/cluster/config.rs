@@ -5,48 +5,43 @@ use std::path::Path;
 
 use metawatch::shell::demo::process::free_port;
 
-/// One server.
+/// The settings of one server.
 #[derive(Clone, Debug)]
 pub struct Node {
-    /// Its server name.
     pub name: String,
-    /// Its cluster.
     pub cluster: String,
-    /// Its version; the default one when `None`.
+    /// The nats-server version, or `None` for the default.
     pub version: Option<String>,
-    /// Its JetStream domain; none when empty.
+    /// The JetStream domain, or empty for none.
     pub domain: String,
-    /// Whether JetStream is on.
     pub jetstream: bool,
-    /// The cluster it is attached to as a leaf.
+    /// The cluster to which this server connects as a leaf node.
     pub leaf_of: Option<String>,
-    /// Whether its streams are on a disk of 10 MB, which can be filled.
+    /// Whether the store directory is on a 10 MB disk that a test can fill.
     pub tiny_disk: bool,
 }
 
-/// A user.
+/// A NATS user and its permissions.
 #[derive(Clone, Debug)]
 pub struct User {
-    /// The account.
     pub account: &'static str,
-    /// Name and password.
+    /// The user name, which is also the password.
     pub name: &'static str,
-    /// What it may publish; everything when empty.
+    /// The subjects that the user may publish to. An empty list allows all.
     pub publish: Vec<String>,
-    /// What it may subscribe to; everything when empty.
+    /// The subjects that the user may subscribe to. An empty list allows all.
     pub subscribe: Vec<String>,
 }
 
-/// A complete system.
+/// The servers, users and network options of a test system.
 #[derive(Clone, Debug, Default)]
 pub struct Layout {
-    /// Its servers.
     pub nodes: Vec<Node>,
     /// Users besides `admin` (system account) and `app` (account APP), whose passwords are their names.
     pub users: Vec<User>,
-    /// Whether the routes go through proxies that can cut a server off.
+    /// Whether the routes go through proxies that can simulate a partition.
     pub proxied: bool,
-    /// Whether gateways and leaf links go through proxies that can delay them.
+    /// Whether gateway and leaf node connections go through proxies that can add latency.
     pub distant: bool,
     /// Whether the servers announce each other's addresses to clients.
     pub advertised: bool,
@@ -80,14 +75,13 @@ impl Layout {
         self
     }
 
-    /// Lets the routes go through proxies.
+    /// Sends the routes through proxies, so that the test can simulate partitions.
     #[must_use]
     pub fn proxied(mut self) -> Self {
         self.proxied = true;
         self
     }
 
-    /// Adds a user.
     #[must_use]
     pub fn user(mut self, user: User) -> Self {
         self.users.push(user);
@@ -117,7 +111,8 @@ pub struct Ports {
     pub route: u16,
     pub gateway: u16,
     pub leaf: u16,
-    /// Where other servers reach those two listeners.
+    /// The gateway and leaf node ports that other servers connect to. In a distant layout, they belong to
+    /// proxies.
     pub advertised_gateway: u16,
     pub advertised_leaf: u16,
 }
@@ -165,11 +160,11 @@ pub fn file(
         layout.nodes.iter().filter(|other| other.cluster == node.cluster && other.name != node.name);
     let routes: Vec<String> =
         siblings.map(|sibling| format!("nats://127.0.0.1:{}", route_to(&sibling.name))).collect();
-    // JetStream needs a cluster, even on a server that is alone in its own.
+    // A JetStream server in a supercluster needs a `cluster` block, even if it is its cluster's only server.
     let alone = routes.is_empty() && node.leaf_of.is_none() && layout.nodes.len() > 1 && node.jetstream;
     let routes = if alone { vec![format!("nats://127.0.0.1:{}", own.route)] } else { routes };
     if !routes.is_empty() {
-        // With proxies, no server may learn a way around them: the advertised address leads nowhere.
+        // Advertise a dead address, so that servers cannot discover a direct route that bypasses the proxies.
         let advertise = if layout.proxied { "advertise: \"127.0.0.1:1\"," } else { "" };
         writeln!(
             text,

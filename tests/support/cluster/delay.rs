@@ -1,4 +1,4 @@
-//! A TCP proxy that makes a port seem far away. Like a long cable, it delays data without limiting its rate.
+//! A TCP proxy that simulates a long-distance connection by adding latency without limiting throughput.
 
 use std::io;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::background::Background;
 
-/// Any number of proxies with the same round trip, which is zero at first.
+/// A set of proxies that share one round-trip time, which starts at zero.
 pub struct Distance {
     round_trip: watch::Sender<Duration>,
     thread: Background,

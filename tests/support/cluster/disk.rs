@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// A separate disk, stored in a file.
+/// An ext4 file system on a loop device.
 pub struct Disk {
     at: PathBuf,
     frozen: bool,
@@ -30,12 +30,12 @@ impl Disk {
         None
     }
 
-    /// Returns where it is mounted.
+    /// Returns the mount point.
     pub fn dir(&self) -> &Path {
         &self.at
     }
 
-    /// Makes the disk hang or answer again. Returns whether that worked.
+    /// Freezes or unfreezes the file system, and returns whether that succeeded.
     pub fn set_frozen(&mut self, frozen: bool) -> bool {
         let flag = if frozen { "--freeze" } else { "--unfreeze" };
         let done = Command::new("fsfreeze").arg(flag).arg(&self.at).status();
@@ -49,7 +49,7 @@ impl Drop for Disk {
         if self.frozen {
             self.set_frozen(false);
         }
-        // A process that has a file open there may be about to end.
+        // Retry, because an exiting process may still have a file open on the disk.
         for _ in 0..50 {
             if Command::new("umount").arg(&self.at).output().is_ok_and(|done| done.status.success()) {
                 return;

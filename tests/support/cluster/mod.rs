@@ -1,8 +1,7 @@
-//! Systems of real nats-servers on loopback: start them, break them, repair them.
+//! Runs real nats-servers on loopback, and injects and repairs faults.
 //!
-//! Every process ends with the [`Cluster`], after a panic, and when this process ends by any signal. Tests
-//! always wait for a condition, with a generous timeout. The error then contains the end of the servers'
-//! logs.
+//! All servers are killed when the [`Cluster`] is dropped, or when the test process panics or dies from a
+//! signal. Waits have a generous timeout, and their errors include the last lines of each server's log.
 
 #![expect(clippy::disallowed_methods, reason = "real processes run in real time")]
 
@@ -41,16 +40,16 @@ pub const LONG: Duration = Duration::from_secs(90);
 
 const PING_JSZ: &str = "$SYS.REQ.SERVER.PING.JSZ";
 
-/// The timeout of a first start, before it is tried again.
+/// How long a new cluster may take to become healthy before it is discarded and started again.
 const FIRST_BOOT: Duration = Duration::from_secs(30);
 
-/// Returns the server version for the live tests that do not need a specific one: `$METAWATCH_TEST_VERSION`,
-/// else `None` for the server that is found.
+/// Returns `$METAWATCH_TEST_VERSION`, the server version for tests that don't need a specific one. `None`
+/// selects the default server.
 pub fn tested_version() -> Option<String> {
     std::env::var("METAWATCH_TEST_VERSION").ok().filter(|version| !version.is_empty())
 }
 
-/// A running system.
+/// A running set of test servers.
 pub struct Cluster {
     layout: Layout,
     ports: Vec<(String, Ports)>,
@@ -66,8 +65,8 @@ pub struct Cluster {
 impl Cluster {
     /// Starts every server of `layout` and waits until every meta group has a leader and all its peers.
     ///
-    /// Servers of 2.10 sometimes form a group of those that met first and exclude the others for minutes.
-    /// Then the whole system is started again.
+    /// On 2.10, the servers that connect first sometimes form a group and exclude the others for minutes. In
+    /// that case, the whole system is started again.
     pub async fn start(layout: Layout) -> io::Result<Self> {
         let mut tries = 0;
         loop {
@@ -124,12 +123,12 @@ impl Cluster {
         self.names().iter().map(|name| self.url(name)).collect::<Vec<_>>().join(",")
     }
 
-    /// Returns the folder with the configuration files and logs.
+    /// Returns the directory with the configuration files and logs.
     pub fn dir(&self) -> PathBuf {
         self.dir.path().to_path_buf()
     }
 
-    /// Writes the configuration of a server. Returns the server and its folder.
+    /// Writes the configuration of a server. Returns the server and its directory.
     fn configure(&self, name: &str) -> io::Result<(Node, PathBuf)> {
         let node = self.layout.nodes.iter().find(|node| node.name == name);
         let node = node.ok_or_else(|| io::Error::other(format!("there is no server {name}")))?.clone();
@@ -180,31 +179,32 @@ impl Cluster {
         }
     }
 
-    /// Sets the additional lines of every server, from its next start on. They replace earlier keys.
+    /// Sets extra configuration lines for every server, effective at its next start or reload. They override
+    /// generated settings with the same key.
     pub fn set_extra(&mut self, lines: &str) {
         lines.clone_into(&mut self.layout.extra);
     }
 
-    /// Returns the folder in which a server stores a stream of the account APP.
+    /// Returns the directory in which a server stores a stream of the account APP.
     pub fn stream_dir(&self, name: &str, stream: &str) -> PathBuf {
         self.dir.path().join(name).join("js/jetstream/APP/streams").join(stream)
     }
 
     /// Deletes the store of a server, whether it runs or not.
     pub fn wipe(&self, name: &str) -> io::Result<()> {
-        // A running server adds files while a folder is being emptied.
+        // Rename the directory first, because a running server would add files while it is being emptied.
         let home = self.dir.path().join(name);
         fs::rename(home.join("js"), home.join("wiped"))?;
         fs::remove_dir_all(home.join("wiped"))
     }
 
-    /// Lets a running server read its configuration again.
+    /// Rewrites a server's configuration and reloads it (SIGHUP).
     pub fn reload(&mut self, name: &str) -> io::Result<()> {
         self.configure(name)?;
         self.process(name)?.signal("HUP")
     }
 
-    /// Stops a server in an orderly way (SIGTERM) and waits for its end.
+    /// Stops a server gracefully (SIGTERM) and waits for it to exit.
     pub async fn stop(&mut self, name: &str) -> io::Result<()> {
         self.process(name)?.signal("TERM")?;
         self.wait_for_exit(name).await
@@ -231,7 +231,7 @@ impl Cluster {
         self.process(name)?.signal("CONT")
     }
 
-    /// Waits until the process of a server has ended by itself.
+    /// Waits until a server's process has exited.
     pub async fn wait_for_exit(&mut self, name: &str) -> io::Result<()> {
         let deadline = Instant::now() + LONG;
         while !self.process(name)?.has_ended() {
@@ -257,7 +257,7 @@ impl Cluster {
         self.processes.get_mut(name).is_some_and(|process| !process.has_ended())
     }
 
-    /// Lets every write of a server fail from now on, and gives its meta log something to write.
+    /// Makes all of a server's file writes fail from now on, and triggers a write to its meta log.
     pub async fn fail_writes(&mut self, name: &str) -> io::Result<()> {
         let pid = self.pid(name)?.to_string();
         if !std::process::Command::new("prlimit").args(["--pid", &pid, "--fsize=0"]).status()?.success() {
@@ -266,9 +266,10 @@ impl Cluster {
         self.change_meta_log().await
     }
 
-    /// Asks for a new stream, which every peer must write to its meta log. A leader that cannot write never replies.
+    /// Requests a new stream, which every peer must write to its meta log. It doesn't wait for the response,
+    /// because a leader that cannot write never sends one.
     pub async fn change_meta_log(&self) -> io::Result<()> {
-        // The description does not fit into the block that the log has on a full disk.
+        // The long description forces the log to allocate a new block, which fails on a full disk.
         let stream =
             serde_json::json!({"name": "NEW", "storage": "memory", "description": "x".repeat(4_096)});
         let (app, subject) = (self.client("app").await?, "$JS.API.STREAM.CREATE.NEW");
@@ -278,15 +279,14 @@ impl Cluster {
         app.flush().await.map_err(io::Error::other)
     }
 
-    /// Sets the routes of a server: cuts it off from all others without closing anything, resets its routes,
-    /// or repairs them.
+    /// Sets the proxy mode of all of a server's routes, for example to partition it or to heal the partition.
     pub fn routes(&self, name: &str, mode: Mode) {
         for (_, proxy) in self.proxies.iter().filter(|((from, to), _)| from == name || to == name) {
             proxy.set(mode);
         }
     }
 
-    /// Returns the distance between the clusters.
+    /// Returns the proxies that add latency between the clusters.
     pub fn distance(&self) -> &Distance {
         self.distance.as_ref().expect("a distant layout")
     }
@@ -315,7 +315,8 @@ impl Cluster {
         Err(io::Error::other(format!("peer-remove of {name}: {reply}")))
     }
 
-    /// Asks the meta leader to step down, until it answers. A busy leader may drop the request.
+    /// Requests a meta leader step-down, and retries until there is a response, because a busy leader may
+    /// drop the request.
     pub async fn step_down(&self) -> io::Result<()> {
         let deadline = Instant::now() + LONG;
         loop {
@@ -327,13 +328,13 @@ impl Cluster {
         }
     }
 
-    /// Fills a stream with three replicas, as an application would, until `name`, which has a tiny disk,
-    /// switches JetStream off.
+    /// Publishes to an R3 stream until the server `name` fills its tiny disk and disables JetStream.
     pub async fn fill(&self, name: &str) -> io::Result<()> {
         const CREATE: &str = r#"{"name":"FILL","subjects":["fill"],"num_replicas":3,"storage":"file"}"#;
         let client = self.client("app").await?;
         let admin = self.admin().await?;
-        // If the full server leads the stream, it may only stop storing, so another server must lead it.
+        // Recreate the stream until another server leads it. If the server with the full disk were the
+        // leader, it might stop storing messages without disabling JetStream.
         let (mut created, full) = (String::new(), format!(r#""leader":"{name}""#));
         for _ in 0..60 {
             response(&client, "$JS.API.STREAM.DELETE.FILL", Vec::new()).await;
@@ -343,7 +344,7 @@ impl Cluster {
             }
         }
         for block in 0..240 {
-            // What is no longer stored is not acknowledged either.
+            // Ignore the result, because a message that cannot be stored gets no ack.
             response(&client, "fill", vec![b'x'; 300_000]).await;
             let filter = format!(r#"{{"server_name":"{name}"}}"#);
             let jsz = response(&admin, PING_JSZ, filter.into()).await;
@@ -373,7 +374,7 @@ impl Cluster {
         client.flush().await.map_err(io::Error::other)
     }
 
-    /// Makes a server return under another name. The old name stays in the peer list.
+    /// Starts a stopped server under a new name. The old name stays in the peer list.
     pub fn rename(&mut self, name: &str, new: &str) -> io::Result<()> {
         for node in self.layout.nodes.iter_mut().filter(|node| node.name == name) {
             new.clone_into(&mut node.name);
@@ -436,12 +437,13 @@ impl Cluster {
         tokio::time::timeout(LONG, connecting).await.expect("a client of this user")
     }
 
-    /// Returns all replies to `JSZ` that arrive within a short time, asked through any running server.
+    /// Sends a `JSZ` ping through any running server, and returns the responses that arrive within a short
+    /// time.
     pub async fn jsz(&self) -> io::Result<Vec<Value>> {
         Self::request_all(self.admin().await?, PING_JSZ).await
     }
 
-    /// Waits until exactly this many servers answer a client of the server `through`.
+    /// Waits until exactly `count` servers respond to a ping sent through the server `through`.
     pub async fn wait_for_replies(&self, through: &str, count: usize) -> io::Result<()> {
         let options = || async_nats::ConnectOptions::with_user_and_password("admin".into(), "admin".into());
         let deadline = Instant::now() + LONG;
@@ -456,7 +458,8 @@ impl Cluster {
         }
     }
 
-    /// Waits until the server `by` counts this many servers. It counts another one from its next heartbeat on.
+    /// Waits until the server `by` reports `count` active servers. A server counts another only after
+    /// receiving its next heartbeat.
     pub async fn wait_until_counted(&self, by: &str, count: u64) -> io::Result<()> {
         let options = async_nats::ConnectOptions::with_user_and_password("admin".into(), "admin".into());
         let client = options.connect(self.url(by)).await.map_err(io::Error::other)?;
@@ -484,8 +487,8 @@ impl Cluster {
         Ok(received)
     }
 
-    /// Waits until a server says that it is the meta leader, and returns its name. A busy server may answer late,
-    /// and during an election none leads.
+    /// Waits until a server reports itself as the meta leader, and returns its name. It retries because a
+    /// busy server may respond late, and there is no leader during an election.
     pub async fn leader(&self) -> io::Result<String> {
         let name_if_leader = |reply: &Value| {
             let name = reply["server"]["name"].as_str()?;
@@ -501,14 +504,14 @@ impl Cluster {
         Err(self.timeout_error("nobody leads"))
     }
 
-    /// Returns a running member that is neither the leader nor `besides`.
+    /// Returns a running server that is neither the meta leader nor `besides`.
     pub async fn follower(&self, besides: &str) -> io::Result<String> {
         let leader = self.leader().await?;
         let mut names = self.processes.keys().filter(|name| **name != leader && *name != besides);
         names.next().cloned().ok_or_else(|| io::Error::other("there is no follower"))
     }
 
-    /// Waits until every running JetStream server answers, and a leader reports every running peer as
+    /// Waits until every running server responds, and each meta leader reports all its running peers as
     /// current.
     pub async fn wait_until_healthy(&mut self) -> io::Result<()> {
         self.wait_until_healthy_within(LONG).await
@@ -574,7 +577,7 @@ impl Cluster {
         ports.map(|(_, ports)| *ports).expect("every server has ports")
     }
 
-    /// Returns an error with the end of every log.
+    /// Returns an error that includes the last lines of every server's log.
     fn timeout_error(&self, what: &str) -> io::Error {
         let mut text = format!("{what} (waited up to {LONG:?})");
         for name in self.names() {
@@ -587,7 +590,7 @@ impl Cluster {
     }
 }
 
-/// Returns the answer if it arrives within half a second, else an empty string.
+/// Sends a request and returns the response, or an empty string if none arrives within half a second.
 async fn response(client: &async_nats::Client, subject: &'static str, request: Vec<u8>) -> String {
     let asked = client.request(subject, request.into());
     let response = tokio::time::timeout(Duration::from_millis(500), asked).await;

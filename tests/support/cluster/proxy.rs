@@ -20,11 +20,11 @@ pub enum Mode {
     /// Holds everything back. Nothing is lost: as with TCP, the data arrives after the partition ends, if the
     /// connection still exists then.
     Hold,
-    /// Holds back only what the server that connects sends.
+    /// Holds back only data from the server that opened the connection.
     HoldOutgoing,
-    /// Holds back only what the server that accepts sends.
+    /// Holds back only data from the server that accepted the connection.
     HoldIncoming,
-    /// Holds back only the system account's own connection.
+    /// Holds back only the dedicated route of the system account.
     HoldSystemAccount,
     /// Forwards everything after 150 to 300 ms, like a slow and uneven network.
     Slow,
@@ -37,7 +37,7 @@ pub enum Mode {
 pub struct Proxy {
     port: u16,
     mode: Arc<watch::Sender<Mode>>,
-    /// On the thread of the test, any slow step of the test would be a network fault.
+    /// The proxy has its own thread, because otherwise any blocking step of the test would stall the route.
     _thread: Background,
 }
 
@@ -59,7 +59,6 @@ impl Proxy {
         Ok(Self { port, mode, _thread: thread })
     }
 
-    /// Returns the port of the proxy.
     pub fn port(&self) -> u16 {
         self.port
     }
@@ -71,7 +70,7 @@ impl Proxy {
 }
 
 async fn join(incoming: TcpStream, to: SocketAddr, mut mode: watch::Receiver<Mode>) {
-    // Dropping the connection then resets it instead of closing it in order.
+    // With zero linger, dropping the socket resets the connection instead of closing it gracefully.
     incoming.set_zero_linger().ok();
     if mode.wait_for(|mode| *mode != Mode::Hold).await.is_err() || *mode.borrow() == Mode::Reset {
         return;
@@ -99,7 +98,7 @@ async fn pass(
     held_by: Mode,
     is_system: &AtomicBool,
 ) {
-    // A slow link carries one buffer with each delay.
+    // The buffer is large because `Mode::Slow` forwards only one buffer per delay.
     let mut buffer = vec![0; 256 * 1024];
     let mut delays = 1_u32;
     loop {

@@ -1,5 +1,5 @@
-//! The metawatch binary as operators run it: a process next to a server, with a state file, that can be
-//! killed.
+//! Runs the metawatch binary as operators do: as a separate process with a state file, which a test can kill
+//! and restart.
 
 use std::fs::{self, File};
 use std::io;
@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 
 use super::Cluster;
 
-/// A running `metawatch run`. It ends when this value is dropped.
+/// A running `metawatch run`. The process is killed on drop.
 #[derive(Debug)]
 pub struct Sidecar {
     binary: PathBuf,
@@ -19,7 +19,7 @@ pub struct Sidecar {
 }
 
 impl Sidecar {
-    /// Starts a watcher with this name for these servers. Its state and log are in the cluster's folder.
+    /// Starts a watcher with this name for these servers. Its state and log are in the cluster's directory.
     pub fn start(
         cluster: &Cluster,
         binary: &Path,
@@ -30,7 +30,7 @@ impl Sidecar {
         Self::start_in(cluster, binary, name, servers, more, &[])
     }
 
-    /// Does the same with these environment variables.
+    /// Like [`Self::start`], with these environment variables.
     pub fn start_in(
         cluster: &Cluster,
         binary: &Path,
@@ -61,7 +61,7 @@ impl Sidecar {
         Ok(sidecar)
     }
 
-    /// Kills and restarts it with the same flags, and so with the same state.
+    /// Kills the watcher and starts it again with the same flags and state file.
     pub fn restart(&mut self) -> io::Result<()> {
         self.kill()?;
         let log = File::options().create(true).append(true).open(&self.log)?;
@@ -85,32 +85,31 @@ impl Sidecar {
         if status.success() { Ok(()) } else { Err(io::Error::other(format!("kill -{name} failed"))) }
     }
 
-    /// Kills it, as in a crash.
+    /// Kills the watcher (SIGKILL).
     pub fn kill(&mut self) -> io::Result<()> {
         let Some(mut child) = self.child.take() else { return Ok(()) };
         child.kill()?;
         child.wait().map(drop)
     }
 
-    /// Waits for its end after a signal that requested it. Returns the exit code.
+    /// Waits for the watcher to exit after a stop signal, and returns its exit code.
     pub fn wait(&mut self) -> io::Result<Option<i32>> {
         let Some(mut child) = self.child.take() else { return Ok(None) };
         Ok(child.wait()?.code())
     }
 
-    /// Returns its process id while it is running.
+    /// Returns the process ID while the watcher is running.
     pub fn id(&self) -> Option<u32> {
         self.child.as_ref().map(Child::id)
     }
 
-    /// Returns how much memory it uses, in bytes; `None` if the system does not report it.
+    /// Returns the watcher's resident memory in bytes, or `None` if the OS doesn't report it.
     pub fn resident(&self) -> Option<u64> {
         let status = fs::read_to_string(format!("/proc/{}/status", self.id()?)).ok()?;
         let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
         line.trim().strip_suffix(" kB")?.trim().parse::<u64>().ok().map(|kilobytes| kilobytes * 1_024)
     }
 
-    /// Returns its log.
     pub fn log(&self) -> String {
         fs::read_to_string(&self.log).unwrap_or_default()
     }

@@ -1,4 +1,5 @@
-//! metawatch running against a cluster, and a subscriber that knows only its subjects.
+//! An in-process watcher for a test cluster, and a subscriber that collects the published events and
+//! heartbeats.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -28,19 +29,17 @@ static SCHEMA: LazyLock<serde_json::Value> = LazyLock::new(|| AlertEvent::schema
 /// An event that arrived at the subscriber.
 #[derive(Clone, Debug)]
 pub struct Seen {
-    /// When it arrived.
+    /// The time of arrival.
     pub at: Instant,
-    /// Its subject.
     pub subject: String,
     /// The summary that `nats sub` shows in the headers.
     pub summary: String,
-    /// The summary in full.
+    /// The event's `description`, which is the long form of the summary.
     pub description: String,
-    /// The event.
     pub event: AlertEvent,
 }
 
-/// A running metawatch, and what its subscriber received.
+/// A subscriber with the messages that it has received, and optionally an in-process watcher.
 pub struct Watch {
     events: mpsc::Receiver<Seen>,
     heartbeats: mpsc::Receiver<Heartbeat>,
@@ -59,17 +58,15 @@ struct Daemon {
 /// The options of metawatch that a test can choose.
 #[derive(Clone, Debug)]
 pub struct Watching {
-    /// The user that it connects as.
+    /// The user that the watcher connects as.
     pub user: &'static str,
-    /// The servers that it may connect to; all if empty.
+    /// Comma-separated server URLs, or empty for all servers of the cluster.
     pub servers: String,
-    /// The prefix of its inboxes.
     pub inbox_prefix: Option<&'static str>,
-    /// `--interval`.
     pub interval: Duration,
-    /// `--listen`.
+    /// The address of the status page (`--listen`).
     pub listen: Option<SocketAddr>,
-    /// `--checks` and their limits.
+    /// The enabled checks and their thresholds.
     pub rules: Rules,
 }
 
@@ -116,7 +113,7 @@ impl Cluster {
         ConnectConfig::resolve(&flags, &Env::new(nothing)).map_err(io::Error::other)
     }
 
-    /// Starts metawatch and the subscriber as soon as any server can be reached.
+    /// Starts an in-process watcher and a subscriber. Both retry until a server is reachable.
     pub async fn watch(&self, watching: Watching) -> io::Result<Watch> {
         let config = self.connection(&watching)?;
         let (events, subscribers, heartbeats) = self.subscribe(&watching).await?;
@@ -135,7 +132,8 @@ impl Cluster {
         let thread = Background::start()?;
         let task = thread.spawn(async move {
             let shutdown = async {
-                // A watch that is dropped ends like a crash, with its thread.
+                // If the `Watch` is dropped, skip the graceful shutdown: the watcher dies with its thread, as
+                // in a crash.
                 if stopped.await.is_err() {
                     std::future::pending::<()>().await;
                 }
@@ -151,20 +149,21 @@ impl Cluster {
         })
     }
 
-    /// Starts only the subscriber. Others publish.
+    /// Starts only the subscriber, for tests that run their watchers as separate processes.
     pub async fn observe(&self, watching: Watching) -> io::Result<Watch> {
         let (events, subscribers, heartbeats) = self.subscribe(&watching).await?;
         Ok(Watch { events, heartbeats, seen: Vec::new(), daemon: None, _subscribers: subscribers })
     }
 
-    /// Starts a subscriber with a connection to every server. While the clients of one server reconnect, they
-    /// miss what is published, but another connection receives it.
+    /// Starts a subscriber with a connection to every server, so that it misses nothing while one of the
+    /// connections is down.
     async fn subscribe(
         &self,
         watching: &Watching,
     ) -> io::Result<(mpsc::Receiver<Seen>, JoinSet<()>, mpsc::Receiver<Heartbeat>)> {
         let servers = if watching.servers.is_empty() { self.urls() } else { watching.servers.clone() };
-        // A user of another account receives what reaches that account.
+        // `app` and `monitor` are outside the system account, so subscribe as them to see what their account
+        // receives.
         let user = if matches!(watching.user, "app" | "monitor") { watching.user } else { "admin" };
         let (events, event_receiver) = mpsc::channel(10_000);
         let (heartbeats, heartbeat_receiver) = mpsc::channel(10_000);
@@ -193,7 +192,7 @@ impl Cluster {
 
 /// One connection of the subscriber.
 struct Subscription {
-    /// The events that any connection has already received: an event may be delivered more than once.
+    /// The IDs of the messages that any connection has received, for deduplication.
     received: Arc<Mutex<BTreeSet<String>>>,
     events: mpsc::Sender<Seen>,
     heartbeats: mpsc::Sender<Heartbeat>,
@@ -226,11 +225,12 @@ fn event(message: &async_nats::Message) -> Seen {
     let headers = message.headers.clone().unwrap_or_default();
     let summary = headers.get("Metawatch-Summary").map(ToString::to_string).unwrap_or_default();
     let event: AlertEvent = serde_json::from_slice(&message.payload).expect("an alert event is JSON");
-    // What was sent must contain nothing that the types, and so the schema, do not know.
+    // Check that the published JSON has no fields that are missing from the schema.
     let mut sent: serde_json::Value =
         serde_json::from_slice(&message.payload).expect("an alert event is JSON");
     let typed = serde_json::json!(event);
-    // The schema also has fields that the public type cannot get.
+    // Some fields are in the schema but cannot be added to the public `AlertEvent`, so leave them out of the
+    // comparison.
     let is_detail = |key: &String| typed.get(key).is_none() && SCHEMA["properties"].get(key).is_some();
     sent.as_object_mut().expect("an object").retain(|key, _| !is_detail(key));
     assert_eq!(typed, sent, "the event is not what its schema says");
@@ -240,7 +240,7 @@ fn event(message: &async_nats::Message) -> Seen {
 }
 
 impl Watch {
-    /// Waits for an event that fits, with a generous timeout. Earlier events are kept in [`Self::seen`].
+    /// Waits for a matching event. The events before it remain available from [`Self::seen`].
     pub async fn expect(&mut self, what: &str, is_expected: impl Fn(&AlertEvent) -> bool) -> Seen {
         let deadline = tokio::time::Instant::from_std(Instant::now() + LONG);
         loop {
@@ -275,7 +275,7 @@ impl Watch {
         self.expect_heartbeat(status.as_str(), |heartbeat| heartbeat.status == status).await
     }
 
-    /// Waits for a heartbeat that fits. Earlier heartbeats do not count.
+    /// Waits for a matching heartbeat, ignoring any that arrived before this call.
     pub async fn expect_heartbeat(
         &mut self,
         what: &str,
@@ -316,7 +316,7 @@ impl Watch {
         self.seen().iter().map(line).collect()
     }
 
-    /// Stops metawatch in an orderly way and returns everything that was received.
+    /// Stops metawatch gracefully and returns everything that was received.
     pub async fn stop(mut self) -> Vec<Seen> {
         if let Some(daemon) = self.daemon.take() {
             daemon.stop.send(()).ok();

@@ -1,5 +1,8 @@
-//! Replicas whose counts differ. One system has both harmless leftovers and real holes, because a rule that is
-//! judged by only one of them drifts towards refusing everything, or nothing.
+//! Tests replicas whose message counts differ.
+//!
+//! A difference can be a real gap, or harmless leftovers such as deleted messages that a crash brought back.
+//! The main test has both in one cluster, because a rule that refused every stop, or none, would pass a test
+//! with only one kind.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -20,28 +23,29 @@ use crate::cluster::application::{Application, names};
 use crate::fixtures::commands::{ADMIN, allowed, connect, eventually, next_event, refused, run_json};
 
 const SERVERS: [&str; 3] = ["s1", "s2", "s3"];
-/// An interest stream whose readers come and go. Its replicas differ by a race, so not at every moment.
+/// An interest stream with short-lived consumers. A race makes its replicas differ intermittently.
 const NOTICES: &str = "NOTICES";
-/// A bucket with history, in which a crash brings purged revisions back.
+/// A KV bucket with history, in which a crash brings purged revisions back.
 const BUCKET: &str = "KV_PRICES";
-/// The servers' own stream, in which a crash brings ended sessions back.
+/// The servers' MQTT session stream, in which a crash brings closed sessions back.
 const SESSIONS: &str = "$MQTT_sess";
-/// A log of which s2 and s3 lose the same block.
+/// A stream from which s2 and s3 lose the same block file.
 const TRACKS: &str = "TRACKS";
-/// A log that has not reached its limit, of which s2 loses the first block.
+/// A stream below its size limit, from which s2 loses the first block file.
 const LEDGER: &str = "LEDGER";
 /// A stream with one message per subject, in which a crash brings deleted tasks back.
 const TASKS: &str = "TASKS";
-/// A busy stream whose `max_age` was raised, which each server applied at its own moment.
+/// A busy stream whose `max_age` was raised. Its replicas differ because each applied the change at a
+/// different time.
 const RAISED: &str = "RAISED";
-/// For how many messages the durable consumer of an interest stream waits.
+/// The number of messages that are pending for the durable consumer of an interest stream.
 const BACKLOG: u64 = 50;
 
 #[tokio::test]
 async fn only_real_gaps_block_stops_and_alert() {
     let extra = "mqtt { host: 127.0.0.1, port: -1, stream_replicas: 3 }\n".to_owned();
     let mut site = Site::start(Layout { extra, ..Layout::cluster(3) }, "2.12.8").await;
-    // Only s1 never stops.
+    // Connect to s1, the only server that this test never stops.
     site.app = Application(connect(&site.cluster.url("s1"), "app").await);
     let mut clients = site.busy_interest_stream(NOTICES, "file").await;
     clients.spawn(churn_consumers(site.app.clone()));
@@ -64,7 +68,8 @@ async fn only_real_gaps_block_stops_and_alert() {
         "the servers made other holes: {complete}, {second}, {third}"
     );
 
-    // The watcher sees leftovers and holes for equally long, so a false alert would come no later than the right one.
+    // Starting the watcher now shows it the leftovers and the gaps at the same time, so a false alert would
+    // fire no later than the correct one.
     let (_watcher, mut events) = site.watch("s1", orders).await;
     site.expect_blocking("s1", TRACKS, &format!("s3 is missing {} messages", complete - third)).await;
     site.expect_gaps("s1", &[orders, TRACKS, LEDGER]).await;
@@ -77,11 +82,11 @@ async fn only_real_gaps_block_stops_and_alert() {
     next_event(&mut events, |event| {
         let blames = |stream| event["check"] == "META_107" && event.to_string().contains(stream);
         assert!(![NOTICES, BUCKET, SESSIONS, TASKS, RAISED].into_iter().any(blames), "{event:#}");
-        // The advice must lead to the repair.
+        // The alert must list all three streams and point to the rebuild procedure.
         [orders, TRACKS, LEDGER, "explain rebuild"].into_iter().all(blames)
     })
     .await;
-    // A rebuild needs this stop: s1 is whole, and s3 still votes.
+    // Stopping s2 must be allowed so that it can be rebuilt: s1 is complete, and s1 and s3 form a quorum.
     site.expect_stop_allowed("s2").await;
 }
 
@@ -112,7 +117,8 @@ async fn work_queue_gap_blocks_stop_until_consumed() {
     let block = total - incomplete;
     site.expect_blocking("s1", JOBS, &format!("s2 is missing {block} messages")).await;
 
-    // With the worker inside the second block, s2 merely starts at a later sequence.
+    // Once the consumer is partway through the lost block, the gap looks as if s2 merely starts at a later
+    // sequence.
     site.consume(JOBS, 1..=2 * block - 20).await;
     site.expect_blocking("s1", JOBS, "s2 is missing 20 messages").await;
 
@@ -123,12 +129,13 @@ async fn work_queue_gap_blocks_stop_until_consumed() {
     site.consume(JOBS, 2 * block + 1..=total).await;
 }
 
-/// What metawatch must answer.
+/// Assertions on the results of `ok-to-stop`.
 impl Site {
     async fn expect_stop_allowed(&self, server: &str) {
         let response = allowed(&self.urls, ADMIN, server).await;
         assert!(names(&response["differing"]).contains(RAISED), "{response:#}");
-        // These streams differ at first. After further restarts, only the servers can tell whether they still do.
+        // Later restarts can remove the differences in these streams, so compare with the servers' current
+        // counts.
         for stream in [BUCKET, SESSIONS, TASKS] {
             let counts = self.counts(stream).await;
             let differs = counts.iter().any(|count| *count != counts[0]);
@@ -140,7 +147,8 @@ impl Site {
         }
     }
 
-    /// Counts cannot prove that nobody needs what only s2 has, so its copy must not be discarded.
+    /// Checks that `--strict` reports an unknown result for s2, because message counts cannot prove that its
+    /// extra messages are unneeded.
     async fn expect_strict_unknown(&self) {
         eventually(async || {
             let (code, response) = run_json(&self.urls, ADMIN, "ok-to-stop s2 --strict").await;
@@ -153,7 +161,7 @@ impl Site {
             .await;
     }
 
-    /// Waits until exactly these streams block a stop, each for a hole on s2.
+    /// Waits until exactly these streams block stopping `server`, each because of a gap on s2.
     async fn expect_gaps(&self, server: &str, streams: &[&str]) {
         eventually(async || {
             let response = refused(&self.urls, ADMIN, server).await;
@@ -169,9 +177,10 @@ fn names_where(list: &Value, is_expected: impl Fn(&&Value) -> bool) -> BTreeSet<
     names(&list.as_array().into_iter().flatten().filter(is_expected).cloned().collect())
 }
 
-/// The workloads and the faults. The servers' own counts tell whether a fault has had its effect.
+/// Workloads and fault injection. The servers' message counts confirm that a fault has taken effect.
 impl Site {
-    /// Creates a stream with a backlog, and sends it 60 messages a second that its consumer does not want.
+    /// Creates an interest stream with a backlog, and publishes 60 messages a second that don't match its
+    /// consumer's filter.
     async fn busy_interest_stream(&self, name: &str, storage: &str) -> JoinSet<()> {
         let config = json!({"num_replicas": 3, "retention": "interest", "storage": storage,
             "subjects": [format!("{name}.*")]});
@@ -230,7 +239,8 @@ impl Site {
                 self.update_and_delete(&format!("task.{number}")).await;
             }
             join_all([BUCKET, SESSIONS, TASKS].map(|stream| self.counts(stream))).await;
-            // The end of a session takes no sequence, so the counts do not wait for it.
+            // Deleting a session doesn't advance the stream's sequence, so `counts` doesn't wait for it to
+            // replicate.
             sleep(Duration::from_secs(1)).await;
             self.cluster.kill("s2").unwrap();
             self.cluster.boot("s2").unwrap();
@@ -241,7 +251,8 @@ impl Site {
         .await;
     }
 
-    /// Raises `max_age` on a busy stream until its replicas start at different sequences. Returns the publisher.
+    /// Raises `max_age` on a busy stream until its replicas start at different sequences. Returns the
+    /// publisher.
     async fn raise_max_age(&self) -> JoinSet<()> {
         let config =
             |seconds: u64| json!({"name": RAISED, "num_replicas": 3, "max_age": seconds * 1_000_000_000});
@@ -260,12 +271,14 @@ impl Site {
         publisher
     }
 
-    /// Below a `max_bytes` of 128 kB, a block file has 32 kB.
+    /// Creates a stream with several block files. The server uses 32 kB blocks if `max_bytes` is below 128
+    /// kB.
     async fn stream_with_small_blocks(&self, name: &str, replicas: usize) {
         self.stream(name, json!({"num_replicas": replicas, "max_bytes": 120_000}), 800).await;
     }
 
-    /// It is the first revision that a crash brings back, because the one that replaced it is gone.
+    /// Writes two revisions of a task and deletes the second. A crash then brings back the first, because the
+    /// message that replaced it is gone.
     async fn update_and_delete(&self, task: &str) {
         self.app.request_with_retry(task, &json!("queued")).await.unwrap();
         let ack = self.app.request_with_retry(task, &json!("running")).await.unwrap();
@@ -282,7 +295,8 @@ impl Site {
         self.app.0.publish_with_headers(key.to_owned(), headers, "".into()).await.unwrap();
     }
 
-    /// Connects with MQTT 3.1.1, subscribes, and disconnects, which ends a clean session. Returns whether that worked.
+    /// Connects with MQTT 3.1.1, subscribes, and disconnects, which ends a clean session. Returns whether
+    /// that worked.
     async fn mqtt_session(&self, client: &str, is_clean: bool) -> bool {
         const CONNECT: u8 = 0x10;
         const WITH_CREDENTIALS: u8 = 0xc0;
@@ -316,8 +330,9 @@ impl Site {
         self.cluster.wait_until_healthy().await.unwrap();
     }
 
-    /// Returns a busy interest stream in memory that a restart has emptied on s2, and its publisher. That happens to
-    /// most followers of a new stream, and not to its leader.
+    /// Creates busy interest streams with memory storage until restarting s2 leaves its replica empty. That
+    /// usually happens to a follower of a new stream, but not to the leader. Returns the stream's name and
+    /// its publisher.
     async fn empty_a_replica_on_s2(&mut self) -> (String, JoinSet<()>) {
         for name in (0..20).map(|number| format!("ORDERS{number}")) {
             let publisher = self.busy_interest_stream(&name, "memory").await;
@@ -334,7 +349,8 @@ impl Site {
         panic!("no restart has emptied a replica");
     }
 
-    /// A consumer's leader counts in its own store, so a hole there cannot be seen.
+    /// Moves the consumer's leadership away from s2. The leader counts pending messages in its own replica,
+    /// so it would hide a gap there.
     async fn move_consumer_off_s2(&self, stream: &str) {
         eventually(async || {
             let info = self.api(&format!("CONSUMER.INFO.{stream}.worker"), json!({})).await;
@@ -346,7 +362,8 @@ impl Site {
         .await;
     }
 
-    /// Waits until each replica has reached the stream's present sequence, and returns their numbers of messages.
+    /// Waits until each replica has reached the stream's present sequence, and returns their numbers of
+    /// messages.
     async fn counts(&self, stream: &str) -> [u64; 3] {
         self.holders(stream).await;
         let last = self.states(stream).await.iter().filter_map(|state| state["last_seq"].as_u64()).max();
@@ -358,7 +375,7 @@ impl Site {
         [0, 1, 2].map(|index| states[index]["messages"].as_u64().unwrap())
     }
 
-    /// Returns what each server says of its own replica, or null.
+    /// Returns the stream state that each server reports for its own replica, or null if it has none.
     async fn states(&self, stream: &str) -> Vec<Value> {
         let admin = Application(connect(&self.cluster.url("s1"), "admin").await);
         let state = async |server| {
@@ -372,7 +389,7 @@ impl Site {
     }
 }
 
-/// Lets readers come that read nothing, and expire.
+/// Keeps creating ephemeral consumers that read nothing and then expire.
 async fn churn_consumers(app: Application) {
     let config = json!({"ack_policy": "explicit", "deliver_policy": "new",
         "filter_subject": format!("{NOTICES}.other"), "inactive_threshold": 300_000_000});

@@ -1,5 +1,5 @@
-//! The manual's table of configurations. The judge is who can log in: before the edit, after the reload, and after
-//! the next start. `--nocapture` prints that.
+//! Applies each configuration edit in docs/permissions.md, and compares who can connect before the edit,
+//! after a reload and after a restart. `--nocapture` prints the results.
 
 #![expect(clippy::disallowed_macros, reason = "seen with --nocapture")]
 
@@ -21,11 +21,11 @@ use crate::cluster::LONG;
 use crate::forward_restart::wait_until;
 
 const VERSIONS: [&str; 2] = ["2.10.25", "2.15.1"];
-/// The edit for a server without any login.
+/// The line that the manual adds to a server without authentication.
 const FIRST_USER: &str = r#"accounts { $SYS { users: [ { user: metawatch, password: "change-me" } ] } }"#;
 /// The public key of an account, for the auth callout.
 const ISSUER: &str = "ABJHLOVMPA4CI6R5KLNGOB4GSLNIY7IOUPAJC4YFNDLQVIOBYQGUWVLA";
-/// Configurations that can have no users.
+/// Authentication settings that nats-server cannot combine with a list of users.
 const WITHOUT_USERS: [&str; 6] = [
     "authorization { token: secret }",
     "# flags: --auth secret",
@@ -35,19 +35,20 @@ const WITHOUT_USERS: [&str; 6] = [
     r#"mqtt { listen: "127.0.0.1:-1", authorization { token: b } }"#,
 ];
 
-/// Who can log in.
+/// Which clients a server accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Admitted {
     anybody: bool,
     application: bool,
-    /// `None` if the first configuration has no administrator.
+    /// `None` if the original configuration has no administrator.
     administrator: Option<bool>,
 }
 
 struct Server {
     binary: PathBuf,
     url: String,
-    /// The first configuration. Its comment `# flags:` has the flags of the first start.
+    /// The configuration before the edit. A `# flags:` comment in it gives the server's initial command-line
+    /// flags.
     before: String,
     flags: String,
     process: Option<Process>,
@@ -81,7 +82,7 @@ impl Server {
         command
     }
 
-    /// Writes the file. Returns whether it passes `-t` with the server's flags.
+    /// Writes the configuration file, and returns whether it passes `nats-server -t` with the server's flags.
     fn configure(&self, text: &str) -> bool {
         let mut text = format!("{}\nlisten: {:?}\n", text.replace("ISSUER", ISSUER), self.url);
         if !self.before.contains("-js") && !self.before.contains("cluster {") {
@@ -95,7 +96,7 @@ impl Server {
         fs::read_to_string(self.dir.path().join("log")).unwrap_or_default()
     }
 
-    /// Returns whether the server has started.
+    /// Restarts the server, and returns whether it became ready.
     async fn restart(&mut self) -> bool {
         if let Some(process) = self.process.take() {
             process.kill(&mut self.reaper).unwrap();
@@ -117,7 +118,8 @@ impl Server {
         self.process.is_some()
     }
 
-    /// Returns whether the log says that the first reload since the start has worked.
+    /// Reloads the configuration, and returns whether that succeeded. It searches the whole log, so call it
+    /// only once per start.
     async fn reload(&self) -> bool {
         self.process.as_ref().unwrap().signal("HUP").unwrap();
         let has_worked = || self.log().contains("Reloaded server configuration");
@@ -129,7 +131,8 @@ impl Server {
         if self.before.contains("secret") { password("app", "secret") } else { ConnectOptions::new() }
     }
 
-    /// Only a `PONG` proves a login. A server may send its own `PING` while it still waits for an auth callout.
+    /// Whether the server accepts these credentials. Only a `PONG` proves that, because a server may send its
+    /// own `PING` while it still waits for an auth callout.
     async fn admits(&self, credentials: &str) -> bool {
         let mut stream = TcpStream::connect(&self.url).await.unwrap();
         stream.write_all(format!("CONNECT {credentials}\r\nPING\r\n").as_bytes()).await.unwrap();
@@ -162,7 +165,8 @@ impl Server {
         }
     }
 
-    /// Checks that the same clients get in, that their message is still there, and that metawatch sees the server.
+    /// Checks that the same clients can connect, that the stream still has its message, and that the
+    /// `metawatch` user can query the server.
     async fn expect_watched(&self, admitted: Admitted) {
         let (url, row) = (&self.url, &self.before);
         assert_eq!(self.admitted().await, admitted, "{row}");
@@ -209,7 +213,8 @@ async fn config_edits_keep_access_and_streams() {
             if after.contains("without the flags") {
                 server.flags.clear();
             }
-            // A server reads the blocks of its file in random order, and some mistakes show only in one order.
+            // Validate ten times, because the server processes configuration blocks in random order, and some
+            // errors appear in only one order.
             assert!((0..10).all(|_| server.configure(after)), "{version}: {after}");
             let is_reloaded = server.reload().await;
             if is_reloaded {
@@ -233,7 +238,7 @@ async fn extra_server_leaves_access_unchanged() {
             let before = format!("{row}\nserver_name: s1\ncluster {{ name: c1, listen: {route:?} }}");
             let mut server = Server::start(version, &before).await;
             let admitted = server.admitted().await;
-            // `Server` adds the address for clients.
+            // Remove the `listen` line, because `Server` adds its own.
             let recipe = extra_server("", &route).replace(r#"listen: """#, "");
             let mut extra = Server::start(version, &recipe).await;
             assert!(server.reload().await && extra.reload().await, "{}{}", server.log(), extra.log());
