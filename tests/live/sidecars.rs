@@ -11,7 +11,7 @@ use metawatch::event::heartbeat::Status;
 use crate::cluster::Cluster;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::{Seen, Watch, Watching};
-use crate::fixtures::sidecars::{assert_published_once, beside_each, speaker};
+use crate::fixtures::sidecars::{active_watcher, assert_published_once, beside_each};
 use crate::fixtures::three;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
@@ -33,14 +33,14 @@ async fn thawed_watcher_publishes_no_duplicates() {
     let mut cluster = three().await;
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
     let sidecars = beside_each(&cluster);
-    let first = speaker(&mut watch, 3).await;
+    let first = active_watcher(&mut watch, 3).await;
     sidecars[&first].signal("STOP").unwrap();
     let second = watch.expect_heartbeat("another speaker", |beat| beat.speaker != first).await.speaker;
     let follower = cluster.follower("").await.unwrap();
     cluster.stop(&follower).await.unwrap();
     watch.expect_peer(&follower, State::Firing).await;
     sidecars[&first].signal("CONT").unwrap();
-    assert_eq!(speaker(&mut watch, 3).await, second);
+    assert_eq!(active_watcher(&mut watch, 3).await, second);
     cluster.boot(&follower).unwrap();
     watch.expect_peer(&follower, State::Resolved).await;
     tokio::time::sleep(Duration::from_secs(3)).await;
@@ -53,13 +53,13 @@ async fn crash_of_active_watchers_server_fires_once() {
     let mut cluster = three().await;
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
     let _sidecars = beside_each(&cluster);
-    let first = speaker(&mut watch, 3).await;
+    let first = active_watcher(&mut watch, 3).await;
     let server = first.strip_prefix("beside-").unwrap().to_owned();
     cluster.kill(&server).unwrap();
     watch.expect_peer(&server, State::Firing).await;
     cluster.boot(&server).unwrap();
     watch.expect_peer(&server, State::Resolved).await;
-    speaker(&mut watch, 3).await;
+    active_watcher(&mut watch, 3).await;
     let seen = watch.stop().await;
     assert_published_once(&seen, &[(&server, State::Firing), (&server, State::Resolved)]);
 }
@@ -69,7 +69,7 @@ async fn active_watcher_hands_over_on_sigterm() {
     let cluster = three().await;
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
     let mut sidecars = beside_each(&cluster);
-    let first = speaker(&mut watch, 3).await;
+    let first = active_watcher(&mut watch, 3).await;
     let leaving = sidecars.get_mut(&first).unwrap();
     leaving.signal("TERM").unwrap();
     assert_eq!(leaving.wait().unwrap(), Some(0), "{}", leaving.log());
@@ -96,7 +96,7 @@ async fn reserve_takes_over_when_standbys_also_die() {
         (watcher, sidecar.unwrap())
     };
     let mut sidecars: BTreeMap<String, Sidecar> = (0..8).map(start).collect();
-    let first = speaker(&mut watch, 8).await;
+    let first = active_watcher(&mut watch, 8).await;
     let follower = cluster.follower("").await.unwrap();
     cluster.stop(&follower).await.unwrap();
     let firing = watch.expect_peer(&follower, State::Firing).await;

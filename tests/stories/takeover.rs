@@ -4,7 +4,7 @@ use metawatch::alert::State;
 use metawatch::event::heartbeat::Status;
 
 use crate::cluster::watch::Watching;
-use crate::fixtures::sidecars::{assert_published_once, beside_each, speaker};
+use crate::fixtures::sidecars::{active_watcher, assert_published_once, beside_each};
 use crate::fixtures::three;
 
 #[tokio::test]
@@ -12,7 +12,7 @@ async fn standby_continues_open_incident() {
     let mut cluster = three().await;
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
     let mut sidecars = beside_each(&cluster);
-    let first = speaker(&mut watch, 3).await;
+    let first = active_watcher(&mut watch, 3).await;
     let follower = cluster.follower("").await.unwrap();
     cluster.stop(&follower).await.unwrap();
     let firing = watch.expect_peer(&follower, State::Firing).await;
@@ -23,7 +23,7 @@ async fn standby_continues_open_incident() {
     assert_eq!(second.active[0].incident, firing.event.incident);
     // The killed watcher comes back as a standby.
     sidecars.get_mut(&first).unwrap().restart().unwrap();
-    assert_eq!(speaker(&mut watch, 3).await, second.speaker);
+    assert_eq!(active_watcher(&mut watch, 3).await, second.speaker);
     cluster.boot(&follower).unwrap();
     let resolved = watch.expect_peer(&follower, State::Resolved).await;
     assert_eq!(resolved.event.incident, firing.event.incident);
