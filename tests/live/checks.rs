@@ -12,7 +12,7 @@ use metawatch::rules::{Limits, Rules};
 
 use crate::cluster::watch::{Seen, Watch, Watching};
 use crate::cluster::{Cluster, Layout, tested_version};
-use crate::fixtures::three;
+use crate::fixtures::{in_time, three};
 
 /// Returns watcher options that enable every check, with these thresholds.
 fn all(limits: Limits) -> Watching {
@@ -65,7 +65,7 @@ async fn storage_alert_escalates_to_critical() {
         "{worse:?}"
     );
     watch.expect_heartbeat("no calm", |heartbeat| !heartbeat.calm).await;
-    let copy = critical.next().await.unwrap();
+    let copy = in_time("the critical copy", critical.next()).await.unwrap();
     let copied: AlertEvent = serde_json::from_slice(&copy.payload).unwrap();
     let original = Outgoing { subject: worse.subject.clone(), headers: Vec::new(), event: copied.clone() };
     assert_eq!(copied.severity, Severity::Critical);

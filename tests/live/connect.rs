@@ -16,6 +16,7 @@ use nkeys::KeyPair;
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::tested_version;
+use crate::fixtures::in_time;
 use crate::fixtures::server::{Certificates, SOON, Server, config, fails, once, works};
 use crate::helper::Helper;
 use metawatch::shell::demo::process::Process;
@@ -34,7 +35,7 @@ async fn next(connection: &mut Link) -> LinkEvent {
 
 /// Waits for an event and skips others.
 async fn receive(connection: &mut Link, wanted: LinkEvent) {
-    while next(connection).await != wanted {}
+    in_time(&format!("{wanted:?}"), async { while next(connection).await != wanted {} }).await;
 }
 
 #[tokio::test]

@@ -22,7 +22,7 @@ use crate::cluster::proxy::Proxy;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
 use crate::cluster::{Cluster, LONG, Layout, User, tested_version};
-use crate::fixtures::three;
+use crate::fixtures::{in_time, three};
 
 const APP: [&str; 4] = ["--alert-user", "app", "--alert-password", "app"];
 
@@ -282,10 +282,13 @@ async fn jetstream_burst_survives_server_crashes() {
     for reached in [1, 1_000, 2_000, 3_000] {
         alert_server.boot("s1").unwrap();
         let app = app_of(&alert_server).await;
-        while count(&app).await < reached {
-            assert!(!delivery.is_finished(), "the burst was over too soon");
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        in_time("more events in the stream", async {
+            while count(&app).await < reached {
+                assert!(!delivery.is_finished(), "the burst was over too soon");
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        })
+        .await;
         alert_server.kill("s1").unwrap();
     }
     alert_server.boot("s1").unwrap();

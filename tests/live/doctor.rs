@@ -16,9 +16,9 @@ use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
 use crate::cluster::{Cluster, Layout, Node, tested_version};
 use crate::fixtures::accounts::{shipped, with_accounts, with_accounts_of};
-use crate::fixtures::alone;
 use crate::fixtures::forward::Forwarder;
 use crate::fixtures::server::{Certificates, Server};
+use crate::fixtures::{alone, in_time};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
 /// Subjects for which the permission is optional.
@@ -438,7 +438,10 @@ async fn reports_wrong_inbox_prefix() {
         "{printed_text}"
     );
     assert!(!traces() || printed_text.contains("has no subscribers"), "{printed_text}");
-    assert_eq!(health.next().await.unwrap().payload, r#"{"js-enabled-only":true}"#);
+    assert_eq!(
+        in_time("a HEALTHZ request", health.next()).await.unwrap().payload,
+        r#"{"js-enabled-only":true}"#
+    );
 
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
     let credentials = ["--user", "metawatch", "--password", "metawatch", "--inbox-prefix", "_INBOX"];
@@ -479,7 +482,7 @@ async fn inbox_prefix_fallback_and_test_alert() {
     for state in [State::Firing, State::Resolved] {
         let event = watch.expect("the test", |event| event.state == state).await.event;
         assert!(event.summary.starts_with("TEST: ") && event.system == system, "{event:?}");
-        let copy = critical.next().await.unwrap().subject;
+        let copy = in_time("the critical copy", critical.next()).await.unwrap().subject;
         assert_eq!(copy.as_str(), format!("metawatch.critical.METAWATCH_000.test._.{}", state.as_str()));
     }
     let printed_text =

@@ -13,7 +13,7 @@ use metawatch::event::heartbeat::Status;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
 use crate::cluster::{Cluster, LONG, Layout, Mode, Node, binary, tested_version};
-use crate::fixtures::faults::{check, fired, watched, watched_through};
+use crate::fixtures::faults::{check, fired, move_leadership_from, watched, watched_through};
 use crate::support::skipped;
 
 #[tokio::test]
@@ -312,10 +312,7 @@ async fn full_disk_fires_without_offline_flag() {
     let mut layout = Layout::cluster(3).version(Some("2.10.25"));
     layout.nodes[2].tiny_disk = true;
     let mut cluster = Cluster::start(layout).await.unwrap();
-    while cluster.leader().await.unwrap() == "s3" {
-        cluster.step_down().await.unwrap();
-        cluster.wait_until_healthy().await.unwrap();
-    }
+    move_leadership_from(&mut cluster, "s3").await;
     let mut watch = cluster.watch(Watching::default()).await.unwrap();
     watch.expect_status(Status::Ok).await;
     cluster.fill("s3").await.unwrap();

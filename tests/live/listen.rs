@@ -12,7 +12,7 @@ use tokio::process::{Child, Command};
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
 use crate::cluster::{Cluster, LONG};
-use crate::fixtures::three;
+use crate::fixtures::{in_time, three};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
 
@@ -44,7 +44,8 @@ impl Listening {
 
     /// Waits for the process to exit, and returns its exit code and stdout.
     async fn ended(&mut self) -> (Option<i32>, String) {
-        (self.child.wait().await.unwrap().code(), fs::read_to_string(&self.out).unwrap())
+        let status = in_time("listen to exit", self.child.wait()).await.unwrap();
+        (status.code(), fs::read_to_string(&self.out).unwrap())
     }
 
     /// Returns what the process has written to stderr.

@@ -12,9 +12,9 @@ use tokio::process::{Child, Command};
 use crate::assets::writes::fail_writes;
 use crate::cluster::application::Application;
 use crate::cluster::{Cluster, Layout};
-use crate::fixtures::BINARY;
 use crate::fixtures::commands::{ADMIN, eventually};
 use crate::fixtures::http::free_address;
+use crate::fixtures::{BINARY, in_time};
 use crate::prometheus::get;
 use crate::support::skipped;
 
@@ -63,7 +63,8 @@ impl Site {
 
     async fn first_screen(&self, words: &str) -> Value {
         let mut child = self.command(words).stdout(Stdio::piped()).spawn().unwrap();
-        let line = BufReader::new(child.stdout.take().unwrap()).lines().next_line().await;
+        let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
+        let line = in_time("the first status", lines.next_line()).await;
         parsed(&line.unwrap().unwrap_or_default())
     }
 

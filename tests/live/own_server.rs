@@ -14,6 +14,7 @@ use tokio::process::Command;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::{Seen, Watching};
 use crate::cluster::{Cluster, LONG, Layout, tested_version};
+use crate::fixtures::faults::move_leadership_from;
 use crate::fixtures::three;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
@@ -21,14 +22,6 @@ const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
 /// Returns the names of all peers that an event is about.
 fn alerted_peers(seen: &[Seen]) -> Vec<String> {
     seen.iter().filter_map(|seen| seen.event.peer.as_ref()?.name.clone()).collect()
-}
-
-/// Makes sure that a different server than this one is the leader.
-async fn move_leadership_from(cluster: &mut Cluster, server: &str) {
-    while cluster.leader().await.unwrap() == server {
-        cluster.step_down().await.unwrap();
-        cluster.wait_until_healthy().await.unwrap();
-    }
 }
 
 /// Freezes `s1` while a watcher with these servers is connected to it.

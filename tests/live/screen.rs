@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::helper::Helper;
 use crate::cluster::{Cluster, LONG};
-use crate::fixtures::three;
+use crate::fixtures::{in_time, three};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
 
@@ -253,7 +253,7 @@ async fn plain_output_without_tty() {
         use tokio::io::AsyncBufReadExt;
         tokio::io::BufReader::new(child.stdout.take().unwrap()).lines()
     };
-    let first = lines.next_line().await.unwrap().unwrap();
+    let first = in_time("the first line", lines.next_line()).await.unwrap().unwrap();
     assert!(first.contains("3 of 3 servers responded"), "{first}");
     let document = first_document(&cluster, &["--group", "default"]).await.expect("a document");
     assert_eq!((&document["only"], &document["status"]), (&json!(["default"]), &json!("OK")));
@@ -276,7 +276,7 @@ async fn plain_output_without_tty() {
     tokio::time::timeout(LONG, helper).await.expect("it is told");
     let id = child.id().unwrap().to_string();
     assert!(tokio::process::Command::new("kill").args(["-TERM", &id]).status().await.unwrap().success());
-    assert_eq!(child.wait().await.unwrap().code(), Some(0));
+    assert_eq!(in_time("view to exit", child.wait()).await.unwrap().code(), Some(0));
 }
 
 /// Returns the first document of `view --watch`, or the error message.
@@ -288,7 +288,7 @@ async fn first_document(cluster: &Cluster, more: &[&str]) -> Result<Value, Strin
     command.stdout(std::process::Stdio::piped()).stderr(std::process::Stdio::piped()).kill_on_drop(true);
     let mut child = command.spawn().unwrap();
     let mut lines = tokio::io::BufReader::new(child.stdout.take().unwrap()).lines();
-    if let Some(line) = lines.next_line().await.unwrap() {
+    if let Some(line) = in_time("the first document", lines.next_line()).await.unwrap() {
         return Ok(serde_json::from_str(&line).unwrap());
     }
     let mut printed = String::new();
