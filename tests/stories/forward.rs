@@ -1,10 +1,44 @@
 //! End-to-end tests of how `metawatch forward` delivers to its receivers.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::cluster::Layout;
+use crate::cluster::sidecar::Sidecar;
+use crate::fixtures::commands::eventually;
 use crate::fixtures::forward::{ACCEPTED, Forwarder, Mock, SECRET, event, publish};
-use crate::fixtures::{BINARY, alone};
+use crate::fixtures::{BINARY, alone, three};
+
+/// Follows a real crash through a watcher and a forwarder to a receiver.
+#[tokio::test]
+async fn server_crash_and_recovery_reach_webhook() {
+    let (mut cluster, receiver) = (three().await, Mock::default());
+    let (url, hook) = (cluster.url("s1"), format!("http://{}/", receiver.listen().await));
+    let watcher = Sidecar::start(&cluster, BINARY.as_ref(), "watcher", &url, &[]).unwrap();
+    eventually(async || (watcher.log().contains("3 of 3 peers online"), json!(watcher.log()))).await;
+    let flags = ["--server", &url, "--webhook", &hook, "--only-critical", "--state", "none"];
+    let forwarder = Forwarder::start(&cluster, &flags);
+    forwarder.wait_for_log("forwarding to webhook").await;
+
+    let follower = cluster.follower("s1").await.unwrap();
+    cluster.kill(&follower).unwrap();
+    let (_, firing) = receiver.sent(1).await.remove(0);
+    assert_eq!(firing["check"], "META_001", "{firing:#}");
+    assert_eq!(firing["state"], "firing", "{firing:#}");
+    assert_eq!(firing["severity"], "critical", "{firing:#}");
+    assert_eq!(firing["peer"]["name"], follower, "{firing:#}");
+    assert_eq!(firing["cause"]["kind"], "crashed", "{firing:#}");
+
+    cluster.boot(&follower).unwrap();
+    let resolved = eventually(async || {
+        let (_, latest) = receiver.sent(1).await.pop().unwrap();
+        (latest["state"] == "resolved", latest)
+    })
+    .await;
+    assert_eq!(resolved["reason"], "recovered", "{resolved:#}");
+    for (_, notification) in receiver.sent(2).await {
+        assert_eq!(notification["incident"], firing["incident"], "{notification:#}");
+    }
+}
 
 #[tokio::test]
 async fn webhook_retries_keep_order_and_headers() {
