@@ -244,7 +244,9 @@ async fn watcher_and_listen_leave_isolated_server() {
     wait_for_text(&received, "CRITICAL firing    META_001 default s1").await;
     let log = watcher.log();
     assert!(log.contains("alerts: connection closed"), "{log}");
-    assert!(!log.contains("s2 is offline") && !log.contains("s3 is offline"), "{log}");
+    for false_alert in ["s2 is offline", "s2 crashed", "s3 is offline", "s3 crashed"] {
+        assert!(!log.contains(false_alert), "{log}");
+    }
 }
 
 #[tokio::test]
