@@ -1,6 +1,9 @@
-//! What an epoch and the open alerts mean together: the verdicts, the status, the counts and the order.
+//! Combines an epoch with the open alerts into verdicts, a status, counts and a display order.
 //!
-//! **Invariant:** every output copies from an [`Assessment`] and judges nothing itself, so all say the same.
+//! If each output did this itself, `check` could print OK for a peer that the status page still shows as
+//! offline because its alert is open.
+//!
+//! **Invariant:** every output copies from an [`Assessment`] and decides nothing itself.
 
 pub(crate) mod reasons;
 mod status;
@@ -21,50 +24,49 @@ use crate::publish::event;
 use crate::publish::event::heartbeat::worst_first;
 pub use status::Status;
 
-/// The assessment of a system.
 #[derive(Clone)]
 pub(crate) struct Assessment<'a> {
     pub(super) step: &'a Step,
     pub(super) check_results: &'a CheckResults,
     pub(super) alerts: &'a AlertTable,
-    /// What is known of streams and consumers. No verdict depends on it.
+    /// The state of the streams and consumers. It is only displayed, and affects no verdict.
     pub(super) assets: &'a AssetOverview,
     pub(super) explanations: &'a WatcherExplanations,
     system_name: Option<&'a str>,
-    /// OK needs at least one group, and positive evidence for every part of every group. An epoch without any
-    /// information is unknown, whatever is remembered.
+    /// The overall status. OK requires at least one group, and positive evidence for every part of every
+    /// group. If the epoch yielded no information, the status is unknown even while alerts are open.
     pub(crate) status: Status,
     /// The groups, ordered by key.
     pub(super) groups: Vec<GroupAssessment<'a>>,
     /// The open alerts, the worst first.
     pub(super) incidents: Vec<&'a Alert>,
-    /// Why it is unknown for some peers or groups whether they are well.
+    /// The reasons why the health of some peers or groups is unknown.
     pub(super) unknown: Vec<String>,
 }
 
-/// The assessment of a meta group.
 #[derive(Clone)]
 pub(super) struct GroupAssessment<'a> {
     pub(super) view: &'a GroupView,
     pub(super) epoch: &'a EpochFacts,
     pub(super) found: &'a [Finding],
-    /// The worst of its findings, its open alerts and the warnings about it.
+    /// The worst status among the group's findings, open alerts and warnings.
     pub(super) status: Status,
     /// `None` if no alert about the group is open.
     alerts: Option<&'a AlertTable>,
 }
 
-/// A finding with its open alert applied.
+/// A finding, combined with the open alert for the same check and subject.
 #[derive(Clone, Copy)]
 pub(super) struct AssessedFinding<'a> {
     pub(super) finding: &'a Finding,
     pub(super) alert: Option<&'a Alert>,
     /// The state of the alert, if that is worse than what this epoch shows.
     pub(super) held: Option<State>,
-    /// A known fault or suspicion holds until there is evidence against it.
+    /// The effective verdict. An open alert overrides the finding's verdict until there is evidence of
+    /// recovery.
     pub(super) verdict: Verdict,
     pub(super) severity: Severity,
-    /// It is not OK before the alert is resolved.
+    /// Stays WARNING or CRITICAL until the alert is resolved, even if the verdict is already healthy.
     pub(super) status: Status,
 }
 
@@ -81,9 +83,9 @@ pub struct Counts {
     pub offline: u64,
     /// Peers that are suspected to be offline.
     pub suspected: u64,
-    /// Servers that answered.
+    /// Servers that responded.
     pub servers: u64,
-    /// Servers that answered and are in no meta group.
+    /// Servers that responded and are not in a meta group.
     pub servers_without_group: u64,
     /// Open incidents.
     pub incidents: u64,
@@ -106,14 +108,14 @@ impl<'a> Assessment<'a> {
     ) -> Self {
         let Step { view, findings, heartbeat, .. } = step;
         let mut incidents = worst_first(alerts);
-        // A selection removes groups from the view and from the heartbeat, but not from the alerts.
+        // `--group` filters the view and the heartbeat but not the alert table, so filter the alerts here.
         incidents.retain(|Alert { identity: Identity { group, .. }, .. }| {
             view.group(group).is_some() || heartbeat.active.iter().any(|open| open.group == group.as_str())
         });
         let alerted: BTreeSet<&Name> = incidents.iter().map(|alert| &alert.identity.group).collect();
         let warned = remarks.warned(view);
         let groups = check::by_group(view, findings).map(|(group, found)| {
-            // If the list lacks a row, the missing peer may be offline.
+            // If the leader's peer list is incomplete, a peer that is missing from it may be offline.
             let is_listed = group.authority.as_ref().is_some_and(|authority| authority.complete);
             let is_known = view.epoch.informative && is_listed && !found.is_empty();
             let status = baseline_status(warned.contains(&group.key), is_known);
@@ -133,7 +135,7 @@ impl<'a> Assessment<'a> {
         let status =
             baseline_status(!view.warnings.is_empty(), view.epoch.ended_normally() && !groups.is_empty());
         let mut status = groups.iter().map(|group| group.status).fold(status, Ord::max);
-        // An alert counts even if this epoch does not show its subject.
+        // An open alert affects the status even if its peer or group is missing from this epoch.
         for alert in &incidents {
             let open = Status::of_incident(alert.state, alert.severity());
             status = status.max(open);
@@ -171,7 +173,7 @@ impl<'a> Assessment<'a> {
         self.groups.get(self.groups.binary_search_by_key(&key, |group| &group.view.key).ok()?)
     }
 
-    /// Returns what this epoch shows of the subject of an alert.
+    /// Returns this epoch's finding for the check and subject of an alert, together with its group.
     pub(super) fn of_alert(&self, alert: &Alert) -> Option<(&GroupAssessment<'a>, AssessedFinding<'a>)> {
         let Identity { check, group, peer } = &alert.identity;
         let group = self.group(group)?;
@@ -179,7 +181,8 @@ impl<'a> Assessment<'a> {
         Some((group, group.judge(finding)))
     }
 
-    /// Returns the summary that an alert would be paged with now; `None` unless this epoch shows its fault.
+    /// Returns the summary that a notification for this alert would have now, or `None` unless the alert is
+    /// firing and this epoch confirms the fault.
     pub(super) fn page_summary(&self, alert: &Alert) -> Option<String> {
         let (group, AssessedFinding { finding, .. }) = self.of_alert(alert)?;
         if alert.state != State::Firing || finding.verdict != Verdict::Fault {
@@ -201,7 +204,7 @@ impl<'a> Assessment<'a> {
         })
     }
 
-    /// Returns what is wrong with a whole group, without the reasons.
+    /// Returns the headline of a group-wide problem, without its reasons.
     pub(super) fn group_headline(
         &self,
         group: &GroupAssessment<'_>,
@@ -216,8 +219,8 @@ impl<'a> Assessment<'a> {
         })
     }
 
-    /// Returns the groups, the worst first. Among equals, one that fails as a whole comes first, and then the
-    /// one with the fewest failures left.
+    /// Returns the groups, worst status first. Within a status, groups with a group-wide fault come first,
+    /// followed by the groups that can tolerate the fewest failures.
     pub(super) fn ranked(&self) -> Vec<&GroupAssessment<'a>> {
         let mut ranked: Vec<&GroupAssessment<'a>> = self.groups.iter().collect();
         ranked.sort_by_cached_key(|group| {
@@ -247,7 +250,7 @@ impl<'a> Assessment<'a> {
     }
 }
 
-/// Returns the status before any finding is looked at.
+/// Returns the initial status, which findings and alerts can only make worse.
 fn baseline_status(is_warned: bool, is_known: bool) -> Status {
     match (is_warned, is_known) {
         (true, _) => Status::Warning,
@@ -279,7 +282,8 @@ impl<'a> GroupAssessment<'a> {
         self.found.iter().map(|finding| self.judge(finding))
     }
 
-    /// Returns the peers, the worst first, then the leader, then by name. Those that META_001 judges come with it.
+    /// Returns each peer with its META_001 finding, if any. The order is worst status first, then the leader,
+    /// then by name.
     pub(super) fn peers(&self) -> Vec<(&'a PeerView, Option<AssessedFinding<'a>>)> {
         let assessed: BTreeMap<_, _> =
             check::peers_of(self.found).map(|finding| (finding.peer, self.judge(finding))).collect();
@@ -304,7 +308,7 @@ impl<'a> GroupAssessment<'a> {
 }
 
 impl AssessedFinding<'_> {
-    /// Whether it tells if the group as a whole can work.
+    /// Whether the finding concerns the availability of the whole group, such as its quorum or leader.
     pub(super) fn is_about_the_group(&self) -> bool {
         self.finding.peer.is_none() && self.finding.about() == Subject::Membership
     }

@@ -1,4 +1,4 @@
-//! What is affected and what still catches up, as the outputs show it.
+//! Describes, for all outputs, which streams and consumers are affected and which peers are catching up.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -10,10 +10,10 @@ use crate::decide::impact::{AssetImpact, AssetReport, AssetReports, Availability
 use crate::observe::view::ClusterView;
 use crate::pipeline::EpochResult;
 
-/// How many lines a report gets.
+/// The maximum number of lines about streams and consumers in a report.
 const LINES_MAX: usize = 20;
 
-/// The streams and consumers of the groups about which something is known, the most affected first.
+/// The state of the streams and consumers in each group that has an inventory, most affected group first.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct AssetOverview {
     assets: Vec<GroupAssets>,
@@ -24,10 +24,10 @@ pub(crate) struct AssetOverview {
 #[derive(Clone, Debug, Serialize)]
 struct GroupAssets {
     group: Name,
-    /// The impact in words; `null` if nothing is known to be affected.
+    /// A description of the impact; `null` if nothing is known to be affected.
     summary: Option<String>,
     impact: AssetImpact,
-    /// Whether what is down may still work for the clients of another cluster.
+    /// Whether the unavailable assets may still work for clients in another cluster.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     local: bool,
     catch_up: Vec<Progress>,
@@ -43,15 +43,16 @@ struct Progress {
 }
 
 impl AssetOverview {
-    /// Nothing is known about any group.
+    /// An empty overview, for when there is no inventory.
     pub(crate) const NONE: &Self = &Self { assets: Vec::new(), of_several_groups: false };
 
-    /// Takes the reports of a watcher's poll.
+    /// Builds the overview from the result of a watcher's epoch.
     pub(crate) fn of(result: &EpochResult) -> Self {
         Self::new(&result.assets, &result.step.view, &result.check_results.groups_with_local_impact())
     }
 
-    /// Takes the reports about the groups of this view. `local` has the groups whose impact may be only local.
+    /// Builds the overview for the groups in `view`. `local` lists the groups whose unavailable assets may
+    /// still work in another cluster.
     pub(crate) fn new(reports: &AssetReports, view: &ClusterView, local: &BTreeSet<Name>) -> Self {
         let progress =
             |numbers: &CatchUp| Progress { numbers: numbers.clone(), summary: numbers.description() };
@@ -78,14 +79,15 @@ impl AssetOverview {
         self.assets.iter().find(|one| one.group.as_str() == group).map(|one| &one.report)
     }
 
-    /// Returns sentences for people, each with its label and group. What is down in the group `except` is not named.
+    /// Returns the label, group and text of each line. The names of unavailable assets are omitted for the
+    /// group `except`.
     fn sentences(&self, except: Option<&str>) -> impl Iterator<Item = (&'static str, &Name, String)> {
         let sentences = self.assets.iter().flat_map(move |one| {
             let named = |availability| {
                 let assets = one.impact.worst.iter().filter(|asset| asset.state == Some(availability));
                 assets.map(ToString::to_string).reduce(|all, name| all + ", " + &name)
             };
-            // What is only degraded is named if nothing is down.
+            // List degraded assets only if none is unavailable.
             let degraded = || named(Availability::Degraded).map(|names| ("degraded", Some(names)));
             let side = if one.local { "from here: " } else { "" };
             let down = named(Availability::Unavailable).map(|names| ("down", Some(format!("{side}{names}"))));
@@ -93,7 +95,7 @@ impl AssetOverview {
             let worst =
                 worst.filter(|_| one.impact.streams.unavailable == 0 || except != Some(one.group.as_str()));
             let affected = [("impact", one.summary.clone())].into_iter().chain(worst);
-            // META_109 tells a loss.
+            // Skip peers that have lost messages but aren't behind, because META_109 reports data loss.
             let behind = one.catch_up.iter().filter(|it| !it.numbers.is_only_a_loss());
             let behind = behind.map(|it| ("behind", Some(it.summary.clone())));
             affected.chain(behind).filter_map(move |(label, text)| Some((label, &one.group, text?)))
@@ -105,12 +107,12 @@ impl AssetOverview {
         if self.of_several_groups { format!("{group}: {text}") } else { text }
     }
 
-    /// Returns the most important sentence.
+    /// Returns the first line about the most affected group.
     pub(super) fn headline(&self) -> Option<String> {
         self.sentences(None).next().map(|(_, group, text)| self.with_group(group, text))
     }
 
-    /// Returns the sentences as the lines that follow the verdict of a report.
+    /// Returns the indented impact lines that follow the first line of a report.
     pub(super) fn lines(&self) -> String {
         let width = self.sentences(None).map(|(label, ..)| label.len()).max().unwrap_or(0);
         let (mut lines, mut last_group) = (String::new(), None);
@@ -123,7 +125,8 @@ impl AssetOverview {
         lines
     }
 
-    /// Returns the sentences as notes, for the screen. What is down in the group `except` is not named.
+    /// Returns the impact lines as notes for the screen. The names of unavailable assets are omitted for the
+    /// group `except`.
     pub(crate) fn notes(&self, except: Option<&str>) -> impl Iterator<Item = String> {
         self.sentences(except)
             .map(move |(label, group, text)| format!("{label}: {}", self.with_group(group, text)))

@@ -16,7 +16,7 @@ pub const SCRIPT: &str = include_str!("page/page.js");
 pub const STYLE: &str = include_str!("page/page.css");
 const PAGE: &str = include_str!("page/page.html");
 
-/// The advice for a browser without scripts.
+/// A runbook hint for browsers that have JavaScript disabled.
 const ALL_DOWN: &str = "<p>If no server is responding, read <code>metawatch explain all-down</code>.</p>";
 
 /// The size of the text that the page shows without scripts.
@@ -28,12 +28,12 @@ pub fn document(status: Option<&SystemStatus>) -> String {
     serde_json::to_string(&status).unwrap_or_else(|_| "null".to_owned())
 }
 
-/// Returns the current page.
+/// Renders the status page as HTML.
 pub fn page(status: Option<&Arc<SystemStatus>>, version: &str, now_ns: i64) -> String {
     render_html(&document(status.map(AsRef::as_ref)), &text(status, None, now_ns), None, version)
 }
 
-/// Returns what the page shows without scripts.
+/// Returns the plain text that the status page shows when JavaScript is disabled.
 pub(super) fn text(status: Option<&Arc<SystemStatus>>, rejection: Option<Rejection>, now_ns: i64) -> String {
     let mut viewer = Viewer::default();
     viewer.set_rejection(rejection);
@@ -42,12 +42,12 @@ pub(super) fn text(status: Option<&Arc<SystemStatus>>, rejection: Option<Rejecti
     }
     let lines = viewer.draw(SIZE, now_ns);
     let mut lines: Vec<String> = lines.iter().map(|line| line.text()).collect();
-    // The last line explains the keys.
+    // Drop the footer, which lists the terminal's key bindings.
     lines.pop();
     lines.join("\n").trim_end().to_owned()
 }
 
-/// Returns the page around a document and its text.
+/// Renders the status page with its embedded JSON document and its plain-text fallback.
 pub(super) fn render_html(document: &str, text: &str, rejection: Option<Rejection>, version: &str) -> String {
     let parts = [
         ("rejection", rejection.map_or("", Rejection::as_str).to_owned()),
@@ -62,7 +62,8 @@ pub(super) fn render_html(document: &str, text: &str, rejection: Option<Rejectio
     fill_template(PAGE, &parts)
 }
 
-/// Returns what people read for the words of the document, so that the page says what a terminal says.
+/// Returns the display text for enum values as JSON, so that the status page uses the same wording as the
+/// terminal.
 fn display_labels() -> String {
     let verdicts = BTreeMap::from(VERDICT_LABELS.map(|(verdict, text)| (verdict.to_string(), text)));
     let witnesses = BTreeMap::from(EVIDENCE_LABELS.map(|(witness, text)| (witness.to_string(), text)));
@@ -75,7 +76,8 @@ fn display_labels() -> String {
     .to_string()
 }
 
-/// Inserts each part into its place in one pass, so that placeholders inside a part are not replaced.
+/// Replaces each `{{name}}` placeholder in a single pass, so that placeholders inside a value aren't
+/// expanded.
 fn fill_template(template: &str, parts: &[(&str, String)]) -> String {
     let mut page =
         String::with_capacity(template.len() + parts.iter().map(|(_, text)| text.len()).sum::<usize>());
@@ -91,7 +93,6 @@ fn fill_template(template: &str, parts: &[(&str, String)]) -> String {
     page
 }
 
-/// Escapes `text` for HTML.
 fn escape_html(text: &str) -> String {
     text.replace('&', "&amp;")
         .replace('<', "&lt;")

@@ -11,17 +11,15 @@ use crate::present::text::line::{Line, Span, hard_wrapped};
 
 /// The space between two columns.
 const GAP: usize = 2;
-/// The largest width of a plain cell. Longer text is cut.
+/// The maximum width of a plain cell. Longer text is truncated.
 const CELL_MAX: usize = 34;
-/// The width below which a name is not elided, even if the status then has to be cut.
+/// A peer name is never elided to less than this width, even if the status must then be truncated.
 const NAME_MIN: usize = 12;
-/// What stands before the evidence, in the lines below a peer.
 const EVIDENCE_INDENT: &str = "    ";
 
-/// A column.
 struct Column {
     head: &'static str,
-    /// Its turn to be dropped if there is no room, the highest first; 0 is never dropped.
+    /// When the table is too wide, the column with the highest value is dropped first. 0 means never.
     drop_order: u8,
     kind: ColumnKind,
     cell: fn(&PeerStatus) -> String,
@@ -30,9 +28,9 @@ struct Column {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ColumnKind {
     Plain,
-    /// It has the colour of the verdict.
+    /// Shown in the colour of the peer's verdict.
     Coloured,
-    /// It is left out on a screen.
+    /// Shown only when the output isn't a terminal.
     NotOnScreen,
 }
 
@@ -64,7 +62,8 @@ fn verdict(peer: &PeerStatus) -> String {
     format!("{}{cause}", display_text(&VERDICT_LABELS, &peer.verdict.to_string()))
 }
 
-/// Returns the `listed` peers of a group, with names that leave room for their status on a screen of this width.
+/// Returns the `listed` peers of a group, with names that leave room for their status on a screen of this
+/// width.
 pub(super) fn with_fitted_names(
     listed: &[&PeerStatus],
     group: &[PeerStatus],
@@ -83,7 +82,8 @@ pub(super) fn with_fitted_names(
     fitted.collect()
 }
 
-/// Returns the table for a screen of this width. Without one, nothing is cut, and the ids are shown.
+/// Renders the table for a terminal that is `screen` columns wide. With `None`, nothing is truncated and the
+/// peer IDs are included.
 pub(super) fn table(peers: &[PeerStatus], screen: Option<usize>, with_evidence: bool) -> Vec<Line> {
     let (columns, cell_max) = screen.map_or((usize::MAX, usize::MAX), |columns| (columns, CELL_MAX));
     if peers.is_empty() {
@@ -136,13 +136,13 @@ pub(super) fn table(peers: &[PeerStatus], screen: Option<usize>, with_evidence: 
     lines
 }
 
-/// Returns the witnesses against a peer, and what the other servers say if they disagree.
+/// Describes the evidence against a peer, and what the other servers report if they disagree.
 fn evidence(peer: &PeerStatus) -> String {
     let witnesses = peer.witnesses.iter().map(|witness| display_text(&EVIDENCE_LABELS, witness));
     witnesses.chain([peer.says.as_str()]).filter(|part| !part.is_empty()).collect::<Vec<_>>().join("; ")
 }
 
-/// Removes blanks at the end of a line.
+/// Removes trailing spaces from a line.
 fn trimmed(mut line: Line) -> Line {
     while let Some(Span { text, .. }) = line.spans.last_mut() {
         let kept = text.trim_end().len();

@@ -1,4 +1,4 @@
-//! One verdict on a whole system, with its reasons: the content of `metawatch check` in every format.
+//! The result of `metawatch check`: an overall verdict with its reasons, which every output format renders.
 
 pub mod exposition;
 mod finding;
@@ -31,7 +31,7 @@ pub use numbers::{CheckNumbers, GroupNumbers, PeerNumbers};
 /// How many findings are printed with details.
 const FINDINGS_MAX: usize = 20;
 
-/// What each format renders. As JSON, it is the output of `check --format json`.
+/// The input to every output format. Serialized, it is the output of `check --format json`.
 #[derive(Clone, Copy, Serialize)]
 pub(crate) struct Report<'a> {
     #[serde(flatten)]
@@ -40,24 +40,24 @@ pub(crate) struct Report<'a> {
     pub(crate) assets: &'a AssetOverview,
 }
 
-/// A verdict with its findings, in words and numbers.
+/// The overall verdict, with its findings and statistics.
 #[derive(Clone, Debug, Serialize)]
 pub struct CheckReport {
     /// The verdict.
     pub status: Status,
     /// The exit code for the verdict.
     pub code: u8,
-    /// One line for people.
+    /// A human-readable one-line summary.
     pub summary: String,
     /// Why the verdict is unknown, or unknown for some peers or groups; otherwise empty.
     pub unknown: Vec<String>,
     /// The findings, the worst first.
     pub findings: Vec<FindingReport>,
-    /// The numbers of the groups.
+    /// The statistics of each meta group.
     pub groups: Vec<GroupNumbers>,
     /// Problems of the system that concern no particular peer, such as two servers with the same name.
     pub warnings: Vec<String>,
-    /// Remarks that are no problem yet.
+    /// Informational remarks, which don't affect the status.
     pub notes: Vec<String>,
     /// The last epoch; `null` if there was none.
     pub epoch: Option<EventEpoch>,
@@ -75,19 +75,20 @@ pub struct CheckReport {
 }
 
 impl CheckReport {
-    /// Creates the report for the last of `epochs` epochs.
+    /// Creates a report with all findings of the last epoch. `epochs` is the number of epochs evaluated.
     pub(crate) fn full(assessment: &Assessment<'_>, epochs: u64) -> Self {
         let chosen = &assessment.step.checks;
         let checks = assessment.groups.iter().flat_map(|group| CheckNumbers::of_group(group, chosen));
         Self { checks: checks.collect(), ..Self::from_status(Status::Ok, assessment, epochs) }
     }
 
-    /// Creates it without healthy findings and [`Self::checks`], which are most of a large system.
+    /// Creates a report without healthy findings and [`Self::checks`], which make up most of the report for a
+    /// large system.
     pub(crate) fn brief(assessment: &Assessment<'_>, epochs: u64) -> Self {
         Self::from_status(Status::Unknown, assessment, epochs)
     }
 
-    /// Creates the report with the findings that are at least this bad.
+    /// Creates a report with the findings whose status is `min_status` or worse.
     pub(super) fn from_status(min_status: Status, assessment: &Assessment<'_>, epochs: u64) -> Self {
         let Assessment { step, status, .. } = *assessment;
         let view = &step.view;
@@ -95,7 +96,7 @@ impl CheckReport {
         for group in assessment.ranked().into_iter().filter(|group| group.status >= min_status) {
             let mut own: Vec<_> =
                 group.assessed_findings().filter(|assessed| assessed.status >= min_status).collect();
-            // A lost quorum comes before the peers that are missing. There can be too many to list them all.
+            // List a lost quorum before the missing peers, because a long list of findings is truncated.
             own.sort_by_cached_key(|assessed| {
                 let name = assessed.finding.peer.map(|id| group.view.label_of(id));
                 (!assessed.is_about_the_group(), name.is_none(), name)
@@ -126,7 +127,7 @@ impl CheckReport {
         }
     }
 
-    /// Creates the report for a check that could not even ask the servers.
+    /// Creates an UNKNOWN report for a check that failed before it could poll the servers.
     pub fn failed(message: &str) -> Self {
         Self {
             status: Status::Unknown,
@@ -145,7 +146,7 @@ impl CheckReport {
         }
     }
 
-    /// Adds these login flags of the `nats` CLI to the suggested commands.
+    /// Adds these connection and authentication flags to the suggested `nats` CLI commands.
     #[must_use]
     pub fn with_login(mut self, login: &str) -> Self {
         for finding in &mut self.findings {
@@ -155,7 +156,7 @@ impl CheckReport {
         self
     }
 
-    /// Adds the connection flags of this call to the suggested commands of metawatch.
+    /// Adds this invocation's connection flags to the suggested `metawatch` commands.
     pub(crate) fn add_own_flags(&mut self, flags: &str) {
         self.findings.iter_mut().flat_map(|it| &mut it.advice).for_each(|advice| advice.add_own_flags(flags));
     }
@@ -176,8 +177,8 @@ impl CheckReport {
         self.bad().any(|finding| !groups.contains(finding.group.as_str()))
     }
 
-    /// Whether the count of responding servers is worth printing. "1 of 1" would contradict a pasted report that
-    /// lists three peers, and "3 of 3" would contradict a lost site.
+    /// Whether the count of responding servers is worth printing. "1 of 1" would contradict a pasted report
+    /// that lists three peers, and "3 of 3" would contradict a lost site.
     pub(super) fn counts_all_servers(&self) -> bool {
         let peers = self.groups.iter().filter_map(|group| group.numbers.size).fold(0, u64::saturating_add);
         self.epoch.as_ref().is_some_and(|epoch| {

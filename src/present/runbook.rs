@@ -12,7 +12,8 @@ const ALERTS: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/", env!(
 const PROCEDURES: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/", env!("METAWATCH_PROCEDURES")));
 
 const ACTION: &str = "Action";
-/// The labels that begin the parts of an entry, in order. Alerts use the first three, and procedures the rest.
+/// The labels that begin the parts of an entry, in order. Alerts use the first three, and procedures the
+/// rest.
 const PARTS: [&str; 5] = [ACTION, "Diagnosis", "Caution", "Steps", "Background"];
 
 /// What the manual says about one alert or procedure.
@@ -37,7 +38,7 @@ fn entries_in(page: &'static str) -> impl Iterator<Item = RunbookEntry> {
 }
 
 impl RunbookEntry {
-    /// Returns the alerts of our Prometheus rules that this entry explains under another code.
+    /// Returns the names of the Prometheus alerts that this entry also covers.
     pub(crate) fn aliases(&self) -> impl Iterator<Item = &'static str> {
         self.body.split('`').skip(1).step_by(2).filter(|quoted| quoted.starts_with("Metawatch"))
     }
@@ -52,7 +53,8 @@ impl RunbookEntry {
         self.sections().flat_map(|(heading, _)| causes_in(heading))
     }
 
-    /// Whether this cause selects something. An entry without sections covers every cause that events carry.
+    /// Whether `cause` is a valid argument for this entry. An entry without sections accepts any cause that
+    /// events can carry.
     pub(crate) fn covers(&self, cause: &str) -> bool {
         if self.sections().next().is_some() {
             return self.causes().any(|own| own == cause);
@@ -60,8 +62,8 @@ impl RunbookEntry {
         serde_json::from_value(cause.into()).is_ok_and(|kind: CauseKind| kind.to_string() == cause)
     }
 
-    /// Returns the entry, merged part by part with the section about this cause so that the action comes first.
-    /// If the entry has causes and none is given, a list of them takes the place of the action.
+    /// Returns the entry, merged part by part with the section about this cause so that the action comes
+    /// first. If the entry has causes and none is given, a list of them takes the place of the action.
     pub(crate) fn text(&self, cause: Option<&str>, style: Style, columns: usize) -> String {
         let block = |heading: &str, markdown: &str| {
             format!(
@@ -133,8 +135,8 @@ fn until_next_part(markdown: &str) -> &str {
     markdown[..end.unwrap_or(markdown.len())].trim()
 }
 
-/// Turns a link into something that a terminal user can follow: the `explain` command for another entry, or else
-/// the link's text as a title in the manual.
+/// Turns a link into something that a terminal user can follow: the `explain` command for another entry, or
+/// else the link's text as a title in the manual.
 fn link_text(words: &str, target: &str) -> String {
     let topic =
         target.split_once('#').and_then(|(_, anchor)| entries().find_map(|entry| entry.topic_at(anchor)));

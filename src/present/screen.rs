@@ -24,11 +24,11 @@ pub use keys::{Controls, Key, Reaction, Sort};
 
 /// The smallest useful width of a terminal.
 const COLUMNS_MIN: usize = 20;
-/// The smallest useful height: the head, one line of the body, and the foot.
+/// The minimum height: a two-line header, one line of body, and the footer.
 const ROWS_MIN: usize = 4;
-/// The summary gets one line for each full set of this many lines of the terminal.
+/// The summary may use one line for every this many rows of the terminal.
 const ROWS_PER_TITLE_LINE: usize = 5;
-/// The status is outdated after four intervals without an epoch, but not before this time.
+/// The status is marked STALE after four intervals without an epoch, or after this time if that is longer.
 const STALE_MIN: Duration = Duration::from_secs(10);
 
 /// The size of a terminal.
@@ -40,21 +40,21 @@ pub struct Size {
     pub rows: usize,
 }
 
-/// The known status, and how the user wants to see it.
+/// The state of the live view: the latest status and the user's display settings.
 #[derive(Clone, Debug, Default)]
 pub struct Viewer {
     /// The status after the last epoch.
     latest: Option<Arc<SystemStatus>>,
     /// The status that was shown when the screen was paused.
     frozen: Option<Arc<SystemStatus>>,
-    /// Why no new status arrives.
+    /// The error that currently prevents polling, if any.
     trouble: Option<String>,
     rejection: Option<Rejection>,
     controls: Controls,
 }
 
 impl Viewer {
-    /// Creates a viewer that knows nothing yet.
+    /// Creates a viewer that has no status yet.
     pub fn new(only_problems: bool) -> Self {
         Self { controls: Controls { only_problems, ..Controls::default() }, ..Self::default() }
     }
@@ -64,7 +64,7 @@ impl Viewer {
         self.latest = Some(status);
     }
 
-    /// Stores why no new status arrives, or `None` if the problem is over.
+    /// Sets the error that prevents polling, or clears it with `None`.
     pub fn set_trouble(&mut self, trouble: Option<String>) {
         self.trouble = trouble;
     }
@@ -76,7 +76,7 @@ impl Viewer {
         }
     }
 
-    /// Handles a key.
+    /// Handles a key press.
     pub fn press(&mut self, key: Key, size: Size) -> Reaction {
         let before = self.controls.paused;
         let room = body_rows(size, self.head(size, 0).len());
@@ -113,7 +113,7 @@ impl Viewer {
         lines
     }
 
-    /// Returns the screen for a terminal with room for one word only.
+    /// Renders only the overall status, for a terminal that is too small for anything else.
     fn tiny(&self, size: Size) -> Vec<Line> {
         if size.rows == 0 {
             return Vec::new();
@@ -193,7 +193,7 @@ fn title(mut line: Line, summary: &str, size: Size) -> Vec<Line> {
     lines.collect()
 }
 
-/// The number of lines between a head of so many lines and the foot.
+/// Returns the number of rows left for the body, given a header of `head` lines and the footer.
 fn body_rows(size: Size, head: usize) -> usize {
     size.rows.saturating_sub(head + 1).max(1)
 }
@@ -203,7 +203,7 @@ fn age(timestamp: &str, now_ns: i64) -> Duration {
     Duration::from_nanos(u64::try_from(now_ns.saturating_sub(then)).unwrap_or(0))
 }
 
-/// Returns how long something has lasted.
+/// Formats the time since `timestamp`, such as `for 12s` or `just now`.
 fn since(timestamp: &str, now_ns: i64) -> String {
     let age = age(timestamp, now_ns);
     if age < Duration::from_secs(1) { "just now".to_owned() } else { format!("for {}", ago(age)) }
@@ -217,7 +217,7 @@ pub fn plain_line(status: &SystemStatus) -> Line {
     line.push(Some(Tone::from(status.status)), &format!("{:<8}", status.status.as_str()));
     line.push(None, " ");
     line.push(None, &status.summary);
-    // The summary is that of the first incident.
+    // Skip the first incident, because the summary already describes it.
     let open = status.incidents.iter().skip(1).filter(|incident| !status.is_part_of_lost_quorum(incident));
     let open = open.map(|incident| incident.summary.as_str());
     let open: Vec<&str> = open.take(3).collect();

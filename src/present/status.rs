@@ -1,9 +1,10 @@
-//! The status of a watched system, for display: on `/status.json`, on the status page that `metawatch run`
-//! serves, and in `metawatch view --watch`.
+//! The status of a monitored system, as shown on `/status.json`, on the status page and in
+//! `metawatch view --watch`.
 //!
-//! A [`SystemStatus`] is created from the result of each epoch. Its size is bounded: the worst groups come
-//! first, and what is left out is counted. **Invariant:** it judges nothing itself, and copies from the same
-//! assessment as [`crate::report`].
+//! A [`SystemStatus`] is built after each epoch. Its size is bounded: the worst groups come first, and
+//! omitted entries are counted.
+//!
+//! **Invariant:** it decides nothing itself, and copies from the same assessment as [`crate::report`].
 
 pub mod access;
 mod build;
@@ -40,17 +41,17 @@ pub struct SystemStatus {
     pub timestamp: String,
     /// The worst status of all groups. `OK` needs positive evidence for every peer of every group.
     pub status: Status,
-    /// One line for people.
+    /// A human-readable one-line summary.
     pub summary: String,
     /// The id of the system, once known.
     pub system: Option<String>,
     /// The selected groups, if the document does not cover all of them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub only: Vec<String>,
-    /// The next status follows after about this many milliseconds, or sooner. If none arrives for four times
-    /// as long, or for 10 s if that is longer, this one is outdated.
+    /// The approximate maximum time until the next status, in milliseconds. This status is stale after four
+    /// times as long, or after 10 s if that is longer.
     pub interval_ms: u64,
-    /// The numbers of the epoch.
+    /// The statistics of the last epoch.
     pub epoch: EpochStatus,
     /// The total counts, including what is not shown here.
     pub counts: Counts,
@@ -58,112 +59,115 @@ pub struct SystemStatus {
     pub groups: Vec<GroupStatus>,
     /// The open incidents, the worst first.
     pub incidents: Vec<IncidentStatus>,
-    /// The last events, the newest first.
+    /// The most recent events, newest first.
     pub recent: Vec<RecentEvent>,
     /// Contradictions between the replies, and other remarks.
     pub notes: Vec<String>,
-    /// How many entries are missing in its lists, by name, as in `{"groups":960}`.
+    /// The number of entries omitted from each list, such as `{"groups":960}`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub left_out: BTreeMap<String, u64>,
-    /// The watcher and its condition.
+    /// The watcher's identity and statistics.
     pub watcher: WatcherStatus,
 }
 
-/// The numbers of an epoch.
+/// The statistics of an epoch.
 #[derive(Clone, Debug, Serialize)]
 pub struct EpochStatus {
-    /// Its number, from 1.
+    /// The sequence number of the epoch, starting at 1.
     pub number: u64,
-    /// Why it ended: `all_heard`, `quiet`, `deadline`, `full`, `no_responders`, `denied`, `disconnected`.
+    /// Why the epoch ended: `all_heard`, `quiet`, `deadline`, `full`, `no_responders`, `denied` or
+    /// `disconnected`.
     pub ended: String,
-    /// How many servers should have answered.
+    /// How many servers should have responded.
     pub expected: u64,
-    /// How many servers answered.
+    /// How many servers responded.
     pub heard: u64,
-    /// The servers that did not answer; only the first ones.
+    /// The servers that did not respond. A long list is truncated.
     pub missing: Vec<String>,
-    /// How long it took, in milliseconds.
+    /// The duration of the epoch, in milliseconds.
     pub elapsed_ms: u64,
 }
 
 /// The status of a meta group.
 #[derive(Clone, Debug, Serialize)]
 pub struct GroupStatus {
-    /// Its name in subjects.
+    /// The name of the group, as used in subjects.
     pub group: String,
-    /// Its JetStream domain; empty for none.
+    /// The JetStream domain; empty if there is none.
     pub domain: String,
-    /// The clusters that its members answered from; only the first ones.
+    /// The clusters that the peers responded from. A long list is truncated.
     pub clusters: Vec<String>,
     /// The worst status of the group and its peers.
     pub status: Status,
-    /// The leader whose list counts; `null` if there is none.
+    /// The leader, whose peer list is authoritative; `null` if there is none.
     pub leader: Option<String>,
-    /// Why there is no such leader.
+    /// Why `leader` is `null`.
     pub leaderless: Option<String>,
-    /// The members that claim to be the leader; only the first ones.
+    /// The peers that claim to be the leader. A long list is truncated.
     pub claimants: Vec<String>,
     /// Whether the leader's list has every peer.
     pub complete: bool,
-    /// How many peers it has, including dead ones.
+    /// The number of peers in the group, including offline ones.
     pub size: Option<u64>,
-    /// How many peers must agree.
+    /// The number of peers needed for a quorum.
     pub quorum: Option<u64>,
     /// How many peers are online.
     pub online: Option<u64>,
     /// How many more peers may fail before quorum is lost; negative if it is lost.
     pub failures_left: Option<i64>,
-    /// How many members with JetStream enabled answered.
+    /// How many peers responded with JetStream enabled.
     pub answering: u64,
     /// Whether an operator lowered the quorum (`rescue`).
     pub rescue: bool,
-    /// Its peers, the worst first.
+    /// The peers, worst first.
     pub peers: Vec<PeerStatus>,
-    /// How many more peers it has.
+    /// The number of peers omitted from `peers`.
     pub more_peers: u64,
 }
 
-/// The status of a peer, and what the servers say about it.
+/// The status of a peer, and what the servers report about it.
 #[derive(Clone, Debug, Serialize)]
 pub struct PeerStatus {
-    /// Its id, which identifies it.
+    /// The peer ID.
     pub id: String,
-    /// Its name; `null` if no server ever reported it.
+    /// The server name; `null` if no server ever reported it.
     pub name: Option<String>,
-    /// The cluster it last answered from; `null` if unknown.
+    /// The cluster that the peer last responded from; `null` if unknown.
     pub cluster: Option<String>,
-    /// Whether it is the leader whose list counts.
+    /// Whether this peer is the leader, whose peer list is authoritative.
     pub leader: bool,
-    /// The verdict on it.
+    /// The META_001 verdict on whether the peer is offline.
     pub verdict: Verdict,
     /// The probable cause.
     pub cause: Option<CauseKind>,
-    /// The entry in the leader's list and the kind of its answer, in words: `offline, silent`.
+    /// A description of the peer's entry in the leader's list and its own response, such as
+    /// `offline, no reply`.
     pub state: String,
-    /// How long ago the leader heard it, in words; `–` if that is not known.
+    /// How long ago the leader heard from the peer, as text; `–` if that is not known.
     pub contact: String,
-    /// How long ago the leader heard it, in nanoseconds; `null` without a leader's list.
+    /// How long ago the leader heard from the peer, in nanoseconds; `null` without a leader's list.
     pub active_ns: Option<i64>,
-    /// How many operations it is behind; `null` without a leader's list.
+    /// How many operations the peer is behind; `null` without a leader's list.
     pub lag: Option<u64>,
-    /// When it last answered this watcher. RFC 3339, UTC.
+    /// When the peer last responded to this watcher. RFC 3339, UTC.
     pub last_heard: Option<String>,
-    /// The witnesses against it: `flag`, `contact`, `silence`, …
+    /// The evidence against the peer, such as `flag`, `contact` or `silence`.
     pub witnesses: Vec<String>,
-    /// What the other servers say, in words, if they disagree.
+    /// A description of what the other servers report about the peer, if they disagree, and of their routes
+    /// to it.
     pub says: String,
-    /// The entry for it in each reporter's list: `offline`, `online`, `current`, `not_current`; only the
-    /// first ones.
+    /// How each reporting server lists the peer: `offline`, `online`, `current` or `not_current`. A large map
+    /// is truncated.
     pub opinions: BTreeMap<String, &'static str>,
-    /// How many more reporters there are.
+    /// The number of servers omitted from `opinions`.
     pub more_opinions: u64,
-    /// Which servers have a route to it (`held`) and which do not (`lost`), if they were asked; only the
-    /// first ones.
+    /// Which servers have a route to the peer (`held`) and which do not (`lost`), if routes were polled. A
+    /// large map is truncated.
     pub routes: BTreeMap<String, String>,
 }
 
 impl PeerStatus {
-    /// Returns the name for people: that of the server, or else `peer <id>`.
+    /// Returns the display name: the server name, or `peer <id>` if that is unknown.
     pub fn label(&self) -> String {
         self.name.clone().unwrap_or_else(|| format!("peer {}", self.id))
     }
@@ -172,64 +176,64 @@ impl PeerStatus {
 /// An open incident, and what to do about it.
 #[derive(Clone, Debug, Serialize)]
 pub struct IncidentStatus {
-    /// The values that its events carry, too.
+    /// The incident's identity, state and severity, as in its events.
     #[serde(flatten)]
     pub incident: ActiveIncident,
     /// The title of the check.
     pub title: String,
     /// The current summary: `s3 is offline (crashed)`.
     pub summary: String,
-    /// The verdict of the last epoch; `null` if that epoch shows nothing about it.
+    /// The verdict of the last epoch; `null` if that epoch has no finding for this incident.
     pub verdict: Option<Verdict>,
-    /// Why a fault is believed.
+    /// Whether the servers reported the fault, or metawatch observed it.
     pub basis: Option<Grounds>,
     /// The probable cause, and the reasons for it.
     pub cause: Option<Cause>,
-    /// What the servers say about the peer; `null` for a whole group.
+    /// What the servers report about the peer; `null` if the incident is about a whole group.
     pub evidence: Option<Evidence>,
-    /// What servers answered to follow-up questions about it.
+    /// The results of follow-up requests about the fault.
     pub diagnosis: Vec<Diagnosis>,
-    /// What to do next. The commands include the login flags of this call.
+    /// What to do next. The suggested commands include this process's connection flags.
     pub advice: Vec<Advice>,
-    /// How often it came back shortly after it was resolved.
+    /// How often the alert fired again shortly after it was resolved.
     pub flaps: u32,
 }
 
-/// The watcher and its condition. All counts are since its start.
+/// A watcher's identity and statistics. All counters start at zero when the watcher starts.
 #[derive(Clone, Debug, Serialize)]
 pub struct WatcherStatus {
-    /// Its name, version and instance.
+    /// The watcher's name, version and instance ID.
     #[serde(flatten)]
     pub monitor: Monitor,
-    /// When it started. RFC 3339, UTC.
+    /// When the watcher started. RFC 3339, UTC.
     pub since: String,
     /// The totals over all epochs.
     #[serde(flatten)]
     pub totals: Totals,
-    /// What it publishes; `null` for a viewer that publishes nothing.
+    /// The watcher's role and delivery statistics; `null` for `view --watch`, which publishes nothing.
     pub publishing: Option<PublishingStatus>,
 }
 
-/// What a watcher publishes, and whether it was delivered.
+/// A watcher's role and delivery statistics.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct PublishingStatus {
-    /// `active`: it publishes; `standby`: another watcher publishes and has named this one to take over;
-    /// `reserve`: others take over before this one, which queries no servers; `joining` and `taking_over`:
-    /// none of these yet.
+    /// The watcher's role. The `active` watcher publishes, a `standby` has been chosen by it to take over,
+    /// and a `reserve` waits behind the standbys without polling. `joining` and `taking_over` are
+    /// transitional.
     pub role: &'static str,
     /// The number of watchers, including this one.
     pub watchers: u64,
     /// The prefix of all subjects.
     pub prefix: String,
-    /// Whether there is a connection for alerts.
+    /// Whether the connection for publishing alerts is up.
     pub connected: bool,
-    /// How many deliveries of alert events have arrived.
+    /// The number of successful deliveries of alert events.
     pub sent: u64,
-    /// Alert events that wait for delivery.
+    /// The number of alert events waiting for delivery.
     pub waiting: u64,
     /// Alert events that could not be delivered and were dropped.
     pub lost: u64,
-    /// What else was lost, by kind, as in the heartbeats (`lost`).
+    /// Counts of other dropped data by kind, as in the heartbeat's `lost` field.
     pub losses: BTreeMap<String, u64>,
     /// How often the state was too large to be sent to the other watchers.
     pub unreplicated: u64,
@@ -237,7 +241,7 @@ pub struct PublishingStatus {
     pub unsaved: bool,
 }
 
-/// How much of a system a status includes.
+/// The size limits of a [`SystemStatus`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// The largest number of groups.
@@ -246,7 +250,7 @@ pub struct Limits {
     pub peers: usize,
     /// The largest number of incidents.
     pub incidents: usize,
-    /// The largest number of reporters, routes and clusters of each peer and group.
+    /// The maximum length of each list of reporting servers, routes or clusters.
     pub reporters: usize,
 }
 
@@ -257,5 +261,4 @@ impl Limits {
     pub const SCREEN: Self = Self { groups: 2_000, peers: 20_000, incidents: 200, reporters: 16 };
 }
 
-/// The largest number of notes.
 const NOTES_MAX: usize = 8;

@@ -1,5 +1,4 @@
-//! Everything that a watcher serves over HTTP after an epoch: the status with its further fields, and the
-//! metrics.
+//! Everything that a watcher serves over HTTP after an epoch: the status document and the metrics.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,15 +18,16 @@ use crate::decide::check::{self, Severity};
 use crate::publish::event::Extended;
 use crate::publish::history::HistoryReply;
 
-/// What is served.
+/// The data behind the status page, `/status.json`, `/events` and `/metrics`.
 #[derive(Debug, Default)]
 pub(crate) struct StatusDocument {
     pub(crate) status: Option<SystemStatus>,
     pub(crate) extra_fields: ExtraStatusFields,
-    /// What the active watcher shows. It stands in for a missing status, but never for metrics.
+    /// The active watcher's status, which a reserve serves because it has none of its own. It is never used
+    /// for metrics.
     pub(crate) relayed: Option<Arc<RelayedStatus>>,
     pub(crate) numbers: Option<Numbers>,
-    /// The groups and ids of the peers whose META_001 is critical.
+    /// The group and peer ID of each peer that has a critical META_001 alert.
     pub(crate) critical: BTreeSet<(String, String)>,
 }
 
@@ -38,34 +38,35 @@ pub(crate) struct ExtraStatusFields {
     pub(crate) assets: AssetOverview,
     pub(crate) history: Option<HistoryReply>,
     pub(crate) watchers: Vec<ListedWatcher>,
-    /// It is also set without a status, when the document is `null`.
+    /// Set while the servers reject the credentials, even if there is no status yet and the document is
+    /// `null`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) credentials_rejected: Option<Rejection>,
 }
 
-/// One of the watchers of a system, by its last message.
+/// A watcher of this system, as described by its latest message.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct ListedWatcher {
     pub(crate) instance: String,
     pub(crate) name: String,
-    /// `null` if it does not tell.
+    /// The watcher's host name; `null` if it didn't report one.
     pub(crate) host: Option<String>,
-    /// The server that it is connected to.
+    /// The NATS server that the watcher is connected to.
     pub(crate) server: String,
     pub(crate) role: &'static str,
-    /// When it was last heard. RFC 3339, UTC.
+    /// When the watcher's latest message was received. RFC 3339, UTC.
     pub(crate) heard: String,
 }
 
-/// The page of the active watcher, as it is sent to a reserve.
+/// The content of the active watcher's status page, as sent to a reserve.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct RelayedStatus {
     document: Map<String, Value>,
     text: String,
 }
 
-/// Returns the value of [`StatusDocument::critical`]. It follows the alerts alone, so that a standby never calls a
-/// planned stop critical before the active watcher has decided.
+/// Computes [`StatusDocument::critical`]. It uses only the alerts and not the findings, so that a standby
+/// never reports a planned stop as critical before the active watcher does.
 pub(crate) fn critical_peers(alerts: &AlertTable) -> BTreeSet<(String, String)> {
     let critical =
         alerts.active().filter(|alert| alert.severity() == Severity::Critical).map(|alert| &alert.identity);
@@ -77,12 +78,14 @@ pub(crate) fn critical_peers(alerts: &AlertTable) -> BTreeSet<(String, String)> 
 }
 
 impl StatusDocument {
-    /// Returns the document for `/status.json` and `/events`: one line, which is `null` if there is no status.
+    /// Returns the document for `/status.json` and `/events`: one line, which is `null` if there is no
+    /// status.
     pub(crate) fn document(&self) -> String {
         let Some((relayed, own)) = self.relayed.as_ref().zip(self.numbers.clone()) else {
             return serde_json::to_string(&self.own()).unwrap_or_else(|_| "null".to_owned());
         };
-        // `watcher` is always the one that was asked.
+        // `watcher` always describes the watcher that serves the request, so the active watcher moves to
+        // `source`.
         let Numbers { monitor, since, totals, publishing, .. } = own;
         let watcher =
             WatcherStatus { monitor, since: since.to_string(), totals, publishing: Some(publishing) };
@@ -96,7 +99,7 @@ impl StatusDocument {
         self.status.as_ref().map(|base| Extended { base, extra_fields: &self.extra_fields })
     }
 
-    /// Returns what the page shows without scripts.
+    /// Returns the plain text that the status page shows when JavaScript is disabled.
     fn text(&self, now_ns: i64) -> String {
         if let Some(relayed) = &self.relayed {
             return relayed.text.clone();
@@ -113,7 +116,7 @@ impl StatusDocument {
         page::render_html(&self.document(), &self.text(now_ns), rejection, env!("CARGO_PKG_VERSION"))
     }
 
-    /// Returns the own page for reserves; `None` without a status.
+    /// Returns this watcher's status for relaying to reserves, or `None` if it has no status.
     pub(crate) fn to_relay(&self, now_ns: i64) -> Option<RelayedStatus> {
         let Ok(Value::Object(document)) = serde_json::to_value(self.own()) else { return None };
         Some(RelayedStatus { document, text: self.text(now_ns) })

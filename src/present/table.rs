@@ -1,4 +1,5 @@
-//! The output of `metawatch view`: the peers of each group as a table, and what went wrong; or the same as JSON.
+//! The output of `metawatch view`: the peers of each group as a table, and what went wrong; or the same as
+//! JSON.
 
 use serde::Serialize;
 
@@ -30,7 +31,8 @@ pub enum Shown {
 }
 
 impl Shown {
-    /// The report may have a watcher's alerts about a group that looks well at the moment.
+    /// Whether to show `group`. A group that looks healthy now is still shown if a watcher has an alert about
+    /// it.
     fn includes(self, group: &GroupAssessment<'_>, report: &CheckReport) -> bool {
         self == Self::All
             || group.status != Status::Ok
@@ -68,8 +70,8 @@ pub(crate) fn document(assessment: &Assessment<'_>, report: CheckReport, shown: 
     ViewDocument { snapshot, status, summary, findings, warnings, notes }
 }
 
-/// Returns the table. If there are more than a few groups, each gets one line. With the width of a `screen`, it
-/// leaves out columns and wraps lines to fit.
+/// Renders the output of `view`. If there are more than a few groups, each gets only one line. If `screen`
+/// gives a terminal width, columns are dropped and lines are wrapped to fit.
 pub(crate) fn render(
     assessment: &Assessment<'_>,
     report: &CheckReport,
@@ -133,7 +135,7 @@ fn group_table(
     text
 }
 
-/// Returns one line for each group, with a hint how to see one of them.
+/// Renders one line per group, followed by a hint about `--group`.
 fn overview(
     groups: &[&GroupAssessment<'_>],
     assessment: &Assessment<'_>,
@@ -251,7 +253,7 @@ fn outsiders(view: &ClusterView, style: Style) -> String {
     format!("{head}\n{}{more}\n", columns(&rows, "  ", style))
 }
 
-/// Returns the numbers of the epoch, and everything that went wrong in it.
+/// Describes the epoch: how many servers responded, and any missing, unreadable or inconsistent replies.
 fn epoch_summary(view: &ClusterView, report: &CheckReport, style: Style, short: &ShortNames) -> String {
     let epoch = &view.epoch;
     let took = epoch.closed.since(epoch.opened);

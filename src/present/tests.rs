@@ -1,4 +1,4 @@
-//! What only the program's own outputs have: the assets, and remarks that know their group.
+//! Tests for output that the public API can't produce, such as stream impact and per-group remarks.
 
 mod long_names;
 mod supercluster;
@@ -88,6 +88,6 @@ fn remarks_filtered_by_group_not_text() {
 
 #[test]
 fn recovery_texts_omit_word_again() {
-    // The event adds the word.
+    // The resolution event adds "again" to this text, so the word would appear twice.
     assert!(crate::decide::check::CHECKS.iter().all(|check| !check.well.contains("again")));
 }

@@ -4,10 +4,10 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-/// Returns the file that `path` refers to, after following links. The file need not exist.
+/// Resolves symlinks in `path`, and returns the file to replace. The file need not exist.
 ///
-/// A file is replaced by renaming another one to its name. That would also replace a directory, a device or a
-/// pipe. So anything that is not a regular file is refused, with the reason.
+/// A file is replaced by renaming another file over it, which would also replace a device or a pipe. Anything
+/// other than a regular file, including a directory, is therefore rejected with a reason.
 pub fn file_at(path: &Path) -> Result<PathBuf, &'static str> {
     if path.file_name().is_none() {
         return Err("the path has no file name");
@@ -20,11 +20,11 @@ pub fn file_at(path: &Path) -> Result<PathBuf, &'static str> {
     }
 }
 
-/// Replaces the content of a file: a reader sees either the old or the new bytes. The file gets the
-/// permissions `mode`, minus the umask. Returns the file, which may not have reached the disk yet.
+/// Replaces a file atomically, so that a reader sees either the old or the new bytes. The file gets the
+/// permissions `mode`, minus the umask. Returns the new file, which hasn't been synced to disk.
 ///
-/// The new bytes are written to a temporary file in the same folder. It is always newly created, so no link
-/// can redirect it.
+/// The bytes are written to a temporary file in the same directory. That file is always newly created, so a
+/// symlink can't redirect the write.
 pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> io::Result<File> {
     let mut builder = tempfile::Builder::new();
     let prefix = temporary_prefix(path);
@@ -47,7 +47,8 @@ pub fn remove_leftovers(path: &Path) -> io::Result<()> {
         let name = entry.file_name();
         let name = name.to_string_lossy();
         let rest = name.strip_prefix(prefix.to_string_lossy().as_ref());
-        // With another dot, it belongs to a file whose name only begins like this one.
+        // A dot in the random part means that this belongs to another file, such as `state.eu` next to
+        // `state`.
         if rest.and_then(|rest| rest.strip_suffix(".new")).is_some_and(|random| !random.contains('.')) {
             std::fs::remove_file(entry.path())?;
         }
@@ -66,17 +67,16 @@ fn parent_dir(path: &Path) -> &Path {
     path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-/// Opens a regular file with `options`, and nothing else. Does not follow a link, and does not wait for the
-/// other end of a pipe.
+/// Opens `path` with `options` only if it is a regular file. Doesn't follow a symlink or block on a pipe.
 pub fn open_regular(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
     let other = || io::Error::other("it is not a regular file");
-    // If a pipe has no other end, opening it fails before its type can be checked.
+    // Opening a pipe that has no reader fails before its type can be checked, so check the path instead.
     let is_other = || path.symlink_metadata().is_ok_and(|found| !found.is_file() && !found.is_symlink());
     let file = open_itself(path, options).map_err(|error| if is_other() { other() } else { error })?;
     if file.metadata()?.is_file() { Ok(file) } else { Err(other()) }
 }
 
-/// Opens what is at `path` without following a link: someone else may have chosen its target.
+/// Opens `path` without following a symlink, because another user may have chosen the link's target.
 pub fn open_itself(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
     #[cfg(unix)]
     {

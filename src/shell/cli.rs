@@ -1,4 +1,4 @@
-//! The released flags, the help, and how a command line is parsed. The commands are in [`super::commands`].
+//! The public flag types, the help texts and command line parsing. The commands are in [`super::commands`].
 
 pub(crate) mod brief;
 mod delivery;
@@ -317,13 +317,13 @@ pub struct ReplayFlags {
 const OFFLINE: [&str; 8] =
     ["demo", "replay", "schema", "completions", "man", "install-docs", "example", "explain"];
 
-/// The commands whose exit code is a verdict, so that a failure is [`UNKNOWN`].
+/// The commands whose exit code is a verdict. They exit with [`UNKNOWN`] instead of 1 on an error.
 const VERDICT_COMMANDS: [&str; 2] = ["check", "ok-to-stop"];
 
-/// The exit code of a check without a verdict.
+/// The exit code when no verdict could be reached.
 pub(super) const UNKNOWN: u8 = 3;
 
-/// Offers the connection flags to all commands.
+/// Makes the connection flags global, and hides them in the help of offline commands.
 pub(crate) fn with_connection(mut command: clap::Command) -> clap::Command {
     let is_connection = |arg: &clap::Arg| arg.get_help_heading() == Some("Connection");
     let connection: Vec<clap::Arg> =
@@ -344,17 +344,17 @@ pub(crate) fn with_connection(mut command: clap::Command) -> clap::Command {
     variables::without_unset(command)
 }
 
-/// Why a command line is not run: its help was requested, or it is wrong.
+/// A command line that won't be run, because it is invalid or requests help.
 #[derive(Debug)]
 pub struct Refused {
-    /// The help, or what is wrong.
+    /// The help text or the usage error.
     pub error: Box<clap::Error>,
     /// The exit code.
     pub code: u8,
 }
 
-/// Parses `words` as `command` describes them. `rules` finds the thresholds in the result, which depend on
-/// each other.
+/// Parses the arguments in `words`. `rules` locates the threshold flags in the result, so that flags that
+/// depend on each other can be defaulted and validated.
 pub(crate) fn read<T: FromArgMatches>(
     command: &clap::Command,
     words: &[OsString],
@@ -387,7 +387,8 @@ fn with_exit_code(mut error: clap::Error, command: &clap::Command, words: &[OsSt
     Refused { code: if error.use_stderr() { wrong } else { 0 }, error: Box::new(error) }
 }
 
-/// A word too many behind a flag may be a second key, or the rest of a password with a blank in it.
+/// Redacts an unexpected argument from a usage error. After a flag, it may be a second key, or the rest of a
+/// password that contains a space.
 fn hide_stray_value(error: &mut clap::Error, words: &[OsString]) {
     use clap::error::{ContextKind, ContextValue, ErrorKind};
     let is_for_command = error.kind() == ErrorKind::InvalidSubcommand;
@@ -408,7 +409,8 @@ fn hide_stray_value(error: &mut clap::Error, words: &[OsString]) {
     error.insert(context, ContextValue::String(hidden));
 }
 
-/// Returns the secret's flag whose value begins with `stray`, and was taken for a flag itself.
+/// Returns the flag for a secret, such as `--password`, whose value starts with a hyphen and was mistaken for
+/// the flag `stray`.
 fn secret_flag_before<'a>(stray: &str, words: &'a [OsString]) -> Option<&'a str> {
     const SECRETS: [&str; 12] = [
         "user",
@@ -427,13 +429,13 @@ fn secret_flag_before<'a>(stray: &str, words: &'a [OsString]) -> Option<&'a str>
     words.windows(2).find_map(|pair| {
         let (flag, value) = (pair[0].to_str()?, pair[1].to_str()?);
         let is_secret = flag.starts_with("--") && SECRETS.iter().any(|secret| flag.ends_with(secret));
-        // Of a value like `-vx`, only the first unknown letter is reported.
+        // For a value like `-vx`, clap reports only the first unknown letter.
         let is_stray = value.starts_with('-') && value.contains(stray.trim_start_matches('-'));
         (is_secret && !flag.contains('=') && is_stray).then_some(flag)
     })
 }
 
-/// Returns the command that a line which cannot be parsed was meant for.
+/// Finds the subcommand in a command line that failed to parse.
 fn intended_subcommand<'a>(command: &clap::Command, words: &'a [OsString]) -> Option<&'a str> {
     words.iter().skip(1).filter_map(|word| word.to_str()).find(|word| command.find_subcommand(word).is_some())
 }

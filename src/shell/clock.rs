@@ -6,29 +6,29 @@ use tokio::time::Instant;
 
 use crate::base::stamp::Stamp;
 
-/// How many milliseconds the host must sleep for it to be noticed.
+/// The shortest suspend of the host that is detected, in milliseconds.
 const SLEEP_MIN_MS: u64 = 100;
 
-/// Reads the steady clock, which counts from the creation of this value, and the wall clock.
+/// Reads the wall clock, and a monotonic clock that starts when this value is created.
 ///
-/// The steady clock is tokio's, so that a test that pauses tokio's clock pauses this one, too. It stops while
-/// the host sleeps. The time asleep is added, so that a lease also expires while the host sleeps.
+/// The monotonic clock is tokio's, so tests can pause it. Because it stops while the host is suspended, the
+/// suspended time is added. Otherwise, a watcher would wake up and rely on a lease that has long expired.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     start: Instant,
-    /// How many milliseconds the host had slept at the start.
+    /// The host's total suspended time when this clock was created, in milliseconds.
     slept_before: i64,
-    /// The wall time at the start, if the wall clock should follow the steady one.
+    /// A fixed starting wall time for tests, from which the wall clock advances with the monotonic clock.
     wall_at_start: Option<i64>,
 }
 
 impl Clock {
-    /// Creates a clock whose steady part starts now.
+    /// Creates a clock whose monotonic time starts now.
     pub fn new() -> Self {
         Self { start: read().0, slept_before: slept_since_boot(), wall_at_start: None }
     }
 
-    /// Creates a clock whose wall part follows the steady one, for tests that pause time.
+    /// Creates a clock whose wall time follows its monotonic time, for tests that pause time.
     #[cfg(test)]
     pub(crate) fn for_tests() -> Self {
         Self { wall_at_start: Some(1_795_380_222_300_000_000), ..Self::new() }
@@ -45,16 +45,17 @@ impl Clock {
         )
     }
 
-    /// Converts `stamp` for timers. A stamp before the start of this clock becomes its start.
+    /// Converts `stamp` to an `Instant` for timers. A stamp before the start of this clock is clamped to the
+    /// start.
     pub fn instant(&self, stamp: Stamp) -> Instant {
         let since_start = Duration::from_nanos(u64::try_from(stamp.steady_ns()).unwrap_or(0));
         self.start + since_start.saturating_sub(self.slept())
     }
 
-    /// Returns how long the host has slept since the start.
+    /// Returns how long the host has been suspended since this clock was created.
     fn slept(&self) -> Duration {
         let slept = slept_since_boot().saturating_sub(self.slept_before);
-        // The two clocks are read one after the other, so a smaller difference is no sleep.
+        // The two system clocks aren't read at the same instant, so ignore small differences.
         Duration::from_millis(u64::try_from(slept).ok().filter(|slept| *slept >= SLEEP_MIN_MS).unwrap_or(0))
     }
 }
@@ -70,7 +71,7 @@ fn read() -> (Instant, SystemTime) {
     (Instant::now(), SystemTime::now())
 }
 
-/// Returns how many milliseconds the host has slept since it was booted; zero if that is not known.
+/// Returns how many milliseconds the host has been suspended since it booted.
 #[cfg(any(target_os = "linux", target_os = "android"))]
 fn slept_since_boot() -> i64 {
     use rustix::time::{ClockId, clock_gettime};
@@ -95,13 +96,14 @@ fn nanos(duration: Duration) -> i64 {
 mod tests {
     use super::*;
 
+    /// Leases must expire while the host is suspended, although tokio's clock stands still.
     #[tokio::test(start_paused = true)]
     async fn host_suspend_counts_as_elapsed_time() {
         let hour = Duration::from_secs(3_600);
         let mut clock = Clock::new();
         let before = clock.now();
         let timer = clock.instant(before.plus(hour * 2));
-        // This has the same effect as an hour of sleep.
+        // Simulate a one-hour suspend.
         clock.slept_before -= 3_600_000;
         let woken = clock.now();
         assert_eq!(woken.since(before), hour);
@@ -111,7 +113,7 @@ mod tests {
             "what is due in two hours is due in one"
         );
         assert_eq!(clock.instant(woken), clock.start);
-        // A difference that is shorter than any sleep comes from reading two clocks one after the other.
+        // A difference of 50 ms is treated as noise from reading two clocks, not as a suspend.
         clock.slept_before += 3_600_000 - 50;
         assert_eq!(clock.now().since(before), Duration::ZERO);
     }

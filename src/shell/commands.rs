@@ -1,8 +1,8 @@
-//! The commands, one file each: they turn flags into settings of the core, and write the results.
+//! The subcommands, one per file. Each converts its flags into settings for the core, and prints the result.
 //!
-//! A command is a variant of `Action`. Its arguments are one private struct in its file, which flattens the
-//! released flags of [`cli`] beside newer ones. `--help`, the manual page and the completions follow from
-//! them. What `-h` prints is in `cli::brief`.
+//! A subcommand is a variant of `Action`. Its arguments are a private struct in its file, which flattens the
+//! public flag types of [`cli`] together with newer flags. `--help`, the man page and the completions are
+//! generated from these structs. The short help for `-h` is in `cli::brief`.
 
 pub(crate) mod check;
 #[cfg(unix)]
@@ -171,8 +171,8 @@ impl Action {
     }
 }
 
-/// Runs the program: parses its arguments, sets up logging, and returns the exit code of the command. From then
-/// on, a panic in any thread ends the process.
+/// Runs the program: parses its arguments, sets up logging, and returns the exit code of the command. From
+/// then on, a panic in any thread ends the process.
 #[doc(hidden)]
 pub fn main(words: &[OsString], env: &Env) -> u8 {
     match CommandLine::read(words) {
@@ -207,7 +207,7 @@ pub(crate) fn execute(CommandLine { action, connect, output }: CommandLine, env:
     })
 }
 
-/// Returns the whole command line, for parsing, completions and documentation.
+/// Returns the clap definition of all commands, for parsing, completions and documentation.
 fn command_line() -> clap::Command {
     cli::with_connection(CommandLine::command())
 }

@@ -31,9 +31,9 @@ use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::terminal::report::Out;
 use cluster::{Cluster, USER};
 
-/// The limit of every wait. It is long enough for a slow and busy machine.
+/// The timeout for every wait in the demo. It is long enough for a slow, busy machine.
 const WAIT_MAX: Duration = Duration::from_secs(90);
-/// How often to check that everything still runs.
+/// How often to check that the child processes are still running.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The width of the text, in columns.
 const WIDTH: usize = 80;
@@ -68,7 +68,7 @@ pub async fn show(keep: bool, out: &mut Out) -> Result<(), Failure> {
     demo.print("  To set up alerts for your own cluster, see \"Quick start\" in the manual.\n")
 }
 
-/// Returns how to call this program from the current folder.
+/// Returns the command that runs this program from the current directory.
 fn this_program() -> String {
     let exe = std::env::current_exe().unwrap_or_else(|_| PathBuf::from("metawatch"));
     let here = std::env::current_dir().ok();
@@ -155,7 +155,7 @@ impl<'a> Demo<'a> {
             &format!("\nIs it safe to stop {name}? `metawatch ok-to-stop {name} --wait 1m` says:\n"),
         )?;
         self.run_and_print(&["ok-to-stop", name, "--wait", "1m"], &leader)?;
-        // The watcher learns of new streams with its next inventory.
+        // Give the watcher time to add the new streams to its inventory.
         tokio::time::sleep(2 * POLL_INTERVAL).await;
         self.print_wrapped(0, &format!("\n{}", style.paint(Tone::Strong, &title)))?;
         let begun = self.clock.now();
@@ -169,7 +169,7 @@ impl<'a> Demo<'a> {
         self.start_again(name, begun, style).await
     }
 
-    /// Kills the leader. Nothing announces that.
+    /// Kills the leader with SIGKILL, so that it sends no shutdown event.
     async fn kill_the_leader(&mut self, style: Style) -> Result<(), Failure> {
         let name = self.leader.clone();
         self.subscribe_avoiding(&name).await?;
@@ -189,7 +189,7 @@ impl<'a> Demo<'a> {
         self.start_again(&name, begun, style).await
     }
 
-    /// Runs a command of metawatch through this server, and prints its output.
+    /// Runs a metawatch command against the server `through`, and prints its output.
     fn run_and_print(&mut self, words: &[&str], through: &str) -> Result<(), Failure> {
         let output = self.cluster.run_command(words, through).map_err(failed)?;
         for line in folded(&output, WIDTH - 3).lines() {
@@ -199,7 +199,8 @@ impl<'a> Demo<'a> {
     }
 
     async fn start_again(&mut self, name: &str, stopped: Stamp, style: Style) -> Result<(), Failure> {
-        // The events that came while a command ran belong to the outage.
+        // First print the events that were queued while the last command ran, because they belong to the
+        // outage.
         let now_ns = self.clock.now().wall_ns();
         loop {
             match self.next().await? {
@@ -256,7 +257,7 @@ impl<'a> Demo<'a> {
         Ok(())
     }
 
-    /// Waits until all is well. Returns the heartbeat that says so.
+    /// Waits for a heartbeat that reports OK with all three peers online, and returns it.
     async fn wait_until_healthy(&mut self) -> Result<Heartbeat, Failure> {
         loop {
             let Message::Heartbeat(heartbeat) = self.next().await? else { continue };
@@ -289,7 +290,7 @@ impl<'a> Demo<'a> {
         Err(timeout_failure(&self.cluster))
     }
 
-    /// Connects the subscriber to the other servers, so that it stays connected when this one stops.
+    /// Reconnects the subscriber to a server other than `name`, so that it stays connected when `name` stops.
     async fn subscribe_avoiding(&mut self, name: &str) -> Result<(), Failure> {
         let others: Vec<&str> = self.cluster.others(&[name]).collect();
         let urls: Vec<String> = others.into_iter().filter_map(|other| self.cluster.url(other)).collect();
@@ -326,7 +327,6 @@ impl<'a> Demo<'a> {
         std::future::pending().await
     }
 
-    /// Prints a paragraph.
     fn print_wrapped(&mut self, indent: usize, text: &str) -> Result<(), Failure> {
         let blank = " ".repeat(indent);
         for (place, paragraph) in text.split('\n').enumerate() {

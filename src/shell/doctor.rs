@@ -1,5 +1,8 @@
-//! Checks everything that a watcher would use, in the same way, without disturbing anyone: permissions are
-//! tried with subscriptions, with the requests of a watcher, and with messages that no server delivers.
+//! The I/O of `metawatch doctor`, which tests everything that a watcher needs without affecting other
+//! clients.
+//!
+//! Permissions are tested by subscribing, by sending a watcher's requests, and by publishing trace-only
+//! messages, which the servers don't deliver.
 
 mod listed_servers;
 mod probe;
@@ -36,17 +39,19 @@ use probe::{ExpectedReplies, Probe, Responses};
 use watcher_subscriptions::WatcherSubscriptions;
 
 const STREAM_NAMES: &str = "$JS.API.STREAM.NAMES";
-/// How often to ask for the user's data. The connected server answers at least one of so many requests.
+/// How often to request the user info. Any server may respond, and this many attempts are enough to get a
+/// reply from the connected server.
 const USER_INFO_TRIES: usize = 20;
-/// How long to listen even if an active watcher has been heard. A second one may be farther away.
+/// The minimum time to listen for watchers. Even after one active watcher is found, a second one may be
+/// farther away.
 const LISTEN_MIN: Duration = Duration::from_millis(1_500);
-/// How long to wait for an active watcher, at least and at most.
+/// The lower and upper bounds of the timeout for finding an active watcher.
 const LISTEN: [Duration; 2] = [Duration::from_millis(2_500), Duration::from_secs(10)];
 
 /// What the servers reported about the user of each connection.
 pub(crate) type UserInfos = BTreeMap<Connection, UserInfo>;
 
-/// What an examination has learned beside its findings.
+/// The data that the checks collect in addition to their results.
 #[derive(Default)]
 pub(crate) struct ExaminationResult {
     pub(crate) users: UserInfos,
@@ -54,7 +59,8 @@ pub(crate) struct ExaminationResult {
     pub(crate) system: Option<String>,
 }
 
-/// Reports each finding as soon as it is known. Fails only if the watching connection cannot be made.
+/// Runs all checks, and passes each result to `emit` as soon as it is known. Fails only if the polling
+/// connection can't be established.
 pub(crate) async fn examine_users(
     config: &ConnectConfig,
     options: &RunOptions,
@@ -71,7 +77,7 @@ pub(crate) async fn examine_users(
     let visibility = examination.watching(&mut watching, info.as_ref(), clock).await;
     let mut users = UserInfos::from_iter(info.clone().map(|info| (Connection::Watching, info)));
     match &options.alerts {
-        // Findings in another account would not matter.
+        // Testing the alert permissions in the wrong account would be pointless.
         None if visibility == Visibility::WrongAccount => {}
         None => examination.alerts(Connection::Watching, &mut watching, info.as_ref()).await,
         Some(own) => match connect(own, Retry::Once).await {
@@ -119,14 +125,14 @@ pub(crate) async fn examine_users(
 /// How long a heartbeat may take to arrive.
 const HEARTBEAT_DELAY_MAX: Duration = Duration::from_millis(500);
 
-/// What the watching connection can see.
+/// What the polling connection can observe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Visibility {
-    /// Nothing, because it is in another account.
+    /// Nothing, because the user isn't in the system account.
     WrongAccount,
-    /// Servers, as far as its permissions allow, but no other watchers.
+    /// The servers, as far as the user's permissions allow, but not other watchers.
     WithoutOthers,
-    /// Servers, and other watchers.
+    /// The servers and other watchers.
     WithOthers,
 }
 
@@ -143,8 +149,8 @@ async fn user_info(probe: &mut Probe) -> Option<UserInfo> {
     None
 }
 
-/// Looks for forwarders outside the system account. It asks only if the user is known to have the permission,
-/// which a watcher does not need.
+/// Looks for forwarders outside the system account. Skipped unless the user is known to have permission for
+/// `SUBSZ`, which a watcher doesn't need.
 async fn forwarders(probe: &mut Probe, info: Option<&UserInfo>, prefix: &str) -> Option<Item> {
     if !info.is_some_and(|info| info.may(Operation::Publish, PING_SUBSZ)) {
         return None;
@@ -161,7 +167,7 @@ struct Examination<'a> {
     options: &'a RunOptions,
     config: &'a ConnectConfig,
     emit: &'a mut dyn FnMut(Item),
-    /// What the servers have answered, if any has.
+    /// The merged view of the servers' replies; `None` if no server responded.
     view: Option<ClusterView>,
 }
 
@@ -185,7 +191,7 @@ impl Examination<'_> {
         }
     }
 
-    /// Checks the watching connection: its account, its permissions, and what the servers report.
+    /// Checks the polling connection: its account, its permissions, and what the servers report.
     async fn watching(&mut self, probe: &mut Probe, info: Option<&UserInfo>, clock: Clock) -> Visibility {
         let prefix = &self.options.settings.prefix;
         let server_id = probe.client().server_info().server_id;
@@ -199,7 +205,8 @@ impl Examination<'_> {
             name: info.map(|info| info.account.as_str()).filter(|name| !name.is_empty()),
             heard: step.view.servers.len(),
             nobody_answers: jsz.no_responders,
-            // In the system account, our own server listens to each request that names it.
+            // In the system account, the connected server responds to requests for its own ID. "No
+            // responders" therefore means that only the `PING` subjects are imported.
             imported: to_one.clone().any(|(_, responses)| responses.no_responders),
         };
         let mut account = judge::account(&facts);
@@ -283,7 +290,7 @@ impl Examination<'_> {
     }
 }
 
-/// Sends each request of a watcher. Returns the replies by subject.
+/// Sends every request that a watcher uses, and returns the responses by subject.
 async fn try_requests<'a>(
     probe: &mut Probe,
     rights: &'a [Right],
@@ -291,7 +298,8 @@ async fn try_requests<'a>(
 ) -> BTreeMap<&'a str, Responses> {
     let requests = rights.iter().filter(|permission| permission.trial == Trial::Request);
     let mut subjects: Vec<&str> = requests.map(|permission| permission.tried.as_str()).collect();
-    // The poll needs our server's count of the others, and shows how many replies the rest can expect.
+    // Send the connected server's `STATSZ` first, because the `JSZ` poll needs its server count. The poll
+    // then shows how many replies the other requests can expect.
     let own_statsz = format!("$SYS.REQ.SERVER.{server_id}.STATSZ");
     subjects.sort_by_key(|subject| (*subject != own_statsz, *subject != PING_JSZ));
     let mut by_subject: BTreeMap<&str, Responses> = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! Errors, in words for the person who has to fix them.
+//! User-facing errors, each with a hint about how to fix it.
 
 use std::fmt;
 
@@ -25,7 +25,7 @@ pub enum FailureKind {
     Config,
     /// No server could be reached.
     Unreachable,
-    /// The server refused the credentials.
+    /// The server rejected the credentials.
     Credentials,
     /// The TLS handshake failed, or the server and the client disagree about using TLS.
     Tls,
@@ -39,7 +39,7 @@ pub enum FailureKind {
     Disconnected,
     /// A file or a stream could not be read or written.
     Io,
-    /// The input is not what it should be.
+    /// The input is invalid.
     Input,
 }
 
@@ -59,7 +59,7 @@ impl Failure {
         self.kind
     }
 
-    /// Returns what to do about it.
+    /// Returns advice on how to fix the failure.
     pub fn hint(&self) -> &str {
         &self.hint
     }

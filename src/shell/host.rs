@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-/// Its name; empty if that cannot be found.
+/// The host name; empty if it can't be determined.
 pub(crate) static HOST: LazyLock<String> = LazyLock::new(|| {
     let uname =
         || String::from_utf8(std::process::Command::new("uname").arg("-n").output().ok()?.stdout).ok();

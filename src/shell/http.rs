@@ -1,9 +1,9 @@
-//! The HTTP server of `metawatch run --listen`: a status page and its data, metrics for Prometheus, and
+//! The HTTP server of `metawatch run --listen`: the status page and its data, Prometheus metrics and health
 //! probes.
 //!
-//! It runs in a thread of its own and gets a snapshot after each epoch, so that no client can delay the
-//! watcher. It answers `GET` and `HEAD`, changes nothing, and has a limit for everything: connections,
-//! headers, the time to send a request and the time to accept an answer.
+//! It runs on its own thread and receives a snapshot after each epoch, so that no client can delay the
+//! watcher. It serves only `GET` and `HEAD`, and limits the number of connections, the size of headers, and
+//! the time to send a request or read a response.
 
 mod body;
 mod connections;
@@ -37,9 +37,9 @@ use stream::WriteTimeoutStream;
 
 /// How long a client may take to send a request, or the next one on the same connection.
 const REQUEST_TIME: Duration = Duration::from_secs(10);
-/// How long a client may accept no data before its connection is closed.
+/// How long a write may stall before the client's connection is closed.
 const WRITE_TIME: Duration = Duration::from_secs(10);
-/// The most headers in a request.
+/// The maximum number of headers in a request.
 const HEADERS_MAX: usize = 64;
 /// The largest request head, in bytes: all headers and the path.
 const HEAD_BYTES_MAX: usize = 16 << 10;
@@ -49,7 +49,7 @@ const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
 /// The address to listen on, and the names of this host.
 #[derive(Clone, Debug)]
 pub struct HttpOptions {
-    /// The address.
+    /// The address to listen on.
     pub listen: SocketAddr,
     /// The names of this host that a browser may use, besides its IP addresses.
     pub hosts: Vec<String>,
@@ -66,11 +66,11 @@ pub struct HttpServer {
 }
 
 impl HttpServer {
-    /// Starts to listen. Until the first snapshot is published, the page says that it is waiting.
+    /// Starts the server. Until the first snapshot is published, the status page shows that it is waiting.
     ///
     /// # Errors
     ///
-    /// Another program has the port, this user may not have it, or the host has no such address.
+    /// If the port is in use or privileged, or the address doesn't belong to this host.
     pub fn start(options: HttpOptions) -> Result<Self, Failure> {
         let HttpOptions { listen, hosts } = options;
         let failed = |error: std::io::Error| cannot_listen(listen, &error);
@@ -97,7 +97,7 @@ impl HttpServer {
         Ok(Self { address, snapshots: Some(snapshots), vitals, clock, thread: Some(thread.map_err(failed)?) })
     }
 
-    /// Returns the address that it listens on.
+    /// Returns the address that the server is listening on.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
@@ -113,8 +113,8 @@ impl HttpServer {
         }
     }
 
-    /// Reports that the watcher works, with its vitals. Probes are answered from them, until no report has
-    /// come for too long.
+    /// Records the watcher's current health for `/healthz` and `/readyz`. Both fail if this isn't called for
+    /// too long.
     pub fn beat(&self, vitals: Vitals) {
         self.vitals.send_replace(Some((self.clock.now(), vitals)));
     }
@@ -122,7 +122,7 @@ impl HttpServer {
 
 impl Drop for HttpServer {
     fn drop(&mut self) {
-        // Without a sender the server ends, and so does its thread.
+        // Dropping the sender stops the accept loop, and with it the thread.
         drop(self.snapshots.take());
         if let Some(thread) = self.thread.take()
             && thread.join().is_err()
@@ -148,7 +148,7 @@ fn cannot_listen(address: SocketAddr, error: &std::io::Error) -> Failure {
     Failure::new(FailureKind::Io, format!("cannot listen on {address}: {error}"), hint)
 }
 
-/// Accepts connections until there will be no more snapshots.
+/// Accepts connections until the snapshot sender is dropped.
 async fn serve(listener: TcpListener, site: Arc<Site>) {
     let listener = match tokio::net::TcpListener::from_std(listener) {
         Ok(listener) => listener,

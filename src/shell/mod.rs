@@ -1,8 +1,8 @@
 //! All I/O: NATS connections, files, HTTP, the terminal and the command line. The decisions are made in
 //! [`crate::daemon`] and [`crate::pipeline`].
 //!
-//! A panic in any task or thread terminates the process (see `commands::panic`). A `JoinError` therefore always
-//! means that the task was cancelled, and detached tasks need no supervisor.
+//! A panic in any task or thread terminates the process (see `commands::panic`). A `JoinError` therefore
+//! always means that the task was cancelled, and detached tasks need no supervisor.
 
 pub mod atomic_file;
 pub mod clock;
@@ -40,7 +40,7 @@ pub mod commands;
 #[cfg(all(unix, feature = "cli"))]
 pub mod demo;
 
-// Names of release ae79cf5.
+// Deprecated module paths, kept for compatibility with release ae79cf5.
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 #[expect(deprecated, reason = "this keeps the earlier path")]

@@ -1,4 +1,4 @@
-//! One look at the cluster, for commands that give one answer.
+//! Polls the cluster until there is a result, for one-shot commands such as `check` and `view`.
 
 use std::time::Duration;
 
@@ -27,33 +27,34 @@ use crate::shell::nats::poller::{PollResult, Poller};
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The shortest time between two pings, however short the timeout is.
 const PING_INTERVAL_MIN: Duration = Duration::from_millis(10);
-/// How many rounds of further questions are sent to the servers.
+/// The maximum number of rounds of follow-up requests.
 const ROUNDS_MAX: usize = 2;
 
-/// How long to look.
+/// How long to keep polling.
 pub enum ObserveUntil<'a> {
     /// One epoch.
     Once,
-    /// Until every verdict is final: at once if all is well, otherwise after 2.5 s, 11 s without a leader, or
-    /// 22 s if the leader does not hear a peer that answers.
+    /// Until every verdict is final, which is immediately for a healthy system. Otherwise, polling lasts
+    /// 2.5 s, up to 11 s without a leader, or up to 22 s if the leader has no contact with a peer that
+    /// responds to us.
     UntilSettled {
-        /// Called once, with the reason, if it takes longer.
+        /// Called once with a progress message if the verdict needs one of the longer waits.
         progress: &'a mut dyn FnMut(&str),
     },
 }
 
-/// What was seen.
+/// The result of polling the cluster.
 #[derive(Clone, Debug)]
 pub struct Observation {
-    /// The result of the last epoch that saw anything.
+    /// The result of the last successful epoch.
     pub step: Step,
-    /// The resulting alerts, with the answers of the servers to questions about them.
+    /// The resulting alerts, including the diagnoses from follow-up requests.
     pub alerts: AlertTable,
-    /// How many epochs it took.
+    /// The number of epochs that were evaluated.
     pub epochs: u32,
 }
 
-/// What was seen, with the whole result of the last epoch that saw anything.
+/// Like [`Observation`], but with the full internal result of the last successful epoch.
 #[derive(Debug)]
 pub(crate) struct FullObservation {
     pub(crate) result: EpochResult,
@@ -61,19 +62,18 @@ pub(crate) struct FullObservation {
     pub(crate) epochs: u32,
 }
 
-/// The result of an observation, with what a command needs to go on from it.
+/// An observation, with the pipeline and connection that a command needs for further requests.
 pub(crate) struct ObservationResult {
     pub(crate) observation: FullObservation,
     pub(crate) pipeline: Pipeline,
-    /// For further questions, through the server that the observation ended at.
+    /// The settings for further connections, which prefer the server that was used last.
     pub(crate) connection: ConnectConfig,
     /// The connection of the observation, which is still open.
     pub(crate) nats: Option<FailoverHandle>,
 }
 
-/// Connects, looks at the cluster, and disconnects; after `deadline`, with what it has seen so far. Fails if
-/// that is nothing. With `watcher_prefix`, it does not wait for a leader if a running watcher knows that the quorum
-/// is lost.
+/// Connects and polls the cluster. At `deadline`, returns the result so far, or fails if there is none. With
+/// `watcher_prefix`, it doesn't wait for a leader if a running watcher reports that the quorum is lost.
 pub(crate) async fn observe_within(
     config: &ConnectConfig,
     settings: Settings,
@@ -98,21 +98,22 @@ pub(crate) async fn observe_within(
     })
 }
 
-/// An observation in progress. It can be ended at any moment.
+/// An observation in progress. It can be cancelled at any time without losing the result so far.
 pub(crate) struct OneShotObserver<'a> {
     config: ConnectConfig,
     how: ObserveUntil<'a>,
     deadline: Duration,
-    /// It starts with the observation.
+    /// A clock whose monotonic time is zero at the start of the observation.
     clock: Clock,
     pipeline: Pipeline,
-    /// The result of the last epoch that saw anything.
+    /// The result of the last successful epoch.
     last: Option<EpochResult>,
-    /// The address that it used.
+    /// The address of the server used for the last successful epoch.
     server: Option<ServerAddr>,
     nats: Option<FailoverHandle>,
     epochs: u32,
-    /// Where to ask a watcher about a group without a leader, until that is done.
+    /// The subject prefix for requesting a watcher's alerts when a group has no leader. Cleared after that
+    /// request.
     watcher_prefix: Option<String>,
 }
 
@@ -126,7 +127,7 @@ impl<'a> OneShotObserver<'a> {
         let deadline = deadline.unwrap_or(Duration::MAX);
         // The connection and the first epoch may each take the whole timeout.
         let timeout = config.timeout.min(deadline / 2);
-        // If a server freezes, half of the time is left for another one.
+        // Detect a frozen server within half of the timeout, which leaves the other half for failing over.
         let ping_interval = (timeout / 6).max(PING_INTERVAL_MIN);
         let config = ConnectConfig { timeout, ping_interval, ..config.clone() };
         Self {
@@ -143,7 +144,8 @@ impl<'a> OneShotObserver<'a> {
         }
     }
 
-    /// Connects and looks. `is_enough` may end the observation before the first epoch is judged.
+    /// Connects and polls. If `is_enough` returns true for the first epoch, stops without evaluating that
+    /// epoch.
     pub(crate) async fn run(
         &mut self,
         is_enough: impl FnMut(&EpochData, &Settings) -> bool,
@@ -158,7 +160,7 @@ impl<'a> OneShotObserver<'a> {
             let polled = self.poll(&mut poller).await;
             if polled.trouble.is_none() {
                 self.evaluate(&polled.gathered);
-                // The new epoch may have opened a further question.
+                // The new epoch may need further follow-up requests.
                 self.send_follow_ups(poller.collector.client()).await;
             }
         }
@@ -183,7 +185,8 @@ impl<'a> OneShotObserver<'a> {
         self.epochs += 1;
     }
 
-    /// Returns what was seen. `done` is `None` if the deadline ended the look.
+    /// Returns the result so far. `done` is the result of [`Self::run`], or `None` if the deadline cancelled
+    /// it.
     pub(crate) fn finish(&mut self, done: Option<Result<(), Failure>>) -> Result<FullObservation, Failure> {
         let is_cut_short = done.transpose()?.is_none();
         let deadline = humantime::format_duration(self.deadline);
@@ -199,13 +202,13 @@ impl<'a> OneShotObserver<'a> {
         Ok(FullObservation { result, alerts: self.pipeline.alert_table().clone(), epochs: self.epochs })
     }
 
-    /// Asks the servers for the reasons of open problems. A missing answer does not make the verdict worse.
-    /// Returns whether the answers may change the result of another epoch.
+    /// Sends follow-up requests to diagnose the open problems. A missing response doesn't make a verdict
+    /// worse. Returns whether the responses could change the result of another epoch.
     async fn send_follow_ups(&mut self, client: &Client) -> bool {
         let Some(EpochResult { step, .. }) = &self.last else { return false };
         let mut follow_ups = FollowUpTask::new(client.clone());
         let mut learned = false;
-        // Each question is asked once. Those that do not fit into one round are asked in the next.
+        // Each request is sent once. Requests that don't fit into one round are sent in the next.
         for _ in 0..ROUNDS_MAX {
             let Some(follow_up) = self.pipeline.follow_ups(step) else { break };
             follow_ups.ask(follow_up);
@@ -216,7 +219,7 @@ impl<'a> OneShotObserver<'a> {
         learned
     }
 
-    /// Runs epochs until no further one can change a verdict.
+    /// Polls until another epoch can't change a verdict.
     async fn settle<P: Transport>(
         &mut self,
         poller: &mut Poller<P>,
@@ -231,7 +234,7 @@ impl<'a> OneShotObserver<'a> {
             }
             let PollResult { gathered, trouble } = polled;
             match trouble {
-                // What was seen before still counts; it is only not final.
+                // Keep the result of the earlier epochs, even though it isn't final.
                 Some(_) if self.last.is_some() => break,
                 Some(Trouble::Disconnected)
                     if poller.collector.reconnected(Stamp::new(0, 0).plus(timeout)).await =>
@@ -284,7 +287,7 @@ impl<'a> OneShotObserver<'a> {
     }
 }
 
-/// Whether each group is well, or has lost its quorum according to a watcher.
+/// Whether every group is either healthy or, according to a watcher, has lost its quorum.
 fn is_explained(step: &Step, alerts: &[OpenAlert]) -> bool {
     step.findings
         .iter()

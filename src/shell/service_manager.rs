@@ -16,7 +16,8 @@ use crate::shell::failure::Failure;
 use crate::shell::nats::config::Env;
 use crate::watcher::daemon::{Progress, Supervision};
 
-/// How many characters of a failure are shown before its hint. It may name every server.
+/// The maximum number of characters of an error message to show before its hint. The message can be long,
+/// because it may list every server.
 const FAILURE_SHOWN_MAX: usize = 300;
 
 /// How to reach the service manager, from the environment of the process.
@@ -24,13 +25,13 @@ const FAILURE_SHOWN_MAX: usize = 300;
 pub struct NotifyOptions {
     /// The path of a socket, or `@` and its abstract name (`$NOTIFY_SOCKET`).
     pub socket: String,
-    /// After this time without a message, the service manager takes the process for dead (`$WATCHDOG_USEC`);
-    /// `None` if it never does.
+    /// The watchdog timeout (`$WATCHDOG_USEC`), after which the service manager considers a silent process
+    /// dead; `None` if the watchdog is disabled.
     pub watchdog: Option<Duration>,
 }
 
 impl NotifyOptions {
-    /// Reads the environment. Returns `None` without a service manager that listens.
+    /// Reads the options from the environment. Returns `None` if `$NOTIFY_SOCKET` isn't set.
     pub fn of(env: &Env) -> Option<Self> {
         let socket = env.variable("NOTIFY_SOCKET")?.to_owned();
         let own = std::process::id().to_string();
@@ -66,7 +67,7 @@ pub(super) struct ServiceManager {
 }
 
 impl ServiceManager {
-    /// Opens the socket. If that fails, logs it once and goes on without.
+    /// Opens the socket. If that fails, logs a warning and continues without notifications.
     pub(super) fn open(options: Option<&NotifyOptions>) -> Self {
         let opened = options.and_then(|options| match Channel::open(&options.socket) {
             Ok(channel) => Some((Arc::new(channel), Supervision::new(options.watchdog))),
@@ -78,25 +79,26 @@ impl ServiceManager {
         Self { channel: opened }
     }
 
-    /// Returns a way to set the status while [`Self::wait`] runs.
+    /// Returns a handle that can set the status line while [`Self::wait`] is running.
     pub(super) fn status_line(&self) -> StatusLine {
         StatusLine(self.channel.as_ref().map(|(channel, _)| Arc::clone(channel)))
     }
 
-    /// Sends what is due now.
+    /// Sends the `sd_notify` messages that are due at `now`.
     pub(super) fn notify(&mut self, progress: impl FnOnce() -> Progress, now: Stamp) {
         if let Some((channel, supervision)) = &mut self.channel {
             supervision.tell(&progress(), now, |message| channel.send(message));
         }
     }
 
-    /// Returns `wake`, or the time of the next message that is due without any news, if that is earlier.
+    /// Returns the earlier of `wake` and the time at which the next scheduled message is due.
     pub(super) fn wake_by(&self, wake: Stamp) -> Stamp {
         let due = self.channel.as_ref().and_then(|(_, supervision)| supervision.due());
         due.filter(|due| wake.has_reached(*due)).unwrap_or(wake)
     }
 
-    /// Reports that the process works while it looks for its first server, until the future is dropped.
+    /// Keeps notifying the service manager while the process connects to its first server. Runs until the
+    /// future is dropped.
     pub(super) async fn wait(&mut self, clock: Clock) -> Infallible {
         loop {
             let now = clock.now();
@@ -126,8 +128,8 @@ impl StatusLine {
     }
 }
 
-/// Returns what is wrong and what to correct. A service is configured by variables, so the hint names those in
-/// place of flags.
+/// Formats an error and its hint for the status line. Flags in the hint are replaced with environment
+/// variables, because that is how a service is configured.
 fn failure_status(failure: &Failure) -> String {
     let message = failure.to_string();
     let message = match message.char_indices().nth(FAILURE_SHOWN_MAX) {
@@ -205,6 +207,7 @@ mod tests {
         assert!(status.len() < 500, "{status}");
     }
 
+    /// The watchdog is ignored if `WATCHDOG_PID` names another process.
     #[test]
     fn reads_socket_and_watchdog_from_env() {
         let own = std::process::id().to_string();

@@ -1,10 +1,11 @@
-//! Reads text that people have saved, in UTF-8 or UTF-16.
+//! Reads user-supplied text files, which may be encoded in UTF-8 or UTF-16.
 
 use std::fs::File;
 use std::io::{self, Cursor, ErrorKind, Read};
 use std::path::Path;
 
-/// The largest login, context or PEM file. A bundle of all public CA certificates has about 250 kB.
+/// The maximum size of a credentials, context or PEM file. A bundle of all public CA certificates is about
+/// 250 kB.
 const MIB_MAX: u64 = 4;
 /// The length of the longest byte order mark.
 const BOM_LEN_MAX: usize = 3;
@@ -47,7 +48,8 @@ pub(crate) async fn in_background<T: Send + 'static>(
 pub(crate) fn as_utf8(mut text: Box<dyn Read>) -> io::Result<Box<dyn Read>> {
     let mut head = Vec::with_capacity(BOM_LEN_MAX);
     text.by_ref().take(BOM_LEN_MAX as u64).read_to_end(&mut head)?;
-    // What can be read begins with an ASCII character, so the zero beside it shows the order of the bytes.
+    // Valid input starts with an ASCII character, so without a BOM, the position of its zero byte shows the
+    // byte order.
     let unit: Option<fn([u8; 2]) -> u16> = match head[..] {
         [0xff, 0xfe, ..] | [1..=0xff, 0, ..] => Some(u16::from_le_bytes),
         [0xfe, 0xff, ..] | [0, 1..=0xff, ..] => Some(u16::from_be_bytes),
@@ -65,21 +67,21 @@ pub(crate) fn as_utf8(mut text: Box<dyn Read>) -> io::Result<Box<dyn Read>> {
 /// Reads UTF-16 as UTF-8.
 struct Utf16<R> {
     source: R,
-    /// Reads two bytes in the order of this text.
+    /// Converts two bytes to a code unit, in the byte order of the source.
     unit: fn([u8; 2]) -> u16,
-    /// The beginning of a character whose end was not read yet.
+    /// The bytes of an incomplete character at the end of the last chunk.
     rest: Vec<u8>,
-    /// What is decoded.
+    /// Decoded UTF-8 that is waiting to be read.
     text: Cursor<Vec<u8>>,
 }
 
 impl<R: Read> Utf16<R> {
-    /// Decodes the next part. Returns false at the end.
+    /// Decodes the next chunk. Returns false at the end of the input.
     fn decode(&mut self) -> io::Result<bool> {
         let read = self.source.by_ref().take(CHUNK_BYTES).read_to_end(&mut self.rest)?;
         let mut units: Vec<u16> =
             self.rest.chunks_exact(2).map(|pair| (self.unit)([pair[0], pair[1]])).collect();
-        // The first half of a character waits for the second one.
+        // Keep a trailing high surrogate until the rest of its pair has been read.
         if read > 0 && matches!(units.last(), Some(0xd800..=0xdbff)) {
             units.pop();
         }

@@ -20,13 +20,14 @@ Stream voters could not be checked, which requires nats-server 2.10.26 or later 
 and permission for RAFTZ. A stream that was scaled down or had a peer removed \
 may need more votes than its replica count suggests.";
 
-/// A stream can refuse messages for reasons that no replica shows, so an empty list must not read as "all is well".
+/// Printed when nothing is affected. A stream can reject messages for reasons that no replica shows, so an
+/// empty list must not imply that every stream is healthy.
 const WHAT_IS_CHECKED: &str = "\
 Checked: leaders, whether replicas are current, and reported write errors.
 Not checked: account and stream storage limits, consumer lag, and write \
 errors that a server does not report (`metawatch explain META_107`).";
 
-/// Everything that is affected, in all meta groups.
+/// The affected streams and consumers of all meta groups.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct ImpactList {
     v: u32,
@@ -37,7 +38,7 @@ pub(crate) struct ImpactList {
     no_margin: Vec<ImpactRow>,
     lost: Vec<ImpactRow<LostData>>,
     catch_up: Vec<CatchUp>,
-    /// What is usually checked and could not be this time.
+    /// Descriptions of the checks that couldn't be performed this time.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     unchecked: Vec<String>,
     #[serde(skip)]
@@ -88,7 +89,8 @@ impl ImpactList {
         self.catch_up.extend(report.catch_up.values().cloned());
     }
 
-    /// Adds the groups that only a watcher knows. The streams of a lost site come from that watcher's inventory.
+    /// Adds the groups that only a watcher knows. The streams of a lost site come from that watcher's
+    /// inventory.
     pub(crate) fn with_missing_groups(
         mut self,
         watcher: &WatcherReport,
@@ -155,7 +157,8 @@ impl ImpactList {
         }
         lines.extend(self.sums.voters_unchecked.then(|| VOTERS_UNCHECKED.to_owned()));
         lines.extend(self.unchecked.iter().cloned());
-        // Each peer of a stream has its loss, which the list at the end names once.
+        // Every peer of a stream carries the same data loss, so omit it here. The "Lost data" list shows it
+        // once.
         let behind = self.catch_up.iter().filter(|it| !it.is_only_a_loss());
         lines.extend(behind.map(|it| CatchUp { lost_messages: false, ..it.clone() }.description()));
         for (title, assets) in [("Unavailable", &self.unavailable), ("Degraded", &self.no_margin)] {

@@ -1,9 +1,8 @@
-//! The checks of `metawatch doctor`: what a watcher needs, and what each result means, as [`Item`]s.
+//! The logic of `metawatch doctor`: what a watcher needs, and how each result is reported as an [`Item`].
 //!
-//! This module asks no servers. [`rights`] lists the permissions and how to test each, [`judge`] evaluates
-//! the answers of servers and other watchers, and [`text`] formats an item for a terminal. Missing evidence
-//! never counts as health: what could not be checked is [`Outcome::Unknown`], and then the overall result is
-//! not good.
+//! This module does no I/O. [`rights`] lists the permissions and how to test them, [`judge`] evaluates the
+//! servers' responses, and [`text`] formats the items for a terminal. Missing evidence never counts as
+//! health: a check that couldn't be performed is [`Outcome::Unknown`], which makes the command exit with 1.
 
 pub(crate) mod authentication;
 pub(crate) mod expiry;
@@ -23,20 +22,20 @@ use serde::Serialize;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Outcome {
-    /// All is well.
+    /// The check passed.
     Ok,
     /// A remark. Nothing has to be fixed.
     Note,
-    /// It could not be checked.
+    /// The check couldn't be performed.
     Unknown,
     /// The watcher works, but not as well as it could.
     Warning,
-    /// Without this, the watcher sees nothing or reports nothing.
+    /// The watcher can't monitor the servers or publish alerts until this is fixed.
     Failed,
 }
 
 impl Outcome {
-    /// Returns the word that reports use.
+    /// Returns the outcome as printed in reports.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Ok => "ok",
@@ -47,7 +46,7 @@ impl Outcome {
         }
     }
 
-    /// Whether nothing has to be done.
+    /// Whether the outcome needs no action from the user.
     pub fn is_well(self) -> bool {
         matches!(self, Self::Ok | Self::Note)
     }
@@ -64,7 +63,7 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// Returns the word that a server configuration uses.
+    /// Returns the operation's key in a server's `permissions` block.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Publish => "publish",
@@ -73,18 +72,18 @@ impl Operation {
     }
 }
 
-/// A connection of a watcher.
+/// Which of a watcher's NATS connections is meant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Connection {
-    /// The connection that collects epochs.
+    /// The connection that polls the servers.
     Watching,
     /// A separate connection for publishing alerts.
     Alerts,
 }
 
 impl Connection {
-    /// Returns the words with which an item about this connection begins.
+    /// Returns the prefix for the text of an item about this connection.
     fn label(self) -> &'static str {
         match self {
             Self::Watching => "",
@@ -96,7 +95,7 @@ impl Connection {
 /// A missing permission.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Grant {
-    /// The connection whose user needs it.
+    /// The connection whose user needs the permission.
     pub connection: Connection,
     /// The operation.
     pub operation: Operation,
@@ -112,12 +111,12 @@ pub struct Item {
     pub topic: &'static str,
     /// The result.
     pub outcome: Outcome,
-    /// One sentence for people, safe to print.
+    /// A human-readable sentence that is safe to print.
     pub text: String,
-    /// The permission that would fix it.
+    /// The permission that would fix the problem.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub add: Option<Grant>,
-    /// What else to do.
+    /// Advice on what to do next.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
 }
@@ -128,7 +127,7 @@ impl Item {
         Self { topic, outcome, text: text.into(), add: None, next: None }
     }
 
-    /// Whether it lacks a permission on this connection.
+    /// Whether this item reports a missing permission on `connection`.
     pub fn is_about(&self, connection: Connection) -> bool {
         self.add.as_ref().is_some_and(|grant| grant.connection == connection)
     }
@@ -153,7 +152,7 @@ pub struct DoctorReport {
     pub v: u32,
     /// The exit code: 0 if nothing has to be done, otherwise 1.
     pub code: u8,
-    /// One line for people.
+    /// A human-readable one-line summary.
     pub summary: String,
     /// The results, in the order of the checks.
     pub items: Vec<Item>,
@@ -167,7 +166,7 @@ impl DoctorReport {
     }
 }
 
-/// Returns what the items establish, and what they cannot show.
+/// Counts the problems, and adds caveats such as that alert delivery wasn't tested.
 fn summary(items: &[Item]) -> String {
     let count = |outcome: Outcome| items.iter().filter(|item| item.outcome == outcome).count();
     let has = |topic, outcome| items.iter().any(|item| item.topic == topic && item.outcome == outcome);

@@ -1,5 +1,5 @@
-//! The logic of the commands other than `run`, without their I/O: `forward`, `doctor`, the reports of `ok-to-stop`
-//! and `impact`, and the recording format.
+//! The logic of the commands other than `run`, without their I/O: `forward`, `doctor`, the reports of
+//! `ok-to-stop` and `impact`, and the recording format.
 
 pub(crate) mod asset_reports;
 pub mod doctor;

@@ -15,7 +15,7 @@
 //! let settings = Settings { rules: Rules::default(), life, monitor, prefix: "metawatch".into() };
 //! let mut player = Player::new(settings, None, 0);
 //!
-//! // One epoch: the leader answers, and its list calls the other peer offline.
+//! // One epoch: the leader responds, and lists the other peer as offline.
 //! let text = br#"{"v":1,"epoch":1,"opened":"2026-01-01T00:00:00Z","elapsed_ms":5,"replies":[{"server":{"name":"s1",
 //!     "id":"N1","cluster":"c","ver":"2.12.0"},"data":{"meta_cluster":{"name":"c","leader":"s1","peer":"k2My6qdB",
 //!     "cluster_size":2,"replicas":[{"name":"s2","current":false,"offline":true,"active":9000000000,
@@ -48,11 +48,11 @@ pub use player::{BadLines, Player, RecordedEpochs, SAMPLED_EPOCHS, interval, med
 
 /// The version of the format.
 pub(crate) const VERSION: u32 = 1;
-/// The most replies in one list.
+/// The maximum number of replies or events in one list.
 pub(crate) const ENTRIES_MAX: usize = 200_000;
 /// The longest duration of an epoch, and the longest interval between two, in milliseconds.
 const MILLIS_MAX: u64 = 24 * 60 * 60 * 1_000;
-/// The highest epoch number that is believed.
+/// The highest epoch number that is accepted as valid.
 const EPOCH_MAX: u64 = 1 << 48;
 
 /// One epoch of a recording. Unknown fields are ignored.
@@ -64,16 +64,16 @@ pub struct RecordedEpoch<'a> {
     /// The number of the epoch.
     #[serde(default)]
     pub epoch: u64,
-    /// When its requests were sent. RFC 3339.
+    /// When the epoch's requests were sent. RFC 3339.
     #[serde(default, borrow)]
     pub opened: Cow<'a, str>,
-    /// How long it took, in milliseconds.
+    /// The duration of the epoch, in milliseconds.
     #[serde(default)]
     pub elapsed_ms: u64,
     /// The configured time between two epochs, in milliseconds, if recorded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interval_ms: Option<u64>,
-    /// Why it ended, if recorded.
+    /// Why the epoch ended, if recorded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended: Option<Ended>,
     /// The server that the recorder was connected to.
@@ -85,11 +85,12 @@ pub struct RecordedEpoch<'a> {
     /// The replies to `STATSZ`; absent if it was not requested.
     #[serde(default, borrow, skip_serializing_if = "Option::is_none", deserialize_with = "bounded_or_null")]
     pub statsz: Option<Vec<&'a RawValue>>,
-    /// The replies to `STATSZ` of the recorder's own server, if only that was asked, as in a first epoch.
+    /// The `STATSZ` replies from the connected server, if only that server was queried, as in the first
+    /// epoch.
     #[serde(default, borrow, skip_serializing_if = "Vec::is_empty", deserialize_with = "bounded")]
     pub own_statsz: Vec<&'a RawValue>,
-    /// The events that arrived before the epoch ended. [`items()`] adds the `answers` of the line: the replies
-    /// to follow-up questions, each under the subject of its request.
+    /// The server events that arrived before the epoch ended. [`items()`] also appends the line's `answers`
+    /// field, which holds the replies to follow-up requests, each with the subject of its request.
     #[serde(default, borrow, skip_serializing_if = "Vec::is_empty", deserialize_with = "bounded")]
     pub events: Vec<RecordedEvent<'a>>,
 }
@@ -97,33 +98,33 @@ pub struct RecordedEpoch<'a> {
 /// An event in a recording.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct RecordedEvent<'a> {
-    /// Its subject.
+    /// The subject of the event.
     #[serde(borrow)]
     pub subject: Cow<'a, str>,
-    /// When it arrived. RFC 3339.
+    /// When the event arrived. RFC 3339.
     #[serde(default, borrow)]
     pub at: Cow<'a, str>,
-    /// Its payload.
+    /// The original JSON payload.
     #[serde(borrow)]
     pub payload: &'a RawValue,
 }
 
 impl RecordedEvent<'_> {
-    /// Whether it is the reply to a follow-up question.
     fn is_follow_up_reply(&self) -> bool {
         self.subject.starts_with("$SYS.REQ.")
     }
 }
 
-/// The steady clock of a recording. It follows the recorded times and never goes backwards.
+/// The monotonic clock of a recording. It follows the recorded wall times, but never goes backwards.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RecordingClock {
     last: Option<Stamp>,
 }
 
 impl RecordingClock {
-    /// Returns the opening time of the next epoch. If it lies before the end of the last one, the recorder's
-    /// clock has jumped, and the epoch directly follows the last one. `fallback` replaces a missing time.
+    /// Returns the start time of the next epoch. If `opened` is before the end of the previous epoch, the
+    /// recorder's clock was set back, so the epoch starts right after the previous one. `fallback` replaces a
+    /// missing time.
     fn opening(&mut self, opened: &str, elapsed: Duration, fallback: Stamp) -> Stamp {
         let wall_ns = parse_wall_ns(opened).unwrap_or(fallback.wall_ns());
         let opening = match self.last {
@@ -145,7 +146,7 @@ impl RecordedEpoch<'_> {
         parse_wall_ns(&self.opened)
     }
 
-    /// Refuses numbers that no recorder writes, because they would distort the clock for later epochs.
+    /// Rejects values that no recorder writes, because they would distort the clock for later epochs.
     fn check(&self) -> Result<(), String> {
         let millis = [("elapsed_ms", Some(self.elapsed_ms)), ("interval_ms", self.interval_ms)];
         for (field, millis) in millis {
@@ -163,7 +164,8 @@ impl RecordedEpoch<'_> {
         Ok(())
     }
 
-    /// Plays the epoch. `plan` gets its opening time. `fallback` is used if no time was recorded.
+    /// Replays the recorded messages into an epoch. `plan` is called with the epoch's start time, which comes
+    /// from `fallback` if none was recorded.
     pub fn play(
         &self,
         clock: &mut RecordingClock,
@@ -193,7 +195,7 @@ impl RecordedEpoch<'_> {
     }
 }
 
-/// Reads a list, and refuses a long one before it fills the memory.
+/// Deserializes a list, and fails above [`ENTRIES_MAX`] entries so that a huge list can't exhaust the memory.
 fn bounded<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Vec<T>, D::Error> {
     struct List<T>(Vec<T>);
     impl<'de, T: Deserialize<'de>> Visitor<'de> for List<T> {

@@ -10,12 +10,12 @@ use crate::decide::stop_gate::{
 };
 use crate::present::report::style::{width, wrapped};
 
-/// How many assets of each list are named in text.
+/// The maximum number of assets that the text output names in each list.
 const NAMED_MAX: usize = 20;
 /// How many streams the one-line note about differing replicas names.
 const DIFFERING_MAX: usize = 5;
 
-/// The answer to whether servers may stop.
+/// The result of `ok-to-stop`, which is printed as text or JSON.
 #[derive(Debug, Serialize)]
 pub(crate) struct StopReport<'a> {
     v: u32,
@@ -65,7 +65,7 @@ impl<'a> StopReport<'a> {
         Self { v: 1, verdict, code, summary, servers: &stop.servers, watcher_heard, decision }
     }
 
-    /// Returns one line about what is being waited for.
+    /// Returns a one-line progress message for `--wait`, with the reason why the stop isn't safe yet.
     pub(crate) fn progress(&self) -> String {
         let first = self.decision.blocking.first().filter(|_| self.verdict == Safety::Unsafe);
         first.map_or_else(|| self.summary.clone(), |first| format!("{}; {}", self.summary, self.line(first)))
@@ -144,7 +144,7 @@ impl<'a> StopReport<'a> {
         text.lines().map(wrap).collect()
     }
 
-    /// Returns what the answer lacks, and the notes.
+    /// Returns the "Not checked" and "Notes" sections.
     fn caveats(&self) -> [(&str, Vec<String>); 2] {
         let GateDecision { not_checked, diverged, notes, .. } = self.decision;
         let not_checked = not_checked.iter().map(|it| format!("{}: {}", topic(it.what), it.why));
@@ -269,7 +269,8 @@ fn describe_remaining(
     format!("{} would remain, quorum is {needed}{because}", counted(*in_sync as u64, noun))
 }
 
-/// Returns `1 stream would lose messages and 2 consumers would lose their position`; `None` if nothing is lost.
+/// Returns `1 stream would lose messages and 2 consumers would lose their position`; `None` if nothing is
+/// lost.
 fn losses<'a>(assets: impl IntoIterator<Item = &'a AssetQuorum>, would: &str) -> Option<String> {
     let (streams, consumers): (Vec<_>, Vec<_>) =
         assets.into_iter().filter(|it| it.loses_messages).partition(|it| it.asset.consumer.is_none());

@@ -1,4 +1,4 @@
-//! Why a verdict is unknown, in words, for every part of a report.
+//! Explains to the user why a verdict is unknown.
 
 use crate::base::code;
 use crate::base::name::join_some;
@@ -8,9 +8,8 @@ use crate::observe::epoch::Ended;
 use crate::observe::view::{Answer, ClusterView, Contact, EpochFacts, GroupView, Part, PeerView, label};
 use crate::publish::event;
 
-/// The largest number of reasons.
 const REASONS_MAX: usize = 16;
-/// How many unreadable replies, and how many contradictions, are quoted.
+/// The maximum number of unreadable replies to quote. The same limit applies to contradictions.
 const QUOTED_MAX: usize = 3;
 /// The reason when `--group` selects only groups that are known to a watcher, but did not respond.
 pub(crate) const SELECTION_UNREACHABLE: &str = "no server in the selected meta group responded";
@@ -20,19 +19,20 @@ pub(super) fn reasons(view: &ClusterView, findings: &[Finding]) -> Vec<String> {
     let mut reasons: Vec<String> = epoch_reason(view).into_iter().collect();
     for (group, found) in by_group(view, findings) {
         reasons.extend(incomplete_list_reason(group));
-        // Findings about a member's load are unknown whenever its answer is missing, so one reason is enough.
+        // Skip findings about a peer's load. They are unknown whenever the peer doesn't respond, so they
+        // would only repeat that reason.
         let unknown = |finding: &&Finding| {
             finding.verdict == Verdict::Unknown
                 && check::by_code(finding.check).is_some_and(|check| check.about == Subject::Membership)
         };
         for finding in found.iter().filter(unknown) {
-            // Further ones would be cut off.
+            // Any further reasons would be truncated below.
             if reasons.len() >= REASONS_MAX {
                 break;
             }
             let why = match finding.peer {
                 Some(id) => {
-                    // Without a list, nothing is known about any peer. The group gives that reason once.
+                    // Without a leader's peer list, every peer is unknown. Report that once, for the group.
                     let has_leader = group.authority.is_some();
                     group.peer(id).filter(|_| has_leader).map(|peer| peer_reason(&view.epoch, group, peer))
                 }
@@ -126,7 +126,7 @@ pub(crate) fn group_reason(group: &GroupView, check: &str) -> Option<String> {
     })
 }
 
-/// Whether no answer of a peer was due, as in a file with the reply of its leader alone.
+/// Whether no response was expected from this peer, as with a file that contains only the leader's reply.
 pub(crate) fn was_not_polled(epoch: &EpochFacts, peer: &PeerView) -> bool {
     let never_responded = peer.answer == Answer::None && peer.last_heard.is_none();
     never_responded && epoch.informative && epoch.heard == epoch.expected && peer.id.is_valid()
@@ -162,7 +162,7 @@ pub(crate) fn missing_list_reason(group: &GroupView) -> String {
     format!("{} (meta group {})", event::without_a_list(group), group.key)
 }
 
-/// Returns the summary for an alert whose subject the epoch does not show.
+/// Returns the summary for an alert whose peer or group is missing from this epoch.
 pub(crate) fn last_known_state(alert: &Alert) -> String {
     let subject = match alert.identity.peer {
         Some(id) => label(Some(&alert.subject_name), id),

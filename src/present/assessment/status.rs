@@ -1,4 +1,4 @@
-//! The four words of a verdict on a system.
+//! The overall status: OK, WARNING, CRITICAL or UNKNOWN.
 
 use serde::Serialize;
 
@@ -13,9 +13,9 @@ pub enum Status {
     Ok,
     /// There is not enough evidence.
     Unknown,
-    /// Something may be wrong: a fault of a check that is not critical, or a suspicion.
+    /// A fault is suspected, or a check with the severity `warning` has failed.
     Warning,
-    /// Something is wrong: a fault of a critical check.
+    /// A critical fault is confirmed.
     Critical,
 }
 
@@ -30,7 +30,7 @@ impl Status {
         }
     }
 
-    /// Returns the word that reports use.
+    /// Returns the status as printed in reports, such as `CRITICAL`.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Ok => "OK",
@@ -40,7 +40,8 @@ impl Status {
         }
     }
 
-    /// Returns the status of one verdict. `held` is the state of an incident that the verdict does not settle.
+    /// Returns the status for a verdict. `held` is the state of an alert that is still open, which takes
+    /// precedence over the verdict.
     pub(crate) fn of_verdict(verdict: Verdict, severity: Severity, held: Option<State>) -> Self {
         let verdict = match held {
             Some(State::Firing) => Verdict::Fault,
@@ -55,7 +56,6 @@ impl Status {
         }
     }
 
-    /// Returns the status of an incident.
     pub(crate) fn of_incident(state: State, severity: Severity) -> Self {
         match (state, severity) {
             (State::Resolved, _) => Self::Ok,
@@ -64,8 +64,8 @@ impl Status {
         }
     }
 
-    /// Returns the status that an event reports. An alert that ends because no server shows its subject any
-    /// more, or to make room for another one, is not a recovery.
+    /// Returns the status to display for an event. A resolution is UNKNOWN rather than OK if no server
+    /// reports the alert's subject any more, or if the alert was evicted to make room for another.
     pub(crate) fn of_event(reason: Reason, state: State, severity: Severity) -> Self {
         let is_lapsed = state == State::Resolved && matches!(reason, Reason::Forgotten | Reason::Displaced);
         if is_lapsed { Self::Unknown } else { Self::of_incident(state, severity) }

@@ -1,15 +1,15 @@
-//! The text formats that Prometheus reads: its own, and OpenMetrics.
+//! Writes metrics in the Prometheus text format and in OpenMetrics.
 //!
-//! A page is written from a fixed set of values. There is no registry, so a series ends when its subject
-//! disappears. Both formats hold the same samples (prometheus.io/docs/instrumenting/exposition_formats, the
-//! OpenMetrics specification 1.0.0).
+//! Each exposition is written from a snapshot of the values. There is no registry, so a series disappears
+//! with its peer or group. Both formats contain the same samples
+//! (prometheus.io/docs/instrumenting/exposition_formats, the OpenMetrics specification 1.0.0).
 
 use std::borrow::Cow;
 use std::fmt::Display;
 
 use crate::base::name::printable;
 
-/// The format of a page.
+/// A text format for metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
     /// The text format of Prometheus, version 0.0.4.
@@ -19,7 +19,7 @@ pub enum Format {
 }
 
 impl Format {
-    /// Returns the content type of a page.
+    /// Returns the HTTP `Content-Type` for this format.
     pub fn content_type(self) -> &'static str {
         match self {
             Self::Prometheus => "text/plain; version=0.0.4; charset=utf-8",
@@ -53,7 +53,7 @@ impl Format {
     }
 }
 
-/// Returns a weight of an `Accept` header in thousandths, or 0 if it cannot be read.
+/// Parses the `q` value of an `Accept` header into thousandths. An invalid value is 0.
 fn quality(text: &str) -> u32 {
     let weight: f64 = text.parse().unwrap_or(0.0);
     // The value is between 0 and 1,000, so the cast loses nothing but the fraction.
@@ -62,22 +62,21 @@ fn quality(text: &str) -> u32 {
     thousandths
 }
 
-/// The type of a series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum MetricType {
     Gauge,
-    /// Its name ends with `_total`.
+    /// The metric name ends with `_total`.
     Counter,
-    /// Its name ends with `_info`, and its value is always 1.
+    /// The metric name ends with `_info`, and the value is always 1.
     Info,
-    /// A number of observations and their sum.
+    /// The count and sum of some observations.
     Summary,
 }
 
 /// The labels of a sample.
 pub type Labels<'a> = [(&'static str, &'a str)];
 
-/// A page that is being written.
+/// A writer for metrics in a text format.
 #[derive(Debug)]
 pub struct Exposition {
     format: Format,
@@ -85,7 +84,7 @@ pub struct Exposition {
 }
 
 impl Exposition {
-    /// Creates an empty page.
+    /// Creates a writer with no metrics yet.
     pub fn new(format: Format) -> Self {
         Self { format, text: String::new() }
     }
@@ -100,12 +99,12 @@ impl Exposition {
         self.family(MetricType::Counter, name, help)
     }
 
-    /// Starts a series whose labels carry names. `name` ends with `_info`.
+    /// Starts an info metric, whose data is in its labels. `name` ends with `_info`.
     pub fn info(&mut self, name: &'static str, help: &str) -> Family<'_> {
         self.family(MetricType::Info, name, help)
     }
 
-    /// Writes a number of observations and their sum.
+    /// Writes a summary metric, with `_count` and `_sum` but no quantiles.
     pub fn summary(&mut self, name: &'static str, help: &str, count: u64, sum: f64) {
         let family = self.family(MetricType::Summary, name, help);
         family.page.sample(&format!("{name}_count"), &[], count);
@@ -151,17 +150,17 @@ impl Exposition {
         self.text.push('\n');
     }
 
-    /// Returns the unfinished page, for [`Self::resume`].
+    /// Returns the text without the `# EOF` terminator, so that [`Self::resume`] can append to it.
     pub fn into_open_text(self) -> String {
         self.text
     }
 
-    /// Continues an unfinished page.
+    /// Continues writing the text from [`Self::into_open_text`].
     pub fn resume(format: Format, text: String) -> Self {
         Self { format, text }
     }
 
-    /// Returns the finished page.
+    /// Returns the finished text.
     pub fn into_text(mut self) -> String {
         if self.format == Format::OpenMetrics {
             self.text.push_str("# EOF\n");
@@ -170,7 +169,7 @@ impl Exposition {
     }
 }
 
-/// The series with one name.
+/// A metric family: all series with the same name.
 #[derive(Debug)]
 pub struct Family<'a> {
     page: &'a mut Exposition,
@@ -178,12 +177,12 @@ pub struct Family<'a> {
 }
 
 impl Family<'_> {
-    /// Writes one of the series.
+    /// Writes the sample with these labels.
     pub fn sample(&mut self, labels: &Labels<'_>, value: impl Display) {
         self.page.sample(self.name, labels, value);
     }
 
-    /// Writes the only series.
+    /// Writes the family's only sample, which has no labels.
     pub fn single(mut self, value: impl Display) {
         self.sample(&[], value);
     }
@@ -194,7 +193,8 @@ pub fn number<T: ToString>(value: Option<T>) -> String {
     value.map_or_else(|| "NaN".to_owned(), |value| value.to_string())
 }
 
-/// Makes hidden characters visible first, because the page may also be shown on a terminal.
+/// Escapes a label value. Control characters are made visible first, because the metrics may also be printed
+/// to a terminal.
 fn escaped(value: &str) -> Cow<'_, str> {
     let visible = printable(value);
     if !visible.contains(['\\', '"', '\n']) {

@@ -1,4 +1,4 @@
-//! One finding in words.
+//! Turns a finding into the summary and advice that reports display.
 
 use serde::Serialize;
 
@@ -14,7 +14,7 @@ use crate::observe::view::{GroupView, PeerView};
 use crate::present::assessment::{AssessedFinding, Assessment, GroupAssessment, Status, reasons};
 use crate::publish::event;
 
-/// A finding in words.
+/// A finding, with its human-readable summary and advice.
 #[derive(Clone, Debug, Serialize)]
 pub struct FindingReport {
     /// The code of the check.
@@ -33,30 +33,30 @@ pub struct FindingReport {
     /// The measured value that the finding is based on; absent if there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub measure: Option<Measure>,
-    /// The state of an incident from earlier epochs, if this epoch does not settle it.
+    /// The state of the open alert, if that is worse than this epoch's verdict.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub held: Option<State>,
-    /// Why the fault is believed.
+    /// Whether the servers reported the fault, or metawatch observed it.
     pub basis: Option<Grounds>,
     /// The probable cause.
     pub cause: Option<Cause>,
-    /// What servers answered to follow-up questions about it.
+    /// The results of follow-up requests about the fault.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub diagnosis: Vec<Diagnosis>,
     /// What to do next.
     pub advice: Vec<Advice>,
-    /// One line for people.
+    /// A human-readable one-line summary.
     pub summary: String,
 }
 
-/// The peer of a finding.
+/// The peer that a finding is about.
 #[derive(Clone, Debug, Serialize)]
 pub struct PeerReport {
-    /// Its id.
+    /// The peer ID.
     pub id: String,
-    /// Its name; `null` if no server ever reported it.
+    /// The server name; `null` if no server ever reported it.
     pub name: Option<String>,
-    /// The numbers of the peer.
+    /// The values for the peer's metrics.
     #[serde(skip)]
     pub numbers: PeerNumbers,
 }
@@ -76,7 +76,7 @@ impl FindingReport {
         let losses = assets.zip(peer).map(|(assets, peer)| assets.losses(peer.id));
         let (view, losses) = (&assessment.step.view, losses.as_deref());
         let context = AdviceContext { view, group, findings: found, impact, diagnosis: &diagnosis, losses };
-        // Most findings are well, and need no check result.
+        // Most findings are healthy, so look up the check result only for problems.
         let check_result = finding.verdict.is_bad().then(|| assessment.check_results.of(finding));
         let explained =
             check_result.and_then(|check_result| event::explain_check_result(&check_result, context));
@@ -130,7 +130,6 @@ impl FindingReport {
         }
     }
 
-    /// Returns its status.
     pub(crate) fn status(&self) -> Status {
         Status::of_verdict(self.verdict, self.severity, self.held)
     }
@@ -139,7 +138,9 @@ impl FindingReport {
         self.check == code::META_006 && self.verdict == Verdict::Fault
     }
 
-    /// Whether it only says that a peer is missing from a lost quorum among `all`. A peer that runs needs steps of its own.
+    /// Whether this finding is about a silent peer in a group whose lost quorum is among `all`, and can be
+    /// shown as part of that finding. A peer that is still running is shown separately, because it needs
+    /// different advice.
     pub(super) fn is_part_of_lost_quorum(&self, all: &[Self]) -> bool {
         use CauseKind::{
             Crashed, CrashedOrUnreachable, DownBeforeTerm, FrozenOrPartitioned, Stopping, Unknown,
@@ -153,7 +154,7 @@ impl FindingReport {
             && all.iter().any(|it| it.is_lost_quorum() && it.group == self.group)
     }
 
-    /// Whether it reports a problem.
+    /// Whether the finding's status is WARNING or CRITICAL.
     pub fn is_bad(&self) -> bool {
         self.status() >= Status::Warning
     }

@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use crate::base::name::printable;
 
-/// Returns `value` as JSON, on one line or indented, with a line end.
+/// Serializes `value` as compact or indented JSON, with a trailing newline.
 ///
 /// # Errors
 ///

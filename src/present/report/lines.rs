@@ -1,4 +1,4 @@
-//! Events as lines: JSON for programs, text for people.
+//! Formats events and heartbeats as single lines of JSON or human-readable text.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -66,7 +66,7 @@ pub fn heartbeat_as_text(heartbeat: &Heartbeat, style: Style) -> String {
     )
 }
 
-/// Returns who is watching, and the status, according to a heartbeat.
+/// Describes a heartbeat: its time, the watcher that sent it, and its summary.
 pub fn watched_by(heartbeat: &Heartbeat) -> String {
     let others = match heartbeat.watchers {
         0 | 1 => String::new(),
@@ -83,8 +83,8 @@ pub fn as_text(event: &AlertEvent, style: Style) -> String {
     incident_as_text(&event.timestamp, &ActiveIncident::reported_by(event), &event.summary, status, style)
 }
 
-/// Returns an incident that only a heartbeat reported as a line:
-/// `2026-11-22T20:43:42.300Z CRITICAL firing    META_001 default s3  since …, according to the heartbeat …`
+/// Formats an incident whose event was missed, and that is known only from a heartbeat:
+/// `2026-11-22T20:43:42.300Z CRITICAL firing    META_001 default s3  since …`
 pub fn missed_as_text(at: &str, incident: &ActiveIncident, style: Style) -> String {
     let description = match incident.state {
         State::Resolved => "resolved, according to the heartbeat (the event was missed)".to_owned(),
@@ -96,7 +96,7 @@ pub fn missed_as_text(at: &str, incident: &ActiveIncident, style: Style) -> Stri
     incident_as_text(at, incident, &description, status, style)
 }
 
-/// Returns an incident that only a heartbeat reported as one line of JSON.
+/// Formats an incident that is known only from a heartbeat as one line of JSON.
 pub fn missed_as_json(
     at: &str,
     subject: &str,
@@ -105,7 +105,7 @@ pub fn missed_as_json(
     json::document(&serde_json::json!({ "at": at, "subject": subject, "incident": incident }), false)
 }
 
-/// Returns a line of a screen, with its line end.
+/// Renders a screen line as text, with its colours and a trailing newline.
 pub fn of_screen(line: &Line, style: Style) -> String {
     let paint =
         |span: &Span| span.tone.map_or_else(|| span.text.clone(), |tone| style.paint(tone, &span.text));
@@ -134,13 +134,13 @@ pub fn quiet(system: Option<&str>, since: Option<Stamp>, lasted: Duration) -> St
     }
 }
 
-/// Returns the message that heartbeats have resumed, perhaps with another id of the system than before.
+/// Returns the message that heartbeats have resumed. `formerly` is the previous system ID, if it has changed.
 pub fn back_again(system: Option<&str>, formerly: Option<&str>) -> String {
     let formerly = formerly.map_or_else(String::new, |id| format!(", formerly {}", printable(id)));
     format!("heartbeats have resumed{}{formerly}", of_system(system))
 }
 
-/// Returns the message about another sender on the same subjects.
+/// Returns the warning that another system, or a second active watcher, publishes on the same subjects.
 pub fn other_sender(other_sender: &OtherSender) -> String {
     match other_sender {
         OtherSender::System { system, other } => {

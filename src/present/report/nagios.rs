@@ -7,13 +7,12 @@ use crate::base::name::{printable, shortened};
 pub use crate::compat::present::nagios_page as page;
 use crate::publish::event::GROUPS_NAMED_MAX;
 
-/// The largest size of the summary, and of performance data without sums, in bytes: some monitoring systems
-/// keep only 1 kB of a line.
+/// The maximum size in bytes of the summary, and of the per-group performance data before totals are put in
+/// front of it. Some monitoring systems keep only the first 1 kB of a line.
 const LINE_PART_MAX: usize = 500;
-/// The largest size of the labels of all groups, in bytes. With it, the first line stays below 4 kB.
+/// The maximum size in bytes of all per-group performance data. It keeps the first line below 4 kB.
 const GROUP_LABELS_MAX: usize = 3_000;
 
-/// Returns the report.
 pub(crate) fn render(Report { check: report, assets }: Report<'_>) -> String {
     let mut text = format!(
         "{} metawatch {} | {}\n",
@@ -45,7 +44,7 @@ pub(crate) fn render(Report { check: report, assets }: Report<'_>) -> String {
     text
 }
 
-/// Removes characters with a special meaning: `|` starts the performance data, a line end the next line.
+/// Replaces the characters that Nagios interprets: newlines, and `|`, which starts the performance data.
 fn sanitize(text: &str) -> String {
     printable(text).replace('|', "/")
 }
@@ -63,7 +62,7 @@ fn performance_data(report: &CheckReport) -> String {
     } else {
         data.push("servers=0".to_owned());
     }
-    // They come last, so that a reader that cuts the line keeps the sums.
+    // The per-group values come last, so that the totals survive if the line is truncated.
     data.extend(named.into_iter().flatten());
     data.join(" ")
 }
@@ -72,7 +71,7 @@ fn size(data: &[String]) -> usize {
     data.iter().map(|one| one.len() + 1).sum()
 }
 
-/// Returns the labels of each group; `None` if they do not fit.
+/// Returns the performance data of each group, or `None` if it exceeds [`GROUP_LABELS_MAX`].
 fn of_groups(groups: &[GroupNumbers]) -> Option<Vec<String>> {
     groups.iter().try_fold(Vec::new(), |mut data, group| {
         let prefix =
@@ -90,12 +89,12 @@ fn sums(report: &CheckReport) -> Vec<String> {
     [counts, combined(&report.groups)].concat()
 }
 
-/// Combines groups into one: sums, and the worst value for the failures left and the lag. If a part of a sum
-/// is unknown, the sum is, too.
+/// Aggregates the performance data of `groups`. Counts are summed, and `failures_left` and `lag` get the
+/// worst value. A sum is unknown if any of its terms is unknown.
 fn combined(groups: &[GroupNumbers]) -> Vec<String> {
     let sum = |of: fn(&GroupNumbers) -> Option<u64>| groups.iter().map(of).sum::<Option<u64>>();
     let peers = sum(|group| group.numbers.size);
-    // Only a value may be unknown, a maximum is a number or absent.
+    // Nagios allows `U` only for the value, so an unknown maximum is left empty.
     let most = peers.map_or_else(String::new, |peers| peers.to_string());
     vec![
         format!("peers={}", value_or_unknown(peers)),
@@ -117,7 +116,7 @@ fn value_or_unknown(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "U".to_owned(), |value| value.to_string())
 }
 
-/// Replaces characters that a label cannot hold, such as blanks, quotes and equals signs.
+/// Replaces characters that aren't allowed in a performance data label, such as spaces, quotes and `=`.
 fn label(name: &str) -> String {
     let plain = |character: char| {
         if character.is_ascii_alphanumeric() || "-_.".contains(character) { character } else { '_' }

@@ -1,4 +1,4 @@
-//! The numbers of groups and peers, for tables and metrics.
+//! Statistics of groups and peers, for tables and metrics.
 
 use serde::Serialize;
 
@@ -8,19 +8,19 @@ use crate::observe::wire::Row;
 use crate::present::assessment::{GroupAssessment, reasons};
 use crate::publish::event::{self, EventGroup};
 
-/// The numbers of a group: those of events, and counts of its peers with problems.
+/// The statistics of a meta group: the values in its events, plus counts of its unhealthy peers.
 #[derive(Clone, Debug, Serialize)]
 pub struct GroupNumbers {
-    /// The numbers that events carry.
+    /// The group as it appears in events.
     #[serde(flatten)]
     pub numbers: EventGroup,
     /// How many peers are offline.
     pub offline: u64,
     /// How many peers may be offline.
     pub suspected: u64,
-    /// How many peers did not answer.
+    /// How many peers did not respond.
     pub silent: u64,
-    /// How many peers answer but are not current.
+    /// How many peers respond but are not current.
     pub not_current: u64,
     /// How many operations the slowest peer is behind; `null` without a leader's list.
     pub lag: Option<u64>,
@@ -42,29 +42,28 @@ impl GroupNumbers {
     }
 }
 
-/// The numbers of a peer.
+/// The values for a peer's metrics.
 #[derive(Clone, Debug)]
 pub struct PeerNumbers {
-    /// The name of its group.
+    /// The name of the peer's meta group.
     pub group: String,
     /// The group's domain; empty for none.
     pub domain: String,
-    /// Its id.
+    /// The peer ID.
     pub id: String,
-    /// Its name; `None` if no server ever reported it.
+    /// The server name; `None` if no server ever reported it.
     pub name: Option<String>,
-    /// The cluster it last answered from; empty if unknown.
+    /// The cluster that the peer last responded from; empty if unknown.
     pub cluster: String,
-    /// Whether it is offline.
+    /// The META_001 verdict on whether the peer is offline.
     pub verdict: Verdict,
-    /// Whether it is the leader whose list counts.
+    /// Whether this peer is the leader, whose peer list is authoritative.
     pub leader: bool,
-    /// Its row in the leader's list; `None` without a list, and for the leader itself.
+    /// The peer's entry in the leader's peer list; `None` without a list, and for the leader itself.
     pub row: Option<Row>,
 }
 
 impl PeerNumbers {
-    /// Returns the numbers of one peer.
     pub(crate) fn new(group: &GroupView, peer: &PeerView, verdict: Verdict) -> Self {
         Self {
             group: group.key.as_str().to_owned(),
@@ -79,7 +78,7 @@ impl PeerNumbers {
     }
 }
 
-/// The result of a check for a group: for the group as a whole, or for its worst member.
+/// The result of one check for a meta group. For a per-peer check, this is the result of the worst peer.
 #[derive(Clone, Debug)]
 pub struct CheckNumbers {
     /// The code of the check.
@@ -93,7 +92,7 @@ pub struct CheckNumbers {
 }
 
 impl CheckNumbers {
-    /// Returns the results of these checks for a group, except META_001, which has numbers of its own.
+    /// Returns the results of these checks for a group, except META_001, which has its own metrics.
     pub(in crate::present) fn of_group(
         assessed: &GroupAssessment<'_>,
         checks: &[&'static Check],
@@ -102,7 +101,7 @@ impl CheckNumbers {
         let worst = |check: &Check| {
             let own = assessed.found.iter().filter(|finding| finding.check == check.code);
             let verdicts = own.map(|finding| assessed.judge(finding).verdict);
-            // The verdicts are ordered from good to fault.
+            // Verdicts are ordered from best to worst, so the maximum is the worst.
             verdicts.filter(|verdict| *verdict != Verdict::Gone).max().unwrap_or(Verdict::Unknown)
         };
         let reported = checks.iter().filter(|check| !check::is_about_peers_online(check));

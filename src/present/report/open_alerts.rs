@@ -1,4 +1,7 @@
-//! A watcher's open alerts: how it explains them to commands, and what they add to the report of a look.
+//! Shares a watcher's open alerts with commands such as `check`.
+//!
+//! A command polls only briefly, so it could print OK between two crashes of a crash loop. The watcher
+//! therefore explains its open alerts, and the command adds them to its own report.
 
 use super::{CheckReport, FindingReport, PeerNumbers, PeerReport, Status, summary};
 use crate::base::code;
@@ -9,7 +12,7 @@ use crate::decide::open_alert::{AlertExplanation, OpenAlert};
 use crate::present::assessment::{AssessedFinding, Assessment, reasons};
 use crate::publish::event::heartbeat::ActiveIncident;
 
-/// Returns what the assessed epoch shows of an alert.
+/// Returns an alert's current summary, cause and advice. They are empty if this epoch has no finding for it.
 pub(crate) fn explain(assessment: &Assessment<'_>, alert: &Alert) -> AlertExplanation {
     let Some((group, assessed)) = assessment.of_alert(alert) else { return AlertExplanation::default() };
     let FindingReport { summary, cause, advice, .. } =
@@ -29,7 +32,7 @@ pub(crate) fn explain(assessment: &Assessment<'_>, alert: &Alert) -> AlertExplan
     }
 }
 
-/// Returns the open alerts as a command would get them, the worst first.
+/// Returns the open alerts in the form that is sent to commands, worst first.
 pub(crate) fn all(assessment: &Assessment<'_>) -> impl Iterator<Item = OpenAlert> {
     assessment.incidents.iter().map(|alert| {
         let ActiveIncident { check, group, peer, name, state, severity, since, incident, seq } =
@@ -39,13 +42,13 @@ pub(crate) fn all(assessment: &Assessment<'_>) -> impl Iterator<Item = OpenAlert
     })
 }
 
-/// Returns the critical ones.
+/// Returns only the critical open alerts.
 pub(crate) fn critical(assessment: &Assessment<'_>) -> Vec<OpenAlert> {
     all(assessment).take_while(OpenAlert::is_critical).collect()
 }
 
 impl CheckReport {
-    /// Adds the alerts of a watcher that the assessed look has not found itself.
+    /// Adds the watcher's alerts about faults that this command's own polls did not find.
     pub(crate) fn with_alerts(
         mut self,
         alerts: &[OpenAlert],
@@ -80,8 +83,9 @@ impl CheckReport {
     }
 }
 
-/// Returns what an alert of a watcher adds to the verdict of any command. Every firing alert counts, unless the user
-/// has given the command checks, limits or a basis of its own.
+/// Converts a watcher's alert into a finding for a command's report. Returns `None` if the alert isn't
+/// firing, if the command's own finding supersedes it, or if the command's `--checks`, `--basis` or limits
+/// exclude it.
 pub(in crate::present) fn finding(
     alert: &OpenAlert,
     assessment: &Assessment<'_>,
@@ -98,7 +102,8 @@ pub(in crate::present) fn finding(
         own.status() >= Status::of_incident(alert.state, alert.severity)
             || (own.measure.is_some() && rules.limits != Limits::default())
     };
-    // One look proves that a peer or a group is back. It cannot disprove what takes time to see, such as a crash loop.
+    // A single poll can prove that a peer or group has recovered. It cannot disprove a fault that takes time
+    // to detect, such as a crash loop.
     let is_outdated = |own: &FindingReport| {
         !alert.is_critical() && check.about == Subject::Membership && own.verdict.is_well()
     };
@@ -125,7 +130,8 @@ pub(in crate::present) fn finding(
     })
 }
 
-/// Returns the peer of an alert if the look does not know it. Without a leader, no server lists the silent peers.
+/// Builds the peer from the alert, for when the command's own polls don't show that peer. This happens
+/// without a leader, because no server then lists the silent peers.
 fn unlisted_peer(alert: &OpenAlert, domain: &str) -> Option<PeerReport> {
     let id = alert.peer.clone()?;
     let name = Some(alert.name.clone()).filter(|name| *name != id);
@@ -153,7 +159,7 @@ mod tests {
     use crate::present::report::selection::ChosenGroups;
     use crate::publish::event::Monitor;
 
-    /// Returns the report on a healthy system, of which a watcher has this alert.
+    /// Returns the report on a cluster that looks healthy, while a watcher has the given alert open.
     fn report(rules: Rules, check: &str, peer: Option<&str>, severity: &str) -> CheckReport {
         report_of("default", rules, check, peer, severity)
     }
@@ -178,7 +184,7 @@ mod tests {
         let result = pipeline.run_epoch(&gathered);
         let result = chosen.selected(&result);
         let assessment = Assessment::new(&result, pipeline.alert_table());
-        // As a watcher of 0.2.0 lists it.
+        // The alert is in the format of a 0.2.0 watcher, which has no explanation.
         let alerts = serde_json::from_value::<Vec<OpenAlert>>(json!([{
             "check": check, "group": group, "peer": peer.map(PeerId::of_server), "name": peer.unwrap_or("_"),
             "state": "firing", "severity": severity, "incident": "a", "seq": 1, "since": "2026-01-31T22:00:00Z",
@@ -197,6 +203,8 @@ mod tests {
         assert_eq!(statuses, [Status::Critical, Status::Ok, Status::Ok]);
     }
 
+    /// A watcher's warning sets the status, unless the command's own poll shows that the group is reachable
+    /// again.
     #[test]
     fn watcher_warnings_included_unless_outdated() {
         for (check, group, status) in [

@@ -16,7 +16,6 @@ use crate::decide::impact::AssetReport;
 use crate::observe::wire::Row;
 use crate::present::assets::AssetOverview;
 
-/// Returns the report.
 pub(crate) fn render(Report { check, assets }: Report<'_>) -> String {
     let mut page = Exposition::new(Format::Prometheus);
     of_check(&mut page, check);
@@ -24,7 +23,7 @@ pub(crate) fn render(Report { check, assets }: Report<'_>) -> String {
     page.into_text()
 }
 
-/// Writes the series of a verdict.
+/// Writes all metrics of a check report, except those about streams and consumers.
 pub(crate) fn of_check(page: &mut Exposition, report: &CheckReport) {
     page.info("metawatch_info", "The version of metawatch.")
         .sample(&[("version", env!("CARGO_PKG_VERSION"))], 1);
@@ -53,7 +52,7 @@ fn peers(findings: &[FindingReport]) -> Vec<PeerNumbers> {
     peers
 }
 
-/// The numbers of an epoch.
+/// The values for the metrics about the last epoch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct EpochNumbers {
     pub(crate) heard: u64,
@@ -68,7 +67,7 @@ pub(crate) fn status(page: &mut Exposition, code: u8) {
         .single(code);
 }
 
-/// Writes the numbers of the last epoch.
+/// Writes the response counts, duration and end time of the last epoch.
 pub(crate) fn of_epoch(page: &mut Exposition, epoch: EpochNumbers) {
     let EpochNumbers { heard, expected, seconds, closed_ns } = epoch;
     page.gauge("metawatch_servers_heard", "Servers that responded to the last poll.").single(heard);
@@ -200,7 +199,7 @@ fn of_row<T>(peer: &PeerNumbers, of_leader: T, value: impl Fn(&Row) -> Option<T>
     if peer.leader { Some(of_leader) } else { peer.row.as_ref().and_then(value) }
 }
 
-/// Writes the sums of each group's streams and consumers; `NaN` without an inventory.
+/// Writes each group's stream and consumer metrics. They are `NaN` if the group has no inventory.
 pub(crate) fn of_assets<'a>(
     page: &mut Exposition,
     assets: &AssetOverview,

@@ -10,11 +10,12 @@ use crate::decide::watcher_report::WatcherReport;
 use crate::observe::view::GroupView;
 use crate::pipeline::{EpochResult, Step};
 
-/// How many existing names are suggested for a name that does not exist.
+/// How many existing groups to suggest when `--group` names an unknown one.
 const SUGGESTIONS_MAX: usize = 5;
-/// The smallest similarity of two names that count as alike, from 0 to 1.
+/// The minimum Jaro-Winkler similarity, from 0 to 1, for a group name to count as similar.
 const SIMILARITY_MIN: f64 = 0.6;
-/// How many keys of selected groups are remembered. Far fewer groups of a system share a name.
+/// The maximum number of selected group keys to remember. Real systems have far fewer groups with the same
+/// name.
 const KEYS_MAX: usize = 1_000;
 
 /// The error for a requested group that no server has reported.
@@ -23,7 +24,7 @@ const KEYS_MAX: usize = 1_000;
 pub struct UnknownGroup {
     /// The requested name.
     pub name: String,
-    /// The existing groups, those with similar names first.
+    /// A hint that lists the existing groups, most similar name first.
     pub there_are: String,
 }
 
@@ -46,11 +47,11 @@ impl ChosenGroups {
         &self.names
     }
 
-    /// Learns from an epoch which groups are selected.
+    /// Matches the requested names against the groups in an epoch, and remembers the matches.
     ///
     /// # Errors
     ///
-    /// If a name matches no group and no domain. The other names are still learned.
+    /// If a name matches no group and no domain. The matches for the other names are still remembered.
     pub fn learn(&mut self, step: &Step) -> Result<(), UnknownGroup> {
         let mut unknown = Ok(());
         for name in &self.names {
@@ -72,7 +73,7 @@ impl ChosenGroups {
             || self.keys.iter().any(|known| known.as_str() == key)
     }
 
-    /// Returns the part of an outcome that is about the selected groups.
+    /// Returns `result`, filtered to the selected groups.
     pub(crate) fn selected<'a>(&self, result: &'a EpochResult) -> Cow<'a, EpochResult> {
         let mut result = Cow::Borrowed(result);
         if !self.names.is_empty() {
@@ -89,8 +90,8 @@ impl ChosenGroups {
     }
 }
 
-/// Keeps only what is about the groups with these names or domains; without any name, everything. Fails if a
-/// name matches neither a group in the view nor one that the watcher reports as unreachable.
+/// Filters `result` to the groups with these names or domains. An empty list keeps all groups. Fails if a
+/// name matches neither a group in the view nor a group that the watcher reports as unreachable.
 pub(crate) fn select_known_groups(
     result: &mut EpochResult,
     names: &[String],

@@ -1,5 +1,7 @@
-//! Decides when a single check has seen enough epochs: as soon as no further one can change a verdict, within
-//! a limit.
+//! Decides when a one-shot command such as `check` can stop polling.
+//!
+//! A single epoch can't distinguish an election from a lost quorum, or a slow reply from a crash. The command
+//! therefore polls until another epoch can't change a verdict, or until a time limit.
 
 use std::time::Duration;
 
@@ -10,38 +12,37 @@ use crate::decide::check::{self, Finding, Verdict};
 use crate::observe::view::{Answer, Contact, Streak};
 use crate::pipeline::Step;
 
-/// A verdict that is still open after this long, and after enough epochs, stays open. A silence counts sooner
-/// than this.
+/// How long to keep polling while a verdict is undecided. A silent peer is suspected within this time.
 pub const SETTLED: Duration = Duration::from_millis(2_500);
-/// The least number of epochs.
+/// The minimum number of epochs before an undecided verdict is accepted.
 pub const EPOCHS_MIN: u32 = 3;
-/// How long a group may be without a leader: as long as an election may last, and a little more.
+/// How long to wait for a leader: slightly longer than an election can take.
 pub const ELECTION: Duration = LEADERLESS_MIN.saturating_add(Duration::from_secs(1));
 
 /// Whether another epoch may change the verdicts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum More {
-    /// No.
+    /// The verdicts are final, or the time limit has passed.
     No,
-    /// Yes, soon.
+    /// A verdict is undecided, and may change within a few epochs.
     Yes,
-    /// Yes, once a group has a leader, which takes as long as an election may last.
+    /// A group has no leader, so wait for the election to finish.
     ForALeader,
-    /// Yes, once a suspicion is certain.
+    /// A suspected fault may still be confirmed.
     ForCertainty,
 }
 
-/// Decides when enough epochs were seen.
+/// Tracks a command's epochs, and decides when it can stop polling.
 #[derive(Debug, Default)]
 pub struct Settled {
     began: Option<Stamp>,
-    /// Since when all groups have had a leader, after one had none. Only then does the time for evidence from
-    /// the leader's list begin.
+    /// Since when every group has had a leader. The wait for evidence from the leader's peer list starts at
+    /// this time.
     led_since: Option<Stamp>,
 }
 
 impl Settled {
-    /// Handles the result of an epoch. `epochs` is the number of epochs so far.
+    /// Records the result of an epoch, and returns whether to poll again. `epochs` counts the epochs so far.
     pub fn wants_more(&mut self, step: &Step, opened: Stamp, closed: Stamp, epochs: u32) -> More {
         let verdicts = || step.findings.iter().map(|finding| finding.verdict);
         let settled = |verdict| matches!(verdict, Verdict::Clear | Verdict::Gone | Verdict::Fault);
@@ -53,7 +54,7 @@ impl Settled {
         let leaderless = step.view.groups.iter().any(|group| group.leaderless.is_some());
         if leaderless {
             self.led_since = None;
-            // A newly elected leader gets time to show its list.
+            // Give a newly elected leader extra time to report its peer list.
             let settles = |claim: Streak| claim.duration() < CLAIM_SETTLES_MAX;
             let claimed = step.view.groups.iter().any(|group| group.claimed.is_some_and(settles));
             let limit = if claimed { ELECTION + CLAIM_SETTLES_MAX } else { ELECTION };
@@ -72,8 +73,9 @@ impl Settled {
     }
 }
 
-/// Returns how long a check waits for a suspicion to become certain. Without its own word, a peer that answers is
-/// offline only after twice the time for a lost contact.
+/// Returns how long to wait for a suspected fault to be confirmed. The wait is doubled for a peer that still
+/// responds: unless that peer reports a fault itself, it counts as offline only after twice the lost-contact
+/// time.
 pub(crate) fn certain_within(step: &Step) -> Duration {
     let is_open = |finding: &&Finding| matches!(finding.verdict, Verdict::Unknown | Verdict::Suspect);
     let mut open = check::peers_of(&step.findings).filter(is_open);
@@ -84,7 +86,8 @@ pub(crate) fn certain_within(step: &Step) -> Duration {
     }
 }
 
-/// Whether the finding is about a peer that answers, and that a leader with a majority has not heard lately.
+/// Whether the finding is about a peer that responds to us, although its leader, which has a majority, hasn't
+/// heard from it recently.
 fn responds_without_leader_contact(step: &Step, finding: &Finding) -> bool {
     let group = step.view.group(&finding.group).filter(|group| group.has_majority());
     finding.peer.and_then(|id| group?.peer(id)).is_some_and(|peer| {
@@ -93,10 +96,11 @@ fn responds_without_leader_contact(step: &Step, finding: &Finding) -> bool {
     })
 }
 
-/// Whether a suspicion can become certain: the leader needs to be without contact to the peer, or its list
-/// without the peer, for long enough. A flag that was meant for a namesake usually goes away in that time.
+/// Whether waiting longer can decide this finding. A peer is confirmed offline once the leader has had no
+/// contact with it, or hasn't listed it, for long enough. An offline flag that was meant for another server
+/// with the same name usually clears in that time.
 fn may_be_confirmed(step: &Step, finding: &Finding) -> bool {
-    // A missing route counts only after some seconds.
+    // A missing route becomes a fault only after several seconds.
     if finding.check == code::META_104 {
         return finding.verdict == Verdict::Unknown;
     }
@@ -127,8 +131,8 @@ mod tests {
         Stamp::new(millis * 1_000_000, millis * 1_000_000)
     }
 
-    /// Returns when a check of one server, which names this leader, has seen enough: the time and the number
-    /// of epochs.
+    /// Polls a single server that reports `leader` until the verdict is final. Returns the elapsed
+    /// milliseconds and the number of epochs.
     fn time_to_settle(leader: Option<&str>) -> (i64, u32) {
         let monitor = Monitor { name: "m".into(), version: "0".into(), instance: "i".into() };
         let settings =

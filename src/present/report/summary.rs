@@ -7,7 +7,7 @@ use crate::decide::check::Verdict;
 use crate::present::assessment::{AssessedFinding, Assessment, GroupAssessment, Status, reasons};
 use crate::publish::event;
 
-/// The longest summary, in bytes.
+/// The maximum length of the summary, in bytes.
 const SUMMARY_MAX: usize = 140;
 
 /// How the peer counts of a group are worded.
@@ -15,12 +15,12 @@ const SUMMARY_MAX: usize = 140;
 enum Form {
     Full,
     Brief,
-    /// In full and on a line of their own, where the summary doesn't imply the group.
+    /// The full form as a separate note, which names its group if there are several.
     Note,
 }
 
-/// Returns the worst problem with as much of the numbers as fits, and the numbers that have no room beside it.
-/// `findings` has the worst first.
+/// Returns the summary line, which has the worst problem and the peer counts, and notes with any counts that
+/// didn't fit. `findings` must be sorted worst first.
 pub(super) fn of_system(assessment: &Assessment<'_>, findings: &[FindingReport]) -> (String, Vec<String>) {
     let problem = problem(assessment, findings);
     let worst = findings.iter().find(|finding| finding.is_bad() && finding.status() == assessment.status);
@@ -36,7 +36,7 @@ pub(super) fn of_system(assessment: &Assessment<'_>, findings: &[FindingReport])
     (line, if assessment.status == Status::Ok { Vec::new() } else { numbers_in(Form::Note) })
 }
 
-/// Returns what gives the system its status, and how many more findings are as bad.
+/// Describes the problem that determines the overall status, and counts the other findings with that status.
 fn problem(assessment: &Assessment<'_>, findings: &[FindingReport]) -> Option<String> {
     let Assessment { step, status, groups, incidents, unknown, .. } = assessment;
     let mut worst = findings.iter().filter(|finding| finding.is_bad() && finding.status() == *status);
@@ -46,7 +46,7 @@ fn problem(assessment: &Assessment<'_>, findings: &[FindingReport]) -> Option<St
         }
         (Some(first), _) => headline(assessment, first).unwrap_or_else(|| first.summary.clone()),
         (None, Status::Ok) => return None,
-        // The numbers of a single group already say that there is no complete list.
+        // With a single group, the peer counts already show that the leader's list is missing or incomplete.
         (None, Status::Unknown) => {
             let is_redundant = |why: &String| {
                 groups.len() == 1
@@ -73,7 +73,8 @@ fn problem(assessment: &Assessment<'_>, findings: &[FindingReport]) -> Option<St
     Some(shortened(&text, room) + &more)
 }
 
-/// Returns the headline of a problem of a whole group, whose own summary goes on with its reasons.
+/// Returns the short headline for a group-wide problem, because the finding's own summary also lists the
+/// reasons.
 fn headline(assessment: &Assessment<'_>, report: &FindingReport) -> Option<String> {
     let group = assessment.groups.iter().find(|group| group.view.key.as_str() == report.group)?;
     let is_reported = |assessed: &AssessedFinding<'_>| {
@@ -86,8 +87,9 @@ fn headline(assessment: &Assessment<'_>, report: &FindingReport) -> Option<Strin
     Some(assessment.group_headline(group, assessed))
 }
 
-/// Returns the numbers of each group, or their sums. Those of a group that fails are among its reasons.
-/// If the summary is about the group `subject`, that group comes first and other healthy groups are left out.
+/// Returns the peer counts of each group, or totals if there are many groups. A group with a group-wide fault
+/// is skipped, because its finding includes the counts. If the summary is about the group `subject`, that
+/// group comes first and other healthy groups are omitted.
 fn numbers(assessment: &Assessment<'_>, subject: Option<&str>, form: Form) -> Vec<String> {
     let is_brief = form == Form::Brief;
     let is_subject = |group: &GroupAssessment<'_>| subject == Some(group.view.key.as_str());

@@ -1,4 +1,4 @@
-//! The output of `metawatch check` for people: the verdict, the reasons and what to do next.
+//! The human-readable output of `metawatch check`: the verdict, the reasons and what to do next.
 
 use super::style::{Style, Tone};
 use super::{FINDINGS_MAX, FindingReport, Report, Status};
@@ -8,7 +8,6 @@ use crate::decide::advice::Advice;
 use crate::present::text::names::in_explanation;
 use crate::publish::event::runbook_command;
 
-/// Returns the report.
 pub(crate) fn render(report: Report<'_>, style: Style) -> String {
     render_with_names(report, style, &ShortNames::default())
 }
@@ -37,7 +36,8 @@ pub(crate) fn render_with_names(
             "\nand {more} more findings: see --format json, or one group with --group NAME\n"
         ));
     }
-    // Its block says that there is no leader, and how many servers answer.
+    // The finding for a lost quorum already states that there is no leader and how many servers responded, so
+    // don't repeat either below.
     let lost_quorum = blocks.iter().find(|finding| finding.is_lost_quorum());
     let is_one_lost_quorum = report.groups.len() == 1 && lost_quorum.is_some();
     let only_quorum_is_unknown = report.unknown.len() == 1
@@ -73,18 +73,19 @@ pub(crate) fn render_with_names(
     text
 }
 
-/// Returns why a finding holds. The summary of a lost quorum has its reasons, so that names its `parts` instead.
+/// Returns the `because` and `detail` lines of a finding. For a lost quorum, whose summary already has the
+/// reasons, they list the missing peers in `parts` instead.
 fn reasons(finding: &FindingReport, parts: &[&FindingReport], names: &ShortNames) -> String {
     let mut lines = Vec::new();
     if finding.is_lost_quorum() {
         let mut own =
             parts.iter().filter(|part| part.group == finding.group).map(|part| part.summary.clone());
-        // This covers all the peers that a supercluster of nine can be missing.
+        // This is enough to list every missing peer of a supercluster with nine servers.
         let mut listed: Vec<String> = own.by_ref().take(2 * NAMES_LISTED_MAX).collect();
         if let more @ 1.. = own.count() {
             listed.push(format!("and {more} more"));
         }
-        // A summary can itself contain commas.
+        // Join with semicolons, because a summary can contain commas.
         lines.extend((!listed.is_empty()).then(|| ("because", listed.join("; "))));
     } else {
         lines.extend(finding.cause.iter().flat_map(|cause| &cause.because).map(|it| ("because", it.clone())));
@@ -99,7 +100,8 @@ fn reasons(finding: &FindingReport, parts: &[&FindingReport], names: &ShortNames
         .collect()
 }
 
-/// Returns what to do. The last resort in a lost quorum is left to the runbook, which has its warnings.
+/// Returns the `next` and `runbook` lines of a finding. Lowering the quorum (a rescue) is a last resort, so
+/// it is left to the runbook, which explains the risks.
 fn steps(finding: &FindingReport, style: Style, names: &ShortNames) -> String {
     let mut text = String::new();
     for Advice { action, command } in finding.advice.iter().filter(|advice| !advice.is_rescue()) {

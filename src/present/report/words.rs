@@ -1,4 +1,4 @@
-//! The state of a peer in a few words.
+//! Short descriptions of a peer's state, for tables and the status page.
 
 use std::time::Duration;
 
@@ -9,10 +9,10 @@ use crate::decide::asset_text::counted;
 use crate::decide::check::{CauseKind, Verdict, Witness};
 use crate::observe::view::{Answer, Contact, Opinion, PeerView, Route};
 
-/// How many reporters one line names.
+/// The maximum number of reporting servers to name on one line.
 const NAMED_MAX: usize = 8;
 
-/// What people read for the verdict on a peer. Documents keep the words of [`Verdict`].
+/// Display text for the verdict on a peer. JSON uses the serialized names of [`Verdict`] instead.
 pub(crate) const VERDICT_LABELS: [(Verdict, &str); 5] = [
     (Verdict::Clear, "online"),
     (Verdict::Gone, "removed"),
@@ -21,7 +21,7 @@ pub(crate) const VERDICT_LABELS: [(Verdict, &str); 5] = [
     (Verdict::Fault, "offline"),
 ];
 
-/// What people read for each witness against a peer.
+/// Display text for each kind of evidence against a peer.
 pub(crate) const EVIDENCE_LABELS: [(Witness, &str); 14] = [
     (Witness::Flag, "the leader marked it offline"),
     (Witness::Contact, "the leader has lost contact with it"),
@@ -70,22 +70,22 @@ pub(crate) fn tolerance(failures_left: i64) -> Option<String> {
     })
 }
 
-/// Returns what people read for a word of the documents.
+/// Looks up the display text for a JSON value in `table`, and falls back to the value itself.
 pub(crate) fn display_text<'a>(table: &[(impl ToString, &'a str)], word: &'a str) -> &'a str {
     table.iter().find(|(known, _)| known.to_string() == word).map_or(word, |(_, text)| text)
 }
 
-/// Returns which servers did not answer: `no response from s1, s2 and 8 more`. Only the first ones are named.
+/// Lists the servers that did not respond, such as `no response from s1, s2 and 8 more`.
 pub fn no_answer(named: &[String], expected: u64, heard: u64) -> String {
     let more = expected.saturating_sub(heard).saturating_sub(named.len() as u64);
     let more = if more > 0 { format!(" and {} more", thousands(more)) } else { String::new() };
     format!("no response from {}{more}", named.join(", "))
 }
 
-/// The state of a member that answers while its group has no leader, and what people read in place of its verdict.
+/// The STATE and STATUS cells for a peer that responds while its group has no leader.
 pub(crate) const WITHOUT_LEADER: (&str, &str) = ("no leader", "running");
 
-/// Returns what the leader's list says about a peer, and how the peer answered.
+/// Describes a peer's entry in the leader's list and its own response, such as `offline, no reply`.
 pub(crate) fn state_of(peer: &PeerView, was_polled: bool, is_leaderless: bool) -> String {
     let listed = match &peer.row {
         _ if peer.leader => "leader",
@@ -107,7 +107,7 @@ pub(crate) fn state_of(peer: &PeerView, was_polled: bool, is_leaderless: bool) -
     format!("{listed}{answer}{announced}").trim_start_matches(", ").to_owned()
 }
 
-/// Returns how long ago the leader heard the peer, according to its list.
+/// Returns how long ago the leader heard from the peer, according to the leader's peer list.
 pub fn contact(peer: &PeerView) -> String {
     match (&peer.row, peer.contact) {
         (None, _) => "–".to_owned(),
@@ -120,7 +120,8 @@ pub fn contact(peer: &PeerView) -> String {
     }
 }
 
-/// Returns what the reporters say, if they disagree, and which servers have a route to the peer, if known.
+/// Describes which servers list the peer as offline, if they disagree, and which have a route to it, if
+/// known.
 pub fn opinions(peer: &PeerView) -> String {
     let offline = peer.opinions.iter().filter(|(_, opinion)| *opinion == Opinion::Offline).count();
     let mut parts: Vec<String> = Vec::new();
@@ -139,7 +140,7 @@ pub fn opinions(peer: &PeerView) -> String {
             .map(|(name, _)| name.to_string())
             .collect();
         match held.as_slice() {
-            // A witness says this.
+            // The peer's evidence already includes "no server is connected to it".
             [] if peer.symptoms.disconnected_epochs > 0 => {}
             [] => parts.push("no server has a route to it".to_owned()),
             [one] => parts.push(format!("{one} has a route to it")),

@@ -6,8 +6,8 @@ use crate::present::text::style::wrapped;
 const UNBROKEN: &str = "\u{a0}";
 const MARGIN: usize = 2;
 
-/// Wraps paragraphs and list items, each of which is one line of Markdown. Code blocks are never wrapped, so that
-/// they can be copied. `link` turns the text and target of a link into plain text.
+/// Wraps paragraphs and list items, each of which is one line of Markdown. Code blocks are never wrapped, so
+/// that they can be copied. `link` turns the text and target of a link into plain text.
 pub(super) fn render(markdown: &str, columns: usize, link: impl Fn(&str, &str) -> String) -> String {
     let mut text = String::new();
     let mut is_code = false;

@@ -1,4 +1,5 @@
-//! The open incidents on the screen. The title already names the worst one, so the screen begins with what to do.
+//! Renders the open incidents. The title already describes the worst incident, so its entry starts with the
+//! advice.
 
 use super::{Size, since};
 use crate::base::name::{ShortNames, printable};
@@ -12,12 +13,13 @@ use crate::present::text::names::in_explanation;
 use crate::present::text::style::Tone;
 use crate::publish::event::runbook_command;
 
-/// For each full set of this many lines of the terminal, one more incident is shown with its steps. The others
-/// get one line.
+/// The first incident is shown with its advice, and so is one more for every this many rows of the terminal.
+/// The other incidents get one line each.
 const ROWS_OF_DETAILS: usize = 25;
-/// The share of the terminal that the reasons and steps of one incident may take, so that the peers stay in sight.
+/// The percentage of the terminal's height that one incident's reasons and advice may use, so that the peer
+/// table stays visible.
 const SHARE_PERCENT: usize = 35;
-/// From this width on, reasons and advice have labels.
+/// The minimum terminal width at which reasons and advice are labelled.
 const WIDE: usize = 60;
 
 /// Returns the lines of all open incidents. With `details`, nothing is left out to save room.
@@ -30,7 +32,7 @@ pub(super) fn lines(
 ) -> Vec<Line> {
     let room = if details { usize::MAX } else { size.rows * SHARE_PERCENT / 100 };
     let mut lines = Vec::new();
-    // The table of the peers shows those that a lost quorum lacks.
+    // Skip the silent peers of a lost quorum, because the peer table shows them.
     let shown = status.incidents.iter().filter(|it| details || !status.is_part_of_lost_quorum(it));
     for (index, incident) in shown.enumerate() {
         lines.push(head(incident, index == 0, now_ns, names));
@@ -61,7 +63,8 @@ fn head(incident: &IncidentStatus, is_in_title: bool, now_ns: i64, names: &Short
     head
 }
 
-/// Returns the steps that fit into `room` lines, and always the first one. The reasons are shown if everything fits.
+/// Returns as many advice steps as fit into `room` lines, but at least one. The reasons are added only if
+/// everything fits.
 fn body(incident: &IncidentStatus, room: usize, columns: usize, names: &ShortNames) -> Vec<Line> {
     let short = |text: &str| in_explanation(text, incident.cause.as_ref(), names);
     let because = incident.cause.iter().flat_map(|cause| &cause.because);

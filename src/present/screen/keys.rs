@@ -1,6 +1,6 @@
-//! The keys and their effects.
+//! The key bindings of `view --watch`.
 
-/// A key that may have an effect.
+/// A key press that the live view may handle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Key {
     /// A character.
@@ -36,7 +36,7 @@ pub enum Sort {
 }
 
 impl Sort {
-    /// Returns the word for the order.
+    /// Returns the name of the sort order, as shown in the footer.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Worst => "worst",
@@ -54,10 +54,10 @@ impl Sort {
     }
 }
 
-/// The user's settings.
+/// The display settings that the user can change with keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Controls {
-    /// The order.
+    /// The sort order.
     pub sort: Sort,
     /// Whether to hide what is known to be healthy.
     pub only_problems: bool,
@@ -76,9 +76,9 @@ pub struct Controls {
 pub enum Reaction {
     /// The screen has changed.
     Redraw,
-    /// Nothing.
+    /// The key had no effect.
     Nothing,
-    /// The program ends.
+    /// The program should exit.
     Quit,
 }
 

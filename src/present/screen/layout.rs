@@ -1,4 +1,4 @@
-//! The layout of the screen: incidents, groups with their peers, the last events, the foot.
+//! The layout of the screen: incidents, groups with their peers, recent events and the footer.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -13,10 +13,11 @@ use crate::present::report::words::{no_answer, tolerance};
 use crate::present::status::{GroupStatus, PeerStatus, RecentEvent, SystemStatus};
 use crate::present::text::line::{Line, hard_wrapped};
 
-/// The largest number of events.
+/// The maximum number of recent events on the screen.
 const EVENTS_MAX: usize = 12;
 
-/// Returns the second line: the age of the epoch, the interval, and what is shown.
+/// Returns the second line of the header: the age of the status, the poll interval, the system and the
+/// selected groups.
 pub(super) fn subtitle(status: &SystemStatus, age: Duration) -> String {
     let age = if age < Duration::from_secs(1) { "just now".to_owned() } else { format!("{} ago", ago(age)) };
     let system = status.system.as_ref().map_or_else(String::new, |system| format!(" · system {system}"));
@@ -33,7 +34,7 @@ pub(super) fn subtitle(status: &SystemStatus, age: Duration) -> String {
     format!("updated {age} · polling every {every}{system}{only}")
 }
 
-/// Returns everything between the head and the foot.
+/// Returns everything between the header and the footer.
 pub(super) fn body(status: &SystemStatus, controls: &Controls, size: Size, now_ns: i64) -> Vec<Line> {
     let (columns, names) = (size.columns, &short_names(status, size));
     let mut lines = incidents::lines(status, controls.details, size, now_ns, names);
@@ -120,7 +121,7 @@ fn group_lines(
     lines.push(numbers(group));
     let peers =
         crate::present::peers::with_fitted_names(&peers(group, controls), &group.peers, names, Some(columns));
-    // Without a quorum, the evidence against each silent peer only repeats that.
+    // When too few peers respond for a quorum, the evidence against each silent peer adds nothing.
     let with_evidence = controls.details || group.quorum.is_none_or(|quorum| group.answering >= quorum);
     lines.extend(crate::present::peers::table(&peers, Some(columns), with_evidence));
     let hidden = group.peers.len() - peers.len();
@@ -131,7 +132,8 @@ fn group_lines(
     }
 }
 
-/// Returns a line such as `2 of 3 online, quorum 2, cannot tolerate a failure`. Without a leader nobody counts who is online.
+/// Returns a line such as `2 of 3 online, quorum 2, cannot tolerate a failure`. Without a leader the online
+/// count is unknown, so the line counts the responding peers instead.
 fn numbers(group: &GroupStatus) -> Line {
     let or_unknown = |number: Option<u64>| number.map_or_else(|| "?".to_owned(), |number| number.to_string());
     let (count, what) = group.online.map_or((group.answering, "responding"), |online| (online, "online"));
@@ -159,7 +161,8 @@ fn peers<'a>(group: &'a GroupStatus, controls: &Controls) -> Vec<&'a PeerStatus>
     peers
 }
 
-/// Adds the last events. Those of open incidents repeat what stands above them, so they are among the `details`.
+/// Adds the recent events. Events of open incidents are shown only with `details`, because they repeat the
+/// incident list above.
 fn events(status: &SystemStatus, details: bool, columns: usize, names: &ShortNames, lines: &mut Vec<Line>) {
     let is_open =
         |event: &RecentEvent| status.incidents.iter().any(|it| it.incident.incident == event.incident);
@@ -199,7 +202,7 @@ fn notes(status: &SystemStatus, columns: usize, names: &ShortNames, lines: &mut 
     }
 }
 
-/// Returns the explanation of the keys.
+/// Returns the help screen, which lists the key bindings.
 pub(super) fn help(columns: usize) -> Vec<Line> {
     let keys = [
         ("q", "quit (also Esc and Ctrl-C)"),

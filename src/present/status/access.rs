@@ -34,10 +34,11 @@ pub fn host_name(text: &str) -> Result<String, String> {
     Ok(text.to_ascii_lowercase())
 }
 
-/// Whether to answer a request with this `Host` header.
+/// Whether to serve a request with this `Host` header.
 ///
-/// This protects against DNS rebinding: a foreign page can only make a browser send the name of its own host.
-/// So we accept only IP addresses, `localhost` and the names of `--listen-host`.
+/// This prevents DNS rebinding, in which a hostile website points its own name at our address. The browser
+/// still sends that name as `Host`, so we accept only IP addresses, `localhost` and the names given with
+/// `--listen-host`.
 pub fn is_our_host(host: &str, names: &[String]) -> bool {
     let bare = match host.strip_prefix('[') {
         Some(rest) => {

@@ -25,30 +25,30 @@ use crate::publish::event::{self, Monitor};
 
 const NOT_POLLED: &str = "not polled";
 
-/// What a status needs besides the result of the epoch.
+/// The inputs for building a status, other than the epoch's result.
 #[derive(Clone, Copy, Debug)]
 pub struct StatusContext<'a> {
     /// The current alerts.
     pub alerts: &'a AlertTable,
-    /// The last events.
+    /// The most recent events.
     pub recent: &'a RecentEvents,
     /// The totals over all epochs.
     pub totals: &'a Totals,
-    /// The identity of this watcher ...
+    /// The identity of this watcher.
     pub monitor: &'a Monitor,
-    /// ... and when it started.
+    /// When this watcher started.
     pub since: Stamp,
     /// The id of the system, once known.
     pub system: Option<&'a str>,
-    /// The login flags of the `nats` CLI for the suggested commands.
+    /// The connection and authentication flags to add to suggested `nats` CLI commands.
     pub login: &'a str,
-    /// How much is included.
+    /// The size limits of the status.
     pub limits: Limits,
 }
 
 impl SystemStatus {
-    /// Returns the status of the selected groups, to which the assessed epoch was narrowed. Servers and replies
-    /// still cover the whole system.
+    /// Builds the status of the selected groups. `assessment` must already be filtered to them. The counts of
+    /// servers and replies still cover the whole system.
     pub(crate) fn of_chosen(
         assessment: &Assessment<'_>,
         chosen: &ChosenGroups,
@@ -67,7 +67,8 @@ impl SystemStatus {
         status
     }
 
-    /// Whether an incident only says that a peer is silent, while the worst incident is the lost quorum of its group.
+    /// Whether an incident is about a silent peer whose group has lost its quorum, and that lost quorum is
+    /// the worst incident.
     pub(crate) fn is_part_of_lost_quorum(
         &self,
         IncidentStatus { incident, evidence, .. }: &IncidentStatus,
@@ -81,7 +82,8 @@ impl SystemStatus {
             && self.incidents.first().is_some_and(is_its_quorum)
     }
 
-    /// Adds to the notes what is affected and what still catches up, without the names that the summary has.
+    /// Adds notes about affected streams and consumers, and about peers that are catching up. Omits the
+    /// stream names if the summary already lists them.
     pub(crate) fn note_assets(&mut self, assets: &AssetOverview) {
         let named = self
             .incidents
@@ -91,7 +93,8 @@ impl SystemStatus {
         self.notes.extend(notes);
     }
 
-    /// Says that the credentials are rejected, instead of blaming servers that were never polled. Open incidents stay.
+    /// Reports that the credentials are rejected, instead of blaming servers that were never polled. Open
+    /// incidents are kept.
     pub(crate) fn show_rejection(&mut self, rejection: Rejection) {
         self.summary = rejection.headline("metawatch");
         if let Some(worst) = self.incidents.first() {
@@ -106,7 +109,7 @@ impl SystemStatus {
         }
     }
 
-    /// Adds the connection flags of this call to the suggested commands of metawatch.
+    /// Adds this invocation's connection flags to the suggested `metawatch` commands.
     pub(crate) fn add_own_flags(&mut self, flags: &str) {
         self.incidents
             .iter_mut()
@@ -158,8 +161,8 @@ impl SystemStatus {
     }
 }
 
-/// Returns the summary that the worst incident is paged with. If that is not firing, returns the incident, what is
-/// affected, and the numbers.
+/// Returns the notification summary of the worst incident if that is firing. Otherwise, combines the worst
+/// incident (if any), the impact and the peer counts.
 fn summary(assessment: &Assessment<'_>, status: &SystemStatus) -> String {
     if let Some(explanations) = assessment.incidents.first().and_then(|worst| assessment.page_summary(worst))
     {
@@ -185,7 +188,7 @@ fn summary(assessment: &Assessment<'_>, status: &SystemStatus) -> String {
     parts.join("; ")
 }
 
-/// Adds to the summary of the worst incident how many others there are.
+/// Appends the number of other incidents to the summary of the worst one.
 pub(super) fn with_more_incidents(worst: String, status: &SystemStatus) -> String {
     let parts = status.incidents.iter().filter(|it| status.is_part_of_lost_quorum(it)).count();
     match status.counts.incidents - 1 - parts as u64 {

@@ -10,7 +10,8 @@ use crate::present::report::exposition::{Exposition, Format};
 use crate::present::report::numbers::GroupNumbers;
 use crate::present::report::prometheus::{self, EpochNumbers};
 
-/// Writes the series of the watcher and of what it sees. `numbers` is `None` before the first connection.
+/// Writes the metrics of the watcher and the monitored system. `numbers` is `None` before the first
+/// connection.
 pub(crate) fn write(page: &mut Exposition, numbers: Option<&Numbers>, version: &str) {
     page.info("metawatch_build_info", "The version of metawatch.").sample(&[("version", version)], 1);
     if let Some(numbers) = numbers {
@@ -24,7 +25,7 @@ pub(crate) fn write(page: &mut Exposition, numbers: Option<&Numbers>, version: &
     }
 }
 
-/// Completes the page with whether the watcher is ready now.
+/// Appends `metawatch_ready`, which is evaluated for each scrape, and finishes the metrics text.
 pub fn whole(page: &str, ready: bool, format: Format) -> String {
     let mut page = Exposition::resume(format, page.to_owned());
     let help = "Whether this watcher is ready: it can reach the servers, or is a standby for a watcher that \

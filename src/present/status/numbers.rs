@@ -1,8 +1,9 @@
-//! The numbers of a watcher and its system, for metrics ([`super::metrics`]).
+//! The values behind a watcher's [`super::metrics`].
 //!
-//! [`Numbers`] is created after each epoch, and its size is bounded: groups and peers with problems come
-//! first, and what is left out is counted. **Invariant:** a watcher that does not collect epochs reports
-//! nothing about the system.
+//! [`Numbers`] is built after each epoch, and its size is bounded: unhealthy groups and peers come first, and
+//! omitted ones are counted.
+//!
+//! **Invariant:** a watcher that doesn't poll exports no metrics about the system.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,23 +19,23 @@ use crate::present::assessment::{Assessment, Status};
 use crate::present::report::numbers::{CheckNumbers, GroupNumbers, PeerNumbers};
 use crate::publish::event::Monitor;
 
-/// How many groups have series of their own.
+/// The maximum number of groups that get their own series.
 pub const GROUPS_MAX: usize = 200;
-/// How many peers, in all groups together, have series of their own.
+/// The maximum number of peers, across all groups, that get their own series.
 pub const PEERS_MAX: usize = 2_000;
 
-/// The numbers of a watcher and of what it sees.
+/// The metric values of a watcher and the system that it monitors.
 #[derive(Clone, Debug)]
 pub struct Numbers {
-    /// The identity of the watcher ...
+    /// The identity of the watcher.
     pub monitor: Monitor,
-    /// ... and when it started.
+    /// When the watcher started.
     pub since: Stamp,
     /// The id of the system, once known.
     pub system: Option<String>,
     /// The configured time between two epochs.
     pub interval: Duration,
-    /// Its role among the watchers: one of [`ROLES`].
+    /// The watcher's role, which is one of [`ROLES`].
     pub role: &'static str,
     /// The totals over all epochs.
     pub totals: Totals,
@@ -44,31 +45,31 @@ pub struct Numbers {
     pub complete: Option<Stamp>,
     /// How often the connection was re-established after a loss.
     pub reconnects: u64,
-    /// What it publishes.
+    /// The delivery statistics.
     pub publishing: PublishingStatus,
-    /// What was lost besides alert events, by kind. All kinds are included.
+    /// Counts of dropped data other than alert events, by kind. Kinds with a count of zero are included.
     pub losses: Vec<(&'static str, u64)>,
-    /// The results of its last epoch; `None` before the first, and for a watcher that does not collect.
+    /// The results of the last epoch; `None` before the first epoch, and for a watcher that doesn't poll.
     pub seen: Option<Seen>,
 }
 
 /// The roles of a watcher: all values of [`PublishingStatus::role`].
 pub const ROLES: [&str; 5] = ["active", "standby", "reserve", "taking_over", "joining"];
 
-/// The results of an epoch in numbers.
+/// The metric values from one epoch.
 #[derive(Clone, Debug)]
 pub struct Seen {
     /// The overall verdict.
     pub status: Status,
-    /// The total counts, including what has no series.
+    /// The total counts, including groups and peers without their own series.
     pub counts: Counts,
-    /// How many servers answered the epoch.
+    /// How many servers responded in the epoch.
     pub heard: u64,
-    /// How many servers should have answered.
+    /// How many servers should have responded.
     pub expected: u64,
-    /// How long it took.
+    /// The duration of the epoch.
     pub took: Duration,
-    /// When it ended.
+    /// When the epoch ended.
     pub closed: Stamp,
     /// The number of open incidents by check, severity and state. All possible combinations are included.
     pub incidents: Vec<(&'static str, Severity, State, u64)>,
@@ -78,25 +79,24 @@ pub struct Seen {
     pub checks: Vec<CheckNumbers>,
     /// The peers, ordered by group and id.
     pub peers: Vec<PeerNumbers>,
-    /// How many groups are left out.
+    /// The number of groups omitted because of [`GROUPS_MAX`].
     pub groups_left_out: u64,
     /// How many peers are left out, including those of groups that are left out.
     pub peers_left_out: u64,
 }
 
-/// The numbers of a group.
+/// The metric values of a meta group.
 #[derive(Clone, Debug)]
 pub struct GroupSeries {
-    /// The numbers that events and reports carry.
+    /// The statistics that also appear in events and reports.
     pub numbers: GroupNumbers,
     /// The worst status of the group and its peers.
     pub status: Status,
-    /// How often its leader has changed.
+    /// How often the group's leader has changed.
     pub leader_changes: u64,
 }
 
 impl Seen {
-    /// Returns the numbers of an epoch.
     pub(crate) fn of(assessment: &Assessment<'_>, leaders: &LeaderChanges) -> Self {
         let step @ Step { view, .. } = assessment.step;
         let mut shown = assessment.ranked();
@@ -143,7 +143,7 @@ fn incidents(open: &[&Alert]) -> Vec<(&'static str, Severity, State, u64)> {
             counts.insert((check.code, Severity::Critical, State::Firing), 0);
         }
         if check::is_about_peers_online(check) {
-            // A planned stop.
+            // META_001 fires as a warning during a planned stop.
             counts.insert((check.code, Severity::Warning, State::Firing), 0);
         }
         if check.about == Subject::Membership {
@@ -164,7 +164,7 @@ pub struct LeaderChanges {
 }
 
 impl LeaderChanges {
-    /// Handles the result of an epoch. Groups that have disappeared are forgotten.
+    /// Counts the leader changes in an epoch, and forgets groups that have disappeared.
     pub fn take(&mut self, view: &ClusterView) {
         if !view.epoch.informative {
             return;

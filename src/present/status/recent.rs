@@ -1,4 +1,4 @@
-//! What is remembered of the past: the last events, and the totals over all epochs.
+//! The recent events and cumulative epoch counters that the status includes.
 
 use std::collections::VecDeque;
 
@@ -16,7 +16,7 @@ pub const RECENT_MAX: usize = 30;
 /// A recent event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct RecentEvent {
-    /// When it happened. RFC 3339, UTC.
+    /// The time of the event. RFC 3339, UTC.
     pub at: String,
     /// The code of the check.
     pub check: String,
@@ -24,21 +24,21 @@ pub struct RecentEvent {
     pub group: String,
     /// The name of the peer; `_` for a whole group.
     pub name: String,
-    /// The state of the incident at that time.
+    /// The state of the incident after this event.
     pub state: State,
     /// The reason for the event.
     pub reason: Reason,
-    /// The severity at that time.
+    /// The severity of the event.
     pub severity: Severity,
     /// The id of the incident.
     pub incident: String,
     /// The number of the event within the incident.
     pub seq: u64,
-    /// One line for people.
+    /// A human-readable one-line summary.
     pub summary: String,
 }
 
-/// The last events of a watcher.
+/// A watcher's most recent events, up to [`RECENT_MAX`].
 #[derive(Clone, Debug, Default)]
 pub struct RecentEvents {
     events: VecDeque<RecentEvent>,
@@ -63,7 +63,7 @@ impl RecentEvents {
         });
     }
 
-    /// Returns only the events of some groups.
+    /// Returns a copy with only the events of the `wanted` groups.
     #[must_use]
     pub fn of_groups(&self, wanted: impl Fn(&str) -> bool) -> Self {
         Self { events: self.events.iter().filter(|event| wanted(&event.group)).cloned().collect() }
@@ -78,11 +78,11 @@ impl RecentEvents {
 /// The totals over all epochs since the start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Totals {
-    /// All epochs.
+    /// The total number of epochs.
     pub epochs: u64,
-    /// Epochs that showed nothing of the system.
+    /// Epochs that yielded no information about the system.
     pub blind_epochs: u64,
-    /// Epochs that ran to their end and showed something of the system, even if some servers did not answer.
+    /// Epochs that finished normally with usable data, even if some servers did not respond.
     pub complete_epochs: u64,
     /// Replies that were used.
     pub replies: u64,
@@ -92,16 +92,16 @@ pub struct Totals {
     pub rejected: u64,
     /// Replies that arrived twice.
     pub duplicate: u64,
-    /// Replies that contradict another one of the same server.
+    /// Replies that contradict another reply from the same server.
     pub conflicting: u64,
     /// Messages that were not requested.
     pub unexpected: u64,
-    /// Replies and announcements that exceeded a limit.
+    /// Replies and server events that were dropped because a limit was exceeded.
     pub dropped: u64,
 }
 
 impl Totals {
-    /// Adds the numbers of an epoch.
+    /// Adds an epoch's counts to the totals.
     pub fn take(&mut self, epoch: &EpochFacts) {
         let Counts { rejected, late, duplicate, conflicting, unexpected, dropped, announcements_dropped } =
             epoch.counts;

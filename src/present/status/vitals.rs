@@ -1,36 +1,38 @@
-//! Whether a watcher works, and whether it can be relied on: the answers of `/healthz` and `/readyz`.
+//! A watcher's own health ("vitals"), which determines the responses of `/healthz` and `/readyz`.
 //!
-//! Neither depends on the state of the servers. A watcher that sees a dead cluster is healthy, and one that
-//! sees two of three servers is ready.
+//! Neither probe reports on the health of the cluster, because an orchestrator would otherwise restart the
+//! watcher during an outage. A watcher whose servers are all down is healthy, and a watcher that reaches two
+//! of three servers is ready.
 
 use std::time::Duration;
 
 use crate::base::stamp::human_duration;
 
-/// A watcher whose loop has not run for this long hangs. Normally it runs at least every few seconds.
+/// A watcher counts as stuck if its main loop hasn't run for this long. The loop normally runs every few
+/// seconds or more often.
 pub const STALLED: Duration = Duration::from_secs(30);
 /// A watcher whose last complete epoch is older than this many intervals is not ready.
 pub const INTERVALS: u32 = crate::base::rules::GAP_INTERVALS;
 
-/// What a watcher knows about itself each time its loop runs.
+/// The health data that a watcher reports each time its main loop runs.
 #[derive(Clone, Copy, Debug)]
 pub struct Vitals {
     /// The configured time between two epochs.
     pub interval: Duration,
     /// How long ago the last complete epoch ended; `None` if there was none.
     pub complete: Option<Duration>,
-    /// Whether it stands by and hears the active watcher.
+    /// Whether this watcher is a standby or a reserve for an active watcher.
     pub follows: bool,
-    /// Whether an epoch does not end, so that it sees nothing any more.
+    /// Whether an epoch has failed to finish, so that the watcher is no longer monitoring.
     pub stuck: bool,
 }
 
-/// Whether the watcher works. `age` is how long ago its loop ran and produced `vitals`, which is `None`
+/// Checks the watcher's liveness. `age` is the time since its main loop produced `vitals`, which is `None`
 /// before the first connection.
 ///
 /// # Errors
 ///
-/// One sentence for people, if its loop hangs or its epochs do not end.
+/// A human-readable reason, if the main loop or an epoch is stuck.
 pub fn health(vitals: Option<&Vitals>, age: Duration) -> Result<(), String> {
     match vitals {
         Some(_) if age > STALLED => {
@@ -43,11 +45,12 @@ pub fn health(vitals: Option<&Vitals>, age: Duration) -> Result<(), String> {
     }
 }
 
-/// Whether the watcher can be relied on. The arguments are those of [`health`].
+/// Checks the watcher's readiness. The arguments are the same as for [`health`].
 ///
 /// # Errors
 ///
-/// One sentence for people, if it has not seen its servers recently and stands by for no watcher that has.
+/// A human-readable reason, if the watcher is unhealthy, or if it has no recent complete epoch and isn't
+/// standing by for an active watcher.
 pub fn readiness(vitals: Option<&Vitals>, age: Duration) -> Result<(), String> {
     health(vitals, age)?;
     let Some(Vitals { interval, complete, follows, .. }) = vitals else {

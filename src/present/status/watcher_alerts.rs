@@ -1,4 +1,4 @@
-//! What the alerts of a running watcher add to the status of `view --watch`.
+//! Merges a running watcher's open alerts into the status of `view --watch`.
 
 use std::cmp::Reverse;
 
@@ -13,7 +13,7 @@ use crate::present::report::{FindingReport, open_alerts};
 use crate::publish::event::heartbeat::ActiveIncident;
 
 impl SystemStatus {
-    /// Adds the same alerts as `check` does. `alerts` has the worst first.
+    /// Adds a watcher's open alerts, by the same rules as `check`. `alerts` must be sorted worst first.
     pub(crate) fn add_alerts(
         &mut self,
         alerts: &[OpenAlert],

@@ -1,11 +1,11 @@
-//! Whether the outputs say that a stream is down, or only down from here.
+//! Tests when a stream is reported as "down from here", because it may still work in another cluster.
 
 use serde_json::{Value, json};
 
 use super::*;
 
-/// Returns the text of `check`, the status and the first notification after a fault. `s4` and `s5` are in another
-/// cluster than the leader, and `s4` has the only replica of a stream.
+/// Returns the text of `check`, the status and the first notification after a fault. `s4` and `s5` are in
+/// another cluster than the leader, and `s4` has the only replica of a stream.
 fn outputs(in_west: &[u8], fault: impl Fn(&mut FakeCluster)) -> (String, SystemStatus, Value) {
     let monitor = Monitor { name: "m".into(), version: "0".into(), instance: "i".into() };
     let settings =

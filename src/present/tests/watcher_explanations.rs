@@ -1,4 +1,4 @@
-//! A command that starts during an outage tells it as the watcher does.
+//! A command that starts during an outage must describe the outage in the same way as the running watcher.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,7 +21,7 @@ use crate::present::table::{self, Shown};
 use crate::simulation::player::{BEGIN_NS, Script};
 use crate::support::pipeline;
 
-/// A watcher, or a command.
+/// The pipeline of a simulated watcher or command.
 pub(super) struct Observer {
     pub(super) pipeline: Pipeline,
     epochs: u64,
@@ -60,7 +60,8 @@ impl Observer {
         self.last.as_mut().unwrap().adopt_causes(alerts, &self.pipeline.settings().rules);
     }
 
-    /// Returns what `check` says about the worst problem.
+    /// Returns the status, summary, cause and advice that `check` reports for the worst problem, and the
+    /// affected peers.
     fn explanation_json(&self) -> Value {
         let (assessment, rules) = (self.assessment(), &self.pipeline.settings().rules);
         let report =
@@ -76,7 +77,7 @@ impl Observer {
     }
 }
 
-/// Three servers with a watcher that sees everything.
+/// Three simulated servers, with a watcher that has polled them from the start.
 pub(super) struct System {
     script: Script,
     pub(super) watcher: Observer,
@@ -84,7 +85,7 @@ pub(super) struct System {
 }
 
 impl System {
-    /// Plays these lines of a scenario, each for so many seconds.
+    /// Plays each scenario line for the given number of seconds.
     fn after(lines: &[(u32, &str)]) -> Self {
         Self::on("2.14", lines)
     }
@@ -110,7 +111,8 @@ impl System {
         self.watcher.poll(&self.script, self.now);
     }
 
-    /// Returns a command that has looked for 15 s. Like `view --watch`, it may ask the watcher before each poll.
+    /// Returns a command that has polled for 15 s. With `queries_watcher`, it fetches the watcher's alerts
+    /// before each poll, as `view --watch` does.
     fn command(&mut self, queries_watcher: bool) -> Observer {
         let mut command = Observer::new();
         for _ in 0..15 {
@@ -163,6 +165,8 @@ fn check_and_view_adopt_watcher_cause() {
     }
 }
 
+/// With the watcher's alerts, a command that starts during the outage needs only two polls, and its report
+/// fits on one screen.
 #[test]
 fn lost_quorum_reported_within_two_polls() {
     let mut system = System::after(TWO_CRASHES);
@@ -215,12 +219,13 @@ fn command_adopts_planned_stop_cause() {
     );
 }
 
+/// A command uses whichever parts of the explanation an older watcher sends.
 #[test]
 fn older_watchers_omit_explanation_fields() {
     let mut system = System::after(FROZEN);
     let mut command = system.command(false);
     let (alone, mut alerts) = (command.explanation_json(), system.alerts());
-    // Up to 0.2.0 they explain nothing.
+    // Watchers up to 0.2.0 send no explanation.
     let explanation = std::mem::take(&mut alerts[0].explanation);
     command.adopt(&alerts);
     assert_eq!(command.explanation_json(), alone);
@@ -230,6 +235,7 @@ fn older_watchers_omit_explanation_fields() {
     assert_eq!(command.explanation_json(), system.watcher.explanation_json());
 }
 
+/// The watcher's older cause must not replace a fault that the server reports itself, or hide a recovery.
 #[test]
 fn direct_evidence_overrides_watcher_cause() {
     let alerts = System::after(&[(9, "s3 crashed; s1 says s3 lost 11s")]).alerts();

@@ -2,11 +2,11 @@
 
 use super::style::width;
 
-/// What ends a line between two words.
+/// The shell's line continuation, for a break between two words.
 const CONTINUATION: &str = " \\";
 
-/// Returns the lines of a command for so many columns, with their indent. A word that is too long for a line is
-/// continued at the left edge, because blanks would split it.
+/// Wraps a command to `columns`, and indents each line. A word that is too long for one line continues
+/// without an indent, because the spaces would split it.
 pub(crate) fn command_lines(command: &str, indent: usize, columns: usize) -> Vec<String> {
     let margin = " ".repeat(indent);
     if indent + width(command) <= columns {
@@ -21,11 +21,12 @@ pub(crate) fn command_lines(command: &str, indent: usize, columns: usize) -> Vec
         }
         let mut quoting = Quoting::default();
         for character in word.chars() {
-            // One more column is kept for the character that a backslash escapes.
+            // Reserve one extra column, because a line can't break between a backslash and the character that
+            // it escapes.
             let is_full =
                 width(&line) + width(character.encode_utf8(&mut [0; 4])) + 1 + CONTINUATION.len() > columns;
             if is_full && !quoting.escapes && width(word) + indent + CONTINUATION.len() > columns {
-                // Between single quotes a backslash is only a backslash.
+                // A backslash doesn't continue a line inside single quotes, so close and reopen them.
                 let quote = if quoting.quote == Some('\'') { "'" } else { "" };
                 lines.push(std::mem::replace(&mut line, quote.to_owned()) + quote + "\\");
             }
@@ -37,7 +38,7 @@ pub(crate) fn command_lines(command: &str, indent: usize, columns: usize) -> Vec
     lines
 }
 
-/// Splits a command at the blanks that are not quoted.
+/// Splits a command at unquoted spaces.
 fn words(command: &str) -> Vec<&str> {
     let mut quoting = Quoting::default();
     let separates = |character| {
@@ -48,7 +49,7 @@ fn words(command: &str) -> Vec<&str> {
     command.split(separates).collect()
 }
 
-/// How a shell reads the next character.
+/// The shell's quoting state at some position in a command.
 #[derive(Default)]
 struct Quoting {
     quote: Option<char>,

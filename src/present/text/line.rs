@@ -1,21 +1,21 @@
-//! A line of the screen: pieces of text with their meaning.
+//! A line of the screen, made of coloured spans of text.
 
 use super::style::{Tone, width, wrapped};
 use crate::base::name::printable;
 
-/// A piece of a line.
+/// A part of a line that has a single colour.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Span {
     /// The text. It contains only visible characters.
     pub text: String,
-    /// The meaning of its colour; `None` for no colour.
+    /// The colour of the text; `None` for the default colour.
     pub tone: Option<Tone>,
 }
 
-/// A line without its line end.
+/// A line of styled text, without a trailing newline.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Line {
-    /// The pieces, from left to right.
+    /// The spans, from left to right.
     pub spans: Vec<Span>,
 }
 
@@ -34,7 +34,7 @@ impl Line {
         line
     }
 
-    /// Adds a piece. Characters that could affect a terminal are made visible.
+    /// Appends a span. Characters that could affect a terminal are escaped.
     pub fn push(&mut self, tone: Option<Tone>, text: &str) {
         if !text.is_empty() {
             self.spans.push(Span { text: printable(text).into_owned(), tone });

@@ -9,7 +9,8 @@ use crate::observe::view::ClusterView;
 /// A name fits if it takes up no more than this share of a line.
 const NAME_PERCENT: usize = 25;
 
-/// Shortens all names if any of them is too long for `columns`, so that a peer has one name on the whole screen.
+/// Shortens all names if any of them is too long for `columns`, so that a peer has one name on the whole
+/// screen.
 pub(crate) fn for_width(groups: Vec<Vec<&str>>, columns: usize) -> ShortNames {
     let all_fit = groups.iter().flatten().all(|name| width(name) * 100 / NAME_PERCENT <= columns);
     if all_fit { ShortNames::default() } else { ShortNames::of_groups(groups) }

@@ -13,16 +13,16 @@ pub struct Style {
     color: bool,
 }
 
-/// The meaning of a colour.
+/// The semantic role of some text, which determines its colour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tone {
-    /// All is well.
+    /// A healthy state.
     Good,
     /// A warning.
     Warning,
     /// A fault.
     Bad,
-    /// Unknown.
+    /// An unknown state.
     Unknown,
     /// Less important text.
     Faint,
@@ -81,12 +81,12 @@ pub fn width(text: &str) -> usize {
     text.width()
 }
 
-/// Wraps `text` into lines of at most this many columns. Longer words stay whole. Colour codes are ignored.
+/// Wraps `text` to `columns`. Longer words aren't broken, and colour codes don't count towards the width.
 pub fn wrapped(text: &str, columns: usize) -> Vec<String> {
     wrapped_after(text, columns, columns)
 }
 
-/// The same, but the first line has its own length.
+/// Like [`wrapped`], but the first line is limited to `first` columns.
 fn wrapped_after(text: &str, first: usize, columns: usize) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     let mut room = first;
@@ -109,7 +109,7 @@ fn wrapped_after(text: &str, first: usize, columns: usize) -> Vec<String> {
     lines
 }
 
-/// Splits a text at its blanks, but keeps a number with its unit.
+/// Splits text at spaces, but keeps a number together with its unit.
 fn words(text: &str) -> Vec<String> {
     let mut words: Vec<String> = Vec::new();
     for word in text.split(' ') {
@@ -125,7 +125,7 @@ fn words(text: &str) -> Vec<String> {
 
 /// A line with this indentation is a command. It is never wrapped, so that it can be copied.
 const COMMAND_INDENT: &str = "          ";
-/// The longest label, in characters. Two blanks follow it.
+/// The maximum length of a label such as `because`. A label is recognized by the two spaces that follow it.
 const LABEL_MAX: usize = 12;
 
 /// Wraps the lines of a report to at most this many columns. Continuation lines are aligned with the text
@@ -165,7 +165,7 @@ fn without_codes(text: &str) -> String {
     shown
 }
 
-/// Returns a duration in at most two units.
+/// Formats a duration with at most two units, such as `3m05s`.
 pub fn ago(duration: Duration) -> String {
     let (seconds, millis) = (duration.as_secs(), duration.subsec_millis());
     match seconds {

@@ -1,9 +1,10 @@
-//! What `-h` prints: one screen for each command, with the flags of daily use. `--help` has all of them.
+//! The short help that `-h` prints: one screen per command, with the most common flags. `--help` lists all
+//! flags.
 //!
-//! These texts are written by hand, because the generated ones name every variable and default. The tests of the usage
-//! check that they fit, and that their flags and examples exist.
+//! These texts are written by hand, because the generated help includes every environment variable and
+//! default. Tests check that they fit on a screen, and that their flags and examples are valid.
 
-/// Returns the command line with these texts as its help.
+/// Replaces the generated help of `command` and its subcommands with the short texts.
 pub(crate) fn with_brief_help(command: clap::Command) -> clap::Command {
     command.override_help(TOP).mut_subcommands(|command| {
         match COMMANDS.iter().find(|(name, _)| *name == command.get_name()) {

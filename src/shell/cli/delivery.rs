@@ -98,7 +98,7 @@ impl DeliveryFlags {
         flags.is_any().then_some(flags)
     }
 
-    /// Returns when an alert counts as delivered.
+    /// Returns the publish mode, which determines when an alert counts as delivered.
     pub fn mode(&self) -> Mode {
         match self.publish_mode {
             ModeWord::Core => Mode::Core,

@@ -1,4 +1,4 @@
-//! The flags for where alerts are posted to.
+//! The flags of `metawatch forward`, which configure the receivers.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -79,11 +79,11 @@ impl ForwardFlags {
     }
 }
 
-/// How an address, or a pointer to one, can begin.
+/// The prefixes that start a URL, or a reference to one.
 const SCHEMES: [&str; 5] = ["http://", "https://", "env://", "file://", "data:"];
 
-/// Returns the addresses in these values. A variable holds several of them, separated by commas; a comma may
-/// also be part of an address.
+/// Splits comma-separated lists of URLs, as used in environment variables. A comma is a separator only if one
+/// of [`SCHEMES`] follows it, because a URL can contain commas too.
 fn addresses(values: &[Secret]) -> Vec<Secret> {
     let mut found: Vec<String> = Vec::new();
     for value in values {

@@ -72,7 +72,7 @@ pub enum SeverityWord {
     Critical,
 }
 
-/// The meaning of a word in `--checks`.
+/// One entry in the value of `--checks`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Chosen {
     /// The check with this code.

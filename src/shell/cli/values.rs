@@ -21,7 +21,8 @@ pub(crate) fn interval(text: &str) -> Result<Duration, String> {
     between(text, Duration::from_millis(100), Duration::from_secs(3_600))
 }
 
-/// The shortest value is 2 s, because the last contact with a healthy peer is up to one heartbeat (1 s) ago.
+/// Parses a lost-contact time. The minimum is 2 s, because the leader's last contact with a healthy peer can
+/// be up to one Raft heartbeat (1 s) old.
 pub(crate) fn lost_contact(text: &str) -> Result<Duration, String> {
     between(text, Duration::from_secs(2), Duration::from_secs(86_400))
 }
@@ -30,7 +31,7 @@ pub(crate) fn remind(text: &str) -> Result<Duration, String> {
     between(text, Duration::from_secs(1), Duration::MAX)
 }
 
-/// Parses a time in which something is counted.
+/// Parses the length of a time window, such as `--leader-window`.
 pub(crate) fn window(text: &str) -> Result<Duration, String> {
     between(text, Duration::from_secs(10), Duration::from_secs(86_400))
 }
@@ -39,7 +40,7 @@ pub(crate) fn positive(text: &str) -> Result<Duration, String> {
     between(text, Duration::from_millis(1), Duration::MAX)
 }
 
-/// Parses a prefix of subjects that anyone may publish to.
+/// Parses a subject prefix, and rejects prefixes that NATS reserves.
 pub(crate) fn prefix(text: &str) -> Result<String, String> {
     if !is_subject(text) {
         return Err("expected a subject like ops.metawatch, without wildcards or spaces".to_owned());

@@ -1,7 +1,7 @@
-//! The variables that stand for flags.
+//! Gives flags precedence over conflicting environment variables.
 //!
-//! The parser of the command line treats a flag and its variable alike. Here, a flag is stronger than a
-//! variable that contradicts it.
+//! clap treats a flag and its variable alike, so `--verbose` would otherwise be an error whenever
+//! `METAWATCH_QUIET` is set.
 
 use std::ffi::{OsStr, OsString};
 
@@ -31,7 +31,7 @@ pub(super) fn parse(command: &Command, words: &[OsString]) -> Result<ArgMatches,
         return parsed;
     }
     let pairs = contradictions(command);
-    // Without these variables, only flags can contradict each other. That stays an error.
+    // Parse again without the variables that can conflict. A conflict between two flags is still an error.
     let has_conflict = |arg: &Arg| pairs.iter().any(|pair| pair.contains(arg.get_id()));
     let flags = without(command.clone(), &has_conflict).try_get_matches_from(words)?;
     let given = given(&flags);
@@ -46,7 +46,7 @@ pub(super) fn parse(command: &Command, words: &[OsString]) -> Result<ArgMatches,
     command.try_get_matches_from(words)
 }
 
-/// Returns the command without the variables of some flags.
+/// Disables the environment variable of every flag that matches `is_ignored`.
 fn without(command: Command, is_ignored: &dyn Fn(&Arg) -> bool) -> Command {
     command
         .mut_args(|arg| if is_ignored(&arg) { arg.env(None::<&'static str>) } else { arg })
@@ -74,7 +74,8 @@ fn given(matches: &ArgMatches) -> Vec<Id> {
     ids
 }
 
-/// Names the first two variables that contradict each other, if both mean something to the subcommand `used`.
+/// Returns an error message for the first two conflicting variables that are both set and apply to the
+/// subcommand `used`.
 fn contradicting_variables(command: &Command, used: Option<&str>, pairs: &[[Id; 2]]) -> Option<String> {
     let mut args: Vec<&Arg> = command.get_arguments().collect();
     if let Some(sub) = used.and_then(|name| command.find_subcommand(name)) {

@@ -70,13 +70,13 @@ pub(super) fn run(args: &CheckArgs, invocation: &Invocation<'_>, out: &mut Out) 
         None => out.write(&text)?,
     }
     match failure {
-        // The verdict on this terminal already contains the failure, so only the hint is missing.
+        // The report on the terminal already includes the error, so print only the hint.
         Some(failure) if format == CheckFormat::Text && out.is_terminal() && flags.outfile.is_none() => {
             out.flush()?;
             report::hint(&failure);
             Ok(UNKNOWN)
         }
-        // The verdict is written. The failure and its hint follow on stderr.
+        // The UNKNOWN report has been written. The caller prints the error and its hint to stderr.
         Some(failure) => {
             out.flush()?;
             Err(failure)
@@ -85,7 +85,7 @@ pub(super) fn run(args: &CheckArgs, invocation: &Invocation<'_>, out: &mut Out) 
     }
 }
 
-/// Looks at the system, and returns a report with as much as this format shows.
+/// Polls the servers or reads `--from`, and builds a report with the level of detail that `format` needs.
 fn check_report(
     args: &CheckArgs,
     format: CheckFormat,
@@ -119,7 +119,8 @@ fn check_report(
     let is_ok = Assessment::new(&observation.result, &observation.alerts).status == Status::Ok
         && !alerts.iter().any(OpenAlert::is_critical);
     let may_be_broken = health.have_errors() || alerts.iter().any(|it| it.check == ASSETS_BROKEN.code);
-    // Listing the assets is dear for the servers, and a monitoring system checks all day.
+    // List the streams and consumers only when needed, because that is expensive for the servers, and a
+    // monitoring system runs this check all day.
     let (assets, inventories) =
         if !is_ok || (is_about_assets && (may_be_broken || format == CheckFormat::Text)) {
             assets(&mut observation, &args.assets, connection.as_ref(), left)?
@@ -139,7 +140,7 @@ fn check_report(
         build(&assessment, observation.epochs.into()).with_alerts(&alerts, &assessment, &rules(&flags.rules));
     let report = with_connection(report, connection.as_ref(), &args.assets);
     let names = names::of_view(&observation.result.step.view, screen);
-    // The process ends soon, and then the system frees this memory at once.
+    // Skip the destructors. The process is about to exit, and the OS frees the memory faster.
     std::mem::forget(observation);
     Ok((report, assets, names))
 }

@@ -4,7 +4,7 @@ use super::runtime::{block_on, stop_signal};
 use crate::shell::failure::Failure;
 use crate::shell::terminal::report::{self, Out};
 
-/// Shows a cluster that breaks, until the end or until SIGINT or SIGTERM.
+/// Runs the demo until it finishes, or until SIGINT or SIGTERM.
 pub(super) fn run(keep: bool, out: &mut Out) -> Result<(), Failure> {
     let done = block_on(async {
         tokio::select! {

@@ -49,7 +49,7 @@ const INSTALL_PATHS: [(&str, Option<Shell>); 4] = [
     ("fish/vendor_completions.d/metawatch.fish", Some(Shell::Fish)),
 ];
 
-/// Writes all of them, and prints their paths.
+/// Installs the man page and the completion scripts, and prints their paths.
 pub(super) fn install(prefix: Option<PathBuf>, env: &Env, out: &mut Out) -> Result<(), Failure> {
     let share = match prefix {
         Some(prefix) => prefix.join("share"),

@@ -27,7 +27,8 @@ pub(crate) struct DoctorArgs {
     pub(crate) test_alert: bool,
 }
 
-/// Prints each finding as soon as it is known; as JSON, all of them at the end.
+/// Runs the checks. Text output prints each result as soon as it is known, and JSON prints all results at the
+/// end.
 pub(super) fn examine(args: &DoctorArgs, invocation: &Invocation<'_>, out: &mut Out) -> Result<u8, Failure> {
     let flags = &args.flags;
     let (config, options) = run_options(&flags.run, invocation)?;
@@ -40,7 +41,7 @@ pub(super) fn examine(args: &DoctorArgs, invocation: &Invocation<'_>, out: &mut 
         }
         items.push(item);
     };
-    // Without a connection, that is the only finding.
+    // If the connection fails, that failure is the only result.
     let examined = block_on(doctor::examine_users(&config, &options, &mut emit));
     if let Err(failure) = &examined {
         emit(Item::new("connection", Outcome::Failed, failure.to_string()).next(failure.hint()));
@@ -68,7 +69,7 @@ pub(super) fn examine(args: &DoctorArgs, invocation: &Invocation<'_>, out: &mut 
     Ok(report.code)
 }
 
-/// Returns the permissions to paste for each user that lacks one.
+/// Returns the configuration to paste for each user that is missing a permission.
 fn permission_fixes(
     report: &DoctorReport,
     config: &ConnectConfig,

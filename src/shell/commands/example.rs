@@ -1,4 +1,4 @@
-//! `metawatch example`: the shipped files, for those who have only the program.
+//! `metawatch example`: prints the example files, for users who have only the binary.
 
 use clap::Args;
 

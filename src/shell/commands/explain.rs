@@ -15,9 +15,9 @@ Examples:
   metawatch explain META_001 crashed
   metawatch explain restart";
 
-/// Longer lines are hard to read.
+/// The maximum width on a terminal, because longer lines are hard to read.
 const COLUMNS_MAX: usize = 100;
-/// The width in a pipe or a file.
+/// The line width when the output goes to a pipe or a file.
 const COLUMNS: usize = 80;
 
 #[derive(Debug, Args)]

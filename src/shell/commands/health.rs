@@ -1,5 +1,5 @@
-//! What the servers' own health checks add to `metawatch check`. They tell whether the far dearer list
-//! of all consumers and configurations is needed.
+//! Runs the servers' own health checks for `metawatch check`. The results decide whether the much more
+//! expensive listing of all consumers and configurations is needed.
 
 use std::time::Duration;
 
@@ -16,12 +16,12 @@ use crate::shell::nats::health;
 /// How long a server may take for each reply of its health check.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The health check of each server, or why there is none.
+/// Each server's health check result, or the reason why it couldn't be obtained.
 #[derive(Default)]
 pub(super) struct HealthChecks(Vec<(TargetServer, Result<HealthCheck, String>)>);
 
 impl HealthChecks {
-    /// Asks the members of the groups with these names, in the time that is `left`.
+    /// Requests a health check from every peer in the named groups, waiting at most `left`.
     pub(super) async fn request(
         handle: &FailoverHandle,
         step: &Step,
@@ -49,7 +49,7 @@ impl HealthChecks {
         self.0.iter().any(|(_, check)| check.as_ref().is_ok_and(|check| !check.health_errors.is_empty()))
     }
 
-    /// Adds a note about the servers that hold streams and did not check them.
+    /// Adds a note about servers that host streams, but whose health check is missing or incomplete.
     pub(super) fn note_unchecked(&self, result: &mut EpochResult) {
         let with_streams =
             self.0.iter().filter(|(target, _)| target.totals.is_some_and(|totals| totals.0 > 0));
@@ -64,7 +64,8 @@ impl HealthChecks {
         }
     }
 
-    /// Adds a warning for each server with a complaint that no list of its streams could settle.
+    /// Adds a warning for each server that reports a health error, but whose streams couldn't be listed to
+    /// verify it.
     pub(super) fn warn_of_unlisted(
         &self,
         result: &mut EpochResult,

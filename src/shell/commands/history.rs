@@ -24,7 +24,8 @@ use crate::shell::nats::connect::{LinkEvent, Operation, Retry, connect};
 use crate::shell::nats::service::history::request;
 use crate::shell::terminal::report::{self, Out};
 
-/// Any one watcher gets a request, and that one may hang or keep no history.
+/// How often to send the request. Each attempt reaches an arbitrary watcher, which may be stuck or have no
+/// history.
 const ATTEMPTS: u32 = 5;
 
 pub(super) const HELP: &str = "\
@@ -116,7 +117,7 @@ async fn fetch_history(
     Err(Failure::new(FailureKind::NoReply, format!("cannot get the history on {subject}: {why}"), hint))
 }
 
-/// Returns a paragraph for each outage, in order of time. An incident can have several.
+/// Returns a paragraph for each outage, in chronological order. An incident that flapped has several outages.
 fn outages(incidents: &[IncidentRecord]) -> String {
     let mut all: Vec<(&str, Vec<String>)> = incidents.iter().flat_map(paragraphs).collect();
     all.sort_by_key(|(since, _)| *since);
@@ -141,7 +142,7 @@ fn paragraphs(record: &IncidentRecord) -> impl Iterator<Item = (&str, Vec<String
             None => "No watcher saw how it ended".to_owned(),
         };
         let since = period.since.get(..19).unwrap_or(&period.since).replace('T', " ");
-        // These two only restate the alert.
+        // Omit these two causes, because they only restate the alert.
         let cause =
             worst.cause.as_deref().filter(|cause| !["too_few_members", "group_unheard"].contains(cause));
         let cause = cause.map(|cause| format!(" Likely cause: {}.", cause_label(cause)));

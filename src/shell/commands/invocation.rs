@@ -1,10 +1,9 @@
-//! What a command gets from the command line beside its own arguments.
+//! The global flags and the environment, which every command receives.
 
 use crate::publish::event::PREFIX;
 use crate::shell::failure::Failure;
 use crate::shell::nats::config::{ConnectConfig, ConnectFlags, Env};
 
-/// What every command gets: the connection flags and the environment.
 pub(super) struct Invocation<'a> {
     pub(super) connect: &'a ConnectFlags,
     pub(super) env: &'a Env,

@@ -11,8 +11,8 @@ use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::listen::{self, ListenEnd, ListenEvent, ListenOptions};
 use crate::shell::terminal::report::{self, Out};
 
-/// Prints what watchers publish, until SIGINT or SIGTERM, until enough was received, or until nobody reads
-/// any more. Returns the exit code.
+/// Prints the events that watchers publish, and returns the exit code. Stops on SIGINT or SIGTERM, at the
+/// `--count` or `--for` limit, or when stdout is closed.
 pub(super) fn run(
     config: &ConnectConfig,
     flags: &ListenFlags,
@@ -48,7 +48,7 @@ pub(super) fn run(
     let too_few_alerts = match end {
         ListenEnd::Counted => false,
         ListenEnd::TimedOut => true,
-        // A script that waits for an alert must not mistake being stopped for an alert.
+        // Exit with 1 on a signal, so that a script that waits for an alert doesn't assume that one arrived.
         ListenEnd::Stopped => count.is_some(),
     };
     Ok(too_few_alerts.into())

@@ -1,4 +1,4 @@
-//! The one look at a system that `check` and `view` take.
+//! The one-shot observation that `check` and `view` share.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -44,7 +44,7 @@ pub(crate) struct AssetFlags {
 }
 
 impl AssetFlags {
-    /// Returns the prefix under which to ask a watcher; `None` if the assets are not wanted.
+    /// Returns the subject prefix for requesting a watcher's inventory, or `None` with `--no-impact`.
     pub(super) fn wanted(&self) -> Option<String> {
         (!self.no_impact).then(|| self.prefix().to_owned())
     }
@@ -54,15 +54,17 @@ impl AssetFlags {
     }
 }
 
-/// Asks what is affected and what still catches up, in the time that is `left`. What is broken on running servers
-/// becomes a finding, so that no verdict is OK above a stream that is down.
+/// Finds the streams and consumers that are affected or catching up, within the time that `left` returns.
+/// Assets that are broken on running servers become findings, so that a report never shows OK while a stream
+/// is down.
 pub(super) fn assets(
     observation: &mut FullObservation,
     flags: &AssetFlags,
     connection: Option<&ConnectConfig>,
     left: impl Fn() -> Option<Duration>,
 ) -> Result<(AssetOverview, Inventories), Failure> {
-    // Each reply has its own time limit. How long all take together depends on the distance and the accounts.
+    // Each request has its own timeout. There is no default overall limit, because the total time depends on
+    // the latency and the number of accounts.
     let limit = || left().unwrap_or(Duration::MAX);
     let Some((config, prefix)) = connection.zip(flags.wanted()).filter(|_| left() != Some(Duration::ZERO))
     else {
@@ -94,7 +96,7 @@ pub(super) fn assets(
     Ok((AssetOverview::new(&reports, view, &check_results.groups_with_local_impact()), inventories))
 }
 
-/// How long to look.
+/// How long to keep polling.
 #[derive(Clone, Copy)]
 pub(super) enum PollDepth {
     /// One epoch.
@@ -103,7 +105,8 @@ pub(super) enum PollDepth {
     Verdict(Option<Duration>),
 }
 
-/// Lets a look tell what a running watcher has paged. Returns the watcher's alerts about the chosen `groups`.
+/// Applies a running watcher's causes to `result`, so that the command agrees with the notification that the
+/// user received. Returns the watcher's alerts about the selected `groups`.
 pub(super) fn adopt_causes(
     result: &mut EpochResult,
     watcher_reply: Result<WatcherReport, NoResponse>,
@@ -129,7 +132,7 @@ pub(super) fn adopt_causes(
     alerts
 }
 
-/// Adds the connection of the observation to the commands that a report suggests.
+/// Adds this invocation's connection flags to the commands that a report suggests.
 pub(super) fn with_connection(
     report: CheckReport,
     connection: Option<&ConnectConfig>,
@@ -141,8 +144,8 @@ pub(super) fn with_connection(
     report
 }
 
-/// Looks at the content of a file, or at the servers and `then` does something on that connection. Returns how to ask
-/// the servers further.
+/// Evaluates the file at `path`, or else polls the servers and calls `then` on the same connection. In the
+/// second case, it also returns the connection settings for further requests.
 pub(super) fn observe_and_then(
     path: Option<&Path>,
     flags: &RuleFlags,
@@ -176,12 +179,12 @@ pub(super) fn observe_and_then(
     if deadline.is_some() {
         pipeline.conclude(&mut observation.result, SETTLED);
     }
-    // The process ends soon, and then the system frees this memory at once.
+    // Skip the destructors. The process is about to exit, and the OS frees the memory faster.
     std::mem::forget(pipeline);
     Ok((observation, Some(connection)))
 }
 
-/// A look ends with the first good epoch, so its alerts do, too.
+/// Makes alerts resolve after one healthy epoch, because a one-shot command stops polling at that point.
 fn resolving_immediately(mut settings: Settings) -> Settings {
     settings.life.resolve_after = 1;
     settings

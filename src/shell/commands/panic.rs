@@ -1,8 +1,8 @@
-//! Ends the process when any task or thread panics.
+//! Exits the process when any task or thread panics.
 //!
-//! By default a panic ends only its own task. A watcher without its publisher, or a forwarder that waits for a
-//! dead post, would look alive and page nobody. A hook also covers the tasks that nobody joins, such as those of
-//! the NATS client.
+//! By default, a panic ends only its own task. A watcher whose publisher has panicked, or a forwarder that
+//! waits for a panicked HTTP request, would look alive but page nobody. A panic hook also covers tasks that
+//! are never joined, such as those of the NATS client.
 
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::terminal::report;
@@ -31,10 +31,10 @@ mod tests {
     use crate::shell::commands::runtime::block_on;
     use crate::shell::nats::config::Env;
 
-    /// Tells a copy of the test program where to panic, and after which command line.
+    /// The environment variable that gives the child test process its command line and the place to panic.
     const CASE: &str = "METAWATCH_TEST_PANIC";
 
-    /// Starts as the program does, then panics in a place whose result is ignored.
+    /// Runs `main`, which installs the hook, and then panics in a task or thread whose result is ignored.
     fn ignore_a_panic(place: &str, line: &str) {
         fn fail() {
             panic!("the test's own panic");
@@ -60,7 +60,7 @@ mod tests {
         for place in ["task", "blocking task", "thread"] {
             for (line, code) in [("metawatch example", 1), ("metawatch check --from -", 3)] {
                 let mut copy = Command::new(std::env::current_exe().unwrap());
-                copy.args(["a_panic_anywhere_ends_the_process", "--nocapture"]);
+                copy.args(["any_panic_exits_with_failure_code", "--nocapture"]);
                 let output = copy.env(CASE, format!("{place}: {line}")).output().unwrap();
                 let log = String::from_utf8_lossy(&output.stderr);
                 assert_eq!(output.status.code(), Some(code), "{place}: {log}");

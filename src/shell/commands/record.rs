@@ -1,11 +1,12 @@
-//! What keeps the recording of `metawatch run` from filling the disk: a size limit, and SIGHUP.
+//! Keeps the recording of `metawatch run` from filling the disk, with a size limit and by reopening the file
+//! on SIGHUP.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::shell::files::record::Rotation;
 
-/// Each of the two files has to hold an epoch.
+/// The minimum size limit. The current file and the rotated file must each have room for one epoch.
 const BYTES_MIN: f64 = 20_000.0;
 
 #[derive(Debug, Default, clap::Args)]
@@ -17,10 +18,11 @@ pub(super) struct RecordFlags {
 }
 
 impl RecordFlags {
-    /// Returns the rotation, and handles SIGHUP from now on. Needs a runtime.
+    /// Returns the rotation settings, and installs the SIGHUP handler. Must be called within a tokio runtime.
     pub(super) fn rotation(&self, records: bool) -> Rotation {
         let rotation = Rotation { max_bytes: self.record_max_size, ..Rotation::default() };
-        // A watcher that has nothing to reopen ends with its terminal.
+        // A watcher in a terminal with no recording keeps the default handler, so that it exits when the
+        // terminal closes.
         if records || !std::io::IsTerminal::is_terminal(&std::io::stderr()) {
             set_on_hangup(rotation.reopen.clone());
         }

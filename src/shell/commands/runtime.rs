@@ -13,7 +13,7 @@ pub(super) fn block_on<T>(future: impl Future<Output = Result<T, Failure>>) -> R
         )
     })?;
     let result = runtime.block_on(future);
-    // Anything that still hangs, on a disk or a name server, ends with the process.
+    // Don't wait for blocking tasks, which may be stuck on a disk or a DNS lookup.
     runtime.shutdown_background();
     result
 }
@@ -29,8 +29,7 @@ pub(super) async fn stop_signal() {
     interrupted().await;
 }
 
-/// Waits for a signal after which the terminal must be restored: also SIGHUP, when it was closed, and
-/// SIGQUIT.
+/// Waits for any signal after which the terminal must be restored: SIGINT, SIGTERM, SIGHUP or SIGQUIT.
 pub(super) async fn leave_signal() {
     #[cfg(unix)]
     {
@@ -47,7 +46,7 @@ pub(super) async fn leave_signal() {
 #[cfg(unix)]
 async fn first_of(kinds: &[tokio::signal::unix::SignalKind]) {
     let signals: Result<Vec<_>, _> = kinds.iter().map(|kind| tokio::signal::unix::signal(*kind)).collect();
-    // Without handlers, the signals end the process anyway.
+    // If the handlers can't be installed, the signals' default action still terminates the process.
     let Ok(mut signals) = signals else { return std::future::pending().await };
     std::future::poll_fn(|context| {
         let came = signals.iter_mut().any(|signal| signal.poll_recv(context).is_ready());

@@ -12,7 +12,7 @@ pub(super) fn monitor(name: String, instance: impl Into<String>) -> Monitor {
     Monitor { name, version: env!("CARGO_PKG_VERSION").to_owned(), instance: instance.into() }
 }
 
-/// Returns an id that no other run has.
+/// Returns a random instance ID for this process.
 pub(super) fn instance() -> String {
     // The keys of the standard hasher are random.
     let random = std::hash::RandomState::new().hash_one(std::process::id());
@@ -35,7 +35,7 @@ pub(super) fn life(flags: &LifeFlags) -> AlertRules {
     AlertRules { resolve_after: flags.resolve_after, flap_window: flags.flap_window, remind: flags.remind }
 }
 
-/// Returns the settings for a single look at the cluster.
+/// Returns the settings for `check` and `view`, which use the default alert rules.
 pub(super) fn one_shot_settings(flags: &RuleFlags, monitor: Monitor) -> Settings {
     Settings { rules: rules(flags), life: AlertRules::default(), monitor, prefix: PREFIX.to_owned() }
 }

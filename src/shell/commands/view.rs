@@ -72,7 +72,7 @@ pub(super) fn run(args: &ViewArgs, invocation: &Invocation<'_>, out: &mut Out) -
     }
 }
 
-/// Shows the state of the system until the user leaves.
+/// Runs `view --watch` until the user quits.
 fn watch(
     config: &ConnectConfig,
     settings: Settings,

@@ -81,7 +81,7 @@ pub fn nats_server(version: Option<&str>) -> io::Result<PathBuf> {
     fetched.map_err(|reason| no_server_error(&format!("cannot get nats-server {version}: {reason}")))
 }
 
-/// Why there is no nats-server. Its text includes the ways to get one.
+/// The error when no nats-server binary is available. Its message explains how to get one.
 #[derive(Debug)]
 pub(super) struct NoServer(pub(super) Failure);
 
@@ -104,8 +104,8 @@ fn on_path(program: &str) -> Option<PathBuf> {
     std::env::split_paths(&path).map(|dir| dir.join(program)).find(|file| file.is_file())
 }
 
-/// Returns the cache folder: the one that cargo built this program into, or the user's cache if the program
-/// is installed.
+/// Returns cargo's target directory if this program runs from there, and otherwise the user's cache
+/// directory.
 fn cache_dir() -> PathBuf {
     let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     let target = || {

@@ -15,8 +15,8 @@ pub(super) const NAMES: [&str; 3] = ["s1", "s2", "s3"];
 /// The name and the password of the user in the system account.
 pub(super) const USER: &str = "admin";
 
-/// The servers and the watcher. They end when this value is dropped, and when this process ends for any
-/// reason.
+/// The demo's servers and watcher. They are killed when this value is dropped, or when this process exits for
+/// any reason.
 pub(super) struct Cluster {
     binary: PathBuf,
     servers: Vec<Server>,
@@ -56,7 +56,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Returns the folder with the configuration, the logs and the process ids.
+    /// Returns the directory with the configuration, log and PID files.
     pub(super) fn dir(&self) -> &Path {
         self.dir.path()
     }
@@ -87,7 +87,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Restarts the servers that have ended, and returns their names.
+    /// Restarts the servers that have exited, and returns their names.
     pub(super) fn restart_exited(&mut self) -> io::Result<Vec<&'static str>> {
         let ended: Vec<&'static str> = self
             .servers
@@ -103,7 +103,7 @@ impl Cluster {
         Ok(ended)
     }
 
-    /// Sends a signal (`TERM`, `KILL`) to a server, and waits until it has ended.
+    /// Sends a signal (`TERM`, `KILL`) to a server, and waits for it to exit.
     pub(super) fn signal(&mut self, name: &str, signal: &str) -> io::Result<()> {
         for server in self.servers.iter().filter(|server| server.name == name) {
             if let Some(process) = &server.process {
@@ -113,7 +113,6 @@ impl Cluster {
         self.wait_for_exit(name)
     }
 
-    /// Waits for the end of a server that was told to end.
     fn wait_for_exit(&mut self, name: &str) -> io::Result<()> {
         for server in self.servers.iter_mut().filter(|server| server.name == name) {
             if let Some(mut process) = server.process.take() {
@@ -133,7 +132,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns what this command of metawatch prints now, asked through this server.
+    /// Runs a metawatch command against the server `through`, and returns its stdout.
     pub(super) fn run_command(&self, words: &[&str], through: &str) -> io::Result<String> {
         let mut command = Command::new(std::env::current_exe()?);
         command.args(words).args(["--format", "text", "--quiet"]);
@@ -143,7 +142,7 @@ impl Cluster {
     }
 
     fn add_connection_flags(&self, command: &mut Command, servers: &str) {
-        // Only the flags given here should count, no variables and no context of the user.
+        // Keep the user's environment variables and `nats` contexts from affecting the command.
         for (name, _) in std::env::vars_os() {
             let text = name.to_string_lossy();
             if text.starts_with("NATS_") || text.starts_with("METAWATCH_") {
@@ -154,7 +153,7 @@ impl Cluster {
         command.args(["--server", servers, "--user", USER, "--password", USER]);
     }
 
-    /// Returns the name and the last log line of a process that has ended by itself, if there is one.
+    /// Returns the name and the last log line of a process that has exited unexpectedly, if any.
     pub(super) fn exited_process(&mut self) -> Option<(String, String)> {
         let servers =
             self.servers.iter_mut().filter_map(|server| Some((server.name, server.process.as_mut()?)));
@@ -166,7 +165,7 @@ impl Cluster {
         Some((name.to_owned(), last.trim().to_owned()))
     }
 
-    /// Returns the shell variables with which short commands reach the cluster.
+    /// Returns a shell script that sets the variables for connecting to the cluster without flags.
     fn environment(&self) -> String {
         let exe = std::env::current_exe().ok();
         let path = exe
@@ -186,7 +185,7 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         let servers = self.servers.iter_mut().filter_map(|server| server.process.take());
         for process in servers.chain(self.watcher.take()).collect::<Vec<_>>() {
-            // The reaper ends what cannot be ended here.
+            // Ignore errors, because the reaper kills any process that is left.
             drop(process.kill(&mut self.reaper));
         }
     }

@@ -8,8 +8,8 @@ use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// A shell that kills the child process groups when this process ends. It notices that by the end of its input,
-/// whatever the reason. It ignores the signals of a terminal, which would reach it together with this
+/// A helper shell that kills the child process groups when this process exits for any reason, which it
+/// detects by EOF on its stdin. It ignores terminal signals, which could otherwise kill it together with this
 /// process.
 #[derive(Debug)]
 pub struct Reaper {
@@ -30,7 +30,7 @@ rm -rf -- "$1"
 "#;
 
 impl Reaper {
-    /// Starts the shell. At the end, it also removes `dir`.
+    /// Starts the helper shell, which also removes `dir` when it exits.
     pub fn start(dir: &Path) -> io::Result<Self> {
         let mut shell = Command::new("sh")
             .args(["-c", REAP, "reaper"])
@@ -73,7 +73,7 @@ impl Process {
         Self::spawn(command, log, reaper)
     }
 
-    /// Starts any command in the same way. Its output is appended to `log`.
+    /// Starts `command` in its own process group, and appends its output to `log`.
     pub fn spawn(mut command: Command, log: &Path, reaper: &mut Reaper) -> io::Result<Self> {
         let log = File::options().create(true).append(true).open(log)?;
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).process_group(0);
@@ -87,7 +87,7 @@ impl Process {
         self.child.id()
     }
 
-    /// Whether it has ended.
+    /// Whether the process has exited.
     pub fn has_ended(&mut self) -> bool {
         self.child.try_wait().is_ok_and(|status| status.is_some())
     }
@@ -99,20 +99,20 @@ impl Process {
         if status.success() { Ok(()) } else { Err(io::Error::other(format!("kill -{name} failed"))) }
     }
 
-    /// Kills it, and waits until it has ended.
+    /// Kills the process, and waits for it to exit.
     pub fn kill(mut self, reaper: &mut Reaper) -> io::Result<()> {
         self.child.kill()?;
         self.reap(reaper)
     }
 
-    /// Waits until it has ended.
+    /// Waits for the process to exit, and unregisters it from the reaper.
     pub fn reap(&mut self, reaper: &mut Reaper) -> io::Result<()> {
         self.child.wait()?;
         reaper.send('-', self.child.id())
     }
 }
 
-/// The range of ports to try. It is below the ports that systems assign to clients, which could take one at
+/// The ports to try. They are below the ephemeral range, in which the OS could assign a port to a client at
 /// any time.
 const PORTS: std::ops::Range<u16> = 10_240..32_000;
 
@@ -120,7 +120,7 @@ const PORTS: std::ops::Range<u16> = 10_240..32_000;
 pub fn free_port() -> io::Result<u16> {
     static GIVEN: AtomicU32 = AtomicU32::new(0);
     let count = u32::from(PORTS.end - PORTS.start);
-    // Other processes that do the same start elsewhere.
+    // Derive the starting point from the PID, so that concurrent processes try different ports.
     let start = std::process::id().wrapping_mul(1_009);
     for _ in 0..count {
         let offset = start.wrapping_add(GIVEN.fetch_add(1, Ordering::Relaxed)) % count;

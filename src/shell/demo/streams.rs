@@ -9,7 +9,7 @@ use super::cluster::NAMES;
 pub(super) const DESCRIPTION: &str =
     "The stream ORDERS and its consumer have three replicas (R3). Each server also has an R1 stream.";
 
-/// Creates the streams. Tries until it works, because a new cluster cannot place them at once.
+/// Creates the streams, retrying until it succeeds, because a new cluster can't place them immediately.
 pub(super) async fn create(urls: &str) {
     while attempt(urls).await.is_none() {
         tokio::time::sleep(POLL_INTERVAL / 4).await;

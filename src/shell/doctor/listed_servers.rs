@@ -1,5 +1,7 @@
-//! Tries the login at each listed server. A watcher needs the others only when its own server stops, so a refusal
-//! would stay hidden until then.
+//! Tests the credentials on every configured server.
+//!
+//! A watcher connects to another server only when its current one stops. A server that rejects the
+//! credentials would therefore go unnoticed until the watcher has to fail over to it.
 
 use async_nats::ServerAddr;
 use futures_util::future::join_all;
@@ -11,7 +13,8 @@ use crate::shell::nats::connect::{Link, Retry, connect};
 use crate::tools::doctor::authentication::{self, AuthResult};
 use crate::tools::doctor::{Connection, Item};
 
-/// Reports each listed server that does not admit the login as the server of `nats` does.
+/// Reports each configured server that is unreachable, rejects the credentials, or accepts them for the wrong
+/// account.
 pub(super) async fn items(
     connection: Connection,
     config: &ConnectConfig,
@@ -23,7 +26,8 @@ pub(super) async fn items(
         Connection::Alerts => false,
     };
     let trials = config.servers.iter().map(|server| async move {
-        // A certificate and a WebSocket request need the host name.
+        // TLS verification and WebSocket requests need the host name, so their IP addresses can't be tested
+        // separately.
         let needs_name = tls || server.is_websocket();
         let addresses = if needs_name { None } else { several_addresses(config, server).await };
         let addresses = addresses.unwrap_or_else(|| vec![server.clone()]);

@@ -1,4 +1,4 @@
-//! Tries what the user of a connection may do, and reports the results. Every wait has a time limit.
+//! Tests the permissions of a connection's user. Every wait has a timeout.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,21 +21,22 @@ use crate::tools::doctor::{Item, Operation};
 
 /// The longest wait for a reply.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// How long to wait for a refusal if no reply can arrive.
+/// How long to wait for a permissions violation when the inbox is denied, so that no reply can arrive.
 const INBOX_DENIED_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long reports on an undelivered message are collected, if they name a subscriber by then.
+/// How long to collect trace events. The wait is extended if none of them has named a subscriber by then.
 const TRACE_WINDOW: Duration = Duration::from_millis(300);
-/// How long to wait for refusals after a reply. They were sent before it, but may arrive later over another
-/// channel.
+/// How long to wait for permissions violations after a reply. The server sends them before the reply, but the
+/// client may deliver them later, on another channel.
 const VIOLATION_WINDOW: Duration = Duration::from_millis(30);
-/// The most replies to one request.
+/// The maximum number of replies to collect for one request.
 const REPLIES_MAX: usize = 10_000;
 
 /// How many replies to expect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ExpectedReplies {
     One,
-    /// From all servers: until as many have arrived as for [`Probe::poll`], or no more arrive.
+    /// One reply per server: wait for as many replies as [`Probe::poll`] received, or until they stop
+    /// arriving.
     All,
 }
 
@@ -47,7 +48,7 @@ pub(super) type TimedPayload = (Vec<u8>, Stamp);
 pub(super) struct Responses {
     pub(super) sent_at: Option<Stamp>,
     pub(super) replies: Vec<TimedPayload>,
-    /// Nobody listens to the request (503).
+    /// The server returned "no responders" (503).
     pub(super) no_responders: bool,
     pub(super) denied: bool,
 }
@@ -57,7 +58,7 @@ impl Responses {
         self.no_responders || self.denied || self.replies.len() >= REPLIES_MAX
     }
 
-    /// Returns the result of the trial.
+    /// Interprets the responses as the result of a permission test.
     pub(super) fn tried(&self) -> Tried {
         match self.replies.len() {
             _ if self.denied => Tried::Refused,
@@ -68,25 +69,25 @@ impl Responses {
     }
 }
 
-/// A connection whose permissions are tried.
+/// A connection whose permissions are being tested.
 #[derive(Debug)]
 pub(super) struct Probe {
     connection: Link,
     clock: Clock,
     inbox: String,
-    /// Where reports on undelivered messages go. `None`: not determined yet. `Some(None)`: there is no such
-    /// place.
+    /// The subject for trace events. `None` means not determined yet, and `Some(None)` that no subject is
+    /// permitted.
     destination: Option<Option<String>>,
     subscription: Option<Subscriber>,
     number: u64,
     denied: BTreeSet<(Operation, String)>,
     responses: BTreeMap<u64, Responses>,
     reports: Vec<Vec<u8>>,
-    /// How many servers have answered the poll.
+    /// How many servers responded to the poll.
     servers: Option<usize>,
     /// Whether this user may not subscribe to replies.
     is_inbox_denied: bool,
-    /// Whether replies arrive under the shipped inbox prefix, because the configured one was refused.
+    /// Whether the probe fell back to [`SHIPPED_INBOX`], because the configured inbox prefix was denied.
     uses_shipped_inbox: bool,
 }
 
@@ -123,7 +124,7 @@ impl Probe {
         &self.connection.client
     }
 
-    /// Returns the result of a trial as an item.
+    /// Converts the result of a permission test into a report item.
     pub(super) fn judge(&self, permission: &Right, tried: &Tried) -> Item {
         if self.uses_shipped_inbox && permission.is_inbox() {
             permission.forgotten_flag()
@@ -132,8 +133,8 @@ impl Probe {
         }
     }
 
-    /// Asks all servers for `JSZ`, and waits as long as the first epoch of any other command. `statsz` is the reply
-    /// of the connected server, which counts the servers.
+    /// Requests `JSZ` from all servers, and waits as long as any other command does in its first epoch.
+    /// `statsz` is the connected server's reply, which contains the number of servers.
     pub(super) async fn poll(&mut self, statsz: Option<&Responses>) -> Responses {
         let (opened, number) = (self.clock.now(), self.send(super::PING_JSZ, "", &[]).await);
         let plan = History::default().plan(number, opened, self.timeout()).for_one_shot();
@@ -190,7 +191,7 @@ impl Probe {
         self.responses.remove(&number).unwrap_or_default()
     }
 
-    /// Subscribes to each of these subjects. Returns those that the server refused.
+    /// Subscribes to each subject, and returns all subjects for which the server has denied a subscription.
     pub(super) async fn subscribe(&mut self, subjects: impl Iterator<Item = String>) -> BTreeSet<String> {
         let mut subscribers = Vec::new();
         for subject in subjects {
@@ -201,7 +202,7 @@ impl Probe {
         denied.map(|(_, subject)| subject.clone()).collect()
     }
 
-    /// Publishes an event, and waits until the server has taken it.
+    /// Publishes an event, and waits until the server has accepted it.
     pub(super) async fn publish(&mut self, outgoing: &Outgoing) -> Result<(), String> {
         let payload = serde_json::to_vec(&outgoing.document()).map_err(|error| error.to_string())?;
         let (subject, headers) = (outgoing.subject.clone(), header_map(outgoing.sent_headers()));
@@ -215,8 +216,8 @@ impl Probe {
         reacted.then_some(()).ok_or_else(|| "the server did not confirm the message".to_owned())
     }
 
-    /// Tries to publish a message that no server delivers. Returns whether that is allowed, and who would
-    /// have received it.
+    /// Publishes a trace-only message, which no server delivers. Returns whether that is permitted, and who
+    /// would have received the message.
     pub(super) async fn publish_trace_only(
         &mut self,
         subject: &str,
@@ -258,7 +259,8 @@ impl Probe {
             if responses.no_responders {
                 return (Tried::Granted, Reach::Nobody);
             }
-            // A missing "no responders" proves a subscriber only if it could have arrived.
+            // The absence of "no responders" proves that there is a subscriber only if we can receive
+            // responses.
             if self.is_inbox_denied || !reacted {
                 return (Tried::Granted, Reach::Unknown("unknown, because this user receives no responses"));
             }
@@ -269,11 +271,11 @@ impl Probe {
         (by_permissions(why), Reach::Unknown(why))
     }
 
-    /// Returns where the report on an undelivered message may go, the best place first: to us, or else where
-    /// nobody receives it. The last places are subjects of requests: a server ignores a request without a
-    /// reply subject (nats-server 2.11 to 2.15, `server/events.go`).
+    /// Returns the candidate subjects for trace events, best first: our own inbox, and then subjects on which
+    /// the events are harmless. The last ones are request subjects, because a server ignores a request
+    /// without a reply subject (nats-server 2.11 to 2.15, `server/events.go`).
     ///
-    /// The server logs a violation for each place that it refuses, so known permissions are respected.
+    /// Subjects that are known to be denied are skipped, because the server logs each violation.
     fn destinations(&self, prefix: &str, info: Option<&UserInfo>) -> Vec<String> {
         let own = format!("{prefix}.doctor.{}", self.inbox.rsplit('.').next().unwrap_or_default());
         let mut all = vec![format!("{}.trace", self.inbox), own];
@@ -283,7 +285,8 @@ impl Probe {
         all
     }
 
-    /// Returns who would have received the message, if the reports of the servers come to us.
+    /// Returns who would have received the message. The names are known only if the trace events go to our
+    /// inbox.
     async fn reach(&mut self, reports_to_us: bool) -> Reach {
         if !reports_to_us {
             return Reach::Somebody(BTreeSet::new());
@@ -295,8 +298,8 @@ impl Probe {
         }
         let reports = std::mem::take(&mut self.reports);
         let who: BTreeSet<String> = reports.iter().flat_map(|report| reached(report)).collect();
-        // A server may send the message through a gateway without knowing of a subscriber there. So a report
-        // that names no subscriber means that there is none.
+        // A server may forward the message to a gateway without knowing of a subscriber there. So if the
+        // trace events name no subscriber, there is none.
         if who.is_empty() && !reports.is_empty() { Reach::Nobody } else { Reach::Somebody(who) }
     }
 
@@ -319,15 +322,13 @@ impl Probe {
         self.number
     }
 
-    /// Waits until the server has reacted to everything that was sent before. It handles the messages of one
-    /// connection in order, so any reaction to one more request proves that: a reply, "no responders" or a
-    /// refusal.
+    /// Waits until the server has processed everything sent so far, and returns whether that was confirmed.
+    /// The server handles a connection's messages in order, so any response to one more request is proof: a
+    /// reply, "no responders" or a permissions violation.
     ///
-    /// The server logs each refusal, so the request is one that a user with all permissions may send. A user
-    /// who may not send it, or who receives no replies, needs the refusals. They name only the subject, so
-    /// each request then has its own, below the one that is refused.
-    ///
-    /// Returns whether the reaction arrived.
+    /// The server logs each violation, so the request is normally one that a correctly configured user may
+    /// send. If the user can't send it or can't receive replies, a violation is the only possible response. A
+    /// violation names only the subject, so each request then uses a unique subject.
     async fn barrier(&mut self) -> bool {
         let mut key = (Operation::Publish, USER_INFO.to_owned());
         let needs_violation = self.is_inbox_denied || self.denied.contains(&key);
@@ -338,7 +339,8 @@ impl Probe {
         let until = self.until(self.timeout());
         let has_response = |responses: &Responses| responses.is_over() || !responses.replies.is_empty();
         while !self.denied.contains(&key) && !self.responses.get(&number).is_some_and(has_response) {
-            // The refusal of the inbox comes before this request is handled. No reply will follow.
+            // The violation for the inbox arrives before this request is handled, and means that no reply
+            // will follow.
             let cannot_get_reply = self.is_inbox_denied && !needs_violation;
             if cannot_get_reply || !self.receive(until).await {
                 break;
@@ -349,7 +351,7 @@ impl Probe {
         self.responses.remove(&number).as_ref().is_some_and(has_response) || self.denied.contains(&key)
     }
 
-    /// Handles what arrives next. Returns false if nothing arrives until `until`.
+    /// Handles the next message or connection event. Returns false if nothing arrives before `until`.
     async fn receive(&mut self, until: Instant) -> bool {
         enum Incoming {
             Event(LinkEvent),

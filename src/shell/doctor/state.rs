@@ -4,7 +4,7 @@ use crate::base::name::printable;
 use crate::shell::files::state_file::{StateLocation, Usable, usable};
 use crate::tools::doctor::{Item, Outcome};
 
-/// Returns the finding. Gives up on a disk that does not answer.
+/// Checks the state file, with a timeout in case the disk hangs.
 pub(super) async fn item(location: &StateLocation) -> Item {
     let (StateLocation::In(path) | StateLocation::IfPossible(path)) = location else {
         return Item::new(

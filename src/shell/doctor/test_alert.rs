@@ -1,4 +1,4 @@
-//! Sends a test alert and its end, on the connection and the subjects of real alerts.
+//! Publishes a test alert and its resolution, on the same connection and subjects as real alerts.
 
 use std::future::Future;
 use std::time::Duration;
@@ -12,10 +12,10 @@ use crate::shell::nats::connect::{Retry, connect};
 use crate::tools::doctor::test_alert::TestAlert;
 use crate::tools::doctor::{Item, Outcome};
 
-/// How long the alert fires. After 10 s, subscribers would learn from the heartbeats that it is not open.
+/// How long the test alert fires. After 10 s, subscribers would resolve it because no heartbeat lists it.
 const FIRING_DURATION: Duration = Duration::from_secs(5);
 
-/// Lets the alert fire for [`FIRING_DURATION`], or until `stop` is ready.
+/// Fires the test alert, and resolves it after [`FIRING_DURATION`] or when `stop` completes.
 pub(crate) async fn send(
     config: &ConnectConfig,
     options: &RunOptions,
@@ -42,7 +42,8 @@ pub(crate) async fn send(
         emit(Item::new("test", Outcome::Note, text));
         tokio::time::sleep(FIRING_DURATION).await;
     };
-    // The signal is watched before anything is sent, so that an interruption still sends the end.
+    // Poll `stop` first to install the signal handler, so that an interrupted test still sends the
+    // resolution.
     tokio::select! {
         biased;
         () = stop => {}

@@ -10,7 +10,7 @@ use crate::decide::watcher_report::{KnownGroup, WatcherReport};
 use crate::publish::event::Heartbeat;
 use crate::tools::doctor::watchers::Watchers;
 
-/// The most messages that are read in total.
+/// The maximum total number of messages to read.
 const MESSAGES_MAX: usize = 10_000;
 
 /// The subscriptions to the messages of other watchers.
@@ -19,12 +19,12 @@ pub(super) struct WatcherSubscriptions {
     pub(super) watchers: Watchers,
     /// The system that the last heartbeat named.
     pub(super) system: Option<String>,
-    /// The groups that it listed.
+    /// The meta groups that the last heartbeat listed.
     pub(super) report: WatcherReport,
 }
 
 impl WatcherSubscriptions {
-    /// Listens on the watching connection.
+    /// Subscribes to watcher messages and heartbeats on the polling connection.
     pub(super) async fn listen(client: &Client, prefix: &str) -> Self {
         let subscriber = client.subscribe(format!("{prefix}.watcher.*")).await;
         let mut others = Self {
@@ -37,16 +37,14 @@ impl WatcherSubscriptions {
         others
     }
 
-    /// Listens for heartbeats on this connection, too.
     pub(super) async fn subscribe_to_heartbeats(&mut self, client: &Client, prefix: &str) {
         if let Ok(subscriber) = client.subscribe(format!("{prefix}.heartbeat")).await {
             self.subscribers.push(subscriber);
         }
     }
 
-    /// Handles what has arrived and what arrives until `until`. Waits for nothing more if enough is known,
-    /// but what has arrived counts in any case: it may be from a second active watcher, or from another
-    /// version.
+    /// Handles messages until `until`, or until an active watcher has been found. Messages that are already
+    /// queued are always handled, because they may reveal a second active watcher or a different version.
     pub(super) async fn receive_until(&mut self, until: Instant) {
         for _ in 0..MESSAGES_MAX {
             let next = self.subscribers.next();

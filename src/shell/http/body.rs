@@ -1,4 +1,4 @@
-//! The bodies of answers: complete ones, and streams of snapshots.
+//! HTTP response bodies: fixed content, or a stream of server-sent events.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -16,14 +16,15 @@ use crate::present::report::exposition::Format;
 use crate::present::status::metrics;
 use crate::present::status_document::StatusDocument;
 
-/// After this time without news, a comment shows that the connection still works.
+/// After this long without an update, an SSE comment is sent to keep the connection alive.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 /// How long an event stream lasts. After that, the browser opens another one.
 const STREAM_MAX: Duration = Duration::from_secs(3_600);
 /// Tells a browser to wait 2,000 ms before it reconnects.
 const RETRY: &str = "retry: 2000\n\n";
 
-/// The data to show after an epoch. Each format is written once, and only on request.
+/// The data to serve after an epoch. The JSON, the event and the metrics are rendered on first use and
+/// cached.
 #[derive(Debug, Default)]
 pub(super) struct StatusSnapshot {
     document: StatusDocument,
@@ -66,7 +67,8 @@ impl StatusSnapshot {
     fn event(&self) -> Bytes {
         let event = || {
             let mut text = Vec::new();
-            // The status is `null` then, so it has no room for the reason.
+            // The status document is `null` before the first poll, so the rejection needs an event of its
+            // own.
             if let Some(rejection) = self.rejection().filter(|_| self.document.status.is_none()) {
                 text.extend(format!("event: rejection\ndata: \"{}\"\n\n", rejection.as_str()).bytes());
             }
@@ -79,7 +81,6 @@ impl StatusSnapshot {
     }
 }
 
-/// The body of an answer.
 #[derive(Debug)]
 pub(super) enum ResponseBody {
     /// A complete body.

@@ -1,8 +1,8 @@
-//! The open connections, and which one is closed when there are too many.
+//! Limits the number of open HTTP connections.
 //!
-//! A new connection is always served; the oldest one is closed for it. Probes and scrapes are short, and a
-//! client that opens many connections without a request must not block them. Live pages are kept; they have a
-//! limit of their own.
+//! If new connections were rejected at the limit, a client with many idle connections could block health
+//! probes and scrapes. The oldest connection is closed instead. Event streams are spared, because they have
+//! their own limit.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use tokio::task::AbortHandle;
 /// How many connections are served at once. Each needs about 20 kB.
 const CONNECTIONS_MAX: usize = 256;
 
-/// Whether a connection shows a live page.
+/// Whether a connection is streaming `/events` to a status page.
 pub(super) type IsLive = Arc<AtomicBool>;
 
 /// The connections, the oldest first.
@@ -23,7 +23,8 @@ pub(super) struct Connections {
 }
 
 impl Connections {
-    /// Adds a connection that is served by this task. If there are too many, closes another one.
+    /// Registers the task that serves a new connection. At the limit, closes the oldest connection that isn't
+    /// an event stream.
     pub(super) fn add(&mut self, task: AbortHandle, live: IsLive) {
         self.open.retain(|(task, _)| !task.is_finished());
         if self.open.len() >= CONNECTIONS_MAX {

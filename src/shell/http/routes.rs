@@ -1,4 +1,4 @@
-//! Chooses the answer to a request.
+//! Routes HTTP requests and builds their responses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,15 +25,13 @@ const STREAMS_MAX: usize = 128;
 
 const TEXT: &str = "text/plain; charset=utf-8";
 
-/// What is served at a path.
 struct Route {
     path: &'static str,
     response: fn(&Site, &HeaderMap) -> Response<ResponseBody>,
-    /// Whether it is for programs, which may use any name for this host, such as that of a service or a pod.
+    /// Whether clients other than browsers may use any `Host` header, such as the name of a service or pod.
     any_host: bool,
 }
 
-/// All paths.
 const ROUTES: [Route; 6] = [
     Route { path: "/", response: Site::page, any_host: false },
     Route { path: "/status.json", response: Site::document, any_host: false },
@@ -43,7 +41,7 @@ const ROUTES: [Route; 6] = [
     Route { path: "/readyz", response: Site::readiness, any_host: true },
 ];
 
-/// What is served, and under which names of this host.
+/// The state that all request handlers share.
 #[derive(Debug)]
 pub(super) struct Site {
     snapshots: watch::Receiver<Arc<StatusSnapshot>>,
@@ -65,13 +63,13 @@ impl Site {
         Self { snapshots, vitals, hosts, streams, policy: policy(), clock }
     }
 
-    /// Waits until nothing will be published any more.
+    /// Waits until the snapshot sender is dropped.
     pub(super) async fn closed(&self) {
         let mut snapshots = self.snapshots.clone();
         while snapshots.changed().await.is_ok() {}
     }
 
-    /// Answers a request. Its body is not read.
+    /// Builds the response to a request, including the security headers. The request body is never read.
     pub(super) fn response<B>(&self, request: &Request<B>) -> Response<ResponseBody> {
         let mut response = self.choose(request);
         let secure = [
@@ -99,7 +97,7 @@ impl Site {
         let named = request.headers().get(header::HOST).map(|host| host.to_str().unwrap_or_default());
         let named = uri.authority().map(|authority| authority.as_str()).or(named);
         match named {
-            // Only browsers are open to DNS rebinding, and they always send the name of the host.
+            // Only browsers are vulnerable to DNS rebinding, and they always send a `Host` header.
             _ if route.is_some_and(|route| route.any_host) && !is_from_browser(request.headers()) => {}
             None if request.version() == Version::HTTP_10 => {}
             Some(host) if access::is_our_host(host, &self.hosts) => {}
@@ -159,7 +157,7 @@ impl Site {
         probe_response(self.check_vitals(vitals::readiness).map_err(reason))
     }
 
-    /// Returns the state of the watcher now, judged by its last report and the age of that.
+    /// Runs `check` on the watcher's latest health report and that report's age.
     fn check_vitals(&self, check: fn(Option<&Vitals>, Duration) -> Result<(), String>) -> Result<(), String> {
         let last = *self.vitals.borrow();
         let age = last.map(|(at, _)| self.clock.now().since(at)).unwrap_or_default();
@@ -178,14 +176,13 @@ impl Site {
     }
 }
 
-/// Whether a browser may have sent this. Every browser sends its preferred language, and a page cannot
-/// prevent that; scrapers and probes do not send one.
+/// Whether the request may come from a browser. Every browser sends `Accept-Language`, and a web page can't
+/// prevent that. Scrapers and probes don't send it.
 fn is_from_browser(headers: &HeaderMap) -> bool {
     headers.contains_key(header::ACCEPT_LANGUAGE)
         || headers.get(header::USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Mozilla/"))
 }
 
-/// Returns the answer to a probe.
 fn probe_response(result: Result<(), String>) -> Response<ResponseBody> {
     match result {
         Ok(()) => plain(StatusCode::OK, "ok\n"),

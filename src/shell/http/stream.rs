@@ -14,7 +14,7 @@ use tokio::time::{Sleep, sleep};
 pub(super) struct WriteTimeoutStream {
     stream: TcpStream,
     limit: Duration,
-    /// Runs while a write is pending.
+    /// The timer for the write that is currently pending.
     timeout: Option<Pin<Box<Sleep>>>,
 }
 

@@ -43,6 +43,7 @@ fn millis(outcome: &Outcome) -> u128 {
     outcome.took.as_millis()
 }
 
+/// The second poll is needed only to check the routes.
 #[tokio::test(start_paused = true)]
 async fn healthy_cluster_needs_two_polls() {
     let outcome = check(|fake| {
@@ -97,7 +98,7 @@ async fn leaderless_group_waits_for_election() {
 async fn no_reply_fails_with_inbox_hint() {
     let outcome = check(|_| {}).await;
     let failure = outcome.observation.expect_err("a failure");
-    // The connected server answered `STATSZ`, but nothing answered the `JSZ` request.
+    // The connected server responded to `STATSZ`, but no server responded to `JSZ`.
     assert_eq!(failure.kind(), FailureKind::NoReply);
     assert!(failure.hint().contains("_INBOX.>"));
     let kinds = [Trouble::NotSystemAccount, Trouble::MayNotAsk, Trouble::MayNotHear, Trouble::Disconnected]

@@ -44,7 +44,7 @@ impl Out {
         self.terminal
     }
 
-    /// Whether stdout is a terminal that can do more than print lines.
+    /// Whether stdout is a terminal that supports full-screen drawing, unlike `TERM=dumb`.
     pub fn is_drawn_on(&self) -> bool {
         self.drawn_on
     }
@@ -59,12 +59,12 @@ impl Out {
         terminal_columns()
     }
 
-    /// Whether nobody reads the output any more.
+    /// Whether the reader has closed stdout.
     pub fn is_closed(&self) -> bool {
         self.closed || (!self.terminal && reader_is_gone())
     }
 
-    /// Writes `text`, which contains its own line ends.
+    /// Writes `text` without adding a newline.
     pub fn write(&mut self, text: &str) -> Result<(), Failure> {
         let written = self.stdout.write_all(text.as_bytes());
         self.check_write(written)
@@ -167,7 +167,7 @@ fn is_json() -> bool {
 
 /// Reports a failure and its hint.
 pub fn failed(failure: &Failure) {
-    // The reason of a failure is reported even if the log does not show errors.
+    // If the log filter suppresses errors, fall back to plain text, so that a failure is always reported.
     if is_json() && tracing::enabled!(tracing::Level::ERROR) {
         return tracing::error!(hint = failure.hint(), "{failure}");
     }
@@ -188,7 +188,7 @@ pub fn warn(message: &str) {
     write_labelled("warning: ", &printable(message));
 }
 
-/// Reports what was done.
+/// Writes an informational message to stderr.
 pub fn note(message: &str) {
     if is_json() {
         return tracing::info!("{message}");
@@ -196,12 +196,12 @@ pub fn note(message: &str) {
     write_labelled("", &printable(message));
 }
 
-/// Makes control characters visible, except line ends.
+/// Escapes control characters other than newlines.
 fn safe_lines(text: &str) -> String {
     text.split('\n').map(printable).collect::<Vec<_>>().join("\n")
 }
 
-/// Reports why a command line is not run, or prints the requested help.
+/// Prints a usage error or the requested help.
 pub fn refused(error: &clap::Error, env: &Env) {
     if !error.use_stderr() {
         // If the stream is closed, the error does not matter.
@@ -231,8 +231,8 @@ pub fn trace(output: &OutputFlags, env: &Env) {
     AS_JSON.store(json, Ordering::Relaxed);
     let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(log_writer);
     let subscriber = subscriber.with_ansi(color && !json).with_target(false);
-    // The logger would report a failed write with `eprintln!`, which then panics. A full disk under the log
-    // must not end a watcher.
+    // The logger would report a failed write with `eprintln!`, which then panics. A watcher must keep running
+    // when the disk that holds its log is full.
     let subscriber = subscriber.log_internal_errors(false);
     // Only a test can set a second subscriber; the first one stays.
     drop(match json {
@@ -245,11 +245,10 @@ pub fn trace(output: &OutputFlags, env: &Env) {
     }
 }
 
-/// Whether something is drawn on the terminal. Log lines in between would spoil it.
+/// Set while the live view owns the terminal, because log lines would corrupt the screen.
 static LOG_SUPPRESSED: AtomicBool = AtomicBool::new(false);
 
-/// Sets whether something is drawn on the terminal. If so, the log is written only if stderr is not a
-/// terminal.
+/// Suppresses log output while the live view owns the terminal. Has no effect if stderr is redirected.
 pub fn hold_back(hold: bool) {
     LOG_SUPPRESSED.store(hold, Ordering::Relaxed);
 }
@@ -273,7 +272,7 @@ pub fn write_file(path: &Path, text: &str) -> Result<(), Failure> {
     written.map_err(|error| failed(&error.to_string()))
 }
 
-// Names of release ae79cf5.
+// Deprecated module paths, kept for compatibility with release ae79cf5.
 #[doc(hidden)]
 #[expect(deprecated, reason = "this keeps the earlier path")]
 pub use crate::compat::report::{json, lines, nagios, prometheus, style, table, text};

@@ -1,15 +1,15 @@
-//! Whether each listed server admits the login.
+//! Reports whether each configured server accepts the credentials.
 
 use super::{Connection, Item, Outcome};
 
-/// The result of logging in at one address.
+/// The result of authenticating at one address.
 pub(crate) enum AuthResult {
     Accepted,
-    /// A server that has no users admits any login, but not to the system account.
+    /// A server without users accepts any credentials, but not for the system account.
     OtherAccount {
         address: String,
     },
-    /// The server has refused the login, or the TLS handshake has failed.
+    /// The server rejected the credentials, or the TLS handshake failed.
     Rejected {
         reason: String,
         hint: String,
@@ -19,7 +19,7 @@ pub(crate) enum AuthResult {
     },
 }
 
-/// Reports on the addresses of one listed server.
+/// Reports the problems among the results for all addresses of one configured server.
 pub(crate) fn judge(connection: Connection, results: &[AuthResult]) -> Vec<Item> {
     let item = |outcome, text: &str| Item::new("connection", outcome, connection.label().to_owned() + text);
     let (mut items, mut unreachable) = (Vec::new(), Vec::new());
@@ -37,7 +37,8 @@ pub(crate) fn judge(connection: Connection, results: &[AuthResult]) -> Vec<Item>
             AuthResult::Unreachable { reason } => unreachable.push(reason.as_str()),
         }
     }
-    // A name often has an IPv6 address on which nothing listens. A server that is down is no fault of the setup.
+    // Report this only if every address is unreachable, because a host name often has an unused IPv6 address.
+    // It is only a note, because a server that is down isn't a configuration error.
     if unreachable.len() == results.len() {
         let text = format!("the credentials could not be tested on every server: {}", unreachable.join("; "));
         items.push(

@@ -1,4 +1,4 @@
-//! When the user JWT expires. At that moment, the servers disconnect every watcher that uses it.
+//! Checks when the user JWT expires, because the servers then disconnect every watcher that uses it.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -19,7 +19,7 @@ pub(crate) enum JwtExpiry {
 }
 
 impl JwtExpiry {
-    /// Returns a sentence if the JWT has expired.
+    /// Returns an error message if the JWT has expired.
     pub(crate) fn expired(self, now: Stamp) -> Option<String> {
         let Self::At(second) = self else { return None };
         time_left(second, now).is_none().then(|| format!("the user JWT expired at {}", date(second)))
@@ -34,7 +34,7 @@ fn date(second: u64) -> String {
     humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(second.min(LAST_SECOND))).to_string()
 }
 
-/// Reports on a JWT that a server has accepted.
+/// Reports when a JWT expires. The server has already accepted it.
 pub(crate) fn judge(connection: Connection, expiry: JwtExpiry, now: Stamp) -> Item {
     let item = |outcome, text: &str| Item::new("connection", outcome, connection.label().to_owned() + text);
     let JwtExpiry::At(second) = expiry else { return item(Outcome::Ok, "the user JWT does not expire") };

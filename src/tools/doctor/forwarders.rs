@@ -1,5 +1,7 @@
-//! Whether `forward` runs in the system account. In any other one, applications can get messages to it that
-//! their permissions forbid them to publish.
+//! Checks that `forward` runs in the system account.
+//!
+//! In any other account, an application could forge or resolve an alert, because it can get a message to the
+//! forwarder even on a subject that its permissions don't let it publish to.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,18 +16,18 @@ pub(crate) const RISK: &str = "an application in its account can forge or resolv
 pub(crate) const REMEDY: &str =
     "run forward as a user of the system account, and let the watchers publish there";
 
-/// Returns the subject that only forwarders subscribe to. Whoever may subscribe to the alerts may subscribe to
-/// it, and no alert is published on it.
+/// Returns a subject that identifies forwarders, because only they subscribe to it. The permission to
+/// subscribe to alerts covers it, but no alert is published on it.
 pub(crate) fn marker(prefix: &str) -> String {
     format!("{prefix}.alert.forward")
 }
 
-/// Returns the body of [`PING_SUBSZ`] that asks who would receive this subject.
+/// Returns the [`PING_SUBSZ`] payload that lists the subscriptions matching `subject`.
 pub(crate) fn request(subject: &str) -> String {
     serde_json::json!({ "subscriptions": true, "test": subject }).to_string()
 }
 
-/// The accounts that subscribe to one subject, by the id of each server that has answered.
+/// The accounts that subscribe to one subject, keyed by the ID of each server that responded.
 #[derive(Debug)]
 pub(crate) struct Subscribers(BTreeMap<String, BTreeSet<String>>);
 
@@ -74,7 +76,7 @@ pub(crate) fn judge(forwarders: &Subscribers, system: &Subscribers) -> Option<It
     (!others.is_empty()).then(|| outside(&format!("forward is running in {accounts},")))
 }
 
-/// Returns the warning, which begins with these words.
+/// Returns the warning about a forwarder outside the system account. Its text starts with `beginning`.
 pub(crate) fn outside(beginning: &str) -> Item {
     Item::new("forward", Outcome::Warning, format!("{beginning} outside the system account, so {RISK}"))
         .next(REMEDY)

@@ -1,4 +1,4 @@
-//! What the answers of servers mean for a watcher: each becomes an item that says what to do next.
+//! Evaluates the servers' responses for `doctor`, and turns them into report items with advice.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,27 +26,29 @@ pub fn connected(connection: Connection, server: &str, address: &str, version: &
     Item::new("connection", Outcome::Ok, text)
 }
 
-/// What is known about the account of the connection that collects epochs.
+/// What is known about the account of the polling connection.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AccountFacts<'a> {
-    /// Its name, if the server reported it.
+    /// The account name, if the server reported it.
     pub name: Option<&'a str>,
-    /// How many servers answered `JSZ`.
+    /// How many servers responded to `JSZ`.
     pub heard: usize,
-    /// Whether nobody in this account answers `JSZ`.
+    /// Whether the `JSZ` request got "no responders".
     pub nobody_answers: bool,
-    /// Whether requests are imported: those to all servers are answered, but not those to a single server.
+    /// Whether the account imports the requests, in which case `PING` requests work but requests to a single
+    /// server don't.
     pub imported: bool,
 }
 
-/// What to do about a login outside the system account. A new server has that account, but no user in it.
+/// The hint for a user outside the system account. A new server has a system account, but no user in it.
 pub(crate) const SYSTEM_USER_HINT: &str = "connect as a user of the system account, which is set by \
     system_account in the server's configuration ($SYS by default). To add a user, follow \
     \"Permissions\" in the manual, because a wrong edit can disable the server's authentication, or lock your \
     clients out";
 
-/// The same for a server that asks for no login. Only such a server gets a line to paste: beside a login in the
-/// server's flags, that line admits everybody after a reload (measured, 2.10 and 2.15).
+/// Replaces [`SYSTEM_USER_HINT`] for a server that requires no authentication. Only this hint has a
+/// configuration line to paste: on a server with credentials in its flags, that line lets anyone connect
+/// after a reload (measured, 2.10 and 2.15).
 pub(crate) const FIRST_SYSTEM_USER_HINT: &str = "connect as a user of the system account. If you have just \
     added one, look in the server's log for a failed reload. This server does not require authentication. \
     If its only flag is -c, and it has no accounts, authorization, mqtt or websocket block, add this line to \
@@ -112,7 +114,7 @@ pub fn leaf(server_id: &str, servers: &[ServerView]) -> Option<Item> {
     })
 }
 
-/// Reports the versions of the servers that answered.
+/// Reports the versions of the servers that responded.
 pub fn versions(servers: &[ServerView]) -> Option<Item> {
     let mut by_version: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for server in servers {
@@ -149,7 +151,7 @@ pub fn versions(servers: &[ServerView]) -> Option<Item> {
     })
 }
 
-/// Reports the servers whose health check can hang them, and is therefore not asked.
+/// Reports the servers whose version can deadlock in a full health check, which metawatch therefore skips.
 pub(crate) fn deadlock(servers: &[ServerView]) -> Option<Item> {
     let can_hang = |server: &&ServerView| healthz_can_deadlock(server.version.as_str());
     let names =
@@ -209,22 +211,21 @@ fn group(group: &GroupView, step: &Step) -> Item {
     }
 }
 
-/// A reading of a server's clock, with the times of the request and of the answer. All are in nanoseconds
-/// since 1970.
+/// A reading of a server's clock, with the times of the request and the response, in nanoseconds since 1970.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClockReading {
     /// The name of the server.
     pub server: String,
     /// When the request was sent, by our clock.
     pub asked_ns: i64,
-    /// When the answer arrived, by our clock.
+    /// When the response arrived, by our clock.
     pub heard_ns: i64,
-    /// The time in the answer.
+    /// The time in the response, by the server's clock.
     pub told_ns: i64,
 }
 
 impl ClockReading {
-    /// Reads the clock from a server's answer to any request.
+    /// Reads the server's clock from its response to any system request.
     pub fn of(payload: &[u8], asked_ns: i64, heard_ns: i64) -> Option<Self> {
         #[derive(Deserialize)]
         struct Reply {
@@ -242,7 +243,8 @@ impl ClockReading {
         Some(Self { server: printable(&name).into_owned(), asked_ns, heard_ns, told_ns })
     }
 
-    /// Returns how far its clock is at least ahead of ours, in nanoseconds; negative if it is behind.
+    /// Returns the smallest clock offset that the round trip can't explain, in nanoseconds. It is positive if
+    /// the server's clock is ahead of ours.
     fn ahead_ns(&self) -> i64 {
         if self.told_ns > self.heard_ns {
             self.told_ns.saturating_sub(self.heard_ns)
@@ -277,20 +279,20 @@ pub fn clocks(readings: &[ClockReading]) -> Option<Item> {
     Some(Item::new("clocks", Outcome::Warning, text).next(whose))
 }
 
-/// Who receives alerts now.
+/// Who is currently subscribed to alerts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reach {
-    /// Somebody. Holds their names, if the servers report them.
+    /// There are subscribers. The set has their names, if the servers reported them.
     Somebody(BTreeSet<String>),
-    /// Nobody.
+    /// There are no subscribers.
     Nobody,
-    /// The server is too old to report it.
+    /// The server is too old to support message tracing.
     TooOld,
-    /// It could not be determined, for this reason.
+    /// The subscribers couldn't be determined, for the given reason.
     Unknown(&'static str),
 }
 
-/// Returns who would have received a message, from a server's trace of one that it did not deliver.
+/// Returns who would have received a trace-only message, according to a server's trace event.
 pub fn reached(report: &[u8]) -> BTreeSet<String> {
     #[derive(Deserialize)]
     struct Report {
@@ -309,7 +311,7 @@ pub fn reached(report: &[u8]) -> BTreeSet<String> {
         acc: String,
         #[serde(default)]
         stream: String,
-        /// Why it would not have been delivered there, such as a deny list of the subscriber.
+        /// Why the message wouldn't have been delivered, such as the subscriber's deny list.
         #[serde(default)]
         error: String,
     }
@@ -351,7 +353,7 @@ pub fn arrival(reach: &Reach, prefix: &str, account: Option<&str>) -> Item {
                  there, or publish to that account with --alert-creds",
             )
         }
-        // The user can do nothing to find out more.
+        // This is only a note, because no change to the configuration would reveal the subscribers.
         Reach::TooOld => {
             let why = "listing them requires nats-server 2.11 or later";
             Item::new("alerts", Outcome::Note, format!("subscribers of {subject} are unknown, because {why}"))
@@ -362,7 +364,7 @@ pub fn arrival(reach: &Reach, prefix: &str, account: Option<&str>) -> Item {
     }
 }
 
-/// Reports which stream stores alerts, from the answer of JetStream to the request for its name.
+/// Reports which stream stores alerts, based on the response to `$JS.API.STREAM.NAMES`.
 pub fn stream(response: Option<&[u8]>, denied: bool, reach: &Reach, grant: Grant, prefix: &str) -> Item {
     #[derive(Deserialize)]
     struct Names {
@@ -375,7 +377,7 @@ pub fn stream(response: Option<&[u8]>, denied: bool, reach: &Reach, grant: Grant
         #[serde(default)]
         description: String,
     }
-    // The file has the subjects of the default prefix.
+    // The example stream configuration uses the default prefix.
     let subjects = if prefix == event::PREFIX {
         String::new()
     } else {

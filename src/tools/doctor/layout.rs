@@ -6,10 +6,9 @@ use super::{Item, Outcome};
 use crate::base::name::Name;
 use crate::observe::view::GroupView;
 
-/// How many notes a system gets.
+/// The maximum number of layout notes for the whole system.
 const NOTES_MAX: usize = 8;
 
-/// Returns the notes on these groups.
 pub(crate) fn notes(groups: &[GroupView]) -> impl Iterator<Item = Item> {
     let of_group = |group: &GroupView| {
         let clusters = group.peers.iter().filter(|peer| peer.member).map(|peer| &peer.cluster);
@@ -18,7 +17,7 @@ pub(crate) fn notes(groups: &[GroupView]) -> impl Iterator<Item = Item> {
     groups.iter().flat_map(of_group).take(NOTES_MAX)
 }
 
-/// `clusters` has the cluster of each member; an empty name if that is not known.
+/// Returns the notes for one group. `clusters` has each peer's cluster name, which is empty if unknown.
 fn of_layout<'a>(group: &Name, size: u64, clusters: impl Iterator<Item = &'a Name>) -> Vec<Item> {
     let quorum = size / 2 + 1;
     let note = |text: String| Item::new("layout", Outcome::Note, format!("{group}: {text}"));
@@ -53,7 +52,8 @@ fn of_layout<'a>(group: &Name, size: u64, clusters: impl Iterator<Item = &'a Nam
 mod tests {
     use super::*;
 
-    /// Each letter is a member, and names its cluster. That of `?` is not known.
+    /// Each letter in `peers` stands for a peer in the cluster of that name. `?` is a peer whose cluster is
+    /// unknown.
     fn notes_on(peers: &str) -> Vec<String> {
         let clusters: Vec<Name> =
             peers.chars().map(|one| Name::new(String::from(one).trim_matches('?'))).collect();

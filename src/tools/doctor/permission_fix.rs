@@ -1,8 +1,11 @@
-//! The permissions to give a user who lacks some. **Invariant:** applying them takes no right away.
+//! Generates the configuration that gives a user its missing permissions.
 //!
-//! In nats-server a user without an allow list may do everything that is not denied. The first entry of such
-//! a list forbids all the rest, and `allow_responses` creates the list for publishing (`server/auth.go`,
-//! `validateResponsePermissions`). So only lists that exist are extended.
+//! A careless fix can lock the user out. In nats-server, a user without an allow list may do everything that
+//! isn't denied, so adding the first entry forbids all other subjects. `allow_responses` also creates an
+//! allow list for publishing (`server/auth.go`, `validateResponsePermissions`). Only existing lists are
+//! therefore extended.
+//!
+//! **Invariant:** applying the fix never removes a permission.
 
 use std::collections::BTreeSet;
 
@@ -22,27 +25,27 @@ pub enum Users {
     Jwt(JwtUser),
 }
 
-/// A user as nsc knows it.
+/// The identity of a JWT user, for `nsc` commands.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JwtUser {
     /// The name of the user.
     pub name: String,
-    /// The key of its account.
+    /// The public key of the user's account.
     pub account: String,
 }
 
-/// What a user needs, and what is known of the permissions that it has.
+/// The permissions that a user needs, and what is known about its current permissions.
 pub(crate) struct PermissionFix<'a> {
     pub(crate) connection: Connection,
     pub(crate) needed: &'a [Right],
-    /// The operations of which the server refused at least one.
+    /// The operations for which the server denied at least one subject.
     pub(crate) denied_operations: BTreeSet<Operation>,
-    /// What the server reported about the user, if it could be asked.
+    /// The user's current permissions, if the server reported them.
     pub(crate) info: Option<&'a UserInfo>,
 }
 
 impl PermissionFix<'_> {
-    /// Returns the instruction, and what to paste or run.
+    /// Returns the instructions, followed by a configuration block or `nsc` commands.
     pub(crate) fn text(&self, users: &Users) -> String {
         let whose = match self.connection {
             Connection::Watching => "the monitoring user",
@@ -94,7 +97,7 @@ impl PermissionFix<'_> {
         list
     }
 
-    /// Returns what other watchers, `forward` and `history` may be using with the same login.
+    /// Returns the subjects that other watchers, `forward` and `history` may need if they share this user.
     fn probably_used(&self, operation: Operation) -> BTreeSet<String> {
         let mut subjects = self.needed.iter().map(|permission| permission.grant.subject.as_str());
         let prefix = subjects.find_map(|subject| subject.strip_suffix(".watcher.*"));
@@ -111,8 +114,8 @@ impl PermissionFix<'_> {
         self.info.map(|info| info.denied(operation)).unwrap_or_default()
     }
 
-    /// Names the deny entries that stand in the way. Dropping one may allow far more than a watcher needs, so
-    /// that is left to the operator.
+    /// Lists the deny entries that block a required subject. Removing an entry may allow far more than a
+    /// watcher needs, so that is left to the operator.
     fn denials(&self) -> String {
         let entries = self.needed.iter().flat_map(|permission| {
             let denied = self.denied(permission.grant.operation).iter();

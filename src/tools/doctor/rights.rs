@@ -1,41 +1,40 @@
-//! The permissions that a watcher uses, and what is missing without each of them.
+//! The permissions ("rights") that a watcher uses, and what stops working without each of them.
 
 use super::user_info::{USER_INFO, UserInfo};
 use super::{Connection, Grant, Item, Operation, Outcome};
 use crate::base::name::printable;
 
-/// The inbox prefix to which the shipped users may subscribe.
+/// The inbox prefix that the users in our example configurations may subscribe to.
 pub(crate) const SHIPPED_INBOX: &str = "_METAWATCH";
 
-/// How important a permission is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Importance {
-    /// Without it, the watcher sees nothing or reports nothing.
+    /// Without this permission, the watcher can't monitor the servers or publish alerts.
     Vital,
-    /// Without it, the watcher is slower or reports less.
+    /// Without this permission, the watcher is slower or reports less.
     Useful,
-    /// It is only needed for a feature that not everybody wants.
+    /// Only an optional feature needs this permission.
     Optional,
 }
 
 /// How to test a permission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trial {
-    /// By subscribing.
+    /// Subscribe to the subject.
     Subscribe,
-    /// By sending the same request as a watcher.
+    /// Send the same request as a watcher.
     Request,
-    /// By a message that no server delivers ([`trace_only`]), or by the permissions that the server reports
-    /// for our user.
+    /// Publish a message that no server delivers ([`trace_only`]), or else check the permissions that the
+    /// server reports for our user.
     Undelivered,
 }
 
-/// A permission of a watcher.
+/// A NATS permission that a watcher uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Right {
     /// The permission, and the connection that needs it.
     pub grant: Grant,
-    /// How to test it.
+    /// How to test the permission.
     pub trial: Trial,
     /// The subject to test, which the permission covers.
     pub tried: String,
@@ -43,20 +42,20 @@ pub struct Right {
     without: &'static str,
 }
 
-/// The result of a test.
+/// The result of testing a permission.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Tried {
-    /// It was not refused.
+    /// The server did not deny the operation.
     Granted,
-    /// The request got this many answers.
+    /// The request got this many responses.
     Answered(usize),
-    /// The request was not refused, but nobody is there to answer it.
+    /// The request was permitted, but had no responders.
     NobodyThere,
-    /// The request was not refused, but no answer arrived.
+    /// The request wasn't denied, but timed out.
     Silence,
-    /// The server refused it.
+    /// The server reported a permissions violation.
     Refused,
-    /// It could not be tested, for this reason.
+    /// The permission couldn't be tested, for the given reason.
     NotTried(&'static str),
 }
 
@@ -67,12 +66,12 @@ pub fn trace_only(destination: &str) -> [(&'static str, String); 2] {
     [("Nats-Trace-Dest", destination.to_owned()), ("Nats-Trace-Only", "true".to_owned())]
 }
 
-/// Whether a server of this version supports undelivered messages. Older servers would deliver them.
+/// Whether a server of this version supports trace-only messages. Older servers would deliver them.
 pub fn knows_traces(version: &str) -> bool {
     crate::observe::wire::version::has_message_tracing(version)
 }
 
-/// Returns the permissions for the connection that collects epochs, in the order of their use.
+/// Returns the permissions for the polling connection, in the order in which they are used.
 pub fn of_watching(inbox_prefix: &str, prefix: &str, server_id: &str) -> Vec<Right> {
     let request = |granted: &str, tried: String| (Trial::Request, granted.to_owned(), tried);
     let subscribe = |subject: String| (Trial::Subscribe, subject.clone(), subject);
@@ -139,8 +138,8 @@ pub fn of_watching(inbox_prefix: &str, prefix: &str, server_id: &str) -> Vec<Rig
     .collect()
 }
 
-/// Returns the permissions for publishing over this connection. `confirms_delivery`: the watcher requests a confirmation
-/// that alerts have arrived, as it does in core mode on a separate connection.
+/// Returns the permissions for publishing alerts on `connection`. Set `confirms_delivery` if the watcher
+/// confirms each delivery with a request, as it does in core mode on a separate connection.
 pub fn of_alerts(
     connection: Connection,
     inbox_prefix: &str,
@@ -218,7 +217,8 @@ pub fn of_alerts(
     permissions
 }
 
-/// Reports if this user may not reply to requests. No subject that could be tested covers that permission.
+/// Reports if this user may not reply to requests. This relies on the user info, because there is no subject
+/// with which to test that permission.
 pub fn replies(info: &UserInfo) -> Option<Item> {
     let text = "no permission to reply to requests, so the watchers' NATS service cannot respond";
     // Without an allow list, allow_responses would forbid the user to publish anything else.
@@ -263,7 +263,8 @@ impl Right {
         }
     }
 
-    /// Reports a refused inbox of a user who may subscribe to the shipped one: it lacks a flag, not a right.
+    /// Reports a denied inbox for a user that may subscribe to [`SHIPPED_INBOX`]. The fix is to set the inbox
+    /// prefix flag, not to add a permission.
     #[cfg(feature = "shell")]
     pub(crate) fn forgotten_flag(&self) -> Item {
         let next = format!(
@@ -273,7 +274,7 @@ impl Right {
         Item { add: None, ..self.judge(&Tried::Refused) }.next(next)
     }
 
-    /// Returns the result of a test as an item.
+    /// Converts the result of testing this permission into a report item.
     pub fn judge(&self, tried: &Tried) -> Item {
         let Grant { operation, subject, .. } = &self.grant;
         let what = format!("{} {}", operation.as_str(), printable(subject));

@@ -1,5 +1,5 @@
-//! The events of `doctor --test-alert`. They have a check code of their own, so that nothing that acts on a
-//! real check acts on them.
+//! The events of `doctor --test-alert`. They have their own check code, so that they don't trigger automation
+//! for a real check.
 
 use std::collections::BTreeMap;
 
@@ -10,13 +10,13 @@ use crate::decide::check::Severity;
 use crate::pipeline::Settings;
 use crate::publish::event::{AlertEvent, Details, EVENT_TYPE, EventEpoch, EventGroup, Outgoing};
 
-/// It has the form of the other codes, because routes of an Alertmanager match on that.
+/// The check code of the test alert. It has the same form as the real codes, because Alertmanager routes
+/// match on that form.
 const CODE: &str = "METAWATCH_000";
 
-/// One test.
 pub(crate) struct TestAlert<'a> {
     pub(crate) settings: &'a Settings,
-    /// The id of the system, if that is known. Its heartbeats then end the alert if the end is lost.
+    /// The system ID, if known. It lets the system's heartbeats resolve the alert if the resolution is lost.
     pub(crate) system: Option<String>,
     pub(crate) since: Stamp,
 }
@@ -27,7 +27,7 @@ impl TestAlert<'_> {
         self.with_copy(self.event())
     }
 
-    /// Returns its end, and the copy.
+    /// Returns the resolution, and its copy for the critical subject.
     pub(crate) fn resolved(&self, now: Stamp) -> Vec<Outgoing> {
         let firing = self.event();
         self.with_copy(AlertEvent {

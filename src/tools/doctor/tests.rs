@@ -1,4 +1,4 @@
-//! What the findings of `metawatch doctor` mean, without a server.
+//! Tests how `metawatch doctor` evaluates and formats its results, without a server.
 
 use std::collections::BTreeSet;
 
@@ -137,7 +137,7 @@ fn missing_permission_severity_and_fix() {
         assert!(item.text.contains(subject), "{item:?}");
     }
     assert_eq!(of("$SYS.REQ.SERVER.*.STATSZ").tried, "$SYS.REQ.SERVER.NABC.STATSZ");
-    // A separate connection needs an inbox, and in core mode requests a confirmation of what has arrived.
+    // A separate alert connection also needs an inbox and, in core mode, the request that confirms delivery.
     let count = |connection, confirms_delivery| {
         rights::of_alerts(connection, "_INBOX", "metawatch", confirms_delivery).len()
     };

@@ -18,7 +18,7 @@ const TEXT_WIDTH: usize = 80 - OUTCOME_WIDTH - TOPIC_WIDTH;
 pub fn lines(item: &Item, style: Style) -> String {
     let outcome = style.paint(tone(item.outcome), item.outcome.as_str());
     let pad = " ".repeat(OUTCOME_WIDTH - item.outcome.as_str().len());
-    // JSON keeps the released word.
+    // JSON keeps the topic `right` for compatibility.
     let topic = if item.topic == "right" { "permission" } else { item.topic };
     let mut text = format!("{outcome}{pad}{}", block(topic, &item.text));
     let indent = " ".repeat(OUTCOME_WIDTH);
@@ -37,7 +37,7 @@ pub(crate) fn with_short_names(item: Item, names: &ShortNames) -> Item {
     if width(&item.text) <= TEXT_WIDTH { item } else { Item { text: names.apply(&item.text), ..item } }
 }
 
-/// Returns what follows the last item.
+/// Returns the summary that is printed after the last item.
 pub fn end(report: &DoctorReport, style: Style) -> String {
     let tone = if report.code == 0 { Tone::Good } else { Tone::Strong };
     let mut parts = report.summary.split("; ");
@@ -45,12 +45,12 @@ pub fn end(report: &DoctorReport, style: Style) -> String {
     parts.fold(first, |text, part| text + part + "\n")
 }
 
-/// Whether text only counts this item, with [`granted`].
+/// Whether this item is a granted permission, which the text output only counts in [`granted`].
 pub(crate) fn is_counted(item: &Item) -> bool {
     item.topic == "right" && item.outcome == Outcome::Ok
 }
 
-/// Returns one line for all permissions that the users have.
+/// Returns a single line that counts the granted permissions.
 pub(crate) fn granted(report: &DoctorReport, style: Style) -> String {
     let all = report.items.iter().filter(|item| item.topic == "right").count();
     match report.items.iter().filter(|item| is_counted(item)).count() {
@@ -59,13 +59,13 @@ pub(crate) fn granted(report: &DoctorReport, style: Style) -> String {
     }
 }
 
-/// Returns all permissions that a watcher needs, for a user of whose present ones nothing is known.
+/// Returns instructions for granting all of `rights` to a user whose current permissions are unknown.
 pub fn permissions(connection: Connection, rights: &[Right], users: &Users) -> String {
     let denied_operations = BTreeSet::from([Operation::Publish, Operation::Subscribe]);
     PermissionFix { connection, needed: rights, denied_operations, info: None }.text(users)
 }
 
-/// Formats a word and a text, whose further lines are aligned below its first one.
+/// Formats `label` followed by `text`, which is wrapped with a hanging indent.
 fn block(label: &str, text: &str) -> String {
     let mut block = String::new();
     for (number, line) in wrapped(text, TEXT_WIDTH).iter().enumerate() {

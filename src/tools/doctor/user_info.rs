@@ -4,10 +4,10 @@ use serde::Deserialize;
 
 use super::Operation;
 
-/// The subject of the request. Any user of any account that may publish it gets an answer. Source:
-/// nats-server 2.10 to 2.15, `server/events.go` (`userInfoReq`).
+/// The subject of the user info request. It works in every account, for any user that may publish to it.
+/// Source: nats-server 2.10 to 2.15, `server/events.go` (`userInfoReq`).
 pub const USER_INFO: &str = "$SYS.REQ.USER.INFO";
-/// The largest answer that is read, in bytes.
+/// The maximum size of a response, in bytes.
 const BYTES_MAX: usize = 256 << 10;
 
 /// Our user and its permissions.
@@ -66,9 +66,9 @@ struct Subjects {
 }
 
 impl UserInfo {
-    /// Reads the answer of the server with this id, to which we are connected; returns `None` for any other.
-    /// Up to 2.11.6, any server of the cluster may answer, and one that we are not connected to reports the
-    /// permissions of a route, which are unlimited (measured, 2.10.25).
+    /// Decodes a response from the connected server, `server_id`, and returns `None` for any other server's.
+    /// Up to 2.11.6, any server in the cluster may respond, and the others report a route's permissions,
+    /// which are unlimited (measured, 2.10.25).
     pub fn decode(payload: &[u8], server_id: &str) -> Option<Self> {
         let fits = payload.len() <= BYTES_MAX;
         let Reply { server, data } = fits.then(|| serde_json::from_slice::<Reply>(payload).ok()).flatten()?;
@@ -77,7 +77,7 @@ impl UserInfo {
         (server.id == server_id).then_some(Self { user, account, permissions })
     }
 
-    /// Whether the user may do this on this subject, which has no wildcards.
+    /// Whether the user may perform `operation` on `subject`, which must have no wildcards.
     pub fn may(&self, operation: Operation, subject: &str) -> bool {
         let names = |list: &[String]| list.iter().any(|one| covers(one, subject));
         let allowed = self.allowed(operation);
@@ -106,13 +106,13 @@ impl UserInfo {
         self.permissions.as_ref()?.responses.as_ref().map(|responses| (responses.max, responses.ttl))
     }
 
-    /// Whether the user may answer requests: any, or at least those with the usual reply subjects.
+    /// Whether the user may reply to requests, through `allow_responses` or by publishing to `_INBOX`.
     pub fn may_respond(&self) -> bool {
         self.responses().is_some() || self.may(Operation::Publish, "_INBOX.doctor.1")
     }
 }
 
-/// Whether a configured subject covers this one, which has no wildcards. A queue name after it is ignored.
+/// Whether the permission `pattern` matches the literal `subject`. A queue name after the pattern is ignored.
 pub(super) fn covers(pattern: &str, subject: &str) -> bool {
     let pattern = pattern.split_whitespace().next().unwrap_or_default();
     let (mut wanted, mut tokens) = (pattern.split('.'), subject.split('.'));

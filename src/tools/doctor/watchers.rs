@@ -9,29 +9,29 @@ use crate::base::name::{join_some, printable};
 use crate::publish::event::Heartbeat;
 use crate::watcher::election::{MESSAGE_VERSION, PeerMessage, Role};
 
-/// The largest number of watchers that are tracked. Further ones appear only in the count of the heartbeats.
+/// The maximum number of watchers to track. Any others appear only in the count that heartbeats report.
 const WATCHERS_MAX: usize = 64;
 /// The largest message that is read, in bytes. Watchers send no larger ones.
 const BYTES_MAX: usize = 1 << 20;
 
-/// What was received from other watchers.
+/// What `doctor` has learned from the watchers' messages and heartbeats.
 #[derive(Clone, Debug, Default)]
 pub struct Watchers {
-    /// Their names and roles, by instance.
+    /// Each watcher's name and role, by instance ID.
     roles: BTreeMap<String, (String, Role)>,
-    /// What keeps a watcher from doing its work, by instance, with its name.
+    /// The name and problem of each watcher that can't do its job, by instance ID.
     problems: BTreeMap<String, (String, WatcherProblem)>,
-    /// The names of watchers whose messages have another version.
+    /// The names of watchers that use another version of the message format.
     incompatible: BTreeSet<String>,
-    /// The senders of heartbeats, by instance: name, version of metawatch, and how many watchers they count.
+    /// The name, version and reported watcher count of each heartbeat sender, by instance ID.
     heartbeat_senders: BTreeMap<String, (String, String, u64)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum WatcherProblem {
-    /// It sees no server, or has no connection for alerts.
+    /// The watcher gets no response from any server, or its alert connection is down.
     Blind,
-    /// It may not publish alerts, or cannot save its state.
+    /// The watcher isn't permitted to publish alerts, or can't save its state.
     Unfit,
 }
 
@@ -54,10 +54,10 @@ impl Watchers {
                     self.roles.remove(&message.instance);
                     self.problems.remove(&message.instance);
                 } else if self.roles.len() < WATCHERS_MAX {
-                    // Sidecars share a name, and differ in their server.
+                    // Sidecars all have the same name, so add the server to distinguish them.
                     let PeerMessage { name, server, .. } = &message;
                     let name = if server.is_empty() { name.clone() } else { format!("{name} on {server}") };
-                    // One that is joining has not looked yet.
+                    // A watcher that is still joining hasn't polled the servers yet.
                     if !message.sees_servers && message.role != Role::Joining {
                         let trouble =
                             if message.unfit { WatcherProblem::Unfit } else { WatcherProblem::Blind };
@@ -82,7 +82,8 @@ impl Watchers {
         }
         if let Ok(Heartbeat { monitor, watchers, epoch, .. }) = serde_json::from_slice::<Heartbeat>(payload) {
             if epoch.heard == 0 {
-                // Only its messages to other watchers name its server, and they may have come first.
+                // Prefer the name from the watcher's election messages, because only that name includes its
+                // server.
                 let name = self.roles.get(&monitor.instance).map_or(&monitor.name, |(name, _)| name);
                 self.problems.insert(monitor.instance.clone(), (name.clone(), WatcherProblem::Blind));
             }
@@ -116,7 +117,8 @@ impl Watchers {
             .or_else(|| report(WatcherProblem::Unfit, Outcome::Warning, unfit, "check its log"))
     }
 
-    /// Reports what is known about them. `can_subscribe`: this user can receive messages of watchers at all.
+    /// Reports the state of the watchers. `can_subscribe` is whether this user may subscribe to their
+    /// messages.
     pub fn judge(&self, can_subscribe: bool, own_version: &str) -> Item {
         if let Some(trouble) = self.trouble() {
             return trouble;

@@ -1,4 +1,5 @@
-//! Finds the JSON values in a text, and tells epochs from replies. The time is linear in the length of the text.
+//! Finds the JSON values in a text, and classifies them as recorded epochs or bare replies. This runs in
+//! linear time.
 
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -6,7 +7,7 @@ use serde_json::value::RawValue;
 use super::{RecordedEpoch, RecordedEvent, VERSION, bounded};
 use crate::base::name::parser_error;
 
-/// A value in a file.
+/// A JSON value from a recording, or from a file of saved replies.
 #[derive(Debug)]
 pub enum Item<'a> {
     /// A recorded epoch, or a capture: any object with `replies`.
@@ -21,16 +22,16 @@ pub enum Item<'a> {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {detail}")]
 pub struct BadLine {
-    /// The line on which it starts, from 1.
+    /// The line on which the value starts, counting from 1.
     pub line: u64,
-    /// What is wrong with it.
+    /// Why the value couldn't be read.
     pub detail: String,
 }
 
 /// A JSON object and the line on which it starts.
 pub(crate) type JsonObject<'a> = Result<(u64, &'a RawValue), BadLine>;
 
-/// Why a JSON object is no [`Item`].
+/// Why a JSON object isn't a valid [`Item`].
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum InvalidItem {
     #[error("the recording has format version {0}, but this metawatch supports only version {VERSION}")]
@@ -65,13 +66,13 @@ struct Kind<'a> {
 /// The beginning of every line that the `nats` command logs: the time of day. A 0 stands for any digit.
 const LOG_TIME: &[u8] = b"00:00:00 ";
 pub(crate) const NO_VALUE: &str = "expected a JSON object";
-/// A value that was cut off swallows the next one, so its lines are read again. After this many further failures
-/// in them, a value has to end on its own line.
+/// A truncated value swallows the values after it, so the following lines are parsed again. After this many
+/// further failures within those lines, each value must fit on one line, which keeps parsing linear.
 const RETRIES_MAX: u32 = 2;
 
-/// Reads the values in `text`, which starts at line `first_line` of its file. They may follow each other in
-/// any way, also as a list. Words may precede a value on its line, and lines that the `nats` command logs
-/// around the replies are skipped. After a value that cannot be read, reading continues with the next line.
+/// Parses the JSON values in `text`, which starts at line `first_line` of its file. The values may be
+/// concatenated, on separate lines or in an array. Text before a value on the same line is skipped, and so
+/// are the log lines of the `nats` CLI. After an invalid value, parsing continues on the next line.
 pub fn items(text: &[u8], first_line: u64) -> Items<'_> {
     Items { text, at: 0, line: first_line, broken_until: 0, retries: 0 }
 }
@@ -82,9 +83,9 @@ pub struct Items<'a> {
     text: &'a [u8],
     /// How many bytes have been read.
     pub(crate) at: usize,
-    /// The line at that place.
+    /// The line number at the offset `at`.
     pub(crate) line: u64,
-    /// The last line that a broken value has reached.
+    /// The furthest line that the parser reached while reading an invalid value.
     broken_until: u64,
     retries: u32,
 }
@@ -100,13 +101,14 @@ impl<'a> Iterator for Items<'a> {
 }
 
 impl<'a> Items<'a> {
-    /// Returns the next object. Unless the text `is_complete`, it stops before one that goes on beyond the text.
+    /// Returns the next JSON object. If `is_complete` is false, more text will follow, so an unfinished
+    /// object at the end yields `None` instead of an error.
     pub(crate) fn next_value(&mut self, is_complete: bool) -> Option<JsonObject<'a>> {
         loop {
             let rest = self.text[self.at..].trim_ascii_start();
             self.move_to(self.text.len() - rest.len());
             let line = self.line;
-            // The values of a list are read one by one.
+            // Skip array punctuation, so that the elements are read one by one.
             if matches!(rest.first()?, b'[' | b',' | b']') && !rest.starts_with(b"[]") {
                 self.at += 1;
                 continue;
@@ -176,9 +178,9 @@ fn is_log(text: &[u8]) -> bool {
     text.len() >= LOG_TIME.len() && text.iter().zip(LOG_TIME).all(is_of)
 }
 
-/// Returns how many bytes precede the value on the first line; `None` if there is no value. What follows a
-/// quotation mark or a bracket is part of a value whose beginning is missing. A log also has requests, but
-/// only a reply begins with its server.
+/// Returns how many bytes precede the JSON value on the first line, or `None` if it has no value. A quote or
+/// closing brace before the first `{` means that the line is the tail of a truncated value. A `nats` CLI log
+/// also contains requests, so only objects that start with `server` count there.
 fn prefix_len(text: &[u8], is_log: bool) -> Option<usize> {
     if text.first() == Some(&b'{') {
         return Some(0);
@@ -188,7 +190,8 @@ fn prefix_len(text: &[u8], is_log: bool) -> Option<usize> {
     text[skipped..].starts_with(beginning).then_some(skipped)
 }
 
-/// Describes an error in a value that starts on this line: `serde_json` counts the lines of the value.
+/// Describes a parse error in a value that starts on `line`. Converts the line number, which `serde_json`
+/// counts from the start of the value, to a line of the file.
 fn describe_error(error: &serde_json::Error, line: u64) -> String {
     let text = error.to_string();
     let place = format!(" at line {} column {}", error.line(), error.column());
@@ -215,7 +218,8 @@ pub(crate) fn item_of(value: &RawValue, line: u64) -> Result<Item<'_>, InvalidIt
             let mut epoch: Box<RecordedEpoch<'_>> = serde_json::from_str(value.get())
                 .map_err(|error| InvalidItem::Other(describe_error(&error, line)))?;
             epoch.check().map_err(InvalidItem::Other)?;
-            // Damaged answers cost only a diagnosis.
+            // Ignore corrupt follow-up replies instead of rejecting the epoch, because only a diagnosis is
+            // lost.
             let answers: Vec<RecordedEvent<'_>> =
                 answers.and_then(|list| bounded(list).ok()).unwrap_or_default();
             epoch.events.extend(answers.into_iter().filter(RecordedEvent::is_follow_up_reply));

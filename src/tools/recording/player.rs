@@ -16,21 +16,23 @@ use crate::publish::event::Outgoing;
 
 /// How many unreadable lines are reported per reason. Further ones are only counted.
 const REPORTED_PER_REASON: u32 = 5;
-/// The largest number of different reasons.
+/// The maximum number of distinct reasons to report for unreadable lines.
 const REASONS_MAX: usize = 8;
-/// How many epochs are used to determine the time between two of them.
+/// How many epochs are sampled to estimate the poll interval.
 pub const SAMPLED_EPOCHS: usize = 200;
-/// Two requests by hand are at least this far apart, in nanoseconds.
+/// The minimum time between two manual requests, in nanoseconds. Replies that are closer together belong to
+/// the same request.
 const REQUESTS_APART_NS: u64 = 500_000_000;
-/// How long the servers had to answer. This only matters for which servers count as missing.
+/// The assumed response timeout. It affects only which servers count as missing.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// A recorder that asked the same questions has recorded their outcome after this time.
+/// How long a follow-up stays pending. If the recorder sent the same requests, it has recorded the replies by
+/// then.
 const FOLLOW_UP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Reports unreadable lines without flooding the output.
 #[derive(Debug, Default)]
 pub struct BadLines {
-    /// How many there were.
+    /// The total number of unreadable lines.
     pub count: u64,
     reported: u64,
     /// How often each reason occurred. Reasons that differ only in digits are the same.
@@ -38,7 +40,7 @@ pub struct BadLines {
 }
 
 impl BadLines {
-    /// Reports an unreadable line, unless enough of its kind were reported.
+    /// Counts an unreadable line, and reports it unless too many similar lines have been reported.
     pub fn tell(&mut self, message: &str, complain: &mut dyn FnMut(&str)) {
         self.count += 1;
         let reason: String = message.chars().filter(|character| !character.is_ascii_digit()).collect();
@@ -53,7 +55,7 @@ impl BadLines {
         }
     }
 
-    /// Reports at the end how many lines were left out.
+    /// Reports how many unreadable lines weren't reported individually. Call this after the last line.
     pub fn end(&self, name: &str, complain: &mut dyn FnMut(&str)) {
         if let Some(more @ 1..) = self.count.checked_sub(self.reported) {
             complain(&format!("{name}, {more} more lines that cannot be read"));
@@ -61,20 +63,21 @@ impl BadLines {
     }
 }
 
-/// When each server answered, by its own clock. The flag tells a reply to `STATSZ` from one to `JSZ`.
+/// When each server responded, by its own clock. The key is `(is_statsz, server name)`.
 type ReplyTimes<'a> = BTreeMap<(bool, Cow<'a, str>), i64>;
 
-/// The epochs of a file, in its order. Replies without an epoch form one for each request.
+/// The epochs of a file, in order. Bare replies are grouped into one epoch per request.
 #[derive(Debug, Default)]
 pub struct RecordedEpochs<'a> {
     epochs: Vec<RecordedEpoch<'a>>,
-    /// The senders in the last epoch, if it consists of such replies.
+    /// The senders and times of the last epoch's replies, if that epoch was built from bare replies.
     reply_times: Option<ReplyTimes<'a>>,
 }
 
 impl<'a> RecordedEpochs<'a> {
-    /// Adds the next value of the file. A server that answers again answers another request. Copies of one
-    /// reply, and the replies of two servers with one name, have nearly the same time.
+    /// Adds the next value of the file. A second bare reply from the same server starts a new epoch, unless
+    /// its time is nearly the same. In that case it is a duplicate, or comes from another server with the
+    /// same name.
     pub fn add(&mut self, item: Item<'a>) {
         let (reply, is_statsz) = match item {
             Item::Epoch(epoch) => {
@@ -104,8 +107,9 @@ impl<'a> RecordedEpochs<'a> {
         }
     }
 
-    /// Begins the epoch of a request that was answered at this time. It takes over replies of the last epoch
-    /// that have the same time: a server that missed the last request may be the first to answer this one.
+    /// Starts a new epoch for bare replies that were sent at `at`. Trailing replies of the previous epoch
+    /// with about the same time move to the new one, because a server that missed the previous request may be
+    /// the first to respond to this one.
     fn begin(&mut self, at: Option<i64>) {
         let (mut epoch, mut reply_times) = (RecordedEpoch::of_replies(), ReplyTimes::new());
         if let (Some(_), Some(last), Some(at)) = (&self.reply_times, self.epochs.last_mut(), at) {
@@ -129,7 +133,7 @@ impl<'a> RecordedEpochs<'a> {
 }
 
 impl RecordedEpoch<'_> {
-    /// Returns an epoch for replies without one.
+    /// Returns an empty epoch to hold bare replies.
     pub(crate) fn of_replies() -> Self {
         Self {
             v: 1,
@@ -147,8 +151,8 @@ impl RecordedEpoch<'_> {
     }
 }
 
-/// Returns the time between two epochs: the recorded interval, or else the median of the first epochs, which
-/// is at least a second.
+/// Returns the poll interval: the recorded value, or else the median spacing of the first epochs, which is at
+/// least one second.
 pub fn interval(epochs: &[RecordedEpoch<'_>]) -> Option<Duration> {
     if let Some(millis) = epochs.iter().find_map(|epoch| epoch.interval_ms) {
         return Some(Duration::from_millis(millis));
@@ -158,7 +162,8 @@ pub fn interval(epochs: &[RecordedEpoch<'_>]) -> Option<Duration> {
     median_spacing(&opened)
 }
 
-/// Returns the median distance between neighbours, at least a second; `None` for fewer than two.
+/// Returns the median time between consecutive timestamps, but at least one second. Returns `None` for fewer
+/// than two timestamps.
 pub fn median_spacing(opened: &[i64]) -> Option<Duration> {
     let neighbours = opened.iter().zip(opened.iter().skip(1));
     let mut spacings: Vec<u64> =
@@ -168,7 +173,7 @@ pub fn median_spacing(opened: &[i64]) -> Option<Duration> {
     Some(Duration::from_nanos(*median).max(Duration::from_secs(1)))
 }
 
-/// Plays epochs into a pipeline, on their own clock.
+/// Plays recorded epochs into a pipeline, using their recorded times as the clock.
 #[derive(Debug)]
 pub struct Player {
     pipeline: Pipeline,
@@ -180,7 +185,7 @@ pub struct Player {
     pending_follow_ups: Option<PendingFollowUps>,
 }
 
-/// Follow-up questions whose answers may come with a later epoch.
+/// Follow-up requests whose replies may be recorded with a later epoch.
 #[derive(Debug)]
 struct PendingFollowUps {
     follow_up: FollowUp,
@@ -189,7 +194,7 @@ struct PendingFollowUps {
 }
 
 impl Player {
-    /// Creates a player that knows nothing yet. `interval` overrides the one in the settings. Replies without
+    /// Creates a player with a new pipeline. `interval` overrides the interval in `settings`. Replies without
     /// a time are assumed to have arrived at `seen_ns`, in nanoseconds since 1970.
     pub fn new(mut settings: Settings, interval: Option<Duration>, seen_ns: i64) -> Self {
         settings.rules.interval = interval.unwrap_or(settings.rules.interval);
@@ -209,7 +214,7 @@ impl Player {
         self
     }
 
-    /// Tells the checks that the followers were not asked.
+    /// Configures the checks for input in which only the leaders were queried.
     #[cfg(feature = "shell")]
     pub(crate) fn asking_only_leaders(mut self) -> Self {
         self.pipeline.asks_only_leaders = true;
@@ -226,7 +231,7 @@ impl Player {
         self.epochs
     }
 
-    /// Plays one epoch, after the answers to follow-up questions that were recorded with it.
+    /// Plays the follow-up replies that were recorded with `epoch`, and then the epoch itself.
     pub fn play(&mut self, epoch: &RecordedEpoch<'_>) -> Step {
         self.run_epoch(epoch).step
     }
@@ -235,7 +240,8 @@ impl Player {
     pub(crate) fn run_epoch(&mut self, epoch: &RecordedEpoch<'_>) -> EpochResult {
         let diagnosed = self.play_follow_up_replies(epoch).unwrap_or_default();
         self.epochs += 1;
-        // A recording can hold several runs, and captures have no numbers. So each epoch gets its own number.
+        // Keep the epoch numbers increasing. They start over whenever the recorder restarted, and bare
+        // replies have none.
         let number = epoch.epoch.max(self.next_number);
         self.next_number = number.saturating_add(1);
         let fallback = if epoch.opened_ns().is_some() { 0 } else { latest(epoch).unwrap_or(self.seen_ns) };
@@ -267,7 +273,8 @@ impl Player {
             replies.receive(&question, reply.payload.get().as_bytes());
             questions.insert(question);
         }
-        // The watcher has also asked about the servers' health, at times of its own.
+        // The recording watcher also sent health requests on its own schedule, so apply those replies even if
+        // no follow-up is pending.
         self.pipeline.record_meta_health(&replies);
         let PendingFollowUps { follow_up, last, .. } = self
             .pending_follow_ups
@@ -327,7 +334,8 @@ mod tests {
 
     #[test]
     fn bare_replies_grouped_by_request() {
-        // The first reply is there twice. The second request has one answer, and `b` answers the third first.
+        // The first reply is duplicated. Only `a` responds to the second request, and `b` responds first to
+        // the third.
         let sent = [("a", 0), ("a", 0), ("b", 0), ("a", 5), ("b", 10), ("a", 10)];
         let text = sent.map(|(name, second)| {
             format!(r#"{{"server":{{"name":"{name}","time":"2026-11-22T20:00:{second:02}Z"}}}}"#)
@@ -348,7 +356,7 @@ mod tests {
         assert_eq!(seconds(&[0, 4, 8, 900]), Some(4));
         assert_eq!(seconds(&[0, 0, 0]), Some(1));
         assert_eq!(seconds(&[7]), None);
-        // A clock that was set back gives no distance.
+        // A backward jump of the clock is ignored.
         assert_eq!(seconds(&[10, 5, 9]), Some(4));
     }
 }

@@ -1,6 +1,6 @@
 use super::*;
 
-/// Names what is read from a text.
+/// Parses `text`, and returns a short description of each item.
 fn read(text: &[u8]) -> Vec<String> {
     let named = |item| match item {
         Ok(Item::Epoch(epoch)) => format!("epoch of {}", epoch.replies.len()),

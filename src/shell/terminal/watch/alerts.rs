@@ -1,4 +1,4 @@
-//! Asks a running watcher for its alerts beside the epochs of `view --watch`.
+//! Fetches a running watcher's open alerts in the background, for `view --watch`.
 
 use std::time::Duration;
 
@@ -12,9 +12,9 @@ use crate::pipeline::Pipeline;
 use crate::shell::nats::ask_watcher::{NoResponse, query_watcher};
 use crate::shell::nats::connect::FailoverHandle;
 
-/// The time between two requests.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(2);
-/// For how long the last alerts hold while no watcher answers. A takeover must not look like a recovery.
+/// How long to keep the last alerts while no watcher responds, so that a takeover doesn't look like a
+/// recovery.
 const HELD_FOR: Duration = Duration::from_secs(10);
 
 /// The reply on `<prefix>.alerts`. Watchers up to 0.5.0 send only the alerts.
@@ -26,7 +26,7 @@ struct Reply {
 }
 
 pub(super) struct WatcherAlerts {
-    /// `None` if the login may not ask. Each further request would be a violation in the server's log.
+    /// `None` once the request has been denied, because the server would log a violation for every retry.
     connection: Option<FailoverHandle>,
     subject: String,
     requested_at: Stamp,
@@ -37,7 +37,7 @@ pub(super) struct WatcherAlerts {
 }
 
 impl WatcherAlerts {
-    /// Asks once, so that the first screen already has the alerts.
+    /// Sends the first request and waits for it, so that the first screen already shows the alerts.
     pub(super) async fn start(connection: FailoverHandle, prefix: String, now: Stamp) -> Self {
         let subject = prefix + ".alerts";
         let response = query_watcher(&connection, subject.clone(), Bytes::new()).await;
@@ -64,7 +64,7 @@ impl WatcherAlerts {
         }
     }
 
-    /// Passes the last answer to the pipeline, for its next epoch.
+    /// Passes the watcher's latest response to the pipeline, for its next epoch.
     pub(super) fn update_pipeline(&mut self, pipeline: &mut Pipeline, now: Stamp) {
         if let Some(Ok(response)) = self.in_flight.try_join_next() {
             self.handle_response(response, now);
@@ -77,7 +77,8 @@ impl WatcherAlerts {
         self.known.system.as_deref()
     }
 
-    /// Asks even if the epochs find nothing wrong, because many alerts are about what no epoch shows.
+    /// Starts the next request if it is due. This happens even while our own polls find nothing wrong,
+    /// because many alerts are about faults that a poll can't show.
     pub(super) fn request_if_due(&mut self, now: Stamp) {
         if let Some(connection) = self.connection.clone()
             && self.in_flight.is_empty()

@@ -1,4 +1,4 @@
-//! Asks for the streams and consumers beside the epochs of `view --watch`.
+//! Refreshes the inventory of streams and consumers in the background, for `view --watch`.
 
 use std::time::Duration;
 
@@ -18,27 +18,28 @@ use crate::shell::clock::Clock;
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::inventory;
 
-/// The time between two looks while something is affected or behind, and otherwise.
+/// The refresh interval while assets are affected or catching up, and the interval otherwise.
 const REFRESH_INTERVALS: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(60));
-/// How long the first screen may wait for the first look.
+/// How long the first screen may wait for the inventory.
 const FIRST_WITHIN: Duration = Duration::from_secs(9);
 
-/// The result of one look.
+/// The result of one inventory refresh.
 #[derive(Default)]
 struct ListedAssets {
     inventories: Inventories,
     overview: AssetOverview,
-    /// Whether something was broken on running servers, at least at first sight.
+    /// Whether the initial listing found a broken asset on running servers, even if it wasn't confirmed.
     has_broken: bool,
 }
 
 #[derive(Default)]
 pub(super) struct AssetWatch {
-    /// The prefix of a running watcher; `None` if the assets are not wanted.
+    /// The watchers' subject prefix; `None` if streams and consumers aren't checked.
     prefix: Option<String>,
     known: ListedAssets,
     is_current: bool,
-    /// How many servers answered at the last look and how many incidents were open, and when that was.
+    /// The numbers of responding servers and open incidents at the last refresh, and the time of that
+    /// refresh.
     last: Option<((usize, u64), Stamp)>,
     in_flight: JoinSet<ListedAssets>,
 }
@@ -48,7 +49,7 @@ impl AssetWatch {
         Self { prefix, ..Self::default() }
     }
 
-    /// Waits for the look that is under way, and returns whether it has found something broken.
+    /// Waits for the refresh in progress, and returns whether it found a broken stream or consumer.
     pub(super) async fn finds_broken(&mut self, clock: Clock) -> bool {
         if let Ok(Some(Ok(listed))) = timeout(FIRST_WITHIN, self.in_flight.join_next()).await {
             self.store(listed, clock.now());
@@ -56,7 +57,7 @@ impl AssetWatch {
         self.known.has_broken
     }
 
-    /// Returns the inventories of the last look that has ended.
+    /// Returns the inventories from the last completed refresh.
     pub(super) fn inventories(&mut self, now: Stamp) -> Inventories {
         if let Some(Ok(listed)) = self.in_flight.try_join_next() {
             self.store(listed, now);
@@ -69,7 +70,7 @@ impl AssetWatch {
         self.last = self.last.map(|(state, _)| (state, now));
     }
 
-    /// Begins another look if that is due.
+    /// Starts a refresh if one is due.
     pub(super) fn update(
         &mut self,
         result: &EpochResult,
@@ -95,13 +96,13 @@ impl AssetWatch {
         }
     }
 
-    /// Returns the result of the last look, unless the system has changed since.
+    /// Returns the overview from the last refresh, or an empty one if the system has changed since.
     pub(super) fn current(&self) -> &AssetOverview {
         if self.is_current { &self.known.overview } else { AssetOverview::NONE }
     }
 }
 
-/// Lists the assets, and looks again at what is broken but may pass by itself.
+/// Lists the assets, and checks broken ones again in case the fault is transient, such as an election.
 async fn list(
     config: &ConnectConfig,
     prefix: &str,
@@ -118,7 +119,8 @@ async fn list(
     inventory::confirm(config, &broken, &mut inventories).await;
     let reports = impact::reports(&inventories, view, findings, alerts, true);
     let overview = AssetOverview::new(&reports, view, &result.check_results.groups_with_local_impact());
-    // What an offline peer has explained was not looked at again, and must not become an alert when that peer is back.
+    // Faults that an offline peer explains weren't checked again. Drop those inventories, or they would raise
+    // an alert when the peer returns.
     inventories.retain(|key, it| !it.needs_confirming() || broken.iter().any(|group| group.key == *key));
     ListedAssets { inventories, overview, has_broken: !broken.is_empty() }
 }

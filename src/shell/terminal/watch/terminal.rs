@@ -31,21 +31,21 @@ const LEAVE_MAX: Duration = Duration::from_secs(1);
 /// An input from the terminal.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum TerminalInput {
-    /// A key that has a meaning.
+    /// A recognized key press.
     Key(Key),
-    /// The terminal has another size now.
+    /// The terminal was resized.
     Resized,
     /// The terminal can no longer be drawn on.
     Gone,
 }
 
-/// A frame, for a terminal of this size.
+/// The lines to draw, and the terminal size that they were laid out for.
 struct Frame {
     lines: Vec<Line>,
     size: Size,
 }
 
-/// A terminal that is drawn on. It is restored at the end, whatever the reason.
+/// A terminal in full-screen mode. Its original state is restored on exit, even after a panic.
 pub(super) struct Terminal {
     size: Size,
     inputs: mpsc::Receiver<Event>,
@@ -55,7 +55,7 @@ pub(super) struct Terminal {
 }
 
 impl Terminal {
-    /// Takes over the terminal.
+    /// Switches to raw mode and the alternate screen, and starts the input and drawing threads.
     pub(super) fn enter(style: Style) -> Result<Self, Failure> {
         let failed = |error: io::Error| {
             let hint = "view --watch needs a terminal; pipe it (| cat) for plain lines";
@@ -76,18 +76,19 @@ impl Terminal {
         Ok(Self { size: size_of_terminal(), inputs, frames: Some(frames), ended })
     }
 
-    /// Returns the size of the terminal. It is read each time, because the event of a change may come too
-    /// early or be lost.
+    /// Returns the size of the terminal. It is queried each time, because a resize event may arrive too early
+    /// or be lost.
     pub(super) fn size(&mut self) -> Size {
         self.size = size_of_terminal();
         self.size
     }
 
-    /// Shows these lines, unless the terminal has not accepted the last ones yet.
+    /// Queues a frame for drawing. The frame is dropped if the previous one is still queued.
     pub(super) fn draw(&self, lines: Vec<Line>) {
         if let Some(frames) = &self.frames {
             match frames.try_send(Frame { lines, size: self.size }) {
-                // The next frame shows the same or more. `ended` reports that the terminal is gone.
+                // Dropping a frame is fine, because the next one replaces it. `ended` reports a closed
+                // terminal.
                 Ok(()) | Err(TrySendError::Full(_) | TrySendError::Disconnected(_)) => {}
             }
         }
@@ -113,7 +114,7 @@ impl Terminal {
     /// Restores the terminal.
     pub(super) async fn leave(mut self) {
         drop(self.frames.take());
-        // A terminal that accepts no output is left as it is.
+        // If the terminal is blocked, stop waiting and leave it unrestored.
         drop(timeout(LEAVE_MAX, &mut self.ended).await);
     }
 }
@@ -159,7 +160,7 @@ fn size_of_terminal() -> Size {
     Size { columns: columns.into(), rows: rows.into() }
 }
 
-/// Draws until there are no more frames, or the terminal accepts none.
+/// Draws frames until the channel is closed or a write fails.
 fn draw_frames(mut screen: Screen, frames: &Receiver<Frame>) {
     while let Ok(frame) = frames.recv() {
         if screen.draw(frame).is_err() {
@@ -208,7 +209,8 @@ impl Screen {
                 let text = span.tone.map(|tone| self.style.paint(tone, &span.text));
                 bytes.extend_from_slice(text.as_deref().unwrap_or(&span.text).as_bytes());
             }
-            // After a full line the cursor stays on its last column, which this would erase.
+            // After a full-width line the cursor stays in the last column, so clearing would erase the last
+            // character.
             if line.width() < frame.size.columns {
                 queue!(bytes, Clear(ClearType::UntilNewLine))?;
             }
@@ -223,7 +225,8 @@ impl Screen {
     }
 }
 
-/// Returns stdout without its lock: a terminal that accepts no output must not keep the program from ending.
+/// Returns a handle to stdout that bypasses its lock, so that a blocked terminal can't keep the program from
+/// exiting.
 fn stdout_unlocked() -> io::Result<Box<dyn Write + Send>> {
     #[cfg(unix)]
     {
@@ -240,7 +243,7 @@ impl Drop for Screen {
     }
 }
 
-/// Whether the terminal is taken over and not restored yet.
+/// Whether the terminal is in raw mode and hasn't been restored yet.
 static NEEDS_RESTORE: AtomicBool = AtomicBool::new(false);
 
 /// Restores the terminal, once. If it is gone, errors do not matter.
