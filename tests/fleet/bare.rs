@@ -1,4 +1,4 @@
-//! The minimum that any client must do: it asks, reads the expected number of replies, and drops them.
+//! A baseline client that does the minimum: it sends the request, reads the expected replies and drops them.
 
 use std::io;
 use std::time::Duration;
@@ -32,7 +32,7 @@ async fn request(
     if received == count { Ok(()) } else { Err(io::Error::other(format!("{received} replies of {count}"))) }
 }
 
-/// Connects, asks once, and ends.
+/// Connects and polls once.
 pub(crate) async fn once(url: &str, count: usize, take: ReplyHandler) -> io::Result<()> {
     let client = connect(url).await?;
     let inbox = client.new_inbox();
@@ -40,7 +40,7 @@ pub(crate) async fn once(url: &str, count: usize, take: ReplyHandler) -> io::Res
     request(&client, &inbox, &mut replies, count, take).await
 }
 
-/// Asks repeatedly until it is stopped.
+/// Polls every `interval` until the process is stopped.
 pub(crate) async fn again(url: &str, count: usize, interval: Duration) -> io::Result<()> {
     let client = connect(url).await?;
     let inbox = client.new_inbox();

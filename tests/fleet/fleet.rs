@@ -1,8 +1,8 @@
-//! A simulated fleet on a real nats-server: connections to its system account that answer the requests of
-//! watchers.
+//! Simulates a fleet of servers with client connections to the system account of a real nats-server, which
+//! respond to the watchers' requests.
 //!
-//! They use the NATS protocol directly, so that many answers are sent with one write. Ten megabytes are sent
-//! in a few milliseconds, as from ten thousand servers at once.
+//! They use the NATS protocol directly, so that one write can send many replies. Ten megabytes go out in a
+//! few milliseconds, as if from ten thousand servers at once.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Write};
@@ -14,27 +14,26 @@ use std::time::{Duration, SystemTime};
 
 use super::system::{Random, Shape, Simulated, servers};
 
-/// What happens to the answers on their way.
+/// The simulated latency and loss of replies.
 #[derive(Clone, Debug, Default)]
 pub struct Network {
-    /// The shortest and the longest time that a server takes to answer. Each server always takes the same
-    /// time.
+    /// The range of response times. Each server has a fixed delay within it.
     pub delay: (Duration, Duration),
-    /// How many of a thousand answers are lost.
+    /// How many replies per thousand are lost.
     pub loss_per_mille: u64,
 }
 
-/// How often the servers announce themselves. Real ones do the same, and other servers count them by it.
+/// How often each server publishes `STATSZ`. Real servers use these messages to count each other.
 const HEARTBEAT: Duration = Duration::from_secs(60);
-/// How often the connections check whether they must end.
+/// How often each connection checks the stop flag.
 const POLL: Duration = Duration::from_millis(200);
-/// At most this many answers are sent with one write.
+/// The maximum number of replies in one write.
 const BATCH: usize = 2_500;
 
 /// The data that all connections share.
 struct Shared {
     servers: Vec<Simulated>,
-    /// The index of each server by the id of its run.
+    /// The index into `servers`, by server ID.
     index: BTreeMap<String, usize>,
     network: Network,
     delays: Vec<Duration>,
@@ -103,7 +102,6 @@ impl Drop for Fleet {
     }
 }
 
-/// The kind of a request.
 #[derive(Clone, Copy, Debug)]
 enum RequestKind {
     Jsz,
@@ -111,7 +109,6 @@ enum RequestKind {
     Healthz,
 }
 
-/// One connection.
 struct Connection {
     reader: BufReader<TcpStream>,
     writer: Arc<Mutex<TcpStream>>,
@@ -144,7 +141,7 @@ impl Connection {
         Ok(Self { reader, writer: Arc::new(Mutex::new(writer)) })
     }
 
-    /// Answers for these servers until the connection or the fleet ends.
+    /// Responds for the servers in `range` until the connection closes or the fleet is stopped.
     fn serve(mut self, shared: &Arc<Shared>, range: std::ops::Range<usize>) -> io::Result<()> {
         let mut reported: Option<SystemTime> = None;
         let mut output = String::new();
@@ -240,7 +237,7 @@ impl Connection {
     }
 }
 
-/// A request that is being answered.
+/// Sends the simulated servers' replies to one request.
 struct Responder {
     kind: RequestKind,
     recipients: Vec<usize>,
@@ -250,7 +247,7 @@ struct Responder {
 }
 
 impl Responder {
-    /// Sends each answer after the delay of its server, in steps of a millisecond.
+    /// Sends each reply after its server's delay, rounded down to a millisecond.
     fn respond_with_delays(self) -> io::Result<()> {
         let mut steps: BTreeMap<u128, Vec<usize>> = BTreeMap::new();
         for number in self.recipients.iter().copied() {
@@ -290,7 +287,7 @@ impl Responder {
 
 /// Writes `PUB <subject> <size>` and the payload.
 fn publish(out: &mut Vec<u8>, subject: &str, payload: impl FnOnce(&mut Vec<u8>)) {
-    /// The number of digits in every size.
+    /// The fixed width of the zero-padded size, which is filled in after the payload is written.
     const SIZE: usize = 8;
     out.extend_from_slice(b"PUB ");
     out.extend_from_slice(subject.as_bytes());

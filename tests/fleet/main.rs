@@ -117,7 +117,6 @@ impl RealServer {
     }
 }
 
-/// The command line arguments.
 struct Arguments {
     command: String,
     servers: Option<usize>,

@@ -25,7 +25,7 @@ pub(crate) struct Plan {
 }
 
 const INTERVAL: Duration = Duration::from_secs(2);
-/// The time of the first epochs, in which the watcher learns the system.
+/// The time excluded from the measurement, in which the watcher discovers the servers.
 const WARM_UP: Duration = Duration::from_secs(6);
 
 /// The cost of one epoch, and the memory used.
@@ -87,7 +87,7 @@ pub(crate) async fn run(plan: &Plan) -> io::Result<()> {
     Ok(())
 }
 
-/// Lets `metawatch run` and a bare client ask the same fleet. Returns the costs of both.
+/// Lets `metawatch run` and a bare client poll the same fleet. Returns the costs of both.
 async fn watch(real: &RealServer, shape: &Shape, epochs: u32) -> io::Result<(Cost, Cost)> {
     let metawatch = tools::metawatch()?;
     let home = real.dir();
@@ -95,7 +95,7 @@ async fn watch(real: &RealServer, shape: &Shape, epochs: u32) -> io::Result<(Cos
     let flags = ["--interval", "2s", "--user", "admin", "--password", "admin", "--server", &url];
     let arguments = [&["run", "--state", "none"][..], &flags].concat();
     let mut watcher = Tool::new("metawatch run", &metawatch, &arguments).command(&home).spawn()?;
-    // The bare client asks between the epochs of the watcher.
+    // Offset the bare client, so that it polls between the watcher's epochs.
     tokio::time::sleep(INTERVAL / 2).await;
     let mut bare = bare(&["bare-again", &url, &expected_replies(shape).to_string()], &home)?.spawn()?;
     tokio::time::sleep(WARM_UP).await;

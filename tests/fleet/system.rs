@@ -1,4 +1,4 @@
-//! The answers of the servers in a simulated system, as text in the format of real servers.
+//! Generates the replies of simulated servers, in the format that real servers use.
 
 use metawatch::name::PeerId;
 
@@ -9,28 +9,28 @@ pub struct Shape {
     pub servers: usize,
     /// The number of servers in a meta group. Each group has its own domain and its own cluster.
     pub group: usize,
-    /// The versions of the servers, in turn.
+    /// The versions, which are assigned to the servers in rotation.
     pub versions: Vec<String>,
-    /// The number of dead servers. They are spread over the groups, and never the first server of one.
+    /// The number of dead servers. They are chosen at random, and never include a leader.
     pub dead: usize,
-    /// Determines which servers are dead, which answers are lost, and how long the others take.
+    /// The random seed that determines the dead servers, the lost replies and the delays.
     pub seed: u64,
 }
 
 /// One server of the system.
 #[derive(Clone, Debug)]
 pub struct Simulated {
-    /// The id of its run.
+    /// The server ID.
     pub id: String,
-    /// Its JetStream domain.
+    /// The server's JetStream domain.
     pub domain: String,
-    /// Whether it answers at all.
+    /// Whether the server responds to requests.
     pub alive: bool,
     jsz: Template,
     statsz: Template,
 }
 
-/// Digits that differ in each answer.
+/// A numeric field that changes in every reply.
 #[derive(Clone, Copy, Debug)]
 enum Digits {
     /// How many messages the server has sent.
@@ -41,7 +41,7 @@ enum Digits {
     Active,
 }
 
-/// An answer and the positions of its changing digits.
+/// The text of a reply, and the positions of its changing fields.
 #[derive(Clone, Debug)]
 struct Template {
     text: Vec<u8>,
@@ -62,7 +62,7 @@ impl Template {
         Self { text: text.into_bytes(), changing }
     }
 
-    /// Writes the answer with its current values.
+    /// Appends the reply to `out`, with current values in its changing fields.
     fn write(&self, out: &mut Vec<u8>, sequence: u64, now_ns: u64) {
         let start = out.len();
         out.extend_from_slice(&self.text);
@@ -93,12 +93,12 @@ fn decimal(place: &mut [u8], mut number: u64) {
 }
 
 impl Simulated {
-    /// Writes its answer to `JSZ`.
+    /// Appends the server's `JSZ` reply to `out`.
     pub fn write_jsz(&self, out: &mut Vec<u8>, sequence: u64, now_ns: u64) {
         self.jsz.write(out, sequence, now_ns);
     }
 
-    /// Writes its answer to `STATSZ`.
+    /// Appends the server's `STATSZ` reply to `out`.
     pub fn write_statsz(&self, out: &mut Vec<u8>, sequence: u64, now_ns: u64) {
         self.statsz.write(out, sequence, now_ns);
     }
@@ -136,7 +136,7 @@ fn dead(shape: &Shape) -> Vec<bool> {
     dead
 }
 
-/// A server while its answers are created.
+/// Builds the reply templates of one server.
 struct Server<'a> {
     shape: &'a Shape,
     number: usize,
@@ -166,7 +166,7 @@ impl Server<'_> {
         self.number == self.peers().start
     }
 
-    /// Whether all members list their peers. Before 2.15, only the leader does.
+    /// Whether followers also list their peers. Before 2.15, only the leader does.
     fn followers_list_peers(&self) -> bool {
         let mut parts = self.version().split('.').map(|part| part.parse::<u32>().unwrap_or(0));
         (parts.next(), parts.next()) >= (Some(2), Some(15))
@@ -220,7 +220,7 @@ impl Server<'_> {
         };
         let others = self.peers().filter(|other| *other != self.number && !self.dead[*other]);
         let routes: Vec<String> = others.map(route).collect();
-        // The real server that transmits the answers is counted too.
+        // The real server that carries the replies is counted too.
         let (routes, servers) = (routes.join(","), self.shape.servers + 1);
         format!(
             r#"{{{header},"statsz":{{"start":"2026-11-22T09:00:00Z","mem":18374656,"cores":2,"cpu":0,"connections":1,"total_connections":1,"active_accounts":1,"subscriptions":216,"sent":{{"msgs":19,"bytes":11142}},"received":{{"msgs":18,"bytes":10402}},"slow_consumers":0,"routes":[{routes}],"active_servers":{servers}}}}}"#

@@ -13,7 +13,7 @@ use crate::observe::epoch::BYTES_MAX;
 use crate::shell::failure::{Failure, FailureKind};
 
 const ARCHIVE_BYTES_MAX: u64 = 120 << 20;
-/// How large all reports may be together, with their lists of streams.
+/// The limit on the unpacked size of all reports together, including their lists of streams.
 const UNPACKED_BYTES_MAX: u64 = 512 << 20;
 const FILES_MAX: usize = 300_000;
 /// The beginning of each entry in the directory of a zip archive.
@@ -27,7 +27,7 @@ pub(super) fn replies(source: impl Read, name: &str) -> Result<Vec<Box<RawValue>
     if packed > ARCHIVE_BYTES_MAX {
         return Err(too_large(name, format_args!("{} MiB", ARCHIVE_BYTES_MAX >> 20)));
     }
-    // The library holds the whole directory in memory.
+    // The `zip` crate keeps the archive's whole directory in memory, so count the entries first.
     if memchr::memmem::find_iter(&bytes, DIRECTORY_ENTRY).nth(FILES_MAX).is_some() {
         return Err(too_large(name, format_args!("{FILES_MAX} files")));
     }
@@ -51,7 +51,7 @@ pub(super) fn replies(source: impl Read, name: &str) -> Result<Vec<Box<RawValue>
         }
         check_ratio(packed, unpacked).map_err(|error| unreadable(name, &error))?;
         let mut text = Vec::new();
-        // The checksum is verified when the end is read.
+        // Read to the end of the entry, because only then is its checksum verified.
         if file.take(size + 1).read_to_end(&mut text).map_err(|error| broken(&error))? as u64 != size {
             return Err(broken(&"its size does not match the zip header"));
         }

@@ -1,5 +1,5 @@
-//! What `curl HOST:8222/jsz` prints. Such an answer does not name its server. Only that of a leader can be
-//! recognised: it lists the peers, and the leader that it names is not among them.
+//! Evaluates the output of `curl HOST:8222/jsz`. A `/jsz` response doesn't name its server, so only the
+//! leader's can be identified: it lists the peers, and the leader that it names is not among them.
 
 mod selection;
 
@@ -20,11 +20,11 @@ use crate::present::assessment::{Assessment, Status};
 use crate::shell::failure::{Failure, FailureKind};
 use crate::tools::recording::{Player, RecordedEpoch};
 
-/// The answer of one server.
+/// The `/jsz` response of one server.
 struct Report<'a> {
     data: &'a RawValue,
     head: Head,
-    /// Its content, with the id of the server in place of its name.
+    /// The decoded response, with the server ID in place of the missing server name.
     reply: Reply,
     /// `None` for a pasted table or excerpt.
     time: Option<i64>,
@@ -60,7 +60,7 @@ impl<'a> Report<'a> {
         })
     }
 
-    /// Returns what `check` says about this response alone.
+    /// Returns the status that `check` would report for this response alone.
     fn status(&self, mut player: Player) -> Status {
         let Some(reply) = self.as_leader() else { return Status::Unknown };
         let mut result =
@@ -98,9 +98,9 @@ impl<'a> Report<'a> {
 /// The responses in a file that are evaluated.
 #[derive(Default)]
 pub(super) struct LatestResponses {
-    /// Those of leaders, as replies.
+    /// The leaders' responses, converted to `JSZ` replies.
     pub(super) leaders: Vec<Box<RawValue>>,
-    /// The members that follow none of these leaders, in words, by domain.
+    /// A description of the peers that follow none of these leaders, by domain.
     dissenters: BTreeMap<Name, String>,
     /// Whether a view was left out although no timestamp shows that it is outdated.
     has_unordered_views: bool,
@@ -143,8 +143,8 @@ impl LatestResponses {
         })
     }
 
-    /// Takes back what the pipeline concludes from the silence of the followers, because nobody has asked them.
-    /// The leader's fresh contact stands in for an answer.
+    /// Removes what the pipeline concluded from the missing replies of the followers, which were never
+    /// queried. A follower counts as healthy if the leader has heard from it recently.
     pub(super) fn correct(&self, result: &mut EpochResult) {
         let Step { view, findings, heartbeat, .. } = &mut result.step;
         let has_recent_contact = |row: &Row| row.last_contact().is_some_and(|ago| ago <= HEARD_LATELY);

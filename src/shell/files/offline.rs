@@ -1,4 +1,4 @@
-//! Looks at stored data: recordings, captures and bare replies, from a file or from stdin.
+//! Evaluates recordings and saved server replies from a file or stdin, without a connection.
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ use crate::publish::event::Outgoing;
 use crate::shell::failure::Failure;
 use crate::shell::one_shot::FullObservation;
 
-/// Runs everything in `path` through the pipeline. What cannot be read is reported to `report_unreadable`.
+/// Runs everything in `path` through the pipeline. Unreadable lines are passed to `report_unreadable`.
 pub(crate) fn read(
     path: &Path,
     settings: Settings,

@@ -34,7 +34,8 @@ pub(super) enum Paste {
 /// One server's view of its meta group, from a table or an excerpt.
 struct Snapshot {
     line: usize,
-    /// The line of the last summary table before it. Snapshots after different summaries are from different runs.
+    /// The line number of the preceding summary table. Snapshots that follow different summaries come from
+    /// different runs of the CLI.
     summary_line: Option<usize>,
     domain: String,
     meta_cluster: Value,
@@ -42,7 +43,7 @@ struct Snapshot {
 
 /// Why a paste cannot be evaluated.
 struct Unusable {
-    /// Follows the name of the file.
+    /// The part of the error message that follows the file name.
     reason: String,
     hint: &'static str,
 }
@@ -127,7 +128,8 @@ fn flags_offline(text: &str) -> bool {
     text.split("\"offline\":").skip(1).any(|value| value.trim_start().starts_with("true"))
 }
 
-/// One run of the CLI prints a table for each server that claims to lead.
+/// Warns if one report shows two leaders of the same group. The CLI prints a table for each server that
+/// claims to lead.
 fn competing_leaders_warning(snapshots: &[Snapshot]) -> Option<String> {
     snapshots.iter().enumerate().find_map(|(index, earlier)| {
         let leader = earlier.leader()?;
@@ -155,7 +157,7 @@ impl Snapshot {
         self.meta_cluster["replicas"].as_array().into_iter().flatten().filter_map(|row| row["name"].as_str())
     }
 
-    /// A follower lists either nobody, or the leader among the others.
+    /// Whether this is the leader's own view. A follower lists either no replicas, or the leader among them.
     fn is_leader_view(&self) -> bool {
         self.leader().is_some_and(|leader| self.replicas().all(|name| name != leader))
             && self.replicas().next().is_some()

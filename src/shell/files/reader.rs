@@ -1,5 +1,6 @@
-//! Plays a file into a pipeline, for `replay` and for `--from`. A recording is played while it is read. Bare
-//! replies are held until their end, because only the next request shows where an epoch ends.
+//! Feeds a file into a pipeline, for `replay` and `--from`. A recording is processed as it is read. Bare
+//! replies (those outside a recording) are buffered until all have been read, because only the replies to the
+//! next request show where an epoch ends.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -27,11 +28,11 @@ use crate::tools::recording::{
     self, BadLine, BadLines, ENTRIES_MAX, Item, Player, RecordedEpoch, RecordedEpochs, SAMPLED_EPOCHS,
 };
 
-/// The most bytes of bare replies.
+/// The limit on the total size of the buffered replies.
 const HELD_BYTES_MAX: usize = 128 << 20;
-/// The most bytes of epochs that are read ahead to learn the time between them.
+/// How many bytes of a recording may be read ahead to estimate its poll interval.
 const READ_AHEAD_BYTES_MAX: usize = 32 << 20;
-/// Reading ends after this many lines or values in a row that are of no use.
+/// Reading fails after this many unusable lines or values in a row.
 const SKIPPED_MAX: u64 = 100_000;
 const SUPPORTED_INPUT_HINT: &str = "pass a recording from `metawatch run --record`, the output of `nats server request \
     jetstream` or `curl HOST:8222/jsz`, or an archive from `nats audit gather`. `--from` also reads the output of \
@@ -42,28 +43,28 @@ const SNAPSHOT_CAVEAT: &str = "the file is a single snapshot, so it doesn't show
 /// The result of a replay.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Replayed {
-    /// How many epochs there were.
+    /// The number of epochs that were replayed.
     pub epochs: u64,
     /// How many lines could not be read.
     pub bad_lines: u64,
-    /// How many events resulted.
+    /// The number of alert events that the replay produced.
     pub events: u64,
 }
 
 /// Receives the results while a replay runs.
 pub trait ReplaySink {
-    /// Handles an event. Returns `false` to end the replay, because nobody reads any more.
+    /// Handles an event. Returns `false` to stop the replay, for example because the output was closed.
     fn event(&mut self, event: &Outgoing) -> Result<bool, Failure>;
     /// Handles a line that could not be read.
     fn bad_line(&mut self, message: &str);
-    /// Called when no further line is available at once.
+    /// Called after each batch of input, before a read that may block.
     fn pause(&mut self) -> Result<(), Failure>;
 }
 
 /// What a file is read for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
-    /// Events need a time, which a bare reply in a recording lacks.
+    /// Producing alert events. Bare replies inside a recording are skipped, because they have no poll time.
     Events,
     Verdict,
 }
@@ -95,7 +96,7 @@ pub(super) struct InputReader<'a> {
     last: Option<EpochResult>,
     events: u64,
     bad_lines: BadLines,
-    /// The line of a broken value after which nothing was of use.
+    /// The line number of a damaged value that no usable value has followed.
     damaged_tail_line: Option<u64>,
     /// Whether text that could not be read may show an outage.
     has_skipped_outage: bool,
@@ -104,7 +105,7 @@ pub(super) struct InputReader<'a> {
 }
 
 impl<'a> InputReader<'a> {
-    /// `interval` takes precedence over the recorded one.
+    /// `interval` overrides the poll interval in the recording.
     pub(super) fn new(
         path: &'a Path,
         purpose: Purpose,
@@ -184,7 +185,7 @@ impl<'a> InputReader<'a> {
         Ok(PlaybackResult { result, player, counts })
     }
 
-    /// Returns the remarks about a paste.
+    /// Reads the input as pasted text if possible, and as JSON otherwise. Returns the remarks about a paste.
     fn read_paste_or_json(&mut self, mut text: Box<dyn Read>) -> Result<Vec<(RemarkKind, String)>, Failure> {
         let mut head = Vec::new();
         let mut limited = text.by_ref().take(pasted::BYTES_MAX as u64 + 1);
@@ -255,7 +256,7 @@ impl<'a> InputReader<'a> {
         self.play_held()
     }
 
-    /// Plays, holds or reports a value. Returns whether it was of use.
+    /// Plays or buffers a JSON value, or reports it as unreadable. Returns whether the value was usable.
     fn handle_object(&mut self, object: JsonObject<'_>) -> Result<bool, Failure> {
         let bad = match object {
             Ok((line, value)) => self.handle_value(line, value)?.map(|detail| BadLine { line, detail }),
@@ -294,7 +295,7 @@ impl<'a> InputReader<'a> {
                 self.held_bytes += response.get().len();
                 self.port_responses.push(response);
             }
-            // Skipping it would judge the system by older epochs.
+            // Skipping an epoch in a newer format would base the verdict on outdated epochs.
             Err(newer @ InvalidItem::Newer(_)) => {
                 let message = format!("{}, line {line}: {newer}", self.name);
                 return Err(Failure::new(
@@ -334,8 +335,9 @@ impl<'a> InputReader<'a> {
             .for_each(|item| epochs.add(item));
         let mut epochs = epochs.into_vec();
         if self.purpose == Purpose::Verdict && self.is_recording == Some(false) {
-            // A mail has its newest replies at the top. The earliest reply dates a request, so that the fast clock of a
-            // server that has since failed cannot move a healthy state to the end.
+            // Sort by time, because an email has its newest replies at the top. Use the earliest reply of
+            // each epoch, so that the fast clock of a server that has since failed can't move a healthy state
+            // to the end.
             epochs.sort_by_cached_key(|epoch| {
                 epoch.replies.iter().copied().filter_map(sent_at).min().unwrap_or(i64::MAX)
             });
@@ -361,7 +363,7 @@ impl<'a> InputReader<'a> {
         Ok(Some(responses))
     }
 
-    /// Plays replies as one epoch, although the servers were asked one after the other.
+    /// Plays replies as one epoch, although the servers were queried one after another.
     fn play_as_one_epoch(&mut self, replies: &[Box<RawValue>]) -> Result<(), Failure> {
         self.play(&RecordedEpoch {
             replies: replies.iter().map(AsRef::as_ref).collect(),
@@ -395,8 +397,8 @@ impl<'a> InputReader<'a> {
     }
 }
 
-/// Leaves out what a server answered to other requests than `JSZ`, if its JetStream report is there too. All
-/// endpoints use one envelope, so their replies would contradict the report.
+/// Drops a server's replies from other endpoints if its `JSZ` reply is present too. All endpoints use the
+/// same envelope, so the other replies would be read as contradictory `JSZ` replies.
 fn without_other_endpoints(values: &[Box<RawValue>]) -> impl Iterator<Item = &RawValue> {
     #[derive(Deserialize)]
     struct Envelope {

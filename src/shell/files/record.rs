@@ -32,15 +32,15 @@ const RETRY_PAUSE: Duration = Duration::from_secs(60);
 /// How many bytes are kept of a reply that is not JSON.
 const UNREADABLE_BYTES_MAX: usize = 4_096;
 
-/// A message: its arrival time, subject and payload.
+/// A message's arrival time, subject and payload.
 type Message = (Stamp, String, Vec<u8>);
 
 /// How a recording is kept from filling the disk.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Rotation {
-    /// How many bytes the file and its predecessor may have together.
+    /// The limit on the combined size of the file and its rotated copy, `FILE.1`.
     pub(crate) max_bytes: Option<u64>,
-    /// Set from outside after the file was moved away.
+    /// Set to make the writer reopen the file, after another program has rotated it.
     pub(crate) reopen: Arc<AtomicBool>,
 }
 
@@ -94,7 +94,7 @@ impl Recorder {
         let missing = left_out.clone();
         let write = move || {
             write_all(jobs, writer, &name, &missing, &reopen);
-            // There may be no receiver any more.
+            // The `Recorder` may already have been dropped.
             ended.send(()).ok();
         };
         let thread = std::thread::Builder::new().name("recorder".to_owned()).spawn(write);
@@ -183,7 +183,7 @@ struct OpenFile<W> {
     has_partial_line: bool,
 }
 
-/// Returns the reason of an error, in our own words if there are any.
+/// Describes an I/O error, using its custom message if it has one.
 fn error_reason(error: &io::Error) -> String {
     error.get_ref().map_or_else(|| reason(error), ToString::to_string)
 }
@@ -191,13 +191,12 @@ fn error_reason(error: &io::Error) -> String {
 /// The outcome of writing a line.
 #[derive(Debug)]
 enum WriteResult {
-    /// It was written.
     Written,
-    /// It was written, as the first one after a pause.
+    /// The line was written, and is the first one after a failure.
     Resumed,
-    /// It could not be written. Only the first failure in a row is reported this way.
+    /// The write failed. Only the first of several consecutive failures is reported this way.
     Failed(io::Error),
-    /// It was left out, because the last attempt failed a short time ago or the failure has been reported.
+    /// The line was dropped, either during the pause after a failure or because a retry failed too.
     Skipped,
 }
 
@@ -246,8 +245,8 @@ impl<W: Write, O: FnMut() -> io::Result<OpenFile<W>>> LineWriter<W, O> {
     }
 }
 
-/// The content of a line: an epoch, the replies to follow-up questions, and the replies that are not JSON
-/// as text.
+/// One line of a recording: an epoch, the replies to follow-up requests, and excerpts of any payloads that
+/// are not JSON.
 #[derive(Serialize)]
 struct RecordedLine<'a> {
     #[serde(flatten)]

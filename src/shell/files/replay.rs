@@ -1,4 +1,4 @@
-//! `metawatch replay`: runs a file through the same pipeline as a live system, and hands on the events.
+//! `metawatch replay`: runs a file through the same pipeline as a live system, and emits the events.
 
 use std::path::Path;
 use std::time::Duration;
@@ -30,7 +30,7 @@ impl ReplayConfig {
     }
 }
 
-// Names of release ae79cf5.
+// Deprecated aliases, kept for compatibility with release ae79cf5.
 #[doc(hidden)]
 #[deprecated(note = "use `ReplaySink`")]
 pub use ReplaySink as Audience;

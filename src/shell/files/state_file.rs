@@ -1,9 +1,9 @@
-//! The state file: what a watcher continues with after a restart.
+//! The state file, from which a watcher or forwarder resumes after a restart.
 //!
 //! It holds one [`ReplicatedState`], or the state of [`crate::forward`], after a header line with the kind of
-//! the file and a checksum. It is replaced as a whole, so that a reader, and a watcher that starts after a
-//! crash, sees the old or the new content and never a part of it. A foreign or damaged file is set aside,
-//! never overwritten. **Invariant:** disk problems neither delay nor stop a running watcher.
+//! file and a checksum. The file is replaced atomically, so a crash during a write leaves either the old or
+//! the new content. An unrecognized or damaged file is moved aside, never overwritten. **Invariant:** disk
+//! problems neither delay nor stop a running watcher.
 
 mod inherit;
 
@@ -29,11 +29,11 @@ use crate::tools::forward::SavedForward;
 
 /// The version of the file format.
 const VERSION: u32 = 1;
-/// The largest file, in bytes. A longer one is not ours.
+/// The size limit for reading a state file. metawatch never writes a larger one.
 const BYTES_MAX: u64 = 256 << 20;
-/// How often to try again to lock the file. [`usable`] also locks it, for a moment.
+/// How many times to retry locking the file, because [`usable`] also locks it briefly.
 const LOCK_RETRIES: u32 = 5;
-/// The pause before each of these tries.
+/// The pause between attempts to lock the file.
 const LOCK_PAUSE: Duration = Duration::from_millis(20);
 
 /// Where the state is saved.
@@ -48,14 +48,14 @@ pub enum StateLocation {
 }
 
 impl StateLocation {
-    /// Returns the default location: a file in the folder that systemd provides (`$STATE_DIRECTORY`),
-    /// otherwise in `$XDG_STATE_HOME` or `~/.local/state`. Its name depends on the servers and the prefix, so
-    /// that the state of one system is never taken for that of another.
+    /// Returns the default location: a file in the directory that systemd provides (`$STATE_DIRECTORY`), or
+    /// else under `$XDG_STATE_HOME` or `~/.local/state`. The file name depends on the servers and the prefix,
+    /// so that the state of one system is never mistaken for that of another.
     pub fn usual(env: &Env, config: &ConnectConfig, prefix: &str) -> Self {
         Self::in_default_dir::<ReplicatedState>(env, config, prefix, &[], "state")
     }
 
-    /// The same for `forward`. The file name also depends on the names of the receivers.
+    /// Like [`Self::usual`], for a forwarder. The file name also depends on the names of the receivers.
     pub fn usual_of_forward(env: &Env, config: &ConnectConfig, prefix: &str, receivers: &[&str]) -> Self {
         Self::in_default_dir::<SavedForward>(env, config, prefix, receivers, "forward")
     }
@@ -107,9 +107,9 @@ fn file_stem(servers: &[String], config: &ConnectConfig, prefix: &str, receivers
 pub trait Persistent: Serialize + DeserializeOwned + Send + 'static {
     /// The command that the file belongs to; `None` for a watcher.
     const OF: Option<&'static str>;
-    /// The consequence of having no state file. Completes "…, so ".
+    /// The consequence of having no state file, as it appears at the end of a log message, after "so".
     const WITHOUT: &'static str;
-    /// The consequence of setting a file aside.
+    /// The consequence of moving a damaged file aside, for the log message.
     const SET_ASIDE: &'static str;
 }
 
@@ -140,7 +140,7 @@ struct Header {
 #[derive(Debug, PartialEq, Eq)]
 struct Unreadable {
     why: String,
-    /// Whether it is a valid file of another command, which must not be set aside.
+    /// Whether the file belongs to another metawatch command, in which case it must not be moved aside.
     is_from_other_command: bool,
 }
 
@@ -166,9 +166,9 @@ pub struct StateWriter<T> {
 }
 
 impl StateFile {
-    /// Opens the file and reads the state in it, if there is any. Returns `None` if the state is kept only in
-    /// memory. Damaged content is set aside and is no error. Errors are a place that cannot be written to,
-    /// and a file that another watcher or another command uses.
+    /// Opens the file and reads the saved state, if any. Returns `None` if the state is kept only in memory.
+    /// A damaged file is moved aside, which is not an error. Fails if an explicitly chosen location is not
+    /// writable, or is used by another process or command.
     pub fn open<T: Persistent>(location: &StateLocation) -> Result<Option<(Self, Option<T>)>, Failure> {
         let (path, is_required) = match location {
             StateLocation::Nowhere => return Ok(None),
@@ -229,8 +229,8 @@ impl StateFile {
         &self.path
     }
 
-    /// Starts the thread that writes the file. It calls `saved` after each state, with the reason if it could
-    /// not be written. A disk that does not answer blocks only this thread.
+    /// Starts the thread that writes the file. The thread calls `saved` with the result of each write. A hung
+    /// disk blocks only that thread.
     pub fn into_writer<T: Persistent>(
         self,
         saved: impl Fn(Result<(), String>) + Send + 'static,
@@ -257,7 +257,7 @@ impl StateFile {
                     .and_then(|bytes| replace(&path, &bytes, 0o600).map_err(|error| reason(&error)));
                 saved(written.map(|file| {
                     *newest.lock().unwrap_or_else(PoisonError::into_inner) = Some(file);
-                    // A wake that is already waiting covers this file, too.
+                    // If the channel is full, the pending wake-up will sync this file.
                     woken.try_send(()).ok();
                 }));
             }
@@ -274,13 +274,13 @@ impl<T> StateWriter<T> {
         self.states.try_send(state).is_ok()
     }
 
-    /// Returns how many states the disk has not confirmed. They may not survive a power failure.
+    /// Returns how many states could not be synced to the disk. They may not survive a power failure.
     pub fn unsynced(&self) -> u64 {
         self.unsynced.load(Ordering::Relaxed)
     }
 }
 
-/// The condition of a place for a state file.
+/// What [`usable`] found at the path of a state file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Usable {
     /// There is no file yet, and one can be written.
@@ -291,7 +291,7 @@ pub enum Usable {
     Held,
 }
 
-/// Checks whether a watcher could use this file. Nothing stays locked, is set aside or is left behind.
+/// Checks whether a watcher could use this file, without keeping a lock or leaving any change behind.
 pub fn usable(path: &Path) -> Result<Usable, Failure> {
     check_kind(path)?;
     if let Ok(lock) = open_regular(&companion_of(path, "lock"), OpenOptions::new().read(true))
@@ -349,7 +349,7 @@ fn unusable(path: &Path, error: &io::Error) -> Failure {
     }
 }
 
-/// Checks that there is a regular file, or nothing.
+/// Fails if the path exists and is not a regular file.
 fn check_kind(path: &Path) -> Result<(), Failure> {
     if path.file_name().is_none() {
         return Err(cannot_use(path, "the path has no file name"));
@@ -362,7 +362,7 @@ fn check_kind(path: &Path) -> Result<(), Failure> {
     }
 }
 
-/// Returns the options to open a companion of the file for writing.
+/// Returns the options for opening or creating the lock file.
 fn options() -> OpenOptions {
     let mut options = OpenOptions::new();
     options.create(true).write(true).truncate(false);
@@ -371,7 +371,7 @@ fn options() -> OpenOptions {
     options
 }
 
-/// Returns the path of a companion of the file, in the same folder.
+/// Returns the path `FILE.what`, such as the lock file next to the state file.
 fn companion_of(path: &Path, what: &str) -> PathBuf {
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(".");
@@ -434,7 +434,7 @@ fn decode<T: Persistent>(bytes: &[u8]) -> Result<T, Unreadable> {
     serde_json::from_slice(body).map_err(|error| format!("cannot be parsed ({})", parser_error(error)).into())
 }
 
-/// Renames the file to a free name.
+/// Renames the file to the first unused `FILE.set-aside-N`.
 fn set_aside(path: &Path) -> io::Result<PathBuf> {
     for number in 1.. {
         let aside = companion_of(path, &format!("set-aside-{number}"));

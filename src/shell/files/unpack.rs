@@ -1,5 +1,5 @@
-//! Files as other programs write them: unpacks gzip and decodes UTF-16 while reading, and names the command
-//! that unpacks any other format.
+//! Opens input files, unpacking gzip and decoding UTF-16 on the fly. For other compression formats, the error
+//! names the command that unpacks them.
 
 use std::fs::File;
 use std::io::{self, BufReader, Cursor, ErrorKind, Read, Take};
@@ -17,9 +17,9 @@ const MAGIC_BYTES: usize = 6;
 const GZIP: &[u8] = b"\x1f\x8b";
 /// The first bytes of a zip archive, and of an empty one.
 const ZIP: [&[u8]; 2] = [b"PK\x03\x04", b"PK\x05\x06"];
-/// How many times larger than its packed form a text may be. Real recordings stay below 100.
+/// The highest accepted compression ratio. Real recordings stay below 100.
 const RATIO_MAX: u64 = 250;
-/// A text of this many bytes may have any ratio.
+/// Input that unpacks to at most this size is exempt from [`RATIO_MAX`].
 const RATIO_EXEMPT_BYTES: u64 = 256 << 10;
 /// The first bytes of other formats, their names, and the commands that unpack them to stdout.
 const UNSUPPORTED_FORMATS: [(&[u8], &str, &str); 6] = [
@@ -31,7 +31,6 @@ const UNSUPPORTED_FORMATS: [(&[u8], &str, &str); 6] = [
     (b"\x1f\x9d", "compress", "gzip -dc"),
 ];
 
-/// What a file holds.
 pub(super) enum FileContent {
     /// UTF-8, unpacked and decoded while it is read.
     Text(Box<dyn Read>),
@@ -74,7 +73,7 @@ pub(super) fn open(path: &Path, name: &str) -> Result<FileContent, Failure> {
     as_utf8(whole).map(FileContent::Text).map_err(|error| unreadable(name, &error))
 }
 
-/// Refuses a decompression bomb.
+/// Rejects a decompression bomb.
 pub(super) fn check_ratio(packed: u64, unpacked: u64) -> io::Result<()> {
     if unpacked <= packed.saturating_mul(RATIO_MAX).max(RATIO_EXEMPT_BYTES) {
         return Ok(());
@@ -83,7 +82,7 @@ pub(super) fn check_ratio(packed: u64, unpacked: u64) -> io::Result<()> {
     Err(io::Error::new(ErrorKind::FileTooLarge, why))
 }
 
-/// Returns the failure for something that cannot be read.
+/// Returns the failure for an input file that cannot be read, with a hint.
 pub(super) fn unreadable(name: &str, error: &io::Error) -> Failure {
     let hint = if error.kind() == ErrorKind::InvalidData {
         "recover the readable part and use that: `gzip -dc FILE > RECORDING`"
@@ -96,9 +95,9 @@ pub(super) fn unreadable(name: &str, error: &io::Error) -> Failure {
     Failure::new(FailureKind::Io, format!("cannot read {name}: {why}"), hint)
 }
 
-/// Adds to an error that it is about gzip, because the text of the decoder alone is unclear.
+/// A gzip reader that enforces [`RATIO_MAX`], and mentions gzip in its errors because the decoder doesn't.
 struct Gzip<R> {
-    /// The limit of its source counts the packed bytes.
+    /// The `Take` limits nothing. It only counts the compressed bytes.
     decoder: MultiGzDecoder<Take<BufReader<R>>>,
     unpacked: u64,
 }

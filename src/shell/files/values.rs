@@ -13,13 +13,13 @@ use crate::tools::recording::{Items, items};
 /// The longest line or value, in bytes: a little more than the largest epoch.
 pub(super) const VALUE_BYTES_MAX: usize = crate::observe::epoch::BYTES_MAX + (8 << 20);
 
-/// The part of a text that is being read. It ends with a whole line.
+/// A sliding window over the input, which always ends at a line boundary.
 pub(super) struct ReadBuffer {
     source: BufReader<Box<dyn Read>>,
     text: Vec<u8>,
-    /// The number of its first line.
+    /// The line number at the start of the buffer.
     pub(super) line: u64,
-    /// Whether nothing follows it.
+    /// Whether the end of the input has been reached.
     pub(super) is_last: bool,
 }
 
@@ -36,7 +36,8 @@ impl ReadBuffer {
         }
         let buffered = self.source.fill_buf()?;
         self.is_last = buffered.is_empty();
-        // An unfinished value is parsed again, so the window doubles. Otherwise nothing waits for a further line.
+        // An incomplete value is parsed again from its start, so double the buffer to keep that cheap.
+        // Otherwise read only the lines that are already available, to avoid blocking on a pipe.
         let wanted = memchr::memrchr(b'\n', buffered).unwrap_or(0).max(unfinished);
         let wanted = wanted.min(VALUE_BYTES_MAX - unfinished);
         if self.is_last {

@@ -1,4 +1,4 @@
-//! Finds out whether our own login may run the commands that the advice suggests.
+//! Finds out whether our NATS user may run the admin commands that the advice suggests.
 
 use std::time::Duration;
 
@@ -10,11 +10,12 @@ use super::request::OpenRequest;
 use crate::tools::doctor::Operation;
 use crate::tools::doctor::user_info::{USER_INFO, UserInfo};
 
-/// How long each reply may take. A login that may not even ask gets no answer.
+/// How long to wait for each reply. A user without permission for the request never gets one.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(700);
-/// Up to 2.11.6 any server of the cluster may answer, but only ours knows the permissions.
+/// How many times to request the user info. Up to 2.11.6 any server in the cluster may respond, but only the
+/// connected one knows our permissions.
 const TRIES: usize = 20;
-/// What the `nats` CLI uses for these commands.
+/// The permissions that the `nats` CLI needs for the suggested commands.
 const NEEDED: [(Operation, &str); 5] = [
     (Operation::Subscribe, "_INBOX.a.b"),
     (Operation::Publish, "$SYS.REQ.SERVER.PING"),
@@ -23,7 +24,7 @@ const NEEDED: [(Operation, &str); 5] = [
     (Operation::Publish, "$JS.API.SERVER.REMOVE"),
 ];
 
-/// Whether the login is known to be that of an admin of the system account.
+/// Whether the user is known to be an admin of the system account.
 pub(crate) async fn is_admin(client: &Client) -> bool {
     let server = client.server_info().server_id;
     let requesting = async {
@@ -32,7 +33,8 @@ pub(crate) async fn is_admin(client: &Client) -> bool {
             else {
                 continue;
             };
-            // A user of another account may publish anything, and no server listens.
+            // Permissions aren't enough, because a user in another account may also be unrestricted. Only in
+            // the system account does a server respond to this request.
             let subject = format!("$SYS.REQ.SERVER.{server}.IDZ");
             let mut needed = NEEDED.into_iter().chain([(Operation::Publish, subject.as_str())]);
             needed.all(|(operation, subject)| info.may(operation, subject)).then_some(())?;

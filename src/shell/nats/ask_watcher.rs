@@ -1,4 +1,4 @@
-//! Asks a running watcher, if there is one. Without one, or without the permission, that takes one round trip.
+//! Queries a running watcher. If there is none, or permission is denied, this fails after one round trip.
 
 use std::time::Duration;
 
@@ -11,17 +11,18 @@ use super::connect::FailoverHandle;
 use crate::decide::open_alert::OpenAlert;
 use crate::decide::watcher_report::WatcherReport;
 
-/// How long to wait if somebody subscribes to the request and does not answer.
+/// How long to wait if the subject has a subscriber that doesn't respond.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// When to repeat the request. Any one watcher gets it, and that one may be on the host that has failed.
+/// The interval for repeating the request. Only one watcher receives each request, and it may be on the host
+/// that has failed.
 const REPEAT: Duration = Duration::from_millis(250);
 
-/// Why there is no answer.
+/// Why no watcher responded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NoResponse {
     NoWatcher,
     NoPermission,
-    /// A watcher hangs or is busy, or the subscriber is no watcher.
+    /// The watcher is frozen or busy, or the subscriber is not a watcher.
     TimedOut,
 }
 

@@ -1,8 +1,9 @@
-//! Asks servers for their streams and consumers: one at a time, compressed, on a connection of its own. Only a
-//! sample asks several at once.
+//! Requests the lists of streams and consumers, compressed and from one server at a time. Only [`sample`]
+//! queries several servers at once.
 //!
-//! A server disconnects a client that is sent more than `max_pending`, and that must not be the connection of
-//! the epochs. Replies are decoded on another thread, because the epochs share this one.
+//! A server disconnects a client whose backlog exceeds `max_pending`, so a large reply could interrupt
+//! polling. The lists therefore use a separate connection. They are also decoded on another thread, so that
+//! they don't delay the epochs.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,13 +27,14 @@ use crate::observe::replication::sample_wanted;
 
 /// How many small requests a server gets at once.
 const CONCURRENCY: usize = 8;
-/// About how many streams a server is asked in one round.
+/// The maximum number of streams whose health is requested from one server in one round.
 const HEALTH_MAX: usize = 256;
-/// The pause before a sample, in which what was on its way in the last one arrives.
+/// The pause before a sample, so that messages that were being replicated during the previous one can arrive.
 const SAMPLE_PAUSE: Duration = Duration::from_millis(50);
-/// The most that a stream or a consumer takes in a list without configurations.
+/// An upper estimate of the size of one stream or consumer in a list without configurations.
 const ASSET_BYTES: u64 = 1_000;
-/// Replies of up to so many times `max_payload` are not compressed. By default, `max_pending` is 64 times that.
+/// Replies are requested uncompressed up to this multiple of `max_payload`. By default, `max_pending` is 64
+/// times `max_payload`.
 const UNCOMPRESSED_MAX: u64 = 8;
 
 /// Adds the lists of these servers to a snapshot. Each reply may take as long as `reply_timeout`.
@@ -55,7 +57,8 @@ pub(crate) async fn collect(
     snapshot
 }
 
-/// Adds the samples that the comparison of the replicas needs to the later snapshot.
+/// Samples the message counts as often as the comparison of replicas requires, and adds the samples to the
+/// second snapshot.
 pub(crate) async fn compare(
     link: &mut Link,
     mut both: [AssetSnapshot; 2],
@@ -75,8 +78,9 @@ pub(crate) async fn compare(
     }
 }
 
-/// Asks servers that have just listed their assets for the counts of their streams, all at the same moment. Each
-/// gets a request of its own: one for all would also be answered from behind leaf links, which a reply can cut.
+/// Requests the streams' message counts from several servers at the same moment. Each server gets its own
+/// request, because a broadcast would also reach servers behind leaf node connections, which a large reply
+/// can close.
 pub(crate) async fn sample(
     link: &mut Link,
     scope: &SampleScope,
@@ -87,7 +91,7 @@ pub(crate) async fn sample(
     let (client, mut sample) = (link.client.clone(), Sample::default());
     sleep(SAMPLE_PAUSE).await;
     for (account, detail) in scope.requests() {
-        // A list of all accounts also grows with their number.
+        // Always compress a list of all accounts, because its size also depends on the number of accounts.
         let gzip = account.is_none() || needs_gzip(link, &targets, detail);
         let requests = targets.iter().map(|it| {
             send_request(&client, PING_JSZ, it.sample_request(account, detail), &it.run, gzip, reply_timeout)
@@ -106,7 +110,8 @@ pub(crate) async fn sample(
     sample
 }
 
-/// Adds the sizes of the Raft groups to a snapshot. The first failure ends that, since the next is likely the same.
+/// Adds the sizes of the Raft groups to a snapshot. Stops at the first failure, because the other servers
+/// would probably fail in the same way.
 pub(crate) async fn count_voters(
     link: &mut Link,
     snapshot: &mut AssetSnapshot,
@@ -125,7 +130,7 @@ pub(crate) async fn count_voters(
     }
 }
 
-/// Adds the Raft groups of a server's system account, which the empty name stands for.
+/// Adds the Raft groups of a server's system account, which an empty account name selects.
 pub(crate) async fn add_system_groups(
     link: &mut Link,
     snapshot: &mut AssetSnapshot,
@@ -137,8 +142,8 @@ pub(crate) async fn add_system_groups(
     snapshot.add_voters(target, ["".into()], replies);
 }
 
-/// Adds what servers say about streams that they do not list, where they can be asked without harm. Each stream
-/// comes with whether it is replicated.
+/// Adds each server's health report for the streams that are missing from its list, where that request is
+/// safe. The `bool` of each stream is whether it is replicated.
 pub(crate) async fn explain(
     link: &mut Link,
     snapshot: &mut AssetSnapshot,
@@ -160,8 +165,8 @@ pub(crate) async fn explain(
     }
 }
 
-/// A server closes a leaf link over which a message above its `max_payload` arrives. Routes and gateways have no
-/// such limit (nats-server, `server/leafnode.go`).
+/// Requests one server's list, unless the reply could close a leaf node connection by exceeding
+/// `max_payload`. Routes and gateways have no such limit (nats-server, `server/leafnode.go`).
 async fn list(
     link: &mut Link,
     target: &TargetServer,
@@ -204,7 +209,7 @@ fn is_same_cluster(link: &Link, target: &TargetServer) -> bool {
         || own.cluster.as_deref().is_some_and(|cluster| Name::new(cluster) == target.cluster)
 }
 
-/// Sends requests to the server with this id, and returns its replies in the same order.
+/// Sends requests to the server with this ID, and returns its replies in the same order.
 async fn request_all<D: DeserializeOwned + Send + 'static>(
     link: &mut Link,
     subject: &str,
@@ -217,7 +222,7 @@ async fn request_all<D: DeserializeOwned + Send + 'static>(
     let requests = stream::iter(payloads)
         .map(|payload| send_request(&client, subject, payload, run, true, reply_timeout));
     let replies = requests.buffered(CONCURRENCY).try_collect();
-    // The refusal of an earlier request may still be on its way.
+    // Ignore denials of other `$SYS` subjects, which may be late errors from an earlier request.
     let concerns_us = |denied: &str| denied == subject || !denied.starts_with("$SYS.");
     tokio::select! {
         biased;
@@ -241,7 +246,8 @@ async fn send_request<D: DeserializeOwned + Send + 'static>(
     timeout(reply_timeout, reply).await.unwrap_or_else(late)
 }
 
-/// Returns, with the reason, once the connection shows that no reply will come.
+/// Waits for a disconnect or a relevant permission denial, after which no reply will come. Returns the
+/// reason.
 pub(super) async fn connection_failure(link: &mut Link, concerns_us: impl Fn(&str) -> bool) -> String {
     loop {
         match link.events.recv().await {

@@ -1,9 +1,9 @@
-//! Sends requests to the servers and takes in what arrives: runs one [`Epoch`] after the other, and listens
-//! in between.
+//! Polls the servers: runs one [`Epoch`] at a time, and listens for server events in between.
 //!
-//! It decides nothing about the cluster. [`Collector::epoch`] returns when the epoch has ended, within one
-//! absolute deadline. Without a connection or without permissions it returns at once and says why. What
-//! arrives between two epochs is kept, within limits, and passed to the next one.
+//! The collector makes no decisions about the cluster. [`Collector::epoch`] returns when the epoch ends,
+//! within one absolute deadline. Without a connection or the required permissions, it returns immediately
+//! with the reason. Messages that arrive between epochs go into a bounded buffer, and are passed to the next
+//! epoch.
 
 mod capture;
 mod diagnose_access;
@@ -35,25 +35,25 @@ use message_buffer::MessageBuffer;
 use permissions::{Permission, Permissions, SUBSCRIPTIONS};
 use reply::InboxToken;
 
-/// The request of every epoch.
+/// The request that is broadcast in every epoch.
 pub(crate) const PING_JSZ: &str = "$SYS.REQ.SERVER.PING.JSZ";
 /// The second request, which is sent while a server is silent.
 pub(crate) const PING_STATSZ: &str = "$SYS.REQ.SERVER.PING.STATSZ";
 
 /// How many connection events are kept for [`Collector::take_news`]; more are dropped.
 const CONNECTION_EVENTS_MAX: usize = 64;
-/// How many messages are taken in before the epoch is asked again whether it has ended.
+/// How many messages are handled before checking again whether the epoch has ended.
 const BATCH: usize = 1_024;
-/// An epoch that wakes up later than this was kept from running (a stopped process, a busy host).
+/// If an epoch's timer fires this much too late, the process was suspended or the host was busy.
 const OVERSLEPT: Duration = Duration::from_millis(50);
-/// How long an epoch or a pause that woke up late still takes in what has arrived meanwhile.
+/// How long messages are still read after a deadline has been missed.
 const GRACE: Duration = Duration::from_millis(20);
 /// How long the client may take to accept a request. After that, the request counts as not sent.
 const SEND_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How long to stay with a server in lame duck mode: the alert about it is first sent over the connection to
-/// it. Such a server lets its clients stay for 10 s, and closes their connections during the 2 minutes after
-/// that (nats-server `server/const.go`).
+/// How long to stay connected to a server in lame duck mode, so that the alert about it can be published
+/// first. The server waits 10 s, and then closes its client connections over 2 minutes (nats-server
+/// `server/const.go`).
 const LAME_DUCK_STAY: Duration = Duration::from_secs(1);
 /// How long the next epoch waits for the connection to another server.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -61,10 +61,10 @@ const FAILOVER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Why [`Collector::idle_until`] returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WakeReason {
-    /// The given time has come.
+    /// The deadline was reached.
     Time,
-    /// A server announced that it stops or reported on its storage or membership, or a leader was elected.
-    /// The next epoch takes it in.
+    /// A server announced a shutdown, sent a storage or membership advisory, or was elected leader. The event
+    /// is passed to the next epoch.
     Event,
     /// The connection is back.
     Connected,
@@ -73,15 +73,15 @@ pub enum WakeReason {
 /// What a collector does besides sending requests.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CollectorOptions {
-    /// Whether it listens to server events.
+    /// Whether to subscribe to server events.
     pub events: bool,
-    /// Whether it keeps the payloads of each epoch for [`Collector::take_capture`].
+    /// Whether to keep the payloads of each epoch for [`Collector::take_capture`].
     pub raw: bool,
-    /// Whether it keeps the replies of each epoch, so that the next one can tell what has not changed.
+    /// Whether to keep the replies of each epoch, so that the next epoch can detect what is unchanged.
     pub again: bool,
 }
 
-/// Sends requests to the servers and takes in replies and events. Runs one epoch at a time.
+/// Sends requests to the servers, and receives their replies and events. Runs one epoch at a time.
 #[derive(Debug)]
 pub struct Collector<P = NatsTransport> {
     transport: P,
@@ -97,12 +97,12 @@ pub struct Collector<P = NatsTransport> {
     capture: Capture,
     /// The replies of the last epochs.
     last_replies: LastReplies,
-    /// Whether something that makes the next epoch urgent came after the last one opened: a server event or
-    /// an election.
+    /// Whether a server event or an election has arrived since the last epoch opened, so that the next epoch
+    /// should start immediately.
     urgent: bool,
-    /// When to leave the connected server.
+    /// When to fail over from the connected server, which is in lame duck mode.
     leave_at: Option<Stamp>,
-    /// Set after leaving a server: until when to wait for the connection to another one.
+    /// During a failover, the deadline for connecting to another server.
     failover_deadline: Option<Stamp>,
 }
 
@@ -153,10 +153,10 @@ impl<P: Transport> Collector<P> {
         }
     }
 
-    /// Runs one epoch. Dropping the future loses only what this epoch has heard.
+    /// Runs one epoch. Dropping the future loses only what this epoch has received.
     pub async fn epoch(&mut self, mut plan: Plan) -> EpochData {
         self.wait_for_failover().await;
-        // Take in earlier messages first, so that their timestamps are before the opening.
+        // Buffer pending messages first, so that their timestamps precede the start of the epoch.
         self.drain();
         self.urgent = false;
         let now = self.clock.now();
@@ -227,7 +227,7 @@ impl<P: Transport> Collector<P> {
         true
     }
 
-    /// Leaves a server that is about to stop, if it is time and another server is known.
+    /// Fails over from a server in lame duck mode once `leave_at` is reached, if another server is known.
     async fn leave_when_due(&mut self) {
         let now = self.clock.now();
         if !self.leave_at.is_some_and(|leave| now.has_reached(leave)) {
@@ -238,7 +238,7 @@ impl<P: Transport> Collector<P> {
         self.failover_deadline = left.then(|| self.clock.now().plus(FAILOVER_TIMEOUT));
     }
 
-    /// Waits for the connection to another server, if one was just left.
+    /// Waits for the new connection if a failover is in progress.
     async fn wait_for_failover(&mut self) {
         while let Some(until) = self.failover_deadline {
             match timeout_at(self.clock.instant(until), self.transport.next()).await {
@@ -248,13 +248,13 @@ impl<P: Transport> Collector<P> {
         }
     }
 
-    /// Takes the connection events that the collector does not handle itself, and every loss and return of
-    /// the connection.
+    /// Removes and returns the queued connection events: every disconnect and reconnect, and the permission
+    /// denials that the collector doesn't handle itself.
     pub fn take_news(&mut self) -> VecDeque<LinkEvent> {
         std::mem::take(&mut self.connection_events)
     }
 
-    /// Returns what was lost since the start between this process and the servers.
+    /// Returns the total numbers of unsent requests and dropped connection events.
     pub fn lost(&self) -> [(LossKind, u64); 2] {
         let events = self.connection_events_dropped.saturating_add(self.transport.dropped());
         [(LossKind::Questions, self.unsent), (LossKind::ConnectionEvents, events)]
@@ -265,7 +265,7 @@ impl<P: Transport> Collector<P> {
         std::mem::take(&mut self.capture)
     }
 
-    /// Returns how many connections there have been.
+    /// Returns the number of connections made so far, which identifies the current one.
     pub fn generation(&self) -> u64 {
         self.transport.generation()
     }
@@ -275,13 +275,13 @@ impl<P: Transport> Collector<P> {
         self.transport.server_name()
     }
 
-    /// Returns what kept this epoch from seeing anything, if something did.
+    /// Returns why the epoch received no replies, or `None` if it received any.
     pub fn trouble(&self, gathered: &EpochData) -> Option<Trouble> {
         let denied = |permission| self.permissions.is_denied(permission);
         Trouble::of(gathered, denied(Permission::Jsz), denied(Permission::Inbox))
     }
 
-    /// Takes in what has already arrived. Call this after waiting for something else.
+    /// Handles the messages that have already arrived. Call this after waiting for something else.
     pub fn drain(&mut self) {
         for _ in 0..crate::observe::epoch::REPLIES_MAX {
             let Some(incoming) = self.transport.ready() else { return };
@@ -310,7 +310,8 @@ impl<P: Transport> Collector<P> {
         }
     }
 
-    /// Whether it makes sense to send requests. Permissions that were refused a while ago are tried again.
+    /// Returns whether the permissions allow a poll. Permissions that were denied long enough ago are
+    /// retried.
     async fn prepare_permissions(&mut self, now: Stamp) -> bool {
         if !self.permissions.may_use(Permission::Jsz, now)
             || !self.permissions.may_use(Permission::Inbox, now)
@@ -319,7 +320,7 @@ impl<P: Transport> Collector<P> {
         }
         self.permissions.try_again(Permission::Jsz);
         for (permission, subscription) in SUBSCRIPTIONS {
-            // The server did not keep the refused subscription, so it needs a new one.
+            // The server discarded the denied subscription, so subscribe again.
             if self.permissions.is_denied(permission) && self.permissions.may_use(permission, now) {
                 self.permissions.try_again(permission);
                 self.transport.listen(subscription).await;
@@ -348,7 +349,6 @@ impl<P: Transport> Collector<P> {
         }
     }
 
-    /// Takes in messages until the epoch has ended.
     async fn receive_until_ended(&mut self, mut open: OpenEpoch) -> EpochData {
         let ended = loop {
             let now = self.clock.now();
@@ -366,7 +366,7 @@ impl<P: Transport> Collector<P> {
         gathered
     }
 
-    /// Takes in a batch of messages. All of them have already arrived, so the clock is read only once.
+    /// Handles a batch of messages. All of them have already arrived, so the clock is read only once.
     fn receive_batch(&mut self, open: &mut OpenEpoch, first: Incoming) {
         let now = self.clock.now();
         self.receive(open, now, first);
@@ -376,8 +376,8 @@ impl<P: Transport> Collector<P> {
         }
     }
 
-    /// Takes in what has arrived before the epoch runs out of time: perhaps this process was slow, not the
-    /// servers.
+    /// Reads pending messages before the epoch times out, so that the servers aren't blamed if it was this
+    /// process that was slow.
     async fn drain_at_deadline(&mut self, open: &mut OpenEpoch, wake: tokio::time::Instant) {
         tokio::task::yield_now().await;
         let overslept = self.clock.instant(self.clock.now()).duration_since(wake) > OVERSLEPT;
@@ -408,7 +408,8 @@ impl<P: Transport> Collector<P> {
             }
             Incoming::Link(event) => {
                 let input = match &event {
-                    // This may be about a loss before this epoch, and the connection is back.
+                    // The connection is unchanged since the epoch opened, so this event is about an earlier
+                    // disconnect.
                     LinkEvent::Disconnected
                         if self.transport.connected() && self.transport.generation() == open.generation =>
                     {
@@ -492,16 +493,15 @@ impl<P: Transport> Collector<P> {
     }
 }
 
-/// An open epoch.
 #[derive(Debug)]
 struct OpenEpoch {
     number: u64,
-    /// The connection on which it was opened.
+    /// The generation of the connection on which the epoch was opened.
     generation: u64,
     epoch: Epoch,
 }
 
-// Names of release ae79cf5.
+// Deprecated aliases, kept for compatibility with release ae79cf5.
 #[doc(hidden)]
 #[deprecated(note = "use `CollectorOptions`")]
 pub type Also = CollectorOptions;

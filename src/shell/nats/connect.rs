@@ -46,20 +46,20 @@ use servers::DisconnectReason;
 use servers_file::ServersFile;
 pub(crate) use tls::{authorities, public_authorities};
 
-/// How long a server may take to answer. One that accepts a connection and is silent for longer is frozen or
-/// far away, and the next one is tried. Other NATS clients wait as long (nats.go, `DefaultTimeout`). If every
-/// server needs longer, later attempts wait longer, up to the configured timeout.
+/// How long to wait for a server before trying the next. A server that accepts the connection but stays
+/// silent for longer is frozen or far away. Other NATS clients use the same limit (nats.go,
+/// `DefaultTimeout`). If all servers time out, later attempts wait longer, up to the configured timeout.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How many messages may wait in one subscription: the replies to both requests of a full epoch. So the
-/// client drops nothing that an epoch could still take in.
+/// The capacity of a subscription. It fits the `JSZ` and `STATSZ` replies of the largest epoch, so the client
+/// never drops a reply that the epoch could use.
 const SUBSCRIPTION_CAPACITY: usize = 2 * REPLIES_MAX;
-/// How many bytes the client reads at once. It reads 128 times before any reply is taken in, so this keeps the
-/// waiting replies of a burst at 2 MiB.
+/// The size of the client's read buffer. The client reads up to 128 times before we can handle a reply, so
+/// this limits the backlog during a burst to 2 MiB.
 const READ_BYTES: u16 = 16 << 10;
 
-/// A subscriber pings like a watcher with this interval. So it has left a frozen server before the alert
-/// about that server is published.
+/// A subscriber pings as often as a watcher with this poll interval, so that it fails over from a frozen
+/// server before the alert about that server is published.
 const SUBSCRIBER_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How many connection events may wait to be read.
@@ -68,13 +68,13 @@ const EVENT_CAPACITY: usize = 256;
 /// What to do when no server can be reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Retry {
-    /// Try every server once, each within the configured timeout, then fail. For commands that give one answer.
+    /// Try every server once, each within the configured timeout, and then fail. For one-shot commands.
     Once,
     /// Try forever, and log once why it fails. For a watcher, which may start before its server does.
     Forever,
 }
 
-/// A connection that reconnects by itself while this is held.
+/// A NATS connection that reconnects automatically until it is dropped.
 #[derive(Debug)]
 pub struct Link {
     /// The client. It reconnects without a limit, whatever the reason of the loss.
@@ -83,29 +83,29 @@ pub struct Link {
     /// dropped.
     pub events: mpsc::Receiver<LinkEvent>,
     state: Arc<ConnectionState>,
-    /// Tells background tasks when `events` is dropped.
+    /// Lets background tasks detect when `events` is dropped.
     sender: mpsc::Sender<LinkEvent>,
 }
 
 impl Link {
-    /// Records that a request was sent. If the connection is lost long after that and nothing was
-    /// [received](Self::record_received) in between, the server counts as frozen or cut off, and is tried again after
-    /// all others.
+    /// Records that a request was sent. If nothing is [received](Self::record_received) for a ping interval
+    /// and the connection is then lost, the server is assumed to be frozen or partitioned, and is retried
+    /// last.
     pub(crate) fn record_request(&self) {
         self.state.record_request();
     }
 
-    /// Records that something was received.
+    /// Records that a message was received, which shows that the server is responsive.
     pub(crate) fn record_received(&self) {
         self.state.record_received();
     }
 
-    /// Returns how many connection events were dropped because nobody had read them for long.
+    /// Returns how many connection events were dropped because their queue was full.
     pub(crate) fn dropped(&self) -> u64 {
         self.state.dropped()
     }
 
-    /// Leaves a server that is about to stop, if another one is known. Returns whether it did.
+    /// Fails over from a server in lame duck mode, if another server is known. Returns whether it did.
     pub(crate) async fn leave(&self) -> bool {
         self.failover_handle().leave(DisconnectReason::LameDuck, None).await
     }
@@ -114,7 +114,7 @@ impl Link {
         FailoverHandle { client: self.client.clone(), state: Arc::clone(&self.state) }
     }
 
-    /// Runs a task in the background until the events of the link are dropped.
+    /// Runs a task in the background until `events` is dropped.
     pub(crate) fn spawn<F: Future<Output = ()> + Send + 'static>(
         &self,
         task: impl FnOnce(FailoverHandle) -> F,
@@ -128,7 +128,8 @@ impl Link {
         });
     }
 
-    /// Makes the link outlive its server for good: it learns of servers that join, and leaves lame ducks.
+    /// Starts the background tasks of a long-lived connection. They discover new servers, fail over from a
+    /// server in lame duck mode, refresh DNS names and track rejected credentials.
     pub(crate) fn start_maintenance(&self) {
         self.spawn(|failover_handle| async move { failover_handle.maintain().await });
         self.spawn(|failover_handle| async move { failover_handle.resolve_names().await });
@@ -152,10 +153,10 @@ pub(crate) async fn connect_subscriber(
     Ok(link)
 }
 
-/// Connects as `config` says.
+/// Connects to one of the servers in `config`.
 ///
-/// The configured files are checked first, in both modes, because no server can repair them. After that,
-/// [`Retry::Forever`] retries until the future is dropped.
+/// An unusable credentials or TLS file fails immediately in both modes, because no server can fix it.
+/// Otherwise [`Retry::Forever`] retries until the future is dropped.
 pub async fn connect(config: &ConnectConfig, retry: Retry) -> Result<Link, Failure> {
     connect_reporting(config, retry, |_| {}).await
 }
@@ -198,7 +199,8 @@ pub(crate) async fn connect_reporting(
             return Err(failure);
         }
         on_failure(&failure);
-        // Logged once for each kind of failure in a row: a refused login after a missing server is news.
+        // Log only when the kind of failure changes, for example from an unreachable server to rejected
+        // credentials.
         if logged != Some(failure.kind()) {
             tracing::warn!(reason = %failure, hint = failure.hint(), "{prefix}not connected; retrying");
             logged = Some(failure.kind());
@@ -209,11 +211,11 @@ pub(crate) async fn connect_reporting(
     unreachable!("the attempts never run out")
 }
 
-/// Returns how long to wait before this attempt to connect. Attempts are counted since the connection was
-/// lost; the first one is not delayed.
+/// Returns the backoff before a connection attempt. Attempts are counted from the disconnect, and the first
+/// is not delayed.
 ///
-/// The wait grows to one second only, because the server that is most often lost is the local one, during a
-/// restart. A server that refuses the login logs each refusal, so it is asked less often.
+/// The backoff is capped at one second, because the usual cause is a restart of the local server. The cap is
+/// higher if the credentials were rejected, because the server logs every rejection.
 pub(crate) fn pause(attempt: usize, rejected: bool) -> Duration {
     let Some(step) = attempt.checked_sub(2) else { return Duration::ZERO };
     let doublings = u32::try_from(step).unwrap_or(u32::MAX).min(10);
@@ -224,9 +226,9 @@ pub(crate) fn pause(attempt: usize, rejected: bool) -> Duration {
 /// The time limits of an attempt to connect.
 #[derive(Clone, Copy, Debug)]
 struct ConnectTimeout {
-    /// For each address of a server, now and at every reconnect. It does not depend on how many there are.
+    /// The timeout for each IP address of a server, however many there are. It also applies to reconnects.
     address: Duration,
-    /// How long a server is tried before the next one is tried beside it.
+    /// How long a server is tried alone before the next one is tried in parallel.
     head_start: Duration,
 }
 
@@ -250,8 +252,8 @@ fn connect_timeout(config: &ConnectConfig, retry: Retry, attempt: usize) -> Conn
     }
 }
 
-/// Does a [`round`], and another one if the login turns out to need the shipped inbox. A client keeps the inbox
-/// that it was made with.
+/// Runs a [`round`], and a second one if the user's permissions turn out to require the other inbox prefix.
+/// The prefix of an existing client can't be changed.
 async fn round_with_inbox(
     dialer: &Dialer,
     connect_timeout: ConnectTimeout,
@@ -270,7 +272,7 @@ async fn round_with_inbox(
     Ok((link, earlier_failure))
 }
 
-/// Tries every server once. Returns the link, and why the servers before it failed.
+/// Tries every server once. Returns the connection, and why any earlier servers failed.
 async fn round(dialer: &Dialer, connect_timeout: ConnectTimeout) -> Result<(Link, Option<Failure>), Failure> {
     let mut failures = Vec::new();
     let ConnectConfig { servers, preferred, .. } = &*dialer.config;
@@ -292,14 +294,15 @@ async fn round(dialer: &Dialer, connect_timeout: ConnectTimeout) -> Result<(Link
         let rejection = Rejection::of(&failures.iter().map(attempt).collect::<Vec<_>>());
         return Err(diagnose::combine_failures(failures).with_rejection(rejection));
     };
-    // A client that has lost the server again takes no commands.
+    // The timeout is needed because a client that has already been disconnected again accepts no commands.
     let advertised = link.client.server_info().connect_urls;
     timeout(RESPONSE_TIMEOUT, link.failover_handle().learn(&advertised)).await.ok();
     Ok((link, (!failures.is_empty()).then(|| diagnose::combine_failures(failures))))
 }
 
-/// Tries some servers in their order, and then others side by side, of which many may be gone. A slow server keeps
-/// its whole time while later ones are tried.
+/// Returns the first connection that succeeds. The servers `in_order` are started one by one, each with a
+/// head start. Those `in_parallel` then start together, because many of them may no longer exist. A slow
+/// attempt keeps running while later ones start.
 async fn first_to_connect<F: Future<Output = Result<Link, Failure>>>(
     in_order: &[ServerAddr],
     in_parallel: &[ServerAddr],
@@ -326,7 +329,7 @@ async fn first_to_connect<F: Future<Output = Result<Link, Failure>>>(
                 continue;
             }
         };
-        // The failure of an earlier server does not end the head start of the last one.
+        // Only a failure of the most recently started attempt starts the next one early.
         is_next_due = place + 1 == next;
         unanswered.remove(&place);
         match outcome {
@@ -343,16 +346,19 @@ async fn first_to_connect<F: Future<Output = Result<Link, Failure>>>(
     }
 }
 
-/// Tries a server. If its name has several addresses, they share its head start, and the link can move between them.
+/// Connects to a server by name. If the name resolves to several hosts, their IP addresses are also tried in
+/// parallel after a share of the head start, and become failover targets.
 ///
-/// The name comes first, because a proxy may need it in the handshake of TLS. But the client gives each address of a
-/// name the whole time in turn, and does not tell which one it is waiting for.
+/// The name goes first, because a proxy may need it in the TLS handshake. It isn't enough by itself, because
+/// the client spends the full timeout on each address in turn, and doesn't report which one it is waiting
+/// for.
 async fn authenticate_at_any_address(
     dialer: &Dialer,
     server: ServerAddr,
     connect_timeout: ConnectTimeout,
 ) -> Result<Link, Failure> {
-    // An advertised name may lead to another system by now, so its addresses must not skip the check of the greeting.
+    // Don't try an advertised name by IP address, which would skip `check_greeting`. The name may belong to
+    // another system by now.
     if !dialer.config.servers.contains(&server) {
         return authenticate(dialer, &server, connect_timeout).await;
     }
@@ -372,7 +378,8 @@ async fn authenticate_at_any_address(
     }
 }
 
-/// Tries one server with the login and, if that is refused, with the other readings of the settings.
+/// Connects to one server. If it rejects the credentials, tries the alternative interpretations of the
+/// settings.
 async fn authenticate(
     dialer: &Dialer,
     server: &ServerAddr,
@@ -400,8 +407,8 @@ async fn authenticate(
 
 /// Tries one server, at each of its addresses.
 ///
-/// Each server gets its own client: one that tries several returns one error, without saying which server it
-/// is from.
+/// Each server gets its own client, because a client with several servers returns a single error that doesn't
+/// name the server.
 async fn attempt(
     dialer: &Dialer,
     server: &ServerAddr,
@@ -413,12 +420,13 @@ async fn attempt(
         return Err(diagnose::failure(server, config, limit, &error));
     }
     let (sender, events) = mpsc::channel(EVENT_CAPACITY);
-    // A search for a better server waits for all its probes, also for that of a frozen server.
+    // Probes get a short timeout, because a failover search may wait for all of them, even for a frozen
+    // server.
     let probing = dialer.within(connect_timeout.head_start.max(RESPONSE_TIMEOUT).min(limit));
     // A preferred address is trusted only for this attempt, because another system may get it later.
     let monitor = ConnectionMonitor::new(sender.clone(), probing.preferring(None));
-    // The client looks the host up by itself, without a time limit, and then limits the time for each address
-    // (async-nats 0.51, `try_connect_to_server`). Our look-up runs beside it, so a slow one is waited for once.
+    // The client resolves the host without a timeout, and then applies one to each address (async-nats 0.51,
+    // `try_connect_to_server`). Our own lookup runs concurrently, so slow DNS delays the attempt only once.
     let looked_up = OnceCell::new();
     let addresses = || looked_up.get_or_init(|| look_up(server));
     let giving_up = async {
@@ -448,7 +456,7 @@ async fn attempt(
     })
 }
 
-/// Returns when it is of no use to wait for the client any longer, and why.
+/// Returns a failure once the connection attempt has timed out, or the port has turned out to serve HTTP.
 async fn wait_for_failure(server: &ServerAddr, addresses: &[SocketAddr], limit: Duration) -> Failure {
     let speaks_http = async {
         match addresses.first().filter(|_| !server.is_websocket()) {
@@ -463,15 +471,15 @@ async fn wait_for_failure(server: &ServerAddr, addresses: &[SocketAddr], limit: 
     }
 }
 
-/// Returns the refusal if one of several addresses refuses the login. The client reports only the error of
-/// the last address, and a refusal matters more than an address where nothing listens.
+/// Returns the failure if any of a host's addresses rejects the credentials. The client reports only the
+/// error for the last address, but a rejection is more useful than "connection refused".
 async fn rejection_at_any_address(
     dialer: &Dialer,
     server: &ServerAddr,
     addresses: &[SocketAddr],
 ) -> Option<Failure> {
     let count = u32::try_from(addresses.len()).unwrap_or(u32::MAX).max(1);
-    // This only improves the message, so all addresses share the time of one.
+    // This only improves the error message, so all addresses share a single timeout.
     let (config, each) = (&*dialer.config, dialer.limit / count);
     for address in addresses {
         let single: ServerAddr = format!("{}://{address}", server.scheme()).parse().ok()?;
@@ -505,7 +513,7 @@ fn options(dialer: &Dialer, monitor: &ConnectionMonitor) -> ConnectOptions {
         .reconnect_to_server_callback(move |known, last| on_loss.clone().choose(known, last))
 }
 
-/// Returns the name of the connected server for messages, or its id if it has no name.
+/// Returns the name of the connected server for messages, or its ID if it has no name.
 fn server_label(client: &Client) -> String {
     let info = client.server_info();
     if info.server_name.is_empty() { info.server_id } else { info.server_name }
@@ -516,6 +524,7 @@ mod tests {
     use super::*;
     use crate::shell::nats::config::{ConnectFlags, Env};
 
+    /// A watcher's timeout grows with each attempt, whereas a one-shot command always uses the full timeout.
     #[test]
     fn connect_timeout_per_retry_mode() {
         let flags = |servers: &str| ConnectFlags { server: Some(servers.into()), ..ConnectFlags::default() };

@@ -1,7 +1,8 @@
-//! Takes a poller whose server lacks routes, or is frozen, to a server that works.
+//! Fails a poller over when its server is frozen or is missing routes.
 //!
-//! From behind a missing route, healthy peers look dead and other watchers cannot be heard. A poller moves
-//! only to where more servers answer, so it never goes back and forth.
+//! If the route between s1 and s2 is down, a watcher on s1 sees the healthy s2 as dead, and receives nothing
+//! from the watcher on s2. Through s3 it would reach both. A poller only fails over to a server through which
+//! more servers respond, so it never oscillates.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,29 +21,30 @@ use crate::observe::wire::Row;
 use crate::shell::nats::collect::PING_JSZ;
 use crate::shell::nats::connect::FailoverHandle;
 
-/// A leader hears a live peer every second.
+/// A peer counts as alive if its leader has heard from it within this time. That normally happens every
+/// second.
 const IN_CONTACT: Duration = Duration::from_secs(2);
-/// How long the first reply may take, and how long the others are counted after it. A distant server must not seem
-/// to hear fewer only because of the way to it.
+/// How long to wait for the first reply, and then again for the rest. The waits are separate, so that our
+/// latency to a distant server doesn't reduce its count.
 const REPLIES_WITHIN: Duration = Duration::from_millis(500);
 /// The backoff between two searches grows within these limits, because the servers may really be down.
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(30);
 
-/// How much of its meta group answers through the connected server.
+/// How much of the meta group responds through the connected server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum GroupReachability {
     All,
     Majority,
-    /// A majority, but not a peer that the leader hears.
+    /// A majority responds, but a peer that is in contact with the leader doesn't.
     LessThanTheLeader,
     Minority,
-    /// Not even the connected server. Its pings would take seconds longer to fail.
+    /// Not even the connected server responds. A ping timeout would take seconds longer to detect this.
     Nobody,
 }
 
 impl GroupReachability {
-    /// Returns `None` if the epoch failed, or the connected server did not answer as a member.
+    /// Returns `None` if the epoch failed, or the connected server didn't respond as a meta group peer.
     fn of(epoch: &EpochData) -> Option<Self> {
         if epoch.heard == 0 && matches!(epoch.ended, Ended::Deadline | Ended::Quiet) {
             return Some(Self::Nobody);
@@ -64,7 +66,7 @@ impl GroupReachability {
     }
 }
 
-/// The search for a better server. No epoch waits for it.
+/// The search for a server that reaches more peers. It runs in the background and never delays an epoch.
 #[derive(Debug)]
 pub(super) struct Failover {
     failover_handle: FailoverHandle,
@@ -79,7 +81,8 @@ impl Failover {
         Self { failover_handle, due: None, search: JoinSet::new(), majority: watch::Sender::default() }
     }
 
-    /// The ids of the servers that answer while they are a majority but not all; otherwise none.
+    /// Returns a receiver for the IDs of the responding servers. The set is empty unless a majority of the
+    /// meta group responds, but not all of it.
     pub(super) fn majority(&self) -> watch::Receiver<BTreeSet<String>> {
         self.majority.subscribe()
     }
@@ -88,7 +91,7 @@ impl Failover {
         self.failover_handle.address()
     }
 
-    /// Whether the last epoch gave a reason to move.
+    /// Whether the last epoch gave a reason to fail over.
     pub(super) fn is_wanted(&self) -> bool {
         self.due.is_some()
     }
@@ -108,7 +111,8 @@ impl Failover {
         }
         let delay = match reach {
             Some(GroupReachability::Minority | GroupReachability::Nobody) => Duration::ZERO,
-            // Until then, a peer that has crashed looks the same.
+            // Wait, because a peer that has just crashed also appears to be in contact with the leader for
+            // this long.
             Some(GroupReachability::LessThanTheLeader) => IN_CONTACT,
             Some(GroupReachability::All | GroupReachability::Majority) | None => {
                 self.due = None;
@@ -123,7 +127,7 @@ impl Failover {
         }
     }
 
-    /// Waits for the search, and begins the first one without its delay. Returns whether the server was left.
+    /// Waits for the running search, or starts the first search immediately. Returns whether it failed over.
     pub(super) async fn search_now(&mut self, now: Stamp) -> bool {
         if self.due.is_some_and(|(_, backoff)| backoff == BACKOFF_MIN) {
             self.begin_search(now);
@@ -145,9 +149,11 @@ async fn reaches_more(there: Client, here: FailoverHandle) -> bool {
     poll_both(&there, &here).await.is_some_and(|(there, here)| there.len() > here.len().max(1))
 }
 
-/// Takes a watcher back to its own server whenever as many servers answer there. Never returns.
+/// Fails a watcher back to its first configured server whenever at least as many servers respond through it.
+/// Never returns.
 ///
-/// Some server must answer through both, because another system may have taken over the address of a retired server.
+/// Some server must respond through both connections, because the address of a retired server may have been
+/// reassigned to another system.
 pub(crate) async fn fail_back(failover_handle: FailoverHandle) {
     let here = &failover_handle;
     let reaches_as_many = |there: Client| async move {
@@ -157,15 +163,16 @@ pub(crate) async fn fail_back(failover_handle: FailoverHandle) {
     failover_handle.fail_back(reaches_as_many).await;
 }
 
-/// Returns the IDs of the servers that answer there and here; `None` if a request fails.
+/// Returns the IDs of the servers that respond through the probe (`there`) and through the current connection
+/// (`here`), or `None` if a request fails.
 ///
-/// Asks through both at once, so that a server that has just returned counts for both.
+/// Both are polled at once, so that a server that has just restarted counts for both.
 async fn poll_both(there: &Client, here: &FailoverHandle) -> Option<(Vec<String>, Vec<String>)> {
     let (there, here) = tokio::join!(responding_ids(there), responding_ids(&here.client));
     there.zip(here)
 }
 
-/// Returns the server id in each reply. It is empty if the reply cannot be read.
+/// Polls once, and returns the server ID from each reply. An unreadable reply yields an empty ID.
 async fn responding_ids(client: &Client) -> Option<Vec<String>> {
     #[derive(Default, Deserialize)]
     struct Reply {
@@ -175,7 +182,7 @@ async fn responding_ids(client: &Client) -> Option<Vec<String>> {
     struct Sender {
         id: String,
     }
-    // The same form as the inbox of an epoch, which permissions allow.
+    // Use the same number of subject tokens as an epoch's inbox, so that the same permissions apply.
     let inbox = Some(format!("{}.detour.0", client.new_inbox()));
     let replies = OpenRequest { inbox, ..OpenRequest::new(PING_JSZ, "") }.send(client).await.ok()?;
     let mut ids =

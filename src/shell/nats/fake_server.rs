@@ -1,4 +1,4 @@
-//! A NATS server without any behaviour of its own: a test reads what a client sends, and answers.
+//! A scripted NATS server: the test reads what the client sends, and writes the responses.
 
 use async_nats::Client;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
@@ -8,7 +8,7 @@ use tokio::net::{TcpListener, TcpStream};
 #[derive(Debug)]
 pub(crate) struct FakeServer(BufReader<TcpStream>);
 
-/// Connects a client to such a server.
+/// Starts a fake server, and connects a client to it.
 pub(crate) async fn connect() -> (Client, FakeServer) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address").to_string();
@@ -25,7 +25,7 @@ pub(crate) async fn connect() -> (Client, FakeServer) {
 }
 
 impl FakeServer {
-    /// Returns the next line from the client that begins with this.
+    /// Returns the next line from the client that starts with `begin`, skipping any others.
     pub(crate) async fn line(&mut self, begin: &str) -> String {
         loop {
             let mut line = String::new();
@@ -36,7 +36,6 @@ impl FakeServer {
         }
     }
 
-    /// Sends this to the client.
     pub(crate) async fn send(&mut self, text: &str) {
         self.0.write_all(text.as_bytes()).await.expect("a connection");
     }

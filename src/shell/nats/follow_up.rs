@@ -1,8 +1,8 @@
-//! Sends further questions to the servers while the epochs go on: a few at once, each with a limit on time,
-//! number and size of the replies.
+//! Sends follow-up requests to the servers while polling continues. Each request has a timeout, and limits on
+//! the number and size of its replies.
 //!
-//! A refusal, a missing endpoint and silence are all the same here: no answer. That does no harm. If no route leads
-//! to the server that a question is for, it is sent to each known address instead.
+//! A permission denial, a missing endpoint and a timeout all just mean that there is no reply, which is
+//! harmless. If a health request has no route to its server, each known address is queried directly instead.
 
 use std::time::Duration;
 
@@ -20,21 +20,21 @@ use crate::decide::diagnosis::{Question, Replies};
 use crate::pipeline::FollowUp;
 use crate::shell::clock::Clock;
 
-/// How long to wait for the replies to a question.
+/// How long to wait for the replies to a request.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The most replies to one question.
+/// The maximum number of replies to one request.
 const REPLIES_MAX: usize = 256;
 /// The largest reply, in bytes. A real one has about 1 kB, and 100 bytes per peer.
 const REPLY_BYTES_MAX: usize = 64 << 10;
 
-/// The replies to one question.
+/// The undecoded replies to one request.
 #[derive(Debug, Default)]
 struct RawReplies {
     replies: Vec<Vec<u8>>,
     too_large: u64,
 }
 
-/// Takes the replies to follow-up questions. They are written with the next epoch.
+/// Passes the replies to follow-up requests to the recorder, which writes them with the next epoch.
 #[derive(Debug)]
 pub(crate) struct ReplyLog {
     pub(crate) answers: mpsc::Sender<Vec<(Stamp, String, Vec<u8>)>>,
@@ -42,7 +42,7 @@ pub(crate) struct ReplyLog {
 }
 
 impl ReplyLog {
-    /// Records the replies to one follow-up, each under the subject of its question.
+    /// Records the replies to one follow-up, each with the subject of its request.
     fn record(&self, replies: Vec<(String, Vec<u8>)>) {
         let now = self.clock.now();
         // There is at most one follow-up for each epoch, so this fails only when the recording has ended.
@@ -52,23 +52,23 @@ impl ReplyLog {
     }
 }
 
-/// Asks the questions of one follow-up at a time.
+/// Sends the requests of one follow-up at a time, and collects the replies.
 #[derive(Debug)]
 pub struct FollowUpTask {
     client: Client,
-    /// The link of the client, if it is known.
+    /// The connection's handle, if available, for detecting denials and reaching other servers directly.
     link: Option<FailoverHandle>,
     follow_up: Option<FollowUp>,
     replies: Replies,
-    /// One task per question. Dropping this ends them.
+    /// One task per request. Dropping the set aborts them.
     requesting: JoinSet<(Question, RawReplies)>,
-    /// The replies as they came, each under the subject of its question.
+    /// The raw replies for the recording, each with the subject of its request.
     raw: Vec<(String, Vec<u8>)>,
     log: Option<ReplyLog>,
 }
 
 impl FollowUpTask {
-    /// Creates a task that asks over this connection.
+    /// Creates a task that sends its requests over this connection.
     pub fn new(client: Client) -> Self {
         Self {
             client,
@@ -81,23 +81,23 @@ impl FollowUpTask {
         }
     }
 
-    /// Creates a task that asks over this link, and can reach a server without routes at its own address.
+    /// Like [`Self::new`], but the task can also connect directly to a server that has no routes.
     pub(crate) fn on(link: FailoverHandle) -> Self {
         let client = link.client.clone();
         Self { link: Some(link), ..Self::new(client) }
     }
 
-    /// Also gives all replies to a recording.
+    /// Makes the task pass all replies to a recording.
     pub(crate) fn recorded_in(self, log: Option<ReplyLog>) -> Self {
         Self { log, ..self }
     }
 
-    /// Whether no follow-up is open.
+    /// Whether no follow-up is in progress.
     pub fn is_free(&self) -> bool {
         self.follow_up.is_none()
     }
 
-    /// Sends the questions of a follow-up, without waiting. Cancels the previous one if it is still open.
+    /// Sends the requests of a follow-up without waiting. Cancels any follow-up that is still in progress.
     pub fn ask(&mut self, follow_up: FollowUp) {
         self.requesting = JoinSet::new();
         self.replies = Replies::default();
@@ -113,8 +113,8 @@ impl FollowUpTask {
         self.follow_up = Some(follow_up);
     }
 
-    /// Returns the replies to the current follow-up, once all questions are answered or have timed out. Waits
-    /// forever if there is none. Dropping the future loses nothing.
+    /// Returns the replies to the current follow-up once all its requests have completed or timed out. Waits
+    /// forever if there is no follow-up. Cancel safe.
     pub async fn answered(&mut self) -> (FollowUp, Replies) {
         while let Some(done) = self.requesting.join_next().await {
             let Ok((question, collected)) = done else { continue };
@@ -123,7 +123,7 @@ impl FollowUpTask {
             for payload in &collected.replies {
                 self.replies.receive(&question, payload);
             }
-            // A replay has to know when a question was given up, too.
+            // Record `null` for a request without replies, so that a replay knows when it ended.
             let replies =
                 if collected.replies.is_empty() { vec![b"null".to_vec()] } else { collected.replies };
             self.raw.extend(replies.into_iter().map(|reply| (question.subject(), reply)));
@@ -173,7 +173,7 @@ async fn collect_replies(
     collected
 }
 
-/// Returns when the server refuses a request on this subject, which would otherwise end by its timeout.
+/// Completes when the server denies this subject, so that the request doesn't have to time out.
 async fn denial(link: Option<&FailoverHandle>, subject: String) {
     if let Some(mut denials) = link.map(FailoverHandle::denials) {
         while let Ok(denied) = denials.recv().await {
@@ -185,7 +185,8 @@ async fn denial(link: Option<&FailoverHandle>, subject: String) {
     std::future::pending().await
 }
 
-/// Asks the server at each other known address about itself. Its name and its run are in the reply.
+/// Connects to each other known server and requests its own health. The reply identifies the server by name
+/// and ID.
 async fn request_directly(link: &FailoverHandle, collected: &mut RawReplies) {
     let (sender, mut received) = mpsc::channel(REPLIES_MAX);
     let visiting = link.visit_others(move |there| {
@@ -197,7 +198,7 @@ async fn request_directly(link: &FailoverHandle, collected: &mut RawReplies) {
             sender.try_send(collected).ok();
         }
     });
-    // An address at which nothing answers must not cost the replies from the others.
+    // Collect replies as they arrive, so that they are kept if an unresponsive address causes a timeout.
     let collecting = async {
         while let Some(RawReplies { replies, too_large }) = received.recv().await {
             collected.replies.extend(replies);

@@ -8,17 +8,18 @@ use tokio::time::timeout;
 
 use crate::observe::gate_reports::GateReport;
 
-/// The largest report, in bytes. A longer message is none.
+/// The size limit for a report. Larger messages are ignored.
 const BYTES_MAX: usize = 32 << 10;
-/// How long the answer of the command waits for its reports to leave.
+/// How long `ok-to-stop` delays its result while the reports are flushed.
 const FLUSH_MAX: Duration = Duration::from_millis(250);
 
-/// It needs no further permission, and watchers of 0.2.0 skip it as a part of the inventory's exchange.
+/// Returns the subject for reports. It needs no additional permission, and 0.2.0 watchers ignore it because
+/// it looks like part of the inventory exchange.
 fn subject(prefix: &str) -> String {
     format!("{prefix}.watcher.inventory-gate")
 }
 
-/// Sends the reports if it can. The answer of the command does not depend on that.
+/// Sends the reports on a best-effort basis. A failure doesn't affect the command's result.
 pub(super) async fn send(client: &Client, prefix: &str, reports: &[GateReport]) {
     let sending = async {
         for report in reports {
@@ -39,7 +40,7 @@ impl GateReports {
         Self(client.subscribe(subject(prefix)).await.ok())
     }
 
-    /// Returns the next report; `None` if no more can come. Dropping the future loses nothing.
+    /// Returns the next report; `None` if no more can come. Cancel safe.
     pub(crate) async fn next(&mut self) -> Option<GateReport> {
         loop {
             let payload = self.0.as_mut()?.next().await?.payload;

@@ -1,5 +1,5 @@
-//! Asks servers about the health of their replicas, which is the cheap way to learn that one cannot write.
-//! [`HealthPlan`] says what may be asked.
+//! Runs health checks on the servers, which is the cheap way to detect a replica that cannot write.
+//! [`HealthPlan`] decides which requests are safe to send.
 
 use std::io::Read;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,22 +20,23 @@ use crate::observe::asset_snapshot::{
 };
 use crate::shell::clock::Clock;
 
-/// How many servers are asked at once. Their replies together must stay below `max_pending`.
+/// How many servers are queried at once. Their replies together must stay below `max_pending`.
 const CONCURRENCY: usize = 16;
 /// How many requests a server gets at once. An epoch's `JSZ` waits behind them.
 const REQUESTS_PER_SERVER: usize = 8;
-/// A complaint that may pass by itself must be repeated after this time.
+/// The delay before a health check is repeated to confirm an error that may be transient.
 const REPEAT_AFTER: Duration = Duration::from_secs(1);
 
-/// Which complaints of a server count.
+/// Which of a server's health errors to report.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum HealthErrors {
     All,
-    /// Those that do not pass within a second.
+    /// Omit transient errors, which clear within a second.
     Lasting,
 }
 
-/// Sends requests over a link. The time limit counts for each reply, because their number grows with the accounts.
+/// Sends requests over a connection. The timeout applies to each request separately, because the number of
+/// requests grows with the number of accounts.
 pub(crate) struct Requester<'a> {
     link: &'a FailoverHandle,
     limit: Duration,
@@ -47,7 +48,6 @@ impl<'a> Requester<'a> {
         Self { link, limit, has_timed_out: AtomicBool::new(false) }
     }
 
-    /// Whether any reply has not come in time.
     pub(crate) fn has_timed_out(&self) -> bool {
         self.has_timed_out.load(Ordering::Relaxed)
     }
@@ -73,8 +73,8 @@ pub(crate) async fn add_to(
     }
 }
 
-/// Carries out a watcher's round. Its connection is new each time, which shows whether the watcher can still open
-/// one, and a large reply then cannot cost it the connection of the epochs.
+/// Runs a watcher's round of health checks on a new connection. This tests whether the watcher can still
+/// connect, and keeps a large reply from closing the polling connection.
 pub(super) async fn round(
     observing: &FailoverHandle,
     round: &HealthRound,
@@ -86,8 +86,8 @@ pub(super) async fn round(
     Ok(round.targets.iter().map(|target| target.run.clone()).zip(responses).collect())
 }
 
-/// Lists the streams of these servers and asks about their health. The dearer list of consumers is taken only with a
-/// reason. Returns the answers in the same order.
+/// Lists the streams of these servers and checks their health. The more expensive list of consumers is
+/// requested only if the first results call for it. Returns the results in the order of `targets`.
 pub(crate) async fn list_and_check(
     link: &FailoverHandle,
     targets: &[TargetServer],
@@ -101,7 +101,7 @@ pub(crate) async fn list_and_check(
         if need_consumers(group, &mut first) {
             let second = check_group(requester, group, ListDetail::Consumers, clock).await;
             for (first, second) in first.iter_mut().zip(second) {
-                // The larger list may fail, which must not hide a complaint about a stream.
+                // If the check with consumers fails, keep any stream errors from the first check.
                 if second.check.is_ok() || first.check.as_ref().is_ok_and(|it| it.health_errors.is_empty()) {
                     *first = second;
                 }
@@ -139,7 +139,7 @@ async fn check_group(
         let began = clock.now();
         (check(requester, target, snapshot, HealthErrors::Lasting).await, clock.now().since(began))
     });
-    // Without its list, some of a server's accounts may not have been asked about.
+    // A check fails if the server's list failed, because some of its accounts may not have been checked.
     let response = |((check, took), failure): ((Result<_, _>, _), Option<String>)| HealthResponse {
         check: check.and_then(|check| failure.map_or(Ok(check), Err)),
         took,
@@ -147,7 +147,7 @@ async fn check_group(
     checks.await.into_iter().zip(failures).map(response).collect()
 }
 
-/// Asks all these servers, and returns the results in the same order.
+/// Queries the servers concurrently, and returns the results in the order of `targets`.
 async fn of_each<'a, F: Future>(
     targets: &'a [TargetServer],
     send_request: impl FnMut(&'a TargetServer) -> F,
@@ -156,7 +156,7 @@ async fn of_each<'a, F: Future>(
     stream::iter(requests).buffered(CONCURRENCY).collect().await
 }
 
-/// Returns `None` if the server has no streams, or is not asked for its health anyway.
+/// Requests a server's list. Returns `None` if it has no assets, or its health can't be checked anyway.
 async fn list<D: DeserializeOwned + Send + 'static>(
     requester: &Requester<'_>,
     target: &TargetServer,
@@ -229,8 +229,8 @@ async fn healthz(
         .await
 }
 
-/// A reply names every replica at worst, and a server closes a leaf link over which a message above its
-/// `max_payload` arrives.
+/// Fails if the reply could exceed `max_payload` on a leaf node connection, which the server would then
+/// close. In the worst case, a reply lists every replica.
 async fn check_reply_fits(requester: &Requester<'_>, target: &TargetServer) -> Result<(), String> {
     let own = requester.link.client.server_info();
     let is_same_cluster = own.server_id == target.run.as_str()
@@ -248,7 +248,7 @@ async fn check_reply_fits(requester: &Requester<'_>, target: &TargetServer) -> R
     }
 }
 
-/// Returns the reply of the server with this id. Others of the same name may answer, too.
+/// Returns the reply from the server with the ID `run`, ignoring other servers with the same name.
 async fn request_api<D: DeserializeOwned + Send + 'static>(
     requester: &Requester<'_>,
     subject: &str,
@@ -260,7 +260,8 @@ async fn request_api<D: DeserializeOwned + Send + 'static>(
         .await
 }
 
-/// Returns the first reply that `decode` takes. `permission` is what a refusal names.
+/// Returns the first reply that `decode` accepts. `permission` is the subject to show in the error if the
+/// request is denied.
 async fn send_request<T: Send + 'static>(
     link: &FailoverHandle,
     subject: &str,

@@ -1,4 +1,4 @@
-//! Takes inventories: once for a command, or again and again for a watcher.
+//! Collects the inventory of streams and consumers: once for a command, or periodically for a watcher.
 
 mod exchange;
 
@@ -25,14 +25,15 @@ use crate::pipeline::Step;
 use crate::shell::clock::Clock;
 use crate::watcher::daemon::Input;
 
-/// The pauses before a command looks again at what is broken. A new stream has its replicas and a leader by then.
+/// The pauses before a command rechecks broken assets. They give a newly created stream time to get its
+/// replicas and a leader.
 const CONFIRM_AFTER: [Duration; 2] = [Duration::from_secs(1), Duration::from_millis(2_500)];
 
-/// Carries out refreshes. It connects only when there is something to ask.
+/// Runs inventory refreshes. It connects only when it has a request to send.
 struct InventoryRefresher {
     config: ConnectConfig,
     clock: Clock,
-    /// The observing connection of a watcher.
+    /// A watcher's polling connection, whose server is also used for refreshes. `None` for a command.
     observing: Option<FailoverHandle>,
     link: Option<Link>,
 }
@@ -103,7 +104,7 @@ impl InventoryRefresher {
     }
 }
 
-/// Returns the reports for one look at a system. A group about which nothing could be learned has none.
+/// Collects the inventories once, and returns the impact report of each group for which there is data.
 pub(crate) async fn current_reports(
     config: &ConnectConfig,
     prefix: &str,
@@ -114,7 +115,7 @@ pub(crate) async fn current_reports(
     impact::reports(&collect(config, prefix, view).await, view, findings, alerts, true)
 }
 
-/// Returns the inventories for one look at a system.
+/// Collects the inventory of each group once, starting from a running watcher's inventory if there is one.
 pub(crate) async fn collect(config: &ConnectConfig, prefix: &str, view: &ClusterView) -> Inventories {
     let (mut refresher, mut inventories) = (InventoryRefresher::of_command(config), Inventories::new());
     if is_too_large(view) {
@@ -133,8 +134,8 @@ pub(crate) async fn collect(config: &ConnectConfig, prefix: &str, view: &Cluster
     inventories
 }
 
-/// Looks again at these groups while something is broken that may pass by itself, and keeps only what has been
-/// broken all along. Dropping the future loses nothing.
+/// Refreshes these groups again while they have faults that may be transient, and keeps only the faults that
+/// persist. Cancel safe.
 pub(crate) async fn confirm(config: &ConnectConfig, groups: &[&GroupView], inventories: &mut Inventories) {
     let mut refresher = InventoryRefresher::of_command(config);
     for pause in CONFIRM_AFTER {
@@ -155,7 +156,7 @@ pub(crate) async fn confirm(config: &ConnectConfig, groups: &[&GroupView], inven
     }
 }
 
-/// The tasks that take a watcher's inventory and hand it to commands. Dropping this ends them.
+/// The tasks that refresh a watcher's inventory and serve it to commands. Dropping this aborts them.
 pub(crate) struct InventoryTasks {
     orders: mpsc::Sender<InventoryRefresh>,
     results: mpsc::Receiver<RefreshResult>,
@@ -185,7 +186,8 @@ impl InventoryTasks {
         tasks.spawn(async move {
             while let Some(refresh) = ordered.recv().await {
                 let refreshed = refresher.refresh(refresh).await;
-                // The next refresh goes through the server that the epochs use then.
+                // Disconnect, so that the next refresh follows the polling connection if that has failed
+                // over.
                 refresher.link = None;
                 done.send(refreshed).await.ok();
             }
@@ -203,17 +205,18 @@ impl InventoryTasks {
         self.current.send_replace(inventories);
     }
 
-    /// Starts a refresh. There is one at a time. If the task has ended, [`Self::next`] says so.
+    /// Starts a refresh. Only one runs at a time. If the task has stopped, [`Self::next`] returns `None`.
     pub(crate) fn refresh(&self, refresh: InventoryRefresh) {
         self.orders.try_send(refresh).ok();
     }
 
-    /// Starts a round of health checks. It runs beside the refreshes, so that neither waits for the other.
+    /// Starts a round of health checks, which runs concurrently with refreshes so that neither delays the
+    /// other.
     pub(crate) fn check_health(&self, round: HealthRound) {
         self.health_rounds.try_send(round).ok();
     }
 
-    /// Returns the result of the next refresh or round. Dropping the future loses nothing.
+    /// Returns the result of the next refresh or round. Cancel safe.
     pub(crate) async fn next(&mut self) -> Option<Input> {
         tokio::select! {
             refreshed = self.results.recv() => refreshed.map(Input::AssetsRefreshed),

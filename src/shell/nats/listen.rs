@@ -1,5 +1,4 @@
-//! Receives what watchers publish, for people: alert events, heartbeats, and the fact that heartbeats have
-//! stopped.
+//! The subscriber behind `metawatch listen`. It reports alert events, heartbeats and missing heartbeats.
 
 use std::future::Future;
 use std::time::Duration;
@@ -36,7 +35,7 @@ pub struct ListenOptions {
     pub within: Option<Duration>,
 }
 
-/// Something that was received, or is missing.
+/// What [`listen`] reports to its caller.
 #[derive(Debug)]
 pub enum ListenEvent<'a> {
     /// Listening has begun.
@@ -46,13 +45,14 @@ pub enum ListenEvent<'a> {
         /// The name of the connected server.
         server: &'a str,
     },
-    /// The first heartbeat: who watches, and the current state. It is reported again as a heartbeat.
+    /// The first heartbeat, which shows the active watcher and the current state. It is also reported as
+    /// [`Self::Heartbeat`].
     First(&'a Heartbeat),
     /// An alert event.
     Alert {
-        /// Its subject.
+        /// The subject that the event was published on.
         subject: &'a str,
-        /// Its content.
+        /// The decoded event.
         event: Box<AlertEvent>,
         /// The unchanged payload.
         raw: &'a [u8],
@@ -68,31 +68,31 @@ pub enum ListenEvent<'a> {
         /// The incident in its current state.
         incident: &'a ActiveIncident,
     },
-    /// A message that is neither. The texts are printable.
+    /// A message that is neither a valid event nor a valid heartbeat.
     Unreadable {
-        /// Its subject, printable.
+        /// The subject of the message.
         subject: &'a str,
-        /// What is wrong with it.
+        /// Why the message is invalid, with control characters escaped.
         detail: String,
     },
-    /// More systems publish here than can be followed. Reported once.
+    /// More systems publish under this prefix than can be tracked. Reported once.
     TooManySystems,
     /// Someone else publishes on the same subjects. Reported once.
     OtherSender(&'a OtherSender),
-    /// There was no heartbeat for too long: nobody watches, or we cannot hear it. Reported once.
+    /// Heartbeats are overdue, because no watcher is running or its messages don't reach us. Reported once.
     Quiet {
         /// The system, if its heartbeats named one.
         system: Option<String>,
         /// When the last heartbeat was received; `None` if there never was one.
         since: Option<Stamp>,
-        /// How long there has been none.
+        /// How long heartbeats have been missing.
         duration: Duration,
     },
     /// Heartbeats are received again.
     BackAgain {
         /// The system, if its heartbeats name one.
         system: Option<&'a str>,
-        /// Its id when the silence was reported, if it has another one now.
+        /// The system's previous ID, if it has changed since its heartbeats were reported missing.
         formerly: Option<&'a str>,
     },
 }
@@ -100,12 +100,12 @@ pub enum ListenEvent<'a> {
 /// Why listening ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ListenEnd {
-    /// `shutdown` was ready.
+    /// The `shutdown` future completed.
     Stopped,
-    /// The requested number of alerts was received. Without a number: at least one was received within the
-    /// time.
+    /// The requested number of alerts arrived or, if no count was set, at least one arrived before the time
+    /// limit.
     Counted,
-    /// The time is over, and fewer alerts were received.
+    /// The time limit expired before enough alerts arrived.
     TimedOut,
 }
 
@@ -127,7 +127,7 @@ pub async fn listen(
     listen_with_details(config, prefix, options, shutdown, &mut |reported, _| emit(reported)).await
 }
 
-/// Does the same as [`listen`], and reports each heartbeat together with the details of its list.
+/// Like [`listen`], but also passes the details of each heartbeat's list of alerts.
 pub(crate) async fn listen_with_details(
     config: &ConnectConfig,
     prefix: &str,
@@ -187,8 +187,8 @@ pub(crate) async fn listen_with_details(
     Ok(ListenEnd::Counted)
 }
 
-/// Returns the incidents of the last hour with their events; none if no watcher answers. `link` is taken away
-/// if this user may not ask.
+/// Requests the last hour's incidents and their events. Returns an empty list if no watcher responds. Clears
+/// `link` if permission is denied, so that the request isn't repeated.
 async fn fetch(link: &mut Option<FailoverHandle>, prefix: &str) -> Vec<IncidentRecord> {
     let Some(failover_handle) = link else { return Vec::new() };
     let (subject, body) = request(prefix, &HistoryQuery { since: Some("1h".to_owned()), events: true });
@@ -201,14 +201,13 @@ async fn fetch(link: &mut Option<FailoverHandle>, prefix: &str) -> Vec<IncidentR
     reply.map(|excerpt| excerpt.incidents).unwrap_or_default()
 }
 
-/// The state while listening.
 struct Listener {
     options: ListenOptions,
     started: Stamp,
     incidents: Incidents,
-    /// Whether the server refuses heartbeats, which was logged. Until one arrives, none is missing.
+    /// Whether the subscription to heartbeats was denied. Missing heartbeats are then not reported, until one
+    /// arrives after all.
     heartbeats_denied: bool,
-    /// How many alerts were reported.
     alerts_reported: u64,
     reported_first: bool,
 }
@@ -281,7 +280,8 @@ impl Listener {
         wanted
     }
 
-    /// Reports the event that a missed incident stands for. Returns false if the records lack it.
+    /// Reports the latest event of a missed incident from the watcher's history. Returns false if it isn't
+    /// there.
     fn report_from_history(
         &mut self,
         incident: &ActiveIncident,
@@ -295,7 +295,7 @@ impl Listener {
         let raw = raw.get().as_bytes();
         let is_it = |event: &AlertEvent| event.state == incident.state && event.seq >= incident.seq;
         let Some(event) = read::<AlertEvent>(raw).ok().filter(|event| is_it(event)) else { return false };
-        // If it is published again, it is a duplicate.
+        // Record the event, so that it is recognized as a duplicate if it is published again.
         self.incidents.event(&event, now.since(self.started));
         emit(ListenEvent::Alert { subject: &event.subject(prefix, &incident.name), event, raw });
         true
@@ -323,7 +323,7 @@ pub(in crate::shell) async fn wait_until(at: Option<Instant>) {
     }
 }
 
-/// Handles a refused subscription. Without alerts there is nothing to do, so that is an error; heartbeats are
+/// Handles a denied subscription. It is an error for alerts, but only a warning for heartbeats, which are
 /// optional.
 pub(in crate::shell) fn handle_denied_subscription(
     event: &LinkEvent,
@@ -374,7 +374,7 @@ pub(in crate::shell) fn read<T: serde::de::DeserializeOwned>(payload: &[u8]) -> 
     serde_json::from_slice(payload).map_err(|error| printable(&error.to_string()).into_owned())
 }
 
-// Names of release ae79cf5.
+// Deprecated aliases, kept for compatibility with release ae79cf5.
 #[doc(hidden)]
 #[deprecated(note = "use `ListenEvent`")]
 pub type Told<'a> = ListenEvent<'a>;

@@ -1,8 +1,9 @@
-//! Exchanges messages between watchers on the observing connection. `<prefix>.watcher.all` reaches all of
-//! them, `<prefix>.watcher.<instance>` those that hear all subjects ([`crate::election`]).
+//! Exchanges messages between watchers on the polling connection. `<prefix>.watcher.all` reaches every
+//! watcher, and `<prefix>.watcher.<instance>` reaches those that subscribe with a wildcard
+//! ([`crate::election`]).
 //!
-//! Separate tasks receive messages, send the latest message, send states, and receive heartbeats, so that
-//! none waits for another.
+//! Separate tasks receive messages, send the latest message, send the replicated state and receive
+//! heartbeats, so that none of them delays another.
 
 mod roster;
 
@@ -29,16 +30,17 @@ pub(crate) use roster::Roster;
 /// How many messages may wait for the daemon. Further ones are dropped and counted: later messages repeat
 /// their content.
 const WAITING_MAX: usize = 1_024;
-/// The part of [`WAITING_MAX`] that is reserved for our own messages, which come back to us. The lease
-/// depends on them, even if someone floods the subject.
+/// The part of [`WAITING_MAX`] that is reserved for echoes of our own messages. The lease depends on them, so
+/// they must get through even if the subject is flooded.
 const RESERVED_FOR_OWN: usize = 64;
-/// How many messages are passed on at once.
+/// How many messages are passed to the daemon at once.
 const BATCH: usize = 64;
 /// The largest message, in bytes. A longer one is not from a watcher.
 const BYTES_MAX: usize = 1 << 20;
-/// How many heartbeats and messages of other versions may wait.
+/// The capacity of the queue for heartbeats and for reports of watchers with another protocol version.
 const WAKES_MAX: usize = 64;
-/// How long a part of a state may take to come back. Receivers do not wait longer for the next part.
+/// How long to wait for the echo of a state chunk. The other watchers don't wait longer for the next chunk
+/// either.
 const ECHO_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many batches may wait to be sent.
 const BATCHES_MAX: usize = 4;
@@ -88,8 +90,7 @@ impl PeerChannel {
         };
         let sender = PeerSender { client, clock, subjects, echoes, roster: roster.clone() };
         let mut tasks = JoinSet::new();
-        // Our first message must come back to us, so the server must know of the subscription before it is
-        // sent.
+        // Subscribe before anything is sent, so that we receive the echo of our first message.
         let subscribed = peer_receiver.subscribe(false).await;
         tasks.spawn(peer_receiver.receive(subscribed, wanted));
         tasks.spawn(sender.clone().send_latest(latest_message));
@@ -118,7 +119,7 @@ impl PeerChannel {
                 Ok(mut heartbeats) => {
                     while let Some(message) = heartbeats.next().await {
                         if let Some(instance) = instance_of(&message) {
-                            // A single heartbeat does not matter.
+                            // Dropping a heartbeat is harmless, because more will follow.
                             wakes.try_send(Wake::Heartbeat(instance)).ok();
                         }
                     }
@@ -128,8 +129,7 @@ impl PeerChannel {
         });
     }
 
-    /// Returns what is received next, or whether the oldest batch was sent. Dropping the future loses
-    /// nothing.
+    /// Returns what is received next, or whether the oldest batch was sent. Cancel safe.
     pub async fn next(&mut self) -> Wake {
         let mut messages = Vec::new();
         tokio::select! {
@@ -137,17 +137,17 @@ impl PeerChannel {
             Some(sent) = self.sent.recv() => Wake::SentToPeers(sent),
             Some(wakes) = self.wakes.recv() => wakes,
             1.. = self.received.recv_many(&mut messages, BATCH) => Wake::Peers(messages),
-            // Nothing can be received and nothing was sent, so this waits forever.
+            // All channels are closed.
             else => std::future::pending().await,
         }
     }
 
-    /// Returns how many messages on the subjects of the watchers could not be parsed or had no room.
+    /// Returns how many watcher messages were dropped because they were invalid or the queue was full.
     pub fn refused(&self) -> u64 {
         self.dropped.load(Ordering::Relaxed)
     }
 
-    /// Sets whether to hear the subjects of all watchers, or only the common one and our own.
+    /// Sets whether to subscribe to the subjects of all watchers, or only to the common subject and our own.
     pub fn receive_all(&self, all: bool) {
         self.subscribes_to_all.send_replace(all);
     }
@@ -216,7 +216,7 @@ struct PeerReceiver {
     instance: String,
     incoming: mpsc::Sender<PeerMessage>,
     wakes: mpsc::Sender<Wake>,
-    /// When the part of a state was sent that came back to us last.
+    /// The `sent_ns` of our most recent state chunk that the server has echoed.
     echoed: watch::Sender<i64>,
     dropped: Arc<AtomicU64>,
 }
@@ -269,7 +269,7 @@ impl PeerReceiver {
     }
 
     fn handle_message(&self, message: &Message) {
-        // A command asks for the inventory, or reports on the gate.
+        // Inventory transfers and `ok-to-stop` reports have their own subscriptions.
         if message.subject.contains(".watcher.inventory") {
             return;
         }
@@ -301,7 +301,7 @@ impl PeerReceiver {
     }
 }
 
-/// Returns the name of a watcher whose messages have another version.
+/// Returns the sender's name if the message uses another protocol version.
 fn other_version(payload: &[u8]) -> Option<String> {
     #[derive(Deserialize)]
     struct MessageHeader {
@@ -321,7 +321,7 @@ struct PeerSender {
     client: Client,
     clock: Clock,
     subjects: Subjects,
-    /// When the part of a state was sent that came back to us last.
+    /// The `sent_ns` of our most recent state chunk that the server has echoed.
     echoes: watch::Receiver<i64>,
 }
 
@@ -358,12 +358,12 @@ impl PeerSender {
         }
     }
 
-    /// Sends one message of a batch. Each but the last one must have come back before the next one is sent.
-    /// Otherwise, on a slow line, alerts and the messages that keep the lease would wait behind a whole state.
+    /// Sends one message of a batch and, unless it is the last, waits for its echo. Otherwise, on a slow
+    /// connection, alerts and lease renewals would queue behind the entire replicated state.
     async fn send_batch_message(&mut self, message: PeerMessage, is_last: bool) -> bool {
         let Some(sent_ns) = self.send(message).await else { return false };
-        // This ends when the message is out or the connection is replaced. Sending another one before that
-        // would only make the queue longer.
+        // The flush completes when the message is written or the client reconnects. Sending more before then
+        // would only lengthen the queue.
         if self.client.flush().await.is_err() {
             return false;
         }
@@ -371,8 +371,8 @@ impl PeerSender {
         is_last || matches!(timeout(ECHO_TIMEOUT, echoed).await, Ok(Ok(_)))
     }
 
-    /// Sends a message. Returns its time if the client accepted it. Without a connection nothing is sent,
-    /// because it would arrive much too late.
+    /// Sends a message, and returns its `sent_ns` if the client accepted it. Nothing is sent while
+    /// disconnected, because the message would arrive much too late.
     async fn send(&self, mut message: PeerMessage) -> Option<i64> {
         if self.client.connection_state() != State::Connected {
             return None;
@@ -409,7 +409,7 @@ mod tests {
     use super::*;
     use crate::shell::nats::fake_server;
 
-    /// Returns a part of a state of three parts.
+    /// Returns one chunk of a replicated state that has three chunks.
     fn part(index: usize) -> PeerMessage {
         let version = serde_json::json!({ "term": 1, "revision": 1, "writer": "me" });
         let message = serde_json::json!({

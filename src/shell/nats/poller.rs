@@ -1,4 +1,4 @@
-//! Polls the servers over one link, and takes the link away from a server that lacks routes.
+//! Polls the servers over one connection, and fails over if the connected server is missing routes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,26 +16,27 @@ use crate::shell::clock::Clock;
 use crate::shell::failure::Failure;
 use crate::tools::doctor::judge::FIRST_SYSTEM_USER_HINT;
 
-/// How often [`Poller::next_at_best_server`] moves. Routes that come and go must not keep it busy.
+/// The maximum number of failovers in [`Poller::next_at_best_server`], so that flapping routes can't stall
+/// it.
 const FAILOVERS_MAX: usize = 3;
 
 /// The result of one epoch.
 pub(crate) struct PollResult {
     pub(crate) gathered: EpochData,
-    /// What kept it from seeing anything.
+    /// Why the epoch received no replies, if it received none.
     pub(crate) trouble: Option<Trouble>,
 }
 
-/// Runs the epochs of a command. The command decides when, and what they mean.
+/// Runs epochs for a command, which schedules them and evaluates the results.
 #[derive(Debug)]
 pub(crate) struct Poller<P = NatsTransport> {
-    /// For listening between epochs. Its own `epoch` would bypass the failover.
+    /// Exposed for listening between epochs. Don't call its `epoch` method, which would bypass failover.
     pub(crate) collector: Collector<P>,
     /// `None` on a transport that has no other server.
     failover: Option<Failover>,
-    /// Whether the last epoch that saw anything gave a reason to move.
+    /// Whether the last epoch with replies gave a reason to fail over.
     is_failing_over: bool,
-    /// Whether the first server asked for a login.
+    /// Whether the first server required authentication.
     auth_required: bool,
     config: ConnectConfig,
     clock: Clock,
@@ -61,7 +62,7 @@ impl Poller {
 }
 
 impl<P: Transport> Poller<P> {
-    /// Creates a poller that stays with its server.
+    /// Creates a poller without failover.
     pub(crate) fn on(collector: Collector<P>, config: &ConnectConfig, clock: Clock) -> Self {
         Self {
             collector,
@@ -74,16 +75,17 @@ impl<P: Transport> Poller<P> {
         }
     }
 
-    /// Runs the next epoch. `plan` gets its number, the time and the timeout.
+    /// Runs the next epoch. `plan` is called with the epoch number, the current time and the timeout.
     pub(crate) async fn next(&mut self, plan: impl FnOnce(u64, Stamp, Duration) -> Plan) -> PollResult {
         self.run(plan(self.number + 1, self.clock.now(), self.config.timeout)).await
     }
 
-    /// Runs one epoch. The search for a better server goes on beside the next ones.
+    /// Runs one epoch. Any failover search that it triggers continues in the background.
     pub(crate) async fn run(&mut self, plan: Plan) -> PollResult {
         self.number = plan.number;
         let gathered = self.collector.epoch(plan).await;
-        // The server sends a refusal before the reply, but it arrives over another channel: let it arrive, too.
+        // The server sends a permission denial before the reply, but the client delivers it on another
+        // channel. Yield so that it arrives too.
         tokio::task::yield_now().await;
         self.collector.drain();
         let trouble = self.collector.trouble(&gathered);
@@ -96,8 +98,8 @@ impl<P: Transport> Poller<P> {
         PollResult { gathered, trouble }
     }
 
-    /// Runs the next epoch, and repeats it at another server if more servers answer there. This is for a command
-    /// that judges single epochs.
+    /// Runs the next epoch, and repeats it after a failover if another server reaches more servers. This is
+    /// for commands that evaluate single epochs.
     pub(crate) async fn next_at_best_server(
         &mut self,
         plan: impl Fn(u64, Stamp, Duration) -> Plan,
@@ -122,7 +124,8 @@ impl<P: Transport> Poller<P> {
         self.failover.as_ref()?.address()
     }
 
-    /// If this epoch fell into a move to another server, waits for that one. Returns whether it is connected.
+    /// If a failover interrupted this epoch, waits for the new connection. Returns true if there was a
+    /// failover and it succeeded.
     pub(crate) async fn wait_for_failover(&mut self, result: &PollResult) -> bool {
         result.trouble == Some(Trouble::Disconnected)
             && self.is_failing_over
@@ -137,7 +140,8 @@ impl<P: Transport> Poller<P> {
         failure
     }
 
-    /// The ids of the servers that answer while they are a majority but not all; otherwise none.
+    /// Returns a receiver for the IDs of the responding servers. The set is empty unless a majority of the
+    /// meta group responds, but not all of it.
     pub(crate) fn majority(&self) -> watch::Receiver<BTreeSet<String>> {
         self.failover.as_ref().map_or_else(|| watch::Sender::default().subscribe(), Failover::majority)
     }

@@ -1,10 +1,10 @@
-//! Publishes events and heartbeats in a task of its own, and reports the outcome.
+//! Publishes events and heartbeats in a separate task, and reports the outcome.
 //!
-//! It decides nothing: the dispatcher ([`crate::daemon::Dispatcher`]) decides what is published when, and
-//! what a reply means. In core mode, an event has certainly arrived when the server has answered a request
-//! that was sent after it on the same connection, because a server handles the messages of one connection in
-//! order. On the observing connection, this is any request of a later epoch; on a separate connection, it is
-//! a `barrier`. In JetStream mode, an event has arrived when a stream has acknowledged it.
+//! The dispatcher ([`crate::daemon::Dispatcher`]) decides what to publish when, and what a reply means. In
+//! core mode, an event is confirmed once the server responds to a later request on the same connection,
+//! because a server processes each connection in order. On the polling connection, any later epoch provides
+//! that request; a separate alert connection uses a `barrier`. In JetStream mode, an event is confirmed by
+//! the stream's acknowledgement.
 
 mod alert_connection;
 mod barrier;
@@ -35,9 +35,10 @@ use barrier::{Barrier, DenialMeaning};
 pub(in crate::shell) use message::header_map;
 use message::{PublishResult, publish};
 
-/// How many orders may wait. Heartbeats beyond this are dropped; other orders are limited by their sender.
+/// The capacity of the queue of [`Order`]s. Excess heartbeats are dropped, and the dispatcher limits the
+/// other orders itself.
 const ORDERS_MAX: usize = 2_048;
-/// How long it may take to pass messages to the connection.
+/// How long the client may take to accept messages.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often the state of the connection is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -49,7 +50,7 @@ pub enum PublisherReport {
     Delivery(DeliveryReport),
     /// The client of the separate alert connection. Sent once, when it has connected.
     Client(Client),
-    /// A refused subscription on the separate alert connection.
+    /// A subscription was denied on the separate alert connection.
     News(LinkEvent),
 }
 
@@ -61,7 +62,7 @@ pub struct Publisher {
     lost: Arc<LossCounts>,
 }
 
-/// What was lost since the start.
+/// The total numbers of dropped heartbeats and connection events.
 #[derive(Debug, Default)]
 struct LossCounts {
     heartbeats: AtomicU64,
@@ -95,12 +96,13 @@ impl Publisher {
         Self { orders, task: tokio::spawn(task.run(ordered)), lost }
     }
 
-    /// Queues an order. If the task accepts no more, returns the report that the order has failed.
+    /// Queues an order. If the queue is full or closed, returns the failure report for the order. A dropped
+    /// heartbeat is only counted.
     pub fn order(&self, order: Order) -> Option<DeliveryReport> {
         self.order_with(order, &ListDetails::default())
     }
 
-    /// Does the same. If the order is a heartbeat, its list gets these details.
+    /// Like [`Self::order`], but adds `details` to a heartbeat's list of alerts.
     pub(crate) fn order_with(&self, order: Order, details: &ListDetails) -> Option<DeliveryReport> {
         let details =
             if matches!(order, Order::Heartbeat(_)) { details.clone() } else { ListDetails::default() };
@@ -145,7 +147,7 @@ impl Drop for Publisher {
     }
 }
 
-/// What the task works with.
+/// The background task that executes a [`Publisher`]'s orders and reports their outcome.
 struct PublishTask {
     connection: AlertConnection,
     clock: Clock,
@@ -156,13 +158,13 @@ struct PublishTask {
     storing: JoinSet<(u64, u64, Stored)>,
     /// The state of the connection that was last reported.
     known: AlertLink,
-    /// The generation of the separate connection for which `Connected` was heard. Events before that may
-    /// still be about an earlier connection.
+    /// The generation of the separate connection when its last `Connected` event was handled. Until that
+    /// event, queued events may still refer to an earlier connection.
     announced_generation: u64,
-    /// The generation at the last check.
+    /// The connection's generation at the last `check_connection`.
     checked_generation: u64,
     has_logged_inbox_denial: bool,
-    /// The heartbeat that waits for a connection, and when it was ordered.
+    /// A heartbeat that is waiting for a connection, and when it was queued.
     heartbeat: Option<(Box<Heartbeat>, ListDetails, Stamp)>,
     lost: Arc<LossCounts>,
 }
@@ -175,7 +177,8 @@ impl PublishTask {
             self.report_connection().await;
             self.send_waiting_heartbeat().await;
             tokio::select! {
-                // If a refusal and a reply arrive together, the refusal was sent first.
+                // Handle connection events first. If a denial and a reply are both ready, the denial was sent
+                // first.
                 biased;
                 news = self.connection.news() => self.handle_connection_event(&news).await,
                 Some(Ok((place, generation, outcome))) = self.storing.join_next() => {
@@ -199,8 +202,8 @@ impl PublishTask {
         self.reports.send(PublisherReport::Delivery(report)).await.ok();
     }
 
-    /// Checks the connection. The client may drop its `Connected` event in a flood of others, so a connection
-    /// that has not changed since the last check counts as connected, too.
+    /// Checks the connection periodically. The client may drop its `Connected` event in a flood of other
+    /// events, so a generation that is unchanged since the last check is treated as connected too.
     async fn check_connection(&mut self) {
         let generation = self.connection.generation();
         let is_unchanged = std::mem::replace(&mut self.checked_generation, generation) == generation;
@@ -280,7 +283,7 @@ impl PublishTask {
         }
     }
 
-    /// Returns the client if its connection is still this one.
+    /// Returns the client if it is connected and hasn't reconnected since `generation`.
     fn client_of(&self, generation: u64) -> Option<Client> {
         self.connection.client().filter(|_| self.connection.generation() == generation)
     }
@@ -300,8 +303,8 @@ impl PublishTask {
                     tracing::trace!(parent: &span, "handed to the client");
                     published.accepted.push((place, self.clock.now()));
                     publish_critical(current, &outgoing).instrument(span).await;
-                    // On a slow line, the next event waits here and not ahead of the messages that keep the
-                    // lease. The connection may be replaced in the meantime.
+                    // Flush after each event, so that on a slow connection the batch doesn't queue ahead of
+                    // lease renewals. The client may reconnect in the meantime.
                     let is_out = matches!(timeout_at(deadline, current.flush()).await, Ok(Ok(())));
                     client = self.client_of(generation).filter(|_| is_out);
                 }
@@ -347,8 +350,8 @@ impl PublishTask {
         }
     }
 
-    /// A move to another server ends the epoch, so the heartbeat of that epoch may come a moment before the new
-    /// connection. It waits as long as it would for a connection that is busy.
+    /// Sends the pending heartbeat once there is a connection, or drops it after [`SEND_TIMEOUT`]. A failover
+    /// ends the current epoch, so its heartbeat can be ready just before the new connection is.
     async fn send_waiting_heartbeat(&mut self) {
         let Some((heartbeat, details, ordered)) = self.heartbeat.take() else { return };
         match self.connection.client() {
@@ -380,7 +383,7 @@ impl PublishTask {
         self.lost.heartbeats.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Logs once that the server refuses the subscription to replies.
+    /// Logs once that the server has denied the subscription to our inbox.
     fn log_inbox_denial(&mut self, subject: &str) {
         let Some(inbox) = self.connection.inbox_prefix().filter(|inbox| subject.starts_with(inbox)) else {
             return;

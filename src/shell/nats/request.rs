@@ -1,4 +1,4 @@
-//! Sends a request that any number of servers may answer, and decodes the replies.
+//! Sends a request that any number of servers may respond to, and decodes the replies.
 
 use std::future::ready;
 use std::io::Read;
@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use crate::base::name::Name;
 use crate::observe::asset_snapshot::ApiReply;
 
-/// A reply of up to this many bytes is not worth another thread.
+/// Replies up to this size are decoded inline instead of on another thread.
 const SMALL: usize = 1 << 10;
 
 pub(super) struct OpenRequest {
@@ -34,7 +34,7 @@ impl OpenRequest {
         self
     }
 
-    /// Returns the first reply that `decode` takes. The caller limits the time.
+    /// Returns the first reply that `decode` accepts. The caller must apply a timeout.
     pub(super) async fn first_reply<T: Send + 'static>(
         self,
         client: &Client,
@@ -51,8 +51,8 @@ impl OpenRequest {
         }
     }
 
-    /// Returns the replies as they arrive. They end only if nobody listens to the request or the client is
-    /// closed, so the caller limits their time and number.
+    /// Sends the request, and returns a stream of replies. The stream ends only if there are no responders or
+    /// the client is closed, so the caller must limit the time and the number of replies.
     pub(super) async fn send(
         self,
         client: &Client,
@@ -69,7 +69,7 @@ impl OpenRequest {
     }
 }
 
-/// Returns a decoder that takes only the reply of the server with this id.
+/// Returns a decoder that accepts only the reply from the server with the ID `run`.
 pub(super) fn reply_from<D: DeserializeOwned>(
     run: Name,
 ) -> impl Fn(&mut dyn Read) -> Result<Option<ApiReply<D>>, String> + Clone {
@@ -85,7 +85,7 @@ fn unpack<T>(reply: &Message, decode: impl Fn(&mut dyn Read) -> T) -> T {
     }
 }
 
-/// Runs work that grows with the number of assets on another thread.
+/// Runs `work` on a blocking thread. Use it for work that grows with the number of streams and consumers.
 pub(crate) async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     match tokio::task::spawn_blocking(work).await.map_err(tokio::task::JoinError::try_into_panic) {
         Ok(result) => result,

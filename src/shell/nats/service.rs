@@ -1,9 +1,9 @@
-//! The NATS micro service `metawatch`: anyone can request the cluster view, the active alerts, the verdict
-//! of a new epoch, the history, the impact, or whether servers may stop.
+//! The NATS micro service `metawatch`, with the endpoints `view`, `alerts`, `check`, `history`, `impact` and
+//! `ok-to-stop`.
 //!
-//! It only reads. Requests wait in a short queue for the watcher, which answers them between two epochs. If
-//! several watchers run, any one of them answers. One that has just taken over answers after its first epoch.
-//! **Invariant:** no request makes metawatch publish anywhere but to the inbox of the requester.
+//! The service is read-only. Requests wait in a short queue, and the watcher responds between epochs. If
+//! several watchers run, any one of them responds. A watcher that has just taken over responds after its
+//! first epoch. **Invariant:** no request makes metawatch publish anywhere but to the requester's inbox.
 
 pub(in crate::shell) mod history;
 mod micro;
@@ -43,17 +43,17 @@ use query::AssetQuery;
 use rounds::RequestQueue;
 pub(crate) use rounds::Rounds;
 
-/// How many requests may wait for the watcher, and how many for an epoch. Further ones are told to try again
-/// later.
+/// How many requests may wait for the watcher, and how many for an epoch. Further requests get a 429 error.
 const WAITING_MAX: usize = 64;
-/// How many replies may wait for the connection: one for everything that waited, and as many refusals.
+/// The capacity of the outgoing queue: one response for every request that can be waiting, and as many
+/// errors.
 const RESPONSES_MAX: usize = 8 * WAITING_MAX;
 /// The largest body of a request, in bytes.
 const BODY_MAX: usize = 1_024;
 /// The most alerts in one reply; further ones are only counted.
 const ALERTS_MAX: usize = 1_000;
 
-/// What can be requested.
+/// The endpoints of the service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum EndpointKind {
     /// The cluster view of the last epoch, as `metawatch view --format json` prints it.
@@ -71,13 +71,13 @@ enum EndpointKind {
 }
 
 impl EndpointKind {
-    /// Whether the first release had it. Logins that were written for a release lack the later topics, which is
-    /// no reason for a warning.
+    /// Whether the first release had this endpoint. Permissions written for that release don't cover the
+    /// later endpoints, so denials of those aren't logged.
     fn is_basic(self) -> bool {
         matches!(self, Self::View | Self::Alerts | Self::Check)
     }
 
-    /// Returns what to do if its answer is too large.
+    /// Returns the hint for a response that exceeds `max_payload`.
     fn too_large_hint(self) -> &'static str {
         match self {
             Self::View => "run `metawatch view --format json`",
@@ -116,9 +116,10 @@ pub struct Request {
 /// How many requests got an error or no reply.
 #[derive(Debug, Default)]
 struct ErrorCounts {
-    /// There were too many, or the answer could not be made or sent.
+    /// Requests that failed because of overload, or because the response couldn't be built or sent.
     failed: AtomicU64,
-    /// They were mistyped, or asked for something that does not exist. The watcher has lost nothing by them.
+    /// Requests that were invalid or named something that doesn't exist. They don't indicate a problem in the
+    /// watcher.
     malformed: AtomicU64,
 }
 
@@ -152,17 +153,19 @@ pub struct Requests {
     incoming: mpsc::Receiver<Request>,
     /// Requests that wait for the end of an epoch.
     waiting: Vec<Request>,
-    /// The replies since the last epoch. Everyone gets the same reply, so each is in memory only once.
+    /// The responses built since the last epoch. All requesters get the same response, so each is stored only
+    /// once.
     cached_responses: BTreeMap<EndpointKind, Result<Bytes, ServiceError>>,
     error_counts: Arc<ErrorCounts>,
     clock: Clock,
-    /// Whether this watcher stands by, so that there will be no epoch.
+    /// Whether this watcher has stopped polling, so that no epoch will follow.
     stands_by: bool,
-    /// The connections for which it was logged that the service is not fully offered.
+    /// The connections for which a denied service subscription has been logged.
     denied: BTreeSet<&'static str>,
-    /// A second on the steady clock, and how often the history was told in it.
+    /// The rate limiter for history requests: the current second on the monotonic clock, and the requests in
+    /// it.
     history_rate: (i64, u32),
-    /// Where requests for the impact and for stops go. Without it they are not offered.
+    /// The queue for `impact` and `ok-to-stop` requests. Without it, those endpoints aren't offered.
     rounds: Option<RequestQueue>,
 }
 
@@ -184,7 +187,7 @@ impl Requests {
         }
     }
 
-    /// Offers what these rounds answer, too.
+    /// Enables the `impact` and `ok-to-stop` endpoints.
     pub(crate) fn with_rounds(self, rounds: &Rounds) -> Self {
         Self { rounds: Some(rounds.queue.clone()), ..self }
     }
@@ -198,9 +201,8 @@ impl Requests {
         }
     }
 
-    /// Answers a request with `last`, the result of the last epoch if that is still current. Returns true if
-    /// the request needs a new epoch; it then waits until that ends. The number of waiting requests is
-    /// limited.
+    /// Responds to a request from `last`, the result of the last epoch if it is still current. Returns true
+    /// if the request needs a new epoch instead, in which case it waits in a bounded queue.
     pub(crate) fn receive(
         &mut self,
         incoming: Request,
@@ -223,8 +225,8 @@ impl Requests {
         false
     }
 
-    /// Answers the requests that waited for this epoch. Returns true if some need another one: a verdict must not
-    /// rest on replies from before its request.
+    /// Responds to the requests that waited for this epoch. Returns true if some need another epoch, because
+    /// a verdict must not be based on a poll that began before the request arrived.
     pub(crate) fn answer_waiting(&mut self, result: &EpochResult, epochs: u64, alerts: &AlertTable) -> bool {
         self.cached_responses.clear();
         for incoming in std::mem::take(&mut self.waiting) {
@@ -240,7 +242,7 @@ impl Requests {
         !self.waiting.is_empty()
     }
 
-    /// Returns the answer from the result of this epoch.
+    /// Returns an endpoint's response for this epoch, building it on first use.
     fn response(
         &mut self,
         kind: EndpointKind,
@@ -268,8 +270,8 @@ impl Requests {
         self.cached_responses.entry(kind).or_insert_with(to_json).clone()
     }
 
-    /// Sets whether this watcher stands by while others collect epochs. If it does, requests that wait for an
-    /// epoch are refused.
+    /// Sets whether this watcher leaves the polling to others. If so, requests that need an epoch get a 503
+    /// error.
     pub fn stand_by(&mut self, stands_by: bool) {
         self.stands_by = stands_by;
         if stands_by {
@@ -302,12 +304,12 @@ impl Requests {
         self.failed() + self.malformed()
     }
 
-    /// Returns how many requests this watcher could not answer.
+    /// Returns how many valid requests this watcher could not serve.
     pub(crate) fn failed(&self) -> u64 {
         self.error_counts.failed.load(Ordering::Relaxed)
     }
 
-    /// Returns how many requests were wrong themselves.
+    /// Returns how many requests were invalid.
     pub(crate) fn malformed(&self) -> u64 {
         self.error_counts.malformed.load(Ordering::Relaxed)
     }
@@ -351,7 +353,7 @@ impl Requests {
     }
 }
 
-/// Subscribes to all subjects of the service and answers what arrives there, until the task is aborted.
+/// Subscribes to all subjects of the service, and handles their requests until the task is aborted.
 async fn offer(
     client: &Client,
     endpoints: Vec<EndpointTask>,
@@ -390,8 +392,8 @@ struct ReplyPolicy {
 }
 
 impl ReplyPolicy {
-    /// Returns where the reply to `message` goes. If the message wants no reply, or wants it on a forbidden
-    /// subject, returns `None` and counts the request as refused.
+    /// Returns the reply subject of `message`. If it is missing or forbidden, returns `None` and counts the
+    /// request as malformed.
     fn reply_of(&self, message: &Message) -> Option<Subject> {
         let reply = message.reply.clone().filter(|reply| is_allowed_reply_subject(reply, &self.own));
         if reply.is_none() {
@@ -405,13 +407,14 @@ impl ReplyPolicy {
     }
 }
 
-/// Whether a reply may go there: never to the servers, to JetStream, to other services or to our own
-/// subjects.
+/// Whether we may publish to this reply subject. Subjects that begin with `$` or our own prefix are
+/// forbidden, so that a requester can't use our permissions to reach the servers, JetStream, other services
+/// or subscribers.
 pub(super) fn is_allowed_reply_subject(reply: &str, own: &str) -> bool {
     !reply.starts_with('$') && !reply.starts_with(own)
 }
 
-/// Whether a request may have this body. It is ignored: some clients send `{}` where others send nothing.
+/// Whether a request body is empty or a small JSON object. Some clients send `{}` where others send nothing.
 fn is_valid_body(body: &[u8]) -> bool {
     let is_object = || serde_json::from_slice::<BTreeMap<String, IgnoredAny>>(body).is_ok();
     body.len() <= BODY_MAX && (body.trim_ascii().is_empty() || is_object())
@@ -530,7 +533,7 @@ fn overview<'a>(result: &'a EpochResult, alerts: &AlertTable) -> AlertsReply<'a>
     }
 }
 
-// Names of release ae79cf5.
+// Deprecated aliases, kept for compatibility with release ae79cf5.
 #[doc(hidden)]
 #[deprecated(note = "use `Request`")]
 pub type Asked = Request;

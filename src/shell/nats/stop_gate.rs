@@ -1,4 +1,4 @@
-//! Carries out the requests of the gate's [`EvidenceCollector`].
+//! Performs the I/O that the [`EvidenceCollector`] of `ok-to-stop` requests.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -27,15 +27,16 @@ use crate::shell::nats::{asset_snapshot, gate_reports, health, request};
 
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(500);
-/// How often a watcher is given a second to answer, in which the request is repeated. Its silence shuts the gate.
+/// How many times to query a watcher, for one second each. If all attempts time out, the stop is not
+/// approved.
 const WATCHER_TRIES: usize = 3;
-/// How long a poll through one server waits for the others, and how long all such polls may take with their
-/// connections. With TLS, an advertised address takes seven round trips before its poll.
+/// How long a poll through one server waits for replies. `ALL_POLLS_TIMEOUT` covers all such polls including
+/// their connections, which take seven round trips for an advertised address with TLS.
 const POLL_THROUGH_TIMEOUT: Duration = Duration::from_millis(1_500);
 const ALL_POLLS_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Asks until the stop is safe or `wait` is over, and at least once. `progress` gets each decision that is not
-/// the last. The critical alerts of a watcher under `prefix` count.
+/// Evaluates the stop at least once, and repeats until it is safe or `wait` has elapsed. `progress` receives
+/// the intermediate decisions. The critical alerts of a watcher under `prefix` are included in the evidence.
 pub(crate) async fn evaluate(
     config: &ConnectConfig,
     stop: &StopRequest,
@@ -66,12 +67,13 @@ pub(crate) async fn evaluate(
     last
 }
 
-/// Whether a server that restarts can be the reason.
+/// Whether a restarting server could have caused the failure, so that a retry may succeed.
 fn is_transient(failure: &Failure) -> bool {
     matches!(failure.kind(), FailureKind::Unreachable | FailureKind::Disconnected | FailureKind::NoReply)
 }
 
-/// Asks the servers once, for all of these stops. `watcher` returns the critical alerts of the one that asks.
+/// Collects the evidence once for all of these stops. `watcher` returns the calling watcher's critical
+/// alerts.
 pub(crate) async fn gather<W: Future<Output = WatcherResponse>>(
     config: &ConnectConfig,
     clock: Clock,
@@ -110,7 +112,8 @@ impl GateRunner {
         Ok(self.connection().await?.0.clone())
     }
 
-    /// Returns the connection for the lists. It goes to the server of the epochs, which reaches most others.
+    /// Returns the connection for listing assets, opening it if necessary. It prefers the poller's server,
+    /// which reaches the most other servers.
     async fn lists<'a>(&mut self, link: &'a mut Option<Link>) -> Result<&'a mut Link, Failure> {
         let open = match link.take() {
             Some(open) => open,
@@ -176,7 +179,8 @@ impl GateRunner {
                 GateRequest::Watcher(answer) => *answer = watcher(self.failover_handle().await?).await,
                 GateRequest::Heartbeats(payloads) => {
                     let client = self.failover_handle().await?.client;
-                    // If a request is lost, the routes show no heartbeat, and the answer is not OK.
+                    // Errors can be ignored: without the request, the routes show no heartbeat, so the stop
+                    // is not approved.
                     for payload in payloads {
                         timeout(reply_timeout, client.publish(PING_STATSZ, payload.into())).await.ok();
                     }
@@ -211,7 +215,8 @@ impl GateRunner {
     }
 }
 
-/// A login may lack the permission for good, which the answer names. A lost reply is a failure like that of a list.
+/// Adds the servers' health checks to the snapshot. A timeout is recorded as a failure, as it is for a list.
+/// A missing permission may be permanent, so it is only mentioned in the result.
 async fn check_health(
     link: &FailoverHandle,
     snapshot: &mut AssetSnapshot,
@@ -242,7 +247,8 @@ async fn ask_watcher(link: FailoverHandle, prefix: &str, clock: Clock) -> Watche
     WatcherResponse::Silent
 }
 
-/// Polls through each of these runs that a known address leads to. Returns each with the runs that have answered.
+/// Polls through each server in `runs` that is reachable at a known address. Returns each server's ID with
+/// the IDs of the servers that responded through it.
 async fn poll_through_each(link: &FailoverHandle, runs: BTreeSet<Name>) -> Vec<(Name, BTreeSet<Name>)> {
     let (runs, polls) = (Arc::new(runs), Arc::new(Mutex::new(Vec::new())));
     let results = Arc::clone(&polls);
@@ -264,7 +270,7 @@ async fn poll_through_each(link: &FailoverHandle, runs: BTreeSet<Name>) -> Vec<(
 async fn responding(client: &Client, runs: &BTreeSet<Name>) -> BTreeSet<Name> {
     let mut responding = BTreeSet::new();
     let requesting = async {
-        // The same form as the inbox of an epoch, which permissions allow.
+        // Use the same number of subject tokens as an epoch's inbox, so that the same permissions apply.
         let inbox = Some(format!("{}.detour.0", client.new_inbox()));
         let mut replies = request::OpenRequest { inbox, ..request::OpenRequest::new(PING_JSZ, "") }
             .send(client)

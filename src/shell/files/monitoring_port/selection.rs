@@ -1,5 +1,8 @@
-//! Chooses among several views of a meta group. Their order in the text means nothing, because a mail has its newest
-//! part at the top and a chat at the bottom. Only timestamps can make a view outdated, and otherwise the worst counts.
+//! Chooses among several views of the same meta group, so that a healthy report quoted at the end of an email
+//! can't hide the outage above it.
+//!
+//! The order in the text means nothing, because an email has its newest part at the top and a chat at the
+//! bottom. Only timestamps can make a view outdated. Without them, the worst view is used.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,7 +32,8 @@ pub(super) fn without_outdated<'a>(
     }
     let is_outdated = |report: &Report<'_>| {
         let mut later = newest.values().filter(|later| later.supersedes(report)).peekable();
-        // Only a leader can show that a peer is back.
+        // A leader's unhealthy report is superseded only by a later leader's report, because a follower can't
+        // show that a peer has recovered.
         later.peek().is_some()
             && (!report.is_leader() || later.any(|later| later.is_leader()) || status(report) == Status::Ok)
     };
@@ -101,7 +105,7 @@ impl Report<'_> {
                 own.cluster == theirs.cluster
             };
         let since = Duration::from_nanos(now.abs_diff(then));
-        // A leader that was cut off goes on claiming to lead, but hears nobody.
+        // A partitioned leader keeps claiming to lead, so check that it has heard from a majority.
         let heard = own.rows.iter().filter(|row| row.last_contact().is_some_and(|ago| ago < since)).count();
         let has_led_since =
             self.is_leader() && (self.has_same_leader(other) || (heard + 1) * 2 > own.rows.len() + 1);

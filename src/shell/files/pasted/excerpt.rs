@@ -30,7 +30,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<(Snapshot, Range<usize>)>, Unusabl
         let (length, json) = object(&text[start..]).ok_or_else(|| unusable("is cut off"))?;
         let meta_cluster: Value = serde_json::from_str(&json).map_err(|error| {
             let error = error.to_string();
-            // The position would be relative to the excerpt.
+            // Drop the error's line and column, which are relative to the excerpt and not to the file.
             let what = error.split(" at line ").next().unwrap_or_default().to_owned();
             unusable(&format!("is not valid JSON: {}", parser_error(what)))
         })?;

@@ -32,7 +32,7 @@ struct Summary<'a> {
     line: usize,
     headers: Vec<&'a str>,
     rows: Vec<Vec<&'a str>>,
-    /// How many meta group tables have followed it.
+    /// The number of meta group tables that follow this summary.
     tables: usize,
 }
 
@@ -103,7 +103,8 @@ fn without_leader(warning: &str) -> Unusable {
     }
 }
 
-/// Adds what only the leader's row in the summary shows.
+/// Builds the snapshot of a meta group table, adding the fields that appear only in the leader's row of the
+/// summary.
 fn snapshot(line: usize, table: MetaTable, summary: Option<&mut Summary<'_>>) -> Snapshot {
     let MetaTable { leader, meta_cluster, .. } = table;
     let mut snapshot = Snapshot { line, summary_line: None, domain: String::new(), meta_cluster };

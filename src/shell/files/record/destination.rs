@@ -1,4 +1,5 @@
-//! Where a recording goes: a file with an optional size limit, a pipe, or a stream of this process.
+//! The destination of a recording: a file with an optional size limit, a pipe, or an inherited file
+//! descriptor such as stdout.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -11,7 +12,7 @@ use crate::shell::atomic_file::open_itself;
 pub(super) struct Destination {
     file: File,
     path: PathBuf,
-    /// The file has half of this, and `FILE.1` the other half.
+    /// The total size limit, of which the current file and `FILE.1` each get half.
     max_bytes: Option<u64>,
 }
 
@@ -56,7 +57,7 @@ impl Destination {
 }
 
 impl Write for Destination {
-    /// Writes all of a line into one file.
+    /// Rotates first if necessary, so that a line is never split between two files.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         self.make_room(line.len() as u64)?;
         self.file.write_all(line).map(|()| line.len())
@@ -73,13 +74,15 @@ fn append_to(path: &Path) -> io::Result<File> {
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
     let file = open_itself(path, &mut options)?;
-    // The writing thread may wait for a full pipe. Giving up would cut a line in two.
+    // Switch to blocking writes. The writer thread can afford to wait for a full pipe, whereas a failed write
+    // would leave half a line.
     #[cfg(unix)]
     rustix::fs::fcntl_setfl(&file, rustix::fs::OFlags::APPEND)?;
     Ok(file)
 }
 
-/// Opens a stream that this process has inherited. Its name is a link, but nobody else chooses the target.
+/// Opens an inherited file descriptor such as `/dev/stdout`. The path is a symlink, but is safe to follow
+/// because no other user controls its target.
 #[cfg(unix)]
 fn inherited_stream(path: &Path) -> Option<io::Result<File>> {
     use std::os::fd::AsFd;
@@ -90,7 +93,7 @@ fn inherited_stream(path: &Path) -> Option<io::Result<File>> {
             other.strip_prefix("/dev/fd/").or_else(|| other.strip_prefix("/proc/self/fd/"))?.parse().ok()?
         }
     };
-    // Under systemd these two are sockets, which cannot be opened by name.
+    // Under systemd, stdout and stderr are sockets, which cannot be opened by path.
     Some(match number {
         1 => io::stdout().as_fd().try_clone_to_owned().map(File::from),
         2 => io::stderr().as_fd().try_clone_to_owned().map(File::from),

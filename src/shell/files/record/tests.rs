@@ -49,7 +49,7 @@ fn epoch_round_trips_as_one_line() {
     assert_eq!(epoch.own_statsz.len(), 1, "nobody else was asked");
 }
 
-/// A disk with room for so many bytes.
+/// A fake disk: the bytes written so far, and the remaining free space.
 #[derive(Clone, Debug, Default)]
 struct Disk(Rc<RefCell<(Vec<u8>, usize)>>);
 
@@ -90,6 +90,7 @@ impl Write for Disk {
     }
 }
 
+/// The failure is reported once, and the next line is not appended to the incomplete one.
 #[test]
 fn recording_resumes_after_full_disk() {
     let disk = Disk::with_room(6);

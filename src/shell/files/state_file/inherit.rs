@@ -1,6 +1,7 @@
-//! Finds the default state file again after a change of the servers or the receivers, on which its name depends.
+//! Finds the previous state file after the servers or receivers have changed. The default file name depends
+//! on both, so adding a server to `--server` would otherwise lose the open incidents.
 //!
-//! The file is moved while both places are locked, so no two processes ever have the same one.
+//! The file is moved while both paths are locked, so two processes never use the same state.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader};
@@ -15,7 +16,7 @@ use crate::shell::nats::config::{ConnectConfig, reason};
 use crate::tools::forward::SavedForward;
 use crate::watcher::daemon::AuxState;
 
-/// The required fields of the file in which a connection remembers its servers, beside the state file.
+/// The required fields of `FILE.servers`, in which a connection saves its list of servers.
 #[derive(Serialize, Deserialize)]
 struct SavedServers {
     given: Vec<String>,
@@ -23,7 +24,8 @@ struct SavedServers {
 }
 
 impl StateLocation {
-    /// If the default file does not exist, takes that of a stopped watcher of this system that had other servers.
+    /// If the default file doesn't exist, adopts the file of a stopped watcher that had the same system name
+    /// but a different list of servers.
     pub(crate) fn inherit(&self, config: &ConnectConfig, prefix: &str, system: &str) {
         self.adopt_newest(config, |path, servers, saved: &ReplicatedState| {
             saved.system.as_deref() == Some(system)
@@ -31,8 +33,9 @@ impl StateLocation {
         });
     }
 
-    /// The same for `forward`, which must also share a receiver. The first of the `receivers` are `alertmanagers`.
-    /// Without the name of the `system`, a shared server shows that it is the same one.
+    /// Like [`Self::inherit`], for a forwarder, which must also have a receiver in common with the old one.
+    /// `alertmanagers` is the number of Alertmanagers at the start of `receivers`. Without a `system` name, a
+    /// server in common identifies the system.
     pub(crate) fn inherit_for_forwarder(
         &self,
         config: &ConnectConfig,
@@ -64,7 +67,8 @@ impl StateLocation {
         });
     }
 
-    /// `is_ours` gets each unused file, the newest first, with the servers for which it was written.
+    /// Moves the newest matching state file to this location. `is_ours` is called for each unlocked file,
+    /// with the servers for which it was written.
     fn adopt_newest<T: Persistent>(
         &self,
         config: &ConnectConfig,
@@ -105,9 +109,11 @@ fn given_servers(path: &Path) -> Option<Vec<String>> {
     serde_json::from_reader(BufReader::new(file)).ok().map(|saved: SavedServers| saved.given)
 }
 
-/// The state file goes last, so that the next start completes a move that a crash has interrupted.
+/// Moves a state file and its auxiliary files. The state file goes last, so that the next start can complete
+/// a move that a crash interrupted.
 fn move_files(from: &Path, to: &Path, given: Vec<String>) -> io::Result<()> {
-    // The new list may have a typing error, so that no connection ever saves it.
+    // Save the new server list now. If it has a typo, no connection will ever save it, and the state file
+    // couldn't be found again once the typo is fixed.
     let servers = serde_json::to_vec(&SavedServers { given, advertised: Vec::new() })?;
     replace(&companion_of(to, "servers"), &servers, 0o600)?.sync_all()?;
     for name in AuxState::ALL.map(AuxState::name) {

@@ -28,7 +28,7 @@ fn save(state: StateFile) -> Result<(), String> {
     assert!(writer.save(saved_state()));
     let result = results.recv().unwrap();
     drop(writer);
-    // The thread has ended, and so has the lock.
+    // Wait for the writer thread to exit, which releases the lock.
     assert!(end.recv().is_err());
     result
 }
@@ -105,7 +105,7 @@ fn writer_recovers_after_write_error() {
     let StateLocation::In(path) = location(&dir) else { unreachable!() };
     let (saved, results) = sync_channel(1);
     let writer = state.into_writer(move |result| saved.send(result).unwrap()).unwrap();
-    // A missing folder acts like a broken disk, for every user.
+    // Removing the directory simulates a failed disk, even when the test runs as root.
     fs::remove_dir_all(path.parent().unwrap()).unwrap();
     assert!(writer.save(saved_state()));
     assert!(results.recv().unwrap().is_err());
@@ -139,7 +139,7 @@ fn rejects_symlinks_and_fifos() {
     fails("b.state", "cannot use the state file");
     fs::create_dir(at("d.state")).unwrap();
     fails("d.state", "it is a directory");
-    // Earlier versions wrote the new file here. A link in its place must do no harm.
+    // Earlier versions used this path for their temporary file. A symlink there must not be followed.
     link("c.state.new");
     let (state, _) = open(&StateLocation::In(at("c.state")));
     assert_eq!(save(state), Ok(()));
@@ -165,7 +165,7 @@ fn default_state_directory() {
     assert_eq!(dir(&usual(&[("XDG_STATE_HOME", "/x"), ("HOME", "/h")], "a")), "/x/metawatch");
     assert_eq!(dir(&usual(&[("HOME", "/h")], "a")), "/h/.local/state/metawatch");
     assert_eq!(usual(&[], "a"), StateLocation::Nowhere);
-    // The state of one system is never taken for that of another.
+    // Different servers get different state files.
     assert_ne!(usual(&[("HOME", "/h")], "a"), usual(&[("HOME", "/h")], "b"));
 }
 
@@ -200,13 +200,14 @@ fn path_of(location: &StateLocation) -> &Path {
     path
 }
 
-/// Leaves the files of a process that has run with the servers `a,b`.
+/// Writes the files that a process with the servers `a,b` would have left behind.
 fn write_previous_run(location: &StateLocation, state: &impl Persistent) {
     let servers = serde_json::json!({"given": urls(&with_servers("a,b")), "advertised": []});
     fs::write(path_of(location), encode(state).unwrap()).unwrap();
     fs::write(companion_of(path_of(location), "servers"), servers.to_string()).unwrap();
 }
 
+/// The system name, prefix and connection name must match, and the file must not be in use.
 #[test]
 fn watcher_inherits_state_after_server_change() {
     let dir = tempfile::tempdir().unwrap();
@@ -224,11 +225,12 @@ fn watcher_inherits_state_after_server_change() {
     let running = open(&first);
     assert!(!inherits(with_servers("a"), "m", "prod"));
     drop(running);
-    // None of these connects, as with a mistyped list.
+    // The file is inherited repeatedly even though no watcher connects, as with a mistyped server list.
     assert!(["c", "d", "a,b", "c"].into_iter().all(|servers| inherits(with_servers(servers), "m", "prod")));
     assert!(!path_of(&first).exists());
 }
 
+/// The system is recognized by its name or, without a name, by a server in common.
 #[test]
 fn forwarder_inherits_state_of_same_system() {
     let mut saved = serde_json::json!(SavedForward::default());

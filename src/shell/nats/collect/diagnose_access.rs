@@ -1,28 +1,29 @@
-//! Why an epoch saw nothing at all. The cause is the monitor's access, never the cluster.
+//! Explains why an epoch received no replies at all. This is reported as a problem with metawatch's access,
+//! never as a fault of the cluster.
 
 use super::PING_JSZ;
 use crate::observe::epoch::{Ended, EpochData};
 use crate::shell::failure::{Failure, FailureKind};
 use crate::tools::doctor::judge::SYSTEM_USER_HINT;
 
-/// What keeps the monitor from seeing anything.
+/// Why metawatch cannot poll the servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trouble {
-    /// No server listens to the request.
+    /// The request had no responders, so the user is not in the system account.
     NotSystemAccount,
     /// The user may not publish the request.
     MayNotAsk,
     /// The user may not subscribe to the replies.
     MayNotHear,
-    /// There was no reply, and no reason was given. With the right permissions, the connected server always
-    /// answers.
+    /// There was neither a reply nor an error. With the right permissions, the connected server always
+    /// responds.
     NoReply,
     /// There is no connection.
     Disconnected,
 }
 
 impl Trouble {
-    /// Returns what kept an epoch from seeing anything; `None` if it saw something.
+    /// Returns why the epoch received no replies, or `None` if it received any.
     pub(super) fn of(gathered: &EpochData, request_denied: bool, inbox_denied: bool) -> Option<Self> {
         if gathered.heard > 0 || gathered.counts.rejected > 0 {
             return None;
@@ -77,19 +78,19 @@ impl Trouble {
     }
 }
 
-/// What is known of the monitor's access over several epochs. Logs every change once.
+/// Tracks across epochs whether metawatch can poll the servers, and logs each change once.
 #[derive(Debug, Default)]
 pub struct Access {
     logged: Option<Trouble>,
     silent: u32,
-    /// The connection on which something was last seen.
+    /// The generation of the last connection on which replies were received.
     last_working_generation: Option<u64>,
 }
 
-/// How many epochs in a row without a reply are reported. A single one may be an accident.
+/// The number of consecutive epochs without a reply after which an error is logged. One can be transient.
 const SILENT_EPOCHS_MAX: u32 = 2;
-/// The same for a connection on which something was seen before. After so many epochs, unanswered pings would
-/// have closed a broken connection, and that is logged separately; so the connection still works.
+/// Replaces [`SILENT_EPOCHS_MAX`] on a connection that has received replies before. By then, a dead
+/// connection would have been closed by ping timeouts and logged separately, so this one must still be alive.
 const SILENT_EPOCHS_MAX_AFTER_SUCCESS: u32 = 5;
 
 impl Access {

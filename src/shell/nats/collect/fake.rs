@@ -20,12 +20,11 @@ pub(crate) struct SharedState {
     pub(crate) subscriptions: Vec<Subscription>,
     pub(crate) disconnected: bool,
     pub(crate) generation: u64,
-    /// No other server is known.
+    /// Whether there is no other server to fail over to.
     pub(crate) alone: bool,
-    /// How often the server was left.
+    /// The number of failovers.
     pub(crate) left: u32,
-    /// The replies to each request on this subject, with their delays. They go to the reply subject of the
-    /// request.
+    /// The scripted replies and their delays, by request subject.
     pub(crate) responses: BTreeMap<String, Vec<(Duration, FakeReply)>>,
 }
 
@@ -35,14 +34,14 @@ pub(crate) enum FakeReply {
     Status(StatusCode),
 }
 
-/// The side of the test.
+/// The handle with which a test controls the fake transport.
 #[derive(Clone, Debug)]
 pub(crate) struct Fake {
     pub(crate) shared: Arc<Mutex<SharedState>>,
     sender: mpsc::Sender<Incoming>,
 }
 
-/// The side of the collector.
+/// The fake transport that is given to the collector.
 #[derive(Debug)]
 pub(crate) struct FakeTransport {
     shared: Arc<Mutex<SharedState>>,
@@ -185,8 +184,8 @@ impl Transport for FakeTransport {
     }
 }
 
-/// The `JSZ` reply of a member of a group of three that follows `leader` or is the leader. `offline` lists
-/// the peers that the leader flags.
+/// Returns the `JSZ` reply of one peer in a group of three. `offline` lists the peers that the leader reports
+/// as offline.
 pub(crate) fn jsz(name: &str, leader: Option<&str>, offline: &[&str]) -> FakeReply {
     let rows: Vec<String> = ["s1", "s2", "s3"]
         .iter()

@@ -1,4 +1,4 @@
-//! What arrives while no epoch is open: late replies and events. It is passed to the next epoch.
+//! Buffers the late replies and server events that arrive between epochs, for the next epoch.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -9,17 +9,17 @@ use super::reply::{self, InboxToken};
 use crate::base::stamp::Stamp;
 use crate::observe::epoch::{Epoch, EpochInput};
 
-/// The most messages that are kept.
+/// The maximum number of buffered messages.
 const MESSAGES_MAX: usize = 4_096;
-/// The most payload bytes that are kept.
+/// The maximum total size of the buffered payloads.
 const BYTES_MAX: usize = 16 << 20;
-/// The most late replies that are kept, so that events have room. An epoch keeps as many of them as examples.
+/// The maximum number of buffered late replies, which leaves room for events. An epoch keeps the same number.
 const REPLIES_MAX: usize = 256;
 
-/// The most elections that are kept. Real elections are rarer, and a flood of false ones must not displace
-/// other events.
+/// The maximum number of buffered election advisories, so that a flood of forged ones can't displace other
+/// events. Real elections are much rarer.
 const ELECTIONS_MAX: usize = 64;
-/// How long a message is kept. Two epochs of a watcher that collects are never this far apart.
+/// How long a message stays in the buffer. The epochs of a polling watcher are never this far apart.
 const AGE_MAX: Duration = Duration::from_secs(600);
 
 /// A message with its arrival time. The payload is a copy: the original would keep a whole read buffer in
@@ -32,7 +32,6 @@ struct BufferedMessage {
     payload: Vec<u8>,
 }
 
-/// The kind of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum MessageKind {
     Reply,
@@ -47,7 +46,7 @@ pub(super) struct MessageBuffer {
     bytes: usize,
     replies: usize,
     elections: usize,
-    /// Further late replies, which are only counted.
+    /// The number of late replies beyond [`REPLIES_MAX`], which are only counted.
     excess_replies: u64,
     dropped: bool,
 }
@@ -59,8 +58,8 @@ impl MessageBuffer {
         if message.status.is_some() {
             return;
         }
-        // The epoch that it answers has ended. Only some are kept, so that a burst of them costs the next
-        // epoch nothing.
+        // Buffer only a limited number of late replies, so that a burst of them doesn't affect the next
+        // epoch.
         if self.replies >= REPLIES_MAX {
             self.excess_replies += 1;
             return;
@@ -69,13 +68,12 @@ impl MessageBuffer {
         self.keep(at, MessageKind::Reply, message);
     }
 
-    /// Keeps a server event.
     pub(super) fn event(&mut self, at: Stamp, message: &Message) {
         self.keep(at, MessageKind::Event, message);
     }
 
-    /// Keeps an election advisory. Elections have a limit of their own; one above it is dropped without
-    /// counting as a loss of messages.
+    /// Buffers an election advisory. Advisories beyond [`ELECTIONS_MAX`] are dropped without counting as
+    /// lost.
     pub(super) fn election(&mut self, at: Stamp, message: &Message) {
         if self.elections < ELECTIONS_MAX {
             self.elections += 1;
@@ -100,8 +98,8 @@ impl MessageBuffer {
         self.messages.push_back(BufferedMessage { at, kind, subject, payload });
     }
 
-    /// Drops messages that are too old. If no epoch was opened for so long, another watcher was active and
-    /// has heard them.
+    /// Drops messages older than [`AGE_MAX`]. If this watcher hasn't polled for that long, another watcher
+    /// was active and has received them.
     fn forget_before(&mut self, now: Stamp) {
         let is_old = |oldest: &BufferedMessage| now.since(oldest.at) > AGE_MAX;
         while self.messages.front().is_some_and(is_old)
@@ -113,7 +111,7 @@ impl MessageBuffer {
         }
     }
 
-    /// Passes everything to an epoch. Calls `on_event` for each event.
+    /// Empties the buffer into an epoch, and calls `on_event` for each server event.
     pub(super) fn deliver_to(
         &mut self,
         epoch: &mut Epoch,

@@ -1,4 +1,4 @@
-//! Which permissions the server has refused, and when to try them again.
+//! Tracks which permissions the server has denied, and when to retry them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,30 +8,30 @@ use super::{PING_JSZ, PING_STATSZ};
 use crate::base::stamp::Stamp;
 use crate::shell::nats::connect::Operation;
 
-/// When to try a required permission again. Without it a watcher sees nothing, and it can be granted at any
-/// time.
+/// The retry interval for a required permission. It is short because the watcher can't poll without the
+/// permission, which may be granted at any time.
 const REQUIRED_RETRY_AFTER: Duration = Duration::from_secs(10);
-/// When to try an optional permission again. It only makes detection faster.
+/// The retry interval for an optional permission, which only speeds up detection.
 const OPTIONAL_RETRY_AFTER: Duration = Duration::from_secs(600);
 
-/// A permission that the user may lack.
+/// A NATS permission that the collector uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Permission {
     /// To publish the `JSZ` request.
     Jsz,
     /// To subscribe to the replies.
     Inbox,
-    /// To ask the connected server for `STATSZ`.
+    /// To request `STATSZ` from the connected server.
     OwnStatsz,
-    /// To ask all servers for `STATSZ`.
+    /// To request `STATSZ` from all servers.
     PingStatsz,
-    /// To hear which server shuts down.
+    /// To subscribe to shutdown events.
     Shutdown,
-    /// To hear which server is in lame duck mode.
+    /// To subscribe to lame duck events.
     Lameduck,
-    /// To hear that a leader was elected.
+    /// To subscribe to leader election advisories.
     Elected,
-    /// To hear what servers report about their storage and their membership.
+    /// To subscribe to the servers' storage and membership advisories.
     Advisories,
 }
 
@@ -45,14 +45,14 @@ pub(super) const SUBSCRIPTIONS: [(Permission, Subscription); 5] = [
 ];
 
 impl Permission {
-    /// Returns the permission that a refusal is about; `None` when the collector does not need it.
+    /// Returns the permission for a denied subject, or `None` if the collector doesn't use that subject.
     pub(super) fn of(operation: Operation, subject: &str, inbox: &str) -> Option<Self> {
         match operation {
             Operation::Subscribe => SUBSCRIPTIONS
                 .into_iter()
                 .find(|(_, subscription)| subscription.subject(inbox) == subject)
                 .map(|(permission, _)| permission),
-            // A server may also refuse the reply subject.
+            // The server may also deny a request because of its reply subject.
             Operation::Publish if subject == PING_JSZ || subject.starts_with(inbox) => Some(Self::Jsz),
             Operation::Publish if subject == PING_STATSZ => Some(Self::PingStatsz),
             Operation::Publish if subject.starts_with("$SYS.REQ.SERVER.") && subject.ends_with(".STATSZ") => {
@@ -62,13 +62,13 @@ impl Permission {
         }
     }
 
-    /// Whether nothing can be seen without this permission.
+    /// Whether polling is impossible without this permission.
     pub(super) fn is_required(self) -> bool {
         matches!(self, Self::Jsz | Self::Inbox)
     }
 }
 
-/// The permissions that were refused on the current connection. Each counts as granted until it is refused.
+/// The permissions that were denied on the current connection. All others are assumed to be granted.
 #[derive(Debug, Default)]
 pub(super) struct Permissions {
     denied: BTreeMap<Permission, Stamp>,
@@ -76,12 +76,12 @@ pub(super) struct Permissions {
 }
 
 impl Permissions {
-    /// Records a refusal, and logs its consequences once in the life of the process.
+    /// Records a denial, and logs its consequences once per process.
     ///
-    /// Refusals of required permissions are reported with the result of the epoch instead.
+    /// The denial of a required permission is reported with the result of the epoch instead.
     pub(super) fn record_denial(&mut self, permission: Permission, subject: &str, now: Stamp) {
         self.denied.insert(permission, now);
-        // These are explained in one message, and any sensible configuration grants them together.
+        // Related permissions share one log message, because they are normally granted together.
         let log_key = match permission {
             Permission::OwnStatsz => Permission::PingStatsz,
             Permission::Lameduck => Permission::Shutdown,
@@ -119,23 +119,23 @@ impl Permissions {
         }
     }
 
-    /// Whether the permission may be used: it was never refused, or long enough ago to try again.
+    /// Whether the permission was never denied, or is due for a retry.
     pub(super) fn may_use(&self, permission: Permission, now: Stamp) -> bool {
         let again = if permission.is_required() { REQUIRED_RETRY_AFTER } else { OPTIONAL_RETRY_AFTER };
         self.denied.get(&permission).is_none_or(|denied| now.since(*denied) >= again)
     }
 
-    /// Whether the permission was refused when it was last tried.
+    /// Whether the permission was denied when it was last tried.
     pub(super) fn is_denied(&self, permission: Permission) -> bool {
         self.denied.contains_key(&permission)
     }
 
-    /// Forgets a refusal, so that the permission is tried again.
+    /// Forgets a denial, so that the permission is retried.
     pub(super) fn try_again(&mut self, permission: Permission) {
         self.denied.remove(&permission);
     }
 
-    /// Forgets all refusals, because another connection may have other permissions.
+    /// Forgets all denials, because a new connection may have different permissions.
     pub(super) fn reset(&mut self) {
         self.denied.clear();
     }

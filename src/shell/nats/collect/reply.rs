@@ -1,6 +1,6 @@
-//! The last two tokens of a reply subject: the epoch and the request that the reply answers.
+//! Encodes the epoch number and the type of request in the last two tokens of a reply subject.
 
-/// Which request a message on the inbox answers.
+/// Identifies the request that a reply belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum InboxToken {
     /// The `JSZ` request of this epoch.

@@ -216,7 +216,7 @@ async fn late_reply_flood_does_not_affect_next_epoch() {
     }
     fixture.idle(SECOND).await;
     let gathered = fixture.epoch().await;
-    // They answer an epoch that has ended, so nothing of this one is lost.
+    // The replies belong to an earlier epoch, so the current one has lost nothing.
     assert_eq!((gathered.counts.late, gathered.counts.dropped), (5_000, 0));
     assert!(gathered.proves_absence());
     assert_eq!(fixture.epoch().await.counts.dropped, 0);
@@ -229,7 +229,7 @@ async fn deadline_adapts_to_slow_peers() {
         assert_eq!(fixture.epoch().await.heard, 3);
         fixture.idle(SECOND).await;
     }
-    // The replies now take longer than the plans expect.
+    // Two servers now reply more slowly than the pipeline has learned to expect.
     let reply = |name| jsz(name, Some("s1"), &[]);
     fixture.fake.responses(PING_JSZ, vec![(1, reply("s1")), (700, reply("s2")), (700, reply("s3"))]);
     let mut heard = Vec::new();
@@ -259,6 +259,8 @@ async fn disconnect_ends_epoch_and_reconnect_ends_idle() {
     assert_eq!(connection_events, [LinkEvent::Disconnected, LinkEvent::Connected]);
 }
 
+/// An event about an earlier disconnect doesn't end the epoch, and a disconnect without an event is still
+/// detected.
 #[tokio::test(start_paused = true)]
 async fn stale_or_missing_disconnect_event() {
     let mut fixture = Fixture::healthy().await;
@@ -283,6 +285,7 @@ async fn stale_or_missing_disconnect_event() {
     assert_eq!((gathered.ended, took(&gathered)), (Ended::Disconnected, 5_000));
 }
 
+/// The delay leaves time to publish the alert about the server.
 #[tokio::test(start_paused = true)]
 async fn lame_duck_failover_is_delayed() {
     let mut fixture = Fixture::healthy().await;
@@ -318,7 +321,7 @@ async fn reconnect_cancels_lame_duck_failover() {
     assert_eq!(fixture.idle(SECOND).await.0, WakeReason::Connected);
     fixture.idle(LAME_DUCK_STAY * 2).await;
     assert_eq!(fixture.fake.shared.lock().unwrap().left, 0);
-    // Without another server, there is no reason to leave.
+    // With no other server, the collector stays connected.
     fixture.fake.shared.lock().unwrap().alone = true;
     fixture.fake.link(LinkEvent::LameDuck);
     assert_eq!(fixture.idle(LAME_DUCK_STAY * 2).await, (WakeReason::Time, LAME_DUCK_STAY * 2));
@@ -328,7 +331,7 @@ async fn reconnect_cancels_lame_duck_failover() {
 async fn disconnect_does_not_mark_servers_silent() {
     let mut fixture = Fixture::healthy().await;
     let before = fixture.epoch().await;
-    // The connected server freezes: one epoch gets no reply, and one ends with the connection.
+    // The connected server freezes: the first epoch times out, and the second finds the connection closed.
     fixture.fake.responses(PING_JSZ, Vec::new());
     let silent = fixture.epoch().await;
     fixture.fake.shared.lock().unwrap().disconnected = true;

@@ -11,12 +11,12 @@ use tokio::task::coop::unconstrained;
 use crate::observe::wire::{ADVISORIES, ELECTIONS};
 use crate::shell::nats::connect::{Link, LinkEvent};
 
-/// Something that arrived.
+/// A message or a connection event from the transport.
 #[derive(Debug)]
 pub enum Incoming {
     /// A message on the inbox.
     Reply(Message),
-    /// A server event: the server stops, or reports on its storage or its membership.
+    /// A server event: a shutdown, lame duck mode, or a storage or membership advisory.
     ServerEvent(Message),
     /// A meta group has elected a leader.
     Elected(Message),
@@ -41,23 +41,23 @@ pub enum Subscription {
 
 /// The connection to the servers. Tests use their own implementation.
 pub trait Transport {
-    /// Returns the next thing that arrives. Dropping the future loses nothing.
+    /// Waits for the next message or connection event. Cancel safe.
     fn next(&mut self) -> impl Future<Output = Incoming>;
-    /// Returns something that has already arrived, without waiting.
+    /// Returns a message or connection event that has already arrived, without waiting.
     fn ready(&mut self) -> Option<Incoming>;
     /// Publishes a request. Returns whether the client accepted it.
     fn ask(&mut self, subject: &str, payload: &str, reply: String) -> impl Future<Output = bool>;
-    /// Subscribes, or subscribes again after a refusal.
+    /// Subscribes, or resubscribes after a permission denial.
     fn listen(&mut self, subscription: Subscription) -> impl Future<Output = ()>;
-    /// Leaves a server that is about to stop, if another one is known. Returns whether it did.
+    /// Fails over from a server in lame duck mode, if another server is known. Returns whether it did.
     fn leave(&mut self) -> impl Future<Output = bool>;
-    /// Returns how many connection events were dropped for lack of room.
+    /// Returns how many connection events were dropped because their queue was full.
     fn dropped(&self) -> u64;
     /// Whether there is a connection now.
     fn connected(&self) -> bool;
     /// Returns how many connections there have been. A different number means a different connection.
     fn generation(&self) -> u64;
-    /// Returns the id of the connected server; empty when not known.
+    /// Returns the ID of the connected server; empty when not known.
     fn server_id(&self) -> String;
     /// Returns the name of the connected server; empty when not known.
     fn server_name(&self) -> String;
@@ -101,7 +101,7 @@ impl NatsTransport {
 impl Transport for NatsTransport {
     async fn next(&mut self) -> Incoming {
         let incoming = tokio::select! {
-            // Connection events come first, because they affect how messages are to be understood.
+            // Connection events come first, because they affect how messages are interpreted.
             biased;
             Some(event) = self.link.events.recv() => return Incoming::Link(event),
             message = next_message(&mut self.replies) => Incoming::Reply(message),
@@ -118,8 +118,8 @@ impl Transport for NatsTransport {
         if let Ok(event) = self.link.events.try_recv() {
             return Some(Incoming::Link(event));
         }
-        // Replies come by the thousand. Each is taken without a look at all other subscriptions, and
-        // regardless of the task's budget: the client reads thousands in each of its turns, and they would pile up.
+        // Fast path for replies, which arrive in thousands: skip the other subscriptions, and bypass tokio's
+        // cooperative budget. Otherwise the client would read replies faster than this task handles them.
         let reply =
             self.replies.as_mut().and_then(|replies| unconstrained(replies.next()).now_or_never().flatten());
         let Some(message) = reply else { return self.next().now_or_never() };

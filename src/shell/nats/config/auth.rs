@@ -1,4 +1,4 @@
-//! Chooses the login from the layers of settings.
+//! Chooses the credentials from the layers of settings.
 
 use super::flags::{Layer, Setting, SettingSource};
 use super::secret::{self, ConfigValue, NSC_HINT, invalid};
@@ -6,32 +6,31 @@ use super::server::{self, UrlCredentials};
 use super::{Auth, EmbeddedCredentials, Layers, SecretSource};
 use crate::shell::failure::{Failure, FailureKind};
 
-/// The settings that are a login on their own, in the order in which one is chosen from a context that has
-/// several.
+/// The settings that each select an authentication method, in order of precedence within a layer.
 pub(super) const AUTH_SETTINGS: [Setting; 6] =
     [Setting::User, Setting::Creds, Setting::Nkey, Setting::UserJwt, Setting::Token, Setting::Nsc];
 
-/// Another reading of settings that can be read in two ways.
+/// Credentials from another interpretation of ambiguous settings, to try if the server rejects the first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct AlternativeAuth {
     pub(crate) auth: Auth,
     pub(crate) token: Option<SecretSource>,
-    /// How it differs, and how to make the settings say so.
+    /// How this interpretation differs, for the log. `hint` explains how to remove the ambiguity.
     pub(crate) how: &'static str,
     pub(crate) hint: &'static str,
 }
 
 impl Layers<'_> {
-    /// Returns the login of the strongest layer that has one, even if it is only in the address of a server.
-    /// A token of the same layer comes beside it.
+    /// Returns the credentials of the highest-priority layer that has any, even if they are only in a server
+    /// URL. A token in the same layer is returned too, to be sent with them.
     pub(super) fn auth(
         &self,
         embedded: &EmbeddedCredentials,
     ) -> Result<(Auth, Option<SecretSource>), Failure> {
         for (index, layer) in self.layers.iter().enumerate() {
             let given: Vec<Setting> = AUTH_SETTINGS.into_iter().filter(|key| layer.has(*key)).collect();
-            // What the nats CLI reads, too, may have several logins, in a fixed order. Elsewhere this is a
-            // mistake.
+            // Contexts and `NATS_…` variables are shared with the nats CLI, which allows several methods and
+            // picks one by precedence. In our own flags and variables, several methods are a mistake.
             let is_ours = matches!(layer.source, SettingSource::Flags | SettingSource::OwnVariables);
             match (given.as_slice(), embedded) {
                 ([first, second, ..], _) if is_ours && *second != Setting::Token => {
@@ -81,7 +80,7 @@ impl Layers<'_> {
         )
     }
 
-    /// Whether no flag or variable names a server that the context lacks.
+    /// Whether every server given by a flag or variable is also in the context.
     fn uses_only_context_servers(&self) -> bool {
         let servers =
             |layer: &Layer| layer.with(Setting::Server, |written| server::parse(written.name, written.value));
@@ -96,7 +95,7 @@ impl Layers<'_> {
         layer.with(Setting::Token, |written| secret::secret(written, self.env))
     }
 
-    /// Returns the readings of the settings that differ from this login.
+    /// Returns the other interpretations of the settings that result in different credentials.
     pub(super) fn alternative_auth(
         &self,
         embedded: &EmbeddedCredentials,
@@ -107,8 +106,9 @@ impl Layers<'_> {
         others.filter(|other| (&other.auth, other.token.as_ref()) != (auth, token)).collect()
     }
 
-    /// Reads the layers as the nats CLI does: a token of one goes with the login of another, and `NATS_JWT`
-    /// gives way to every other login. The secrets of a context still go only to its own servers.
+    /// Merges the layers as the nats CLI does: a token from one layer is combined with the credentials from
+    /// another, and `NATS_JWT` yields to other methods. A context's secrets are still sent only to its own
+    /// servers.
     fn merged(&self, embedded: &EmbeddedCredentials, auth: &Auth) -> Option<AlternativeAuth> {
         let elsewhere = !self.uses_only_context_servers();
         let layers = || self.layers.iter().filter(move |layer| !(layer.is_context() && elsewhere));
@@ -137,7 +137,8 @@ impl Layers<'_> {
         })
     }
 
-    /// Reads `$VAR` in the secrets of a context as a variable. To the nats CLI it is part of the secret.
+    /// Returns the credentials with `$VAR` expanded in the context's secrets. The nats CLI reads it
+    /// literally.
     fn expanded(&self, embedded: &EmbeddedCredentials) -> Option<AlternativeAuth> {
         let mut layers = self.layers.clone();
         layers.iter_mut().for_each(|layer| layer.expand_variables = layer.is_context());
@@ -147,7 +148,7 @@ impl Layers<'_> {
         Some(AlternativeAuth { auth, token, how, hint })
     }
 
-    /// Returns the login that this setting of a layer gives: one of [`AUTH_SETTINGS`].
+    /// Returns the credentials for `key`, which is one of [`AUTH_SETTINGS`].
     #[expect(clippy::wildcard_enum_match_arm, reason = "the other settings are no logins")]
     fn credentials(&self, key: Setting, layer: &Layer) -> Result<Auth, Failure> {
         let secret = |written: ConfigValue<'_>| secret::secret(written, self.env);
@@ -173,8 +174,8 @@ impl Layers<'_> {
         Ok(auth.unwrap_or_default())
     }
 
-    /// Returns the login of a user. As in the nats CLI, and in an address with only a user, a user without a
-    /// password is a token.
+    /// Returns the credentials for a user name. As in the nats CLI, a user without a password is sent as a
+    /// token.
     fn user(
         &self,
         user: SecretSource,
@@ -187,9 +188,8 @@ impl Layers<'_> {
         })
     }
 
-    /// Returns the password for the user of `layer`, or the seed for its JWT. A stronger layer may replace
-    /// the one in a context, but the one in a context is never used with the user or the JWT of another
-    /// layer.
+    /// Returns the password for the user in `layer`, or the seed for its JWT. A flag or variable can override
+    /// a context's secret, but a context's secret is never combined with a user or JWT from another layer.
     fn companion(&self, key: Setting, layer: &Layer) -> Option<Result<SecretSource, Failure>> {
         let mut fitting = self.layers.iter().filter(|other| !other.is_context() || layer.is_context());
         let with_it = fitting.find(|other| other.has(key))?;

@@ -1,5 +1,5 @@
-//! The connection as flags of the `nats` CLI, for commands that are suggested to the user. They contain no
-//! secret.
+//! Renders the connection settings as command-line flags, for the commands that metawatch suggests. The flags
+//! never contain a secret.
 
 use std::path::Path;
 
@@ -9,20 +9,21 @@ use super::{Auth, ConnectConfig, DEFAULT_INBOX, DEFAULT_SERVER, Env, SecretSourc
 use crate::decide::advice::shell_quoted;
 use crate::publish::event::PREFIX;
 
-/// What the `nats` CLI has to know about contexts.
+/// How a suggested `nats` command must treat contexts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum CliContext {
-    /// There is none.
+    /// No context is involved.
     Absent,
-    /// There is one that must not be used.
+    /// A context exists but must not be used, so the command needs `--no-context`.
     Ignored,
-    /// The selected one has the login, but may name the servers of another system.
+    /// The selected context supplies the credentials, but may point to another system, so the command needs
+    /// `--server`.
     Selected,
-    /// The login is from this context.
+    /// The credentials come from this context.
     Used {
-        /// Its name or its path.
+        /// The name or path of the context.
         name: String,
-        /// Whether the servers are from it, too.
+        /// Whether the servers also come from the context.
         servers: bool,
     },
 }
@@ -67,12 +68,13 @@ impl ConnectConfig {
         flags.join(" ")
     }
 
-    /// Returns the flags for suggested commands of the `nats` CLI, which go to a `server` that answers. They contain
-    /// our own login only if that is an admin's.
+    /// Returns the flags for suggested `nats` commands, pointing them at `server`, which is known to respond.
+    /// Our own credentials are included only if they belong to an admin.
     pub(crate) fn advice_flags(&self, server: Option<&ServerAddr>, is_admin: bool) -> String {
         let mut config = self.clone();
         if let Some(server) = server.filter(|server| self.servers != [(*server).clone()]) {
-            // The CLI would verify the certificate against an advertised IP address, which few contain.
+            // With TLS, don't suggest an advertised address. The CLI would verify the certificate against the
+            // IP address, which few certificates contain.
             let is_usable = self.servers.contains(server) || !(self.tls.required() || server.tls_required());
             config.servers = if is_usable { vec![server.clone()] } else { config.servers };
             if let CliContext::Used { servers, .. } = &mut config.cli_context {
@@ -83,7 +85,7 @@ impl ConnectConfig {
         config.flags_with_secret().join(" ")
     }
 
-    /// Returns the flags for suggested commands of metawatch, which ask the watchers under `prefix`.
+    /// Returns the flags for suggested metawatch commands, which query the watchers under `prefix`.
     pub(crate) fn own_flags(&self, prefix: &str) -> String {
         let mut flags = self.flags_with_secret();
         flags.extend((self.inbox_prefix != DEFAULT_INBOX).then(|| flag("inbox-prefix", &self.inbox_prefix)));
@@ -91,8 +93,8 @@ impl ConnectConfig {
         flags.join(" ")
     }
 
-    /// Returns the connection for commands that anybody may read. It keeps a login only if the name of a context or
-    /// of a file is all that a command needs.
+    /// Returns the configuration for suggested commands that anyone can read, as on the status page.
+    /// Credentials are kept only if a context name or a file path is enough to refer to them.
     pub(crate) fn for_public_display(&self) -> Self {
         let is_in_a_file =
             matches!(self.auth, Auth::Creds(SecretSource::File(_)) | Auth::Nkey(SecretSource::File(_)));
@@ -103,7 +105,7 @@ impl ConnectConfig {
         }
     }
 
-    /// Whether a command with the flags of this connection logs in by itself.
+    /// Whether the flags for this configuration include credentials or a context.
     pub(crate) fn has_credentials(&self) -> bool {
         self.auth != Auth::Nothing || self.authenticates_by_context()
     }
@@ -112,10 +114,11 @@ impl ConnectConfig {
         matches!(self.cli_context, CliContext::Used { .. })
     }
 
-    /// Returns the connection for a reader with a login of their own, in the selected context or in variables.
+    /// Returns the configuration for someone who supplies their own credentials, through their selected
+    /// context or environment variables.
     fn without_credentials(&self) -> Self {
         let mut config = self.clone();
-        // Without another login, the certificate is the login.
+        // Without other credentials, the client certificate is what authenticates us, so omit it too.
         config.tls.client.take_if(|_| self.auth == Auth::Nothing);
         (config.auth, config.secret_in_shell) = (Auth::Nothing, None);
         if config.cli_context != CliContext::Absent {
@@ -124,8 +127,8 @@ impl ConnectConfig {
         config
     }
 
-    /// Returns the flags of [`Self::login`], and where the shell finds the password or the token. Without a password,
-    /// the name of a user would be sent as a token.
+    /// Returns the flags of [`Self::login`], plus a shell expression for the password or token. Without a
+    /// password, the user name would be sent as a token.
     fn flags_with_secret(&self) -> Vec<String> {
         let name = if matches!(self.auth, Auth::Token(_)) { "token" } else { "password" };
         let secret = self.secret_in_shell.as_ref().filter(|_| !self.authenticates_by_context());
@@ -134,8 +137,8 @@ impl ConnectConfig {
     }
 }
 
-/// Returns the word with which a shell gets the password or the token of a login. `None` if it has neither, or if both
-/// programs read its variable anyway.
+/// Returns a shell expression for the password or token, such as `"$SYS_PASS"`. Returns `None` if there is no
+/// such secret, or if it is in a variable that both metawatch and the nats CLI already read.
 pub(super) fn secret_in_shell(auth: &Auth, env: &Env) -> Option<String> {
     let (secret, usual) = match auth {
         Auth::Password { password, .. } => (password, "NATS_PASSWORD"),
@@ -158,7 +161,8 @@ pub(super) fn secret_in_shell(auth: &Auth, env: &Env) -> Option<String> {
     };
     Some(match env.names_of(text).find(is_for_secrets) {
         Some(name) => format!("\"${name}\""),
-        // It was given as text, which must not be shown. The shell then says what is missing.
+        // The secret was passed literally and must not be shown. This expression makes the shell report that
+        // the variable has to be set.
         None => format!("\"${{{usual}:?set it first}}\""),
     })
 }

@@ -6,10 +6,10 @@ use crate::shell::failure::Failure;
 /// What a connection is for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ConnectionRole {
-    /// To watch, or to ask once.
+    /// To monitor the servers, or to run a one-shot command.
     #[default]
     Watching,
-    /// To publish alerts, in addition to the connection that watches. Its flags begin with `--alert-`.
+    /// To publish alerts over a separate connection, whose flags begin with `--alert-`.
     Alerts,
 }
 
@@ -22,7 +22,7 @@ impl ConnectionRole {
         }
     }
 
-    /// Returns the account that its user should belong to.
+    /// Describes the account that the connection's user should belong to.
     pub fn account(self) -> &'static str {
         match self {
             Self::Watching => "the system account",
@@ -30,7 +30,8 @@ impl ConnectionRole {
         }
     }
 
-    /// Returns how to do without a context. The connection for alerts uses one only if it is named.
+    /// Returns the hint for connecting without a context. The alert connection only uses a context that is
+    /// named explicitly.
     pub(super) fn without_context(self) -> &'static str {
         match self {
             Self::Watching => "use --no-context",
@@ -38,7 +39,7 @@ impl ConnectionRole {
         }
     }
 
-    /// Returns the failure with the real names of this connection's flags.
+    /// Rewrites the flag names in a failure for this connection, such as `--user` to `--alert-user`.
     #[must_use]
     pub fn word(self, failure: Failure) -> Failure {
         match self {

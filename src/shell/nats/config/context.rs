@@ -16,12 +16,12 @@ pub(super) enum ContextChoice {
     Nothing,
     /// The context that `nats context select` chose, if any.
     Selected,
-    /// The context with this name or path, which was given in `origin`.
+    /// The context with this name or path. `source` is the flag or variable that named it.
     Named { value: String, source: String },
 }
 
-/// Loads the chosen context as the lowest layer of values; `None` if there is none to use. `without` tells how
-/// to do without it, for hints.
+/// Loads the chosen context as the lowest-priority layer, or returns `None` if there is no context to use.
+/// `without` is the hint that explains how to connect without a context.
 pub(super) fn load(choice: &ContextChoice, env: &Env, without: &str) -> Result<Option<Layer>, Failure> {
     let directory = env.contexts_home();
     match choice {
@@ -48,7 +48,7 @@ pub(super) fn load(choice: &ContextChoice, env: &Env, without: &str) -> Result<O
     }
 }
 
-/// Whether the nats CLI would use a context without being told to.
+/// Whether the nats CLI would use a context by default.
 pub(super) fn is_selected(env: &Env) -> bool {
     let file = env.contexts_home().map(|directory| directory.join("context.txt"));
     env.variable("NATS_CONTEXT").is_some() || file.is_some_and(|file| matches!(selected(&file), Ok(Some(_))))
@@ -77,7 +77,7 @@ fn selected(file: &Path) -> Result<Option<String>, Failure> {
 }
 
 fn by_name(name: &str, source: &str, directory: &Path, without: &str) -> Result<Layer, Failure> {
-    // The name becomes part of a path, which must not lead anywhere else.
+    // The name becomes part of a path, so reject path traversal.
     if name.contains("..") || name.contains(['/', '\\', '\0']) {
         let message = format!("{source} names the context {name:?}, which is not a valid name");
         return Err(Failure::new(

@@ -148,7 +148,7 @@ const TABLE: [SettingNames; 18] = [
     names(Setting::Timeout, Some("timeout"), Some("NATS_TIMEOUT"), None),
 ];
 
-/// Returns the flags that the connection for alerts has, too, as `--alert-…`.
+/// Returns the flags that also exist as `--alert-…`, for the alert connection.
 pub(super) fn with_alert_variant() -> impl Iterator<Item = &'static str> {
     let shared = |key| matches!(key, Setting::NoContext | Setting::ConnectionName | Setting::Timeout);
     TABLE.iter().filter(move |names| !shared(names.key)).filter_map(|names| names.flag)
@@ -158,9 +158,9 @@ pub(super) fn with_alert_variant() -> impl Iterator<Item = &'static str> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum SettingSource {
     Flags,
-    /// `METAWATCH_…`
+    /// The `METAWATCH_…` environment variables.
     OwnVariables,
-    /// `NATS_…`
+    /// The `NATS_…` environment variables.
     NatsVariables,
     /// The context with this name.
     Context(String),
@@ -192,7 +192,7 @@ impl SettingSource {
 #[derive(Clone, Debug)]
 pub(super) struct Layer {
     pub(super) source: SettingSource,
-    /// Whether `$VAR` in a secret means a variable.
+    /// Whether to expand `$VAR` in secrets.
     pub(super) expand_variables: bool,
     values: BTreeMap<Setting, Secret>,
 }

@@ -1,8 +1,7 @@
-//! The connection settings: flags, environment variables and contexts of the nats CLI, resolved into one
-//! value.
+//! The connection settings, resolved from flags, environment variables and nats CLI contexts.
 //!
 //! A value comes from the first layer that has it: flag, `METAWATCH_…` variable, `NATS_…` variable, context.
-//! The login counts as one value: a layer with a login hides the logins of all layers below.
+//! Credentials count as one value, so `--creds` also overrides the user and password in a context.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -43,55 +42,58 @@ const DEFAULT_SERVER: &str = "nats://127.0.0.1:4222";
 const DEFAULT_INBOX: &str = "_INBOX";
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 const DEFAULT_PING_INTERVAL: Duration = Duration::from_secs(2);
-/// The range of epoch intervals that a watcher's pings follow.
+/// The poll interval is clamped to this range when the ping interval is derived from it.
 const PING_BASE_MIN: Duration = Duration::from_secs(1);
 const PING_BASE_MAX: Duration = Duration::from_secs(2);
 
 /// Everything that is needed to connect. Its `Debug` output contains no secret.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConnectConfig {
-    /// The servers, in the order in which they are tried. There is at least one, and none contains a login.
+    /// The servers, in the order in which they are tried. There is at least one, and no URL contains
+    /// credentials.
     pub servers: Vec<ServerAddr>,
-    /// The address to try before them, which may be an advertised one.
+    /// An address to try before `servers`. It may be an advertised address.
     pub(crate) preferred: Option<ServerAddr>,
-    /// The state file beside which a lasting connection remembers the advertised servers.
+    /// The state file, next to which a long-running process saves the advertised servers.
     pub(crate) state_file: Option<PathBuf>,
-    /// Whether a look has found that the login is an admin's.
+    /// Whether the user has been found to be an admin of the system account.
     pub(crate) is_admin: bool,
-    /// The login.
+    /// The credentials.
     pub auth: Auth,
-    /// A token that is sent beside the login, as auth callouts use it.
+    /// A token that is sent in addition to the credentials, for auth callouts.
     pub(crate) token: Option<SecretSource>,
-    /// What to try if the login is refused.
+    /// The credentials to try if the server rejects `auth`.
     pub(crate) alternative_auth: Vec<AlternativeAuth>,
-    /// The encryption.
+    /// The TLS settings.
     pub tls: Tls,
     /// The prefix of the reply subjects.
     pub inbox_prefix: String,
-    /// Whether the login needs the shipped inbox prefix instead. The first connection finds that out for all
-    /// copies of this configuration. `None` if a prefix was given.
+    /// Whether the user's permissions require [`SHIPPED_INBOX`] instead of the default inbox prefix. The
+    /// first connection detects this for all clones of the configuration. `None` if a prefix was set
+    /// explicitly.
     pub(crate) needs_shipped_inbox: Option<Arc<OnceLock<bool>>>,
     /// The name of the connection, as servers list it.
     pub name: String,
     /// How long to wait for a connection.
     pub timeout: Duration,
-    /// How long nothing may arrive before the client sends a ping. The connection is closed when nothing has
-    /// arrived for three times as long.
+    /// How long the connection may be idle before the client sends a ping. It is closed after three such
+    /// intervals without incoming data.
     pub ping_interval: Duration,
     /// What the connection is for.
     pub role: ConnectionRole,
     /// The nats CLI context that was used, if any.
     pub context: Option<String>,
-    /// What the nats CLI has to know about contexts to connect in the same way.
+    /// How a suggested `nats` command must treat contexts in order to connect in the same way.
     pub(crate) cli_context: CliContext,
     /// How a shell gets the password or the token without showing it, as in `"$METAWATCH_PASSWORD"`.
     pub(crate) secret_in_shell: Option<String>,
 }
 
-/// The login.
+/// The authentication method and its credentials.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Auth {
-    /// None: the server needs no login, has a `no_auth_user`, or identifies the client by its certificate.
+    /// No credentials: the server requires none, has a `no_auth_user`, or identifies the client by its
+    /// certificate.
     #[default]
     Nothing,
     /// A token.
@@ -111,7 +113,7 @@ pub enum Auth {
     Jwt {
         /// The JWT.
         jwt: SecretSource,
-        /// The seed that signs for it.
+        /// The seed that signs the server's nonce.
         seed: Option<SecretSource>,
     },
 }
@@ -119,16 +121,16 @@ pub enum Auth {
 /// How to encrypt the connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tls {
-    /// Authorities to trust instead of the system's.
+    /// The CA certificates to trust instead of the system's.
     pub ca: Option<PathBuf>,
     /// Client certificate and its private key.
     pub client: Option<(PathBuf, PathBuf)>,
-    /// Whether to encrypt before the server's greeting.
+    /// Whether to perform the TLS handshake before the server sends `INFO`.
     pub first: bool,
 }
 
 impl Tls {
-    /// Whether a connection without TLS must be refused. Anyone who gives certificates expects encryption.
+    /// Whether TLS is mandatory. Anyone who configures certificates expects encryption.
     pub fn required(&self) -> bool {
         self.first || self.ca.is_some() || self.client.is_some()
     }
@@ -142,18 +144,17 @@ impl ConnectConfig {
         Self::of_layers(vec![Layer::of_flags(flags), own, nats], env, ConnectionRole::Watching)
     }
 
-    /// Returns the same configuration for a watcher that sends requests every `interval`: the connection is
-    /// closed when nothing has arrived for 2.5 intervals (2.5 to 5 s).
+    /// Returns this configuration for a watcher that polls every `interval`: the connection is closed when
+    /// nothing has arrived for 2.5 intervals (2.5 to 5 s).
     ///
-    /// Besides the replies, the watcher's own messages come back twice per interval. So a server that is busy
-    /// and pauses for less than two intervals keeps its connection.
+    /// Besides the replies, the watcher receives its own messages twice per interval, so the connection
+    /// survives a busy server that pauses for less than two intervals.
     #[must_use]
     pub fn watching_every(&self, interval: Duration) -> Self {
         let interval = interval.clamp(PING_BASE_MIN, PING_BASE_MAX);
         Self { ping_interval: interval * 5 / 6, ..self.clone() }
     }
 
-    /// Returns the same configuration for a process that has this state file.
     pub(crate) fn with_state_file(&self, state_file: Option<&Path>) -> Self {
         Self { state_file: state_file.map(Path::to_owned), ..self.clone() }
     }
@@ -164,7 +165,7 @@ impl ConnectConfig {
         if needs_shipped && self.inbox_prefix == DEFAULT_INBOX { SHIPPED_INBOX } else { &self.inbox_prefix }
     }
 
-    /// Returns where to note which inbox the login needs, if that is still open.
+    /// Returns the cell for `needs_shipped_inbox` if the inbox prefix still has to be detected.
     pub(crate) fn inbox_to_find(&self) -> Option<&OnceLock<bool>> {
         let found = self.needs_shipped_inbox.as_deref();
         found.filter(|found| found.get().is_none() && self.inbox_prefix == DEFAULT_INBOX)
@@ -203,9 +204,9 @@ impl ConnectConfig {
         })
     }
 
-    /// Returns the configuration of another connection, for another account. If `flags` give neither servers
-    /// nor a context, the servers and TLS settings are taken from this one. Its login is never taken, and
-    /// environment variables do not apply.
+    /// Returns the configuration of the alert connection, which uses another account. If `flags` name neither
+    /// servers nor a context, it inherits the servers and TLS settings from `self`. It never inherits the
+    /// credentials, and environment variables don't apply.
     pub fn for_alerts(&self, flags: &ConnectFlags, env: &Env) -> Result<Self, Failure> {
         let flags = ConnectFlags { no_context: flags.context.is_none(), ..flags.clone() };
         let mut config = Self::of_layers(vec![Layer::of_flags(&flags)], env, ConnectionRole::Alerts)
@@ -225,17 +226,17 @@ impl ConnectConfig {
     }
 }
 
-/// The layers of values, the strongest first.
+/// The layers of settings, highest priority first.
 struct Layers<'a> {
     layers: Vec<Layer>,
     env: &'a Env,
 }
 
-/// The login in the address of a server, with the index of the layer that gave the address.
+/// The credentials in a server URL, with the index of the layer that the URL came from.
 type EmbeddedCredentials = Option<(usize, UrlCredentials)>;
 
 impl Layers<'_> {
-    /// Passes the value of the strongest layer that has one to `use_it`.
+    /// Calls `use_it` with the value from the highest-priority layer that sets `key`.
     fn first<T>(&self, key: Setting, use_it: impl FnOnce(ConfigValue<'_>) -> T) -> Option<T> {
         self.layers.iter().find(|layer| layer.has(key)).and_then(|layer| layer.with(key, use_it))
     }
@@ -248,7 +249,7 @@ impl Layers<'_> {
         self.first(key, switch).unwrap_or(Ok(false))
     }
 
-    /// Returns the choice of the strongest layer that has a setting about contexts.
+    /// Returns which context to use, according to the highest-priority layer that names or disables one.
     fn choice(&self) -> Result<ContextChoice, Failure> {
         for layer in &self.layers {
             if layer.with(Setting::NoContext, switch).transpose()? == Some(true) {
@@ -273,8 +274,8 @@ impl Layers<'_> {
         })
     }
 
-    /// Returns how the nats CLI must treat contexts. By itself it takes the selected one, which may belong to
-    /// another system than these flags.
+    /// Returns how a suggested `nats` command must treat contexts. By default the CLI uses the selected
+    /// context, which may belong to a different system.
     fn cli_context(&self, choice: &ContextChoice, embedded: &EmbeddedCredentials) -> CliContext {
         let Some(context) = self.context() else {
             let is_ignored = *choice == ContextChoice::Nothing && context::is_selected(self.env);
@@ -288,14 +289,14 @@ impl Layers<'_> {
             return CliContext::Ignored;
         }
         let name = match choice {
-            // This may be a path.
+            // Keep the value as it was given, because it may be a path.
             ContextChoice::Named { value, .. } => value.as_str(),
             ContextChoice::Selected | ContextChoice::Nothing => context,
         };
         CliContext::Used { name: name.to_owned(), servers: !gives(&|layer| layer.has(Setting::Server)) }
     }
 
-    /// Returns the servers, and the login in their addresses with the layer it came from.
+    /// Returns the servers, and any credentials in their URLs.
     fn servers(&self) -> Result<(Vec<ServerAddr>, EmbeddedCredentials), Failure> {
         let layer = self.layers.iter().position(|layer| layer.has(Setting::Server));
         let parse = |written: ConfigValue<'_>| server::parse(written.name, written.value);
@@ -362,7 +363,7 @@ fn switch(written: ConfigValue<'_>) -> Result<bool, Failure> {
     }
 }
 
-// Names of release ae79cf5.
+// Deprecated aliases, kept for compatibility with release ae79cf5.
 #[doc(hidden)]
 #[deprecated(note = "use `SecretSource`")]
 pub type Material = SecretSource;

@@ -1,4 +1,4 @@
-//! Values that must never be shown, and the notations for where one is stored.
+//! Secrets, and the `env://`, `file://` and `data:` references to them.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -47,12 +47,12 @@ impl fmt::Debug for Secret {
 #[derive(Clone, Default)]
 pub struct Env {
     variables: BTreeMap<String, String>,
-    /// The home directory in this user's account, whatever `HOME` says.
+    /// The user's home directory from `/etc/passwd`, which may differ from `HOME`.
     account_home: Option<PathBuf>,
 }
 
 impl Env {
-    /// Returns the environment of this process. Variables that are not UTF-8 are left out; none are ours.
+    /// Returns the environment of this process, without any variables that are not UTF-8.
     pub fn of_process() -> Self {
         let unicode = |(name, value): (std::ffi::OsString, std::ffi::OsString)| {
             Some((name.into_string().ok()?, value.into_string().ok()?))
@@ -87,10 +87,9 @@ impl Env {
         Self { account_home: Some(home.to_owned()), ..self }
     }
 
-    /// Returns the folder with the contexts of the nats CLI: `nats` in `$XDG_CONFIG_HOME` if that is
-    /// absolute, otherwise in `~/.config`. The CLI takes the home directory from the user's account and never
-    /// from `HOME` (jsm.go 0.2, natscontext). So if there is no such folder under `HOME`, the one of the
-    /// account is used.
+    /// Returns the nats CLI's configuration directory: `nats` in `$XDG_CONFIG_HOME` if that is absolute, and
+    /// otherwise in `~/.config`. The CLI gets the home directory from the user's account, never from `HOME`
+    /// (jsm.go 0.2, natscontext), so the account's home is used if `HOME` has no such directory.
     pub fn contexts_home(&self) -> Option<PathBuf> {
         let named = self.variable("XDG_CONFIG_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
         if let Some(named) = named {
@@ -140,12 +139,12 @@ pub(super) struct ConfigValue<'a> {
     /// The name of the flag, variable or field; never the value.
     pub(super) name: &'a str,
     pub(super) value: &'a str,
-    /// Whether `$VAR` in it means a variable. In flags, a shell has already expanded them.
+    /// Whether to expand `$VAR` in the value. For flags, the shell has already done so.
     pub(super) expand_variables: bool,
 }
 
-/// Returns the secret that is written here, or the file that it points to. The file is read at every connect;
-/// this checks that it can be read.
+/// Resolves a value to a literal secret or a file. A file is read at every connect, so here it is only
+/// checked for readability.
 pub(super) fn secret(written: ConfigValue<'_>, env: &Env) -> Result<SecretSource, Failure> {
     match pointer(written, env)? {
         Pointer::File(path) => {
@@ -163,8 +162,8 @@ pub(super) fn secret(written: ConfigValue<'_>, env: &Env) -> Result<SecretSource
     }
 }
 
-/// Returns the secret that the value called `name` is or points to, with any words before the pointer, as in
-/// `Bearer env://NAME`. A file is read now.
+/// Resolves a secret immediately, reading its file if necessary. Text before a reference is kept, as in
+/// `Bearer env://NAME`. `name` identifies the setting in errors.
 pub(crate) fn resolve_secret(name: &str, value: &str, env: &Env) -> Result<Secret, Failure> {
     let (words, last) = value.rsplit_once(' ').map_or(("", value), |(words, last)| (words, last));
     let is_pointer =
@@ -180,7 +179,7 @@ pub(crate) fn resolve_secret(name: &str, value: &str, env: &Env) -> Result<Secre
     Ok(if words.is_empty() { found } else { Secret::from(format!("{words} {}", found.expose())) })
 }
 
-/// Returns the key material that is written here: a pointer, the text itself, or the path of a file.
+/// Resolves an NKey or credentials setting, which can be a reference, the key material itself or a file path.
 pub(super) fn material(written: ConfigValue<'_>, env: &Env) -> Result<SecretSource, Failure> {
     match pointer(written, env)? {
         Pointer::File(path) => Ok(SecretSource::File(path)),
@@ -192,7 +191,7 @@ pub(super) fn material(written: ConfigValue<'_>, env: &Env) -> Result<SecretSour
     }
 }
 
-/// Returns the path that is written here, bare or after `file://`, with `~` and `$VAR` expanded.
+/// Resolves a path setting, with or without `file://`, and expands `~` and `$VAR`.
 pub(super) fn path(written: ConfigValue<'_>, env: &Env) -> Result<PathBuf, Failure> {
     expand_path(written.name, written.value.strip_prefix("file://").unwrap_or(written.value), env)
 }
@@ -211,7 +210,7 @@ enum Pointer<'a> {
 }
 
 impl Pointer<'_> {
-    /// `echo … | base64` leaves a line end, which the nats CLI drops, too.
+    /// Strips the trailing newline that `echo … | base64` leaves, as the nats CLI does.
     fn value(text: &str) -> Self {
         Self::Value(text.trim_end_matches(['\r', '\n']).into())
     }

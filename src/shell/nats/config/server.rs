@@ -1,11 +1,11 @@
-//! Parses the list of servers, and takes the login out of the addresses.
+//! Parses the list of servers, and extracts any credentials from their URLs.
 
 use async_nats::ServerAddr;
 
 use super::secret::{Secret, invalid, percent_decode};
 use crate::shell::failure::Failure;
 
-/// The login in an address: `user:password@` or `token@`.
+/// The credentials in a URL: `user:password@` or `token@`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct UrlCredentials {
     pub(super) user: Secret,
@@ -24,7 +24,8 @@ pub(super) fn parse(name: &str, list: &str) -> Result<ServerList, Failure> {
     let mut servers = ServerList { addresses: Vec::new(), credentials: None };
     let texts: Vec<&str> = list.split(',').map(str::trim).filter(|text| !text.is_empty()).collect();
     for (index, text) in texts.iter().enumerate() {
-        // What precedes a later `@` may be the beginning of a login with a comma, and must not be shown.
+        // If a later entry has an `@` but no scheme, this entry may be the first half of credentials that
+        // contain a comma, so it must not appear in an error.
         let mut unschemed = texts[index + 1..].iter().take_while(|later| !later.contains("://"));
         let (address, credentials) =
             match (parse_one(name, text), unschemed.find_map(|later| later.rsplit_once('@'))) {
@@ -43,7 +44,7 @@ pub(super) fn parse(name: &str, list: &str) -> Result<ServerList, Failure> {
                 }
             };
         match (&servers.credentials, credentials) {
-            // A connection has one login; silently choosing one of two would be a guess.
+            // A connection has only one set of credentials, and silently picking one would be a guess.
             (Some(first), Some(other)) if *first != other => {
                 return Err(invalid(
                     name,
@@ -87,7 +88,7 @@ fn parse_one(name: &str, text: &str) -> Result<(ServerAddr, Option<UrlCredential
     // The text before the last `@` may be a password, even if the rest cannot be parsed.
     let shown = text.rsplit_once('@').map_or(text, |(_, address)| address);
     let bad = |what: &str| invalid(name, &format!("names the server {shown:?}, {what}"), HINT);
-    // A URL's host ends at any of these, so a part of the login would be taken for it.
+    // A URL's host ends at `/`, `?` or `#`, so part of the credentials would be parsed as the host.
     let rest = text.split_once("://").map_or(text, |(_, rest)| rest);
     if rest.rsplit_once('@').is_some_and(|(credentials, _)| credentials.contains(['/', '?', '#'])) {
         return Err(invalid(
@@ -111,7 +112,8 @@ fn parse_one(name: &str, text: &str) -> Result<(ServerAddr, Option<UrlCredential
         }
         None => None,
     };
-    // Built from its parts, without the query and the login. A proxy may route WebSockets by the path.
+    // Rebuild the URL without the query and the credentials. Keep a WebSocket path, which a proxy may route
+    // by.
     let url = parsed.clone().into_inner();
     let path = if parsed.is_websocket() { url.path() } else { "" };
     let host =

@@ -1,5 +1,5 @@
-//! What a message may quote of the value of a secret's flag. People put the secret itself where a path or the
-//! name of a variable belongs.
+//! Keeps secrets out of error messages. If someone passes a key where a path or a variable name is expected,
+//! an error such as "cannot be read" must not quote it.
 
 use std::path::Path;
 
@@ -7,10 +7,11 @@ use crate::base::name::printable;
 
 const EXTENSIONS: [&str; 11] =
     ["creds", "nk", "nkey", "seed", "jwt", "pem", "key", "crt", "cer", "json", "txt"];
-/// Keys and tokens have at least so many letters and digits in a row, and few names do.
+/// Keys and tokens have at least this many consecutive letters and digits, which few file names do.
 const KEY_LENGTH_MIN: usize = 24;
 
-/// Whether this is plainly a path: it exists, or it is written like one and no part of it like a key.
+/// Whether the value is clearly a path: it exists, or it looks like a path and no part of it looks like a
+/// key.
 pub(super) fn is_plain_path(path: &Path) -> bool {
     let text = path.to_string_lossy();
     let is_odd = text.contains(|it: char| it.is_control() || matches!(it, '+' | '=' | '"' | ':' | '@'))
@@ -21,7 +22,7 @@ pub(super) fn is_plain_path(path: &Path) -> bool {
     path.exists() || (!is_odd && (has_extension || is_rooted))
 }
 
-/// Returns the path for a message, if it plainly is one.
+/// Returns the path for use in a message, or a placeholder if it may be a secret.
 pub(crate) fn shown_path(path: &Path) -> String {
     if is_plain_path(path) {
         printable(&path.to_string_lossy()).into_owned()
@@ -30,7 +31,7 @@ pub(crate) fn shown_path(path: &Path) -> String {
     }
 }
 
-/// Returns the name of a variable for a message, if it plainly is one.
+/// Returns the variable name for use in a message, or a placeholder if it may be a secret.
 pub(super) fn shown_variable(name: &str) -> &str {
     let is_word = |word: &str| {
         word.len() <= 12 && word.bytes().all(|it| it.is_ascii_uppercase() || it.is_ascii_digit())

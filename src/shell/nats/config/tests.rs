@@ -49,6 +49,7 @@ fn defaults_without_flags_or_context() {
     assert_eq!(config.timeout, Duration::from_secs(5));
 }
 
+/// Flags override `METAWATCH_…` variables, which override `NATS_…` variables, which override the context.
 #[test]
 fn flag_env_and_context_precedence() {
     let home = home();
@@ -84,6 +85,7 @@ fn flag_env_and_context_precedence() {
     }
 }
 
+/// An empty variable counts as unset.
 #[test]
 fn settings_from_metawatch_env_vars() {
     let home = home();
@@ -117,6 +119,7 @@ fn settings_from_metawatch_env_vars() {
     }
 }
 
+/// Credentials in a higher-priority layer override all credentials in the layers below.
 #[test]
 fn credentials_precedence() {
     let home = home();
@@ -135,12 +138,13 @@ fn credentials_precedence() {
         (ConnectFlags { creds: some("/fc"), ..on("all") }, &[], file("/fc")),
         (ConnectFlags { token: some("ft"), ..on("url") }, &[("NATS_CREDS", "/nc")], Auth::Token("ft".into())),
         (on("all"), &[("NATS_CREDS", "/nc")], file("/nc")),
-        // The user of a flag gets its password from the variables, never from the context.
+        // `--user` gets its password from the environment, never from the context.
         (ConnectFlags { user: some("fu"), ..on("user") }, &[("NATS_PASSWORD", "np")], password("fu", "np")),
         (ConnectFlags { user: some("fu"), ..on("user") }, &[], Auth::Token("fu".into())),
         // A password without a user belongs to the user of the context.
         (ConnectFlags { password: some("fp"), ..on("user") }, &[], password("cu", "fp")),
-        // The login in a server address counts for its layer, unless that layer also has an explicit login.
+        // Credentials in a URL have the priority of the URL's layer, unless that layer also has explicit
+        // credentials.
         (ConnectFlags { server: some("u:p@h"), ..on("creds") }, &[("NATS_USER", "nu")], password("u", "p")),
         (ConnectFlags { server: some("nats://t%40k@h"), ..on("user") }, &[], Auth::Token("t@k".into())),
         (ConnectFlags { server: some("u:p@h"), creds: some("/fc"), ..on("user") }, &[], file("/fc")),

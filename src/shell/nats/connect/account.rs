@@ -1,4 +1,4 @@
-//! Finds out whether a link is in the system account.
+//! Finds out whether the connected user is in the system account.
 
 use futures_util::StreamExt;
 use serde::Deserialize;
@@ -8,7 +8,7 @@ use super::lookup::look_up;
 use super::{FailoverHandle, RESPONSE_TIMEOUT};
 use crate::observe::wire::version::reports_account;
 
-/// The `INFO` that follows a login.
+/// The `INFO` that a server sends after authentication.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct ConnectInfo {
@@ -17,7 +17,7 @@ struct ConnectInfo {
 }
 
 impl FailoverHandle {
-    /// Whether the login belongs to the system account. `None` if the server does not let us find out.
+    /// Whether the user is in the system account, or `None` if that can't be determined.
     pub(crate) async fn is_in_system_account(&self) -> Option<bool> {
         match timeout(RESPONSE_TIMEOUT, self.account_from_info()).await {
             Ok(Some(is_system)) => Some(is_system),
@@ -25,7 +25,8 @@ impl FailoverHandle {
         }
     }
 
-    /// This needs no permission. It takes a connection of its own, because async-nats 0.51 drops that line.
+    /// Reads the account from the `INFO` that follows authentication, which needs no permission. This uses a
+    /// separate connection, because async-nats 0.51 discards that `INFO`.
     async fn account_from_info(&self) -> Option<bool> {
         let is_supported = reports_account(&self.client.server_info().version);
         let server = self.address().filter(|server| is_supported && !server.is_websocket())?;
@@ -39,7 +40,7 @@ impl FailoverHandle {
         }
     }
 
-    /// A server listens to this request only in the system account.
+    /// Sends a `STATSZ` request, which has a responder only in the system account.
     async fn account_from_request(&self) -> Option<bool> {
         let (client, mut denials) = (&self.client, self.denials());
         let subject = format!("$SYS.REQ.SERVER.{}.STATSZ", client.server_info().server_id);

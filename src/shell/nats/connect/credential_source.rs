@@ -1,4 +1,4 @@
-//! Provides the login for each connect, and signs the nonce of the server if necessary.
+//! Loads the credentials for each connect, and signs the server's nonce if necessary.
 
 use async_nats::AuthError;
 use base64::Engine as _;
@@ -14,15 +14,15 @@ use crate::shell::text_file::{in_background, read_to_string};
 use crate::tools::doctor::expiry::JwtExpiry;
 use crate::tools::doctor::text::JwtUser;
 
-/// A login. Its files are read at every connect.
+/// The configured credentials. Their files are read again at every connect.
 #[derive(Clone, Debug)]
 pub(super) struct CredentialSource {
     pub(super) auth: Auth,
-    /// A token that is sent beside the login.
+    /// A token that is sent in addition to the credentials, for auth callouts.
     pub(super) token: Option<SecretSource>,
 }
 
-/// The login data for one connect.
+/// The loaded credentials for one connect.
 #[derive(Default)]
 struct Credentials {
     user: Option<String>,
@@ -38,13 +38,14 @@ impl CredentialSource {
         Self { auth, token: None }
     }
 
-    /// Checks that the login can be used: its files exist and hold what they should.
+    /// Checks that the credentials' files exist and have valid contents.
     pub(super) async fn check(&self) -> Result<(), Failure> {
         self.credentials().await.map(drop)
     }
 
-    /// Adds to a refusal that the JWT has expired, or what is odd about the file of a secret. Neither is an error
-    /// before: the server's clock decides, and a server may want exactly that secret.
+    /// Adds a likely cause to an authentication failure: an expired JWT, or a secret file that is empty or
+    /// has stray whitespace. Neither is rejected in advance, because the server's clock decides on expiry,
+    /// and the whitespace may be part of the secret.
     pub(super) async fn explain(&self, auth_failure: Failure) -> Failure {
         if let Some(expired) = jwt_expiry(&self.auth).await.and_then(|it| it.expired(Clock::new().now())) {
             let hint =
@@ -78,8 +79,8 @@ impl CredentialSource {
         auth_failure
     }
 
-    /// Returns what tells this login from another; a renewed JWT of the same user is the same. It has only 16 bits,
-    /// because it is saved, and must not help to guess a password.
+    /// Returns a fingerprint of the credentials, which stays the same when a JWT is renewed for the same key.
+    /// It has only 16 bits, because it is saved to disk and must not help anyone guess a password.
     pub(super) async fn checksum(&self) -> String {
         let Credentials { user, password, token, jwt, pair } = self.credentials().await.unwrap_or_default();
         let parts = [user, password, token, pair.map(|pair| pair.public_key()).or(jwt)];
@@ -87,7 +88,7 @@ impl CredentialSource {
         format!("{:02x}{:02x}", digest[0], digest[1])
     }
 
-    /// Answers the nonce of a server.
+    /// Returns the authentication fields for `CONNECT`, with the nonce signed if there is a seed.
     pub(super) async fn connect_auth(&self, nonce: &[u8]) -> Result<async_nats::Auth, AuthError> {
         let Credentials { user, password, token, jwt, pair } =
             self.credentials().await.map_err(AuthError::new)?;
@@ -127,7 +128,7 @@ impl CredentialSource {
             Auth::Creds(source) => {
                 let text = read("the credentials", source).await?;
                 let place = place("the credentials", source);
-                // The shipped units pass an empty file where the operator has put none.
+                // The packaged systemd units pass an empty file if the operator hasn't provided credentials.
                 if text.expose().trim().is_empty() {
                     let hint =
                         "set --user and --password, or use a credentials file from `nsc generate creds`";
@@ -157,7 +158,7 @@ impl CredentialSource {
     }
 }
 
-/// Returns the user of a JWT; `None` for any other login.
+/// Returns the user that a JWT identifies, or `None` for other kinds of credentials.
 pub async fn jwt_user(auth: &Auth) -> Option<JwtUser> {
     let credentials = CredentialSource::of(auth.clone()).credentials().await.ok()?;
     claims(&credentials.jwt?)
@@ -194,7 +195,7 @@ fn claims(jwt: &str) -> Option<JwtUser> {
     let Claims { name, issuer, nats } = payload(jwt)?;
     // The issuer may be a signing key of the account.
     let account = nats.issuer_account.filter(|account| !account.is_empty()).unwrap_or(issuer);
-    // Both become part of a command that is shown.
+    // The name and the account appear in a suggested shell command, so allow only safe characters.
     let is_plain = |text: &str| {
         !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || ['-', '_', '.'].contains(&c))
     };
@@ -238,7 +239,7 @@ fn place(what: &str, source: &SecretSource) -> String {
 }
 
 fn pair(seed: &str, place: &str) -> Result<KeyPair, Failure> {
-    // The library's error is left out: it would not help, and it cannot leak the seed this way.
+    // Discard the library's error, which wouldn't help and might leak the seed.
     KeyPair::from_seed(seed).map_err(|_| bad_seed(place))
 }
 

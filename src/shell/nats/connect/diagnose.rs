@@ -22,7 +22,7 @@ pub(super) fn failure(
     describe(server, config, limit, error).with_rejection(is_rejection(error).then_some(Rejection::ByAll))
 }
 
-/// Whether a server has answered, and the attempt failed because of our credentials or our client certificate.
+/// Whether a server responded, but the attempt failed because of our credentials or client certificate.
 pub(super) fn is_rejection(error: &ConnectError) -> bool {
     use AlertDescription::{
         AccessDenied, BadCertificate, CertificateExpired, CertificateRequired, CertificateRevoked, UnknownCA,
@@ -75,7 +75,7 @@ fn describe(server: &ServerAddr, config: &ConnectConfig, limit: Duration, error:
     }
 }
 
-/// Returns the failure for a server that did not answer within the given time.
+/// Returns the failure for a server that didn't respond within `limit`.
 pub(super) fn timed_out(server: &ServerAddr, limit: Duration) -> Failure {
     let waited = humantime::format_duration(Duration::from_millis(millis(limit)));
     unreachable(
@@ -94,7 +94,7 @@ pub(super) fn http_port(server: &ServerAddr) -> Failure {
     )
 }
 
-/// Returns the failure for a host without an address.
+/// Returns the failure for a host name that cannot be resolved.
 pub(super) fn unknown_host(server: &ServerAddr, error: &io::Error) -> Failure {
     unreachable(
         format!("{}: the host {:?} cannot be resolved: {error}", server.as_url_str(), server.host()),
@@ -102,7 +102,7 @@ pub(super) fn unknown_host(server: &ServerAddr, error: &io::Error) -> Failure {
     )
 }
 
-/// Returns the failure for a refused login. The server is known only on the first connect.
+/// Returns the failure for rejected credentials. The server is known only on the first connect.
 pub(super) fn rejected(server: Option<&ServerAddr>, auth: &Auth, role: ConnectionRole) -> Failure {
     rejected_with(server, auth, role, "Authorization Violation")
 }
@@ -145,7 +145,7 @@ fn rejected_with(server: Option<&ServerAddr>, auth: &Auth, role: ConnectionRole,
     Failure::new(FailureKind::Credentials, format!("{who} rejected {what} ({error})"), hint)
 }
 
-/// Whether the error message of a server is about the login.
+/// Whether a server's error message is about authentication.
 pub(super) fn is_auth_error(text: &str) -> bool {
     let text = text.to_ascii_lowercase();
     ["authorization", "authentication"].iter().any(|word| text.contains(word))
@@ -182,7 +182,7 @@ fn unreachable(message: String, hint: &str) -> Failure {
     Failure::new(FailureKind::Unreachable, message, hint)
 }
 
-/// The known causes of an error, from the outside in.
+/// The TLS, server and I/O errors found in the source chain of a connection error.
 struct ErrorChain<'a> {
     tls: Option<&'a TlsError>,
     server: Option<&'a str>,
@@ -258,7 +258,7 @@ fn server_failure(server: &ServerAddr, config: &ConnectConfig, text: &str) -> Fa
     if let Some(port) = other_port(&lower) {
         return unreachable(format!("{url} is {port}"), PORT_HINT);
     }
-    // A server without TLS takes the start of a handshake for a command.
+    // A server without TLS tries to parse the handshake as a NATS command.
     if lower.contains("unknown protocol operation") || lower.contains("parser error") {
         return Failure::new(
             FailureKind::Tls,
@@ -279,8 +279,8 @@ fn server_failure(server: &ServerAddr, config: &ConnectConfig, text: &str) -> Fa
     )
 }
 
-/// Returns which port of a server this is, if the server rejects clients there with this message (nats-server
-/// 2.15, `server/errors.go`).
+/// Describes the port if the server's error says that it isn't the client port (nats-server 2.15,
+/// `server/errors.go`).
 fn other_port(lower: &str) -> Option<&'static str> {
     let name = lower.strip_prefix("attempted to connect to ")?.strip_suffix(" port")?;
     Some(match name {
@@ -332,7 +332,7 @@ fn io_failure(
     }
 }
 
-/// Returns the text of an error without the wrapping that the client puts around login errors.
+/// Returns the text of an error without the client's `AuthError(…)` wrapper.
 fn plain(error: &(dyn Error + 'static)) -> String {
     let text = error.to_string();
     text.strip_prefix("AuthError(").and_then(|inner| inner.strip_suffix(')')).unwrap_or(&text).to_owned()

@@ -1,4 +1,4 @@
-//! Opens connections with the login and the encryption of a link, and finds the server that answers first.
+//! Opens connections with the configured credentials and TLS settings, and probes which servers respond.
 
 use std::io;
 use std::net::SocketAddr;
@@ -19,27 +19,28 @@ use super::{RESPONSE_TIMEOUT, pause, tls};
 use crate::shell::failure::Failure;
 use crate::shell::nats::config::ConnectConfig;
 
-/// When to try an address again while earlier attempts still wait. A load balancer may have handed them to a
-/// server that is gone.
+/// The interval between attempts at one address while earlier attempts are still pending, because a load
+/// balancer may have routed those to a dead server.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How many attempts at one address may wait at the same time.
 const ATTEMPTS_MAX: usize = 8;
 
-/// Everything that a connection of one link is made with.
+/// The settings and shared state for opening a connection, its reconnects and its probes.
 #[derive(Clone, Debug)]
 pub(super) struct Dialer {
     pub(super) config: Arc<ConnectConfig>,
     pub(super) credential_source: CredentialSource,
     pub(super) tls_policy: Arc<TlsPolicy>,
-    /// Only a link that lasts has one.
+    /// Where the advertised servers are saved. Only a long-lived connection with a state file has this.
     pub(super) servers_file: Option<Arc<ServersFile>>,
-    /// All connections of the link share it.
+    /// The cluster name and addresses that identify our system, shared by all clones of the dialer.
     system: Arc<Mutex<KnownSystem>>,
     pub(super) resolved: Arc<ResolvedNames>,
     /// The time limit for one IP address.
     pub(super) limit: Duration,
-    /// Whether the client has to do TLS by itself. Given a TLS configuration, it insists on reading all
-    /// certificates of the system, even where `--tlsca` replaces them (async-nats 0.51, `config_tls`).
+    /// Whether to use the client's built-in TLS setup instead of [`TlsPolicy`]. With a custom configuration,
+    /// the client fails if it can't read all system certificates, even if `--tlsca` replaces them (async-nats
+    /// 0.51, `config_tls`).
     builtin_tls: bool,
 }
 
@@ -75,7 +76,7 @@ impl Dialer {
         })
     }
 
-    /// Continues with what an earlier run has saved.
+    /// Restores the servers that an earlier process saved.
     pub(super) fn remember(&mut self, file: Option<ServersFile>) {
         let KnownSystem { cluster, addresses } =
             file.as_ref().map(|it| it.remembered.clone()).unwrap_or_default();
@@ -83,7 +84,8 @@ impl Dialer {
         self.servers_file = file.map(Arc::new);
     }
 
-    /// Returns a dialer for another link, which has learned nothing and saves nothing.
+    /// Returns a dialer for an independent connection, which starts without discovered servers and saves
+    /// none.
     pub(super) fn for_sibling(&self) -> Self {
         Self { servers_file: None, system: Arc::default(), resolved: Arc::default(), ..self.clone() }
     }
@@ -92,8 +94,8 @@ impl Dialer {
         self.system.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Fails if an advertised address leads to another system. The client cannot be stopped between a server's
-    /// greeting and its own login, so this takes a connection of its own.
+    /// Fails if an advertised address now belongs to another system. This needs a separate connection,
+    /// because the client can't be stopped between reading `INFO` and sending the credentials.
     pub(super) async fn check_greeting(&self, server: &ServerAddr) -> Result<(), ConnectError> {
         let config = &self.config;
         if config.servers.contains(server)
@@ -107,7 +109,8 @@ impl Dialer {
             timeout(self.limit, Discovery::greet(config, &self.tls_policy, server, &addresses)).await;
         let greeting = match greeted.map_err(|_| ConnectErrorKind::TimedOut)? {
             Ok((_, greeting)) => greeting,
-            // TLS has failed, or this is no NATS server. The client fails in the same way, and says it better.
+            // TLS failed, or this is not a NATS server. The client will fail in the same way, with a better
+            // message.
             Err(error) if error.kind() == io::ErrorKind::InvalidData => return Ok(()),
             Err(error) => return Err(error.into()),
         };
@@ -118,7 +121,7 @@ impl Dialer {
         system.rules_out(server, &greeting).map_or(Ok(()), |why| Err(foreign_server(why).into()))
     }
 
-    /// Opens a connection that hears a server's `INFO` lines. Returns the first one, too.
+    /// Opens a connection that receives a server's `INFO` updates. Also returns the initial `INFO`.
     pub(super) async fn discovery(
         &self,
         server: &ServerAddr,
@@ -131,7 +134,7 @@ impl Dialer {
         Ok((connection, greeting))
     }
 
-    /// Returns the servers that were advertised to an earlier run.
+    /// Returns the advertised servers that an earlier process saved.
     pub(super) fn remembered(&self) -> &[ServerAddr] {
         self.servers_file.as_ref().map_or(&[], |file| &file.remembered.addresses)
     }
@@ -147,7 +150,8 @@ impl Dialer {
         Self { limit, ..self.clone() }
     }
 
-    /// Reads the TLS files again. While they are half replaced, the old ones stay in use.
+    /// Reloads the TLS files. If they are invalid, as in the middle of a renewal, the old contents stay in
+    /// use.
     pub(super) async fn renew(&self) {
         match tls::load(&self.config.tls).await {
             Ok(files) => self.tls_policy.renew(files),
@@ -158,7 +162,7 @@ impl Dialer {
     /// Returns the options that all connections share.
     pub(super) fn options(&self) -> ConnectOptions {
         let (credential_source, tls) = (self.credential_source.clone(), &self.config.tls);
-        // The login is read and signed at every connect, so that renewed files are used.
+        // The credentials are read at every connect, so that renewed files take effect.
         let mut options = ConnectOptions::with_auth_callback(move |nonce| {
             let credential_source = credential_source.clone();
             async move { credential_source.connect_auth(&nonce).await }
@@ -178,12 +182,12 @@ impl Dialer {
             .require_tls(tls.required())
             .custom_inbox_prefix(self.config.inbox())
             .connection_timeout(self.limit)
-            // The client would reach them as nats://, whatever the configured scheme.
+            // The client would connect to discovered servers with nats://, whatever the configured scheme.
             .ignore_discovered_servers()
     }
 
-    /// Opens a short-lived connection beside that of the link. An address that is neither configured nor advertised
-    /// comes from a lookup, and is used only while a configured name still has it.
+    /// Opens a short-lived extra connection. An address that is neither configured nor advertised came from
+    /// DNS, and is used only while a configured name still resolves to it.
     pub(super) async fn probe(self, server: ServerAddr) -> Result<Client, ConnectError> {
         let is_listed = self.config.servers.contains(&server) || self.system().addresses.contains(&server);
         if !is_listed && !self.resolved.is_current(&self.config.servers, &server).await {
@@ -199,7 +203,8 @@ impl Dialer {
         self.options().name(format!("{}-probe", self.config.name)).max_reconnects(1).connect(server).await
     }
 
-    /// If the look-up of a server fails or is slow, returns the first of its last IP addresses that admits us.
+    /// If the DNS lookup of a server fails or is slow, returns the first of its cached IP addresses that
+    /// accepts a connection.
     pub(super) async fn fallback(&self, server: &ServerAddr) -> Option<ServerAddr> {
         let mut probes = JoinSet::new();
         for address in self.resolved.fallbacks(server).await {
@@ -213,7 +218,7 @@ impl Dialer {
         }
     }
 
-    /// Returns once a server answers at its [`Self::fallback`].
+    /// Retries [`Self::fallback`] until it finds an address.
     pub(super) async fn wait_for_fallback(&self, server: &ServerAddr) -> ServerAddr {
         loop {
             if let Some(address) = self.fallback(server).await {
@@ -223,8 +228,8 @@ impl Dialer {
         }
     }
 
-    /// Returns once a server answers at this address, even if it refuses the login. `failed` is told the
-    /// number of each failure.
+    /// Waits until a server responds at this address, even if it rejects the credentials. Calls `failed`
+    /// after each failure, with the number of failures so far.
     pub(super) async fn wait_for(&self, server: &ServerAddr, failed: impl Fn(usize, &ConnectError)) {
         let (mut attempts, mut failures) = (JoinSet::new(), 0);
         loop {

@@ -1,8 +1,9 @@
-//! Hears the addresses of servers that join later.
+//! Discovers servers that join the cluster after we have connected. Without this, a watcher that connected to
+//! the first server to start would have no server to fail over to.
 //!
-//! A server sends them in further `INFO` lines, which async-nats 0.51 reads and drops. So a second connection
-//! logs in, subscribes to nothing, and reads only those. Connecting again and again instead would fill the
-//! servers' logs and load their auth callouts.
+//! Servers announce new addresses in `INFO` updates, which async-nats 0.51 discards. A second connection
+//! therefore authenticates, subscribes to nothing, and reads only those updates. Reconnecting periodically
+//! instead would fill the servers' logs and load their auth callouts.
 
 use std::io;
 use std::net::SocketAddr;
@@ -26,13 +27,14 @@ use crate::shell::nats::config::ConnectConfig;
 
 /// The longest line that is read: an `INFO` with thousands of addresses.
 const LINE_MAX: u64 = 256 << 10;
-/// After this long a silence the server is pinged, which also keeps load balancers from closing the connection.
+/// The idle time after which the server is pinged, which also keeps load balancers from closing the
+/// connection.
 const IDLE: Duration = Duration::from_secs(20);
 
 trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
-/// The connection that hears `INFO` lines.
+/// A minimal NATS connection that only reads `INFO` messages.
 pub(super) struct Discovery(BufReader<Box<dyn Stream>>);
 
 fn needs_tls(config: &ConnectConfig, server: &ServerAddr, greeting: &ServerInfo) -> bool {
@@ -40,7 +42,8 @@ fn needs_tls(config: &ConnectConfig, server: &ServerAddr, greeting: &ServerInfo)
 }
 
 impl Discovery {
-    /// Reads a server's greeting, and sends nothing but the handshake of TLS. Without that, a server logs an error.
+    /// Reads a server's initial `INFO` without sending credentials. A required TLS handshake is still
+    /// completed, because the server would otherwise log an error.
     pub(super) async fn greet(
         config: &ConnectConfig,
         tls_policy: &Arc<TlsPolicy>,
@@ -71,7 +74,7 @@ impl Discovery {
         let connect_options = serde_json::json!({
             "name": format!("{}-discovery", config.name),
             "lang": "rust",
-            // Asks for the later `INFO` lines. They begin after the first ping.
+            // Opts in to `INFO` updates, which begin after the first ping.
             "protocol": 1,
             "verbose": false,
             "tls_required": needs_tls(config, server, greeting),

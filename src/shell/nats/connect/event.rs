@@ -1,4 +1,4 @@
-//! The events of a connection, as types instead of messages.
+//! Translates the client's connection events into typed ones, and chooses the server for each reconnect.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -26,16 +26,17 @@ pub enum LinkEvent {
     Connected,
     /// The connection is lost; the client is reconnecting.
     Disconnected,
-    /// The server refused a publish or a subscription. This is reported late, and not to the caller.
+    /// The server denied a publish or a subscription. The error is asynchronous, so the original call
+    /// succeeds.
     PermissionDenied {
-        /// What was refused.
+        /// The operation that was denied.
         operation: Operation,
-        /// On which subject.
+        /// The subject that was denied.
         subject: String,
     },
     /// A subscription was not read fast enough, and messages were dropped.
     SlowConsumer,
-    /// The server refuses the login, now or while reconnecting.
+    /// The server rejected the credentials, on the current connection or during a reconnect.
     AuthorizationViolation,
     /// The server is about to stop and asks its clients to go elsewhere.
     LameDuck,
@@ -46,7 +47,8 @@ pub enum LinkEvent {
 }
 
 impl LinkEvent {
-    /// Whether many of these may come in a row. They must not displace the events that come once.
+    /// Whether this kind of event can arrive in floods, which must not displace one-off events such as a
+    /// disconnect.
     fn is_noise(&self) -> bool {
         matches!(self, Self::SlowConsumer | Self::Error(_) | Self::PermissionDenied { .. })
     }
@@ -55,7 +57,7 @@ impl LinkEvent {
 /// How many attempts at a server must fail before the reason is logged. Earlier failures mean little: a server that
 /// restarts is away for a second or two.
 const FAILURES_BEFORE_LOGGING: usize = 7;
-/// How many refusals may wait to be read.
+/// The capacity of the channel for denied subjects.
 const DENIALS_MAX: usize = 16;
 
 /// Receives the client's connection events and passes them on, chooses the next server after a loss, and logs
@@ -70,25 +72,25 @@ pub(super) struct ConnectionMonitor {
 /// The state of the connection, shared by its owner and the callbacks of the client.
 #[derive(Debug)]
 pub(super) struct ConnectionState {
-    /// Whether the last attempt was refused because of the login.
+    /// Whether the last reconnect failed to authenticate.
     rejected: AtomicBool,
-    /// Which servers reject the credentials. A connection clears it.
+    /// Which servers reject the credentials. Cleared by a successful connection.
     pub(super) rejection: watch::Sender<Option<Rejection>>,
     /// Wakes the task that sets `rejection`: a server has rejected us, or attempts keep failing.
     pub(super) reconnect_failed: Notify,
-    /// Ends that task's pause.
+    /// Wakes the task that sets `rejection` from its pause between surveys.
     pub(super) reconnected: Notify,
-    /// Whether it was logged why reconnecting fails.
+    /// Whether the reason for the failing reconnects has been logged during this outage.
     has_logged_failure: AtomicBool,
-    /// When the first request was sent since something was received.
+    /// When the oldest request since the last received message was sent.
     unanswered: Mutex<Option<Instant>>,
     pub(super) dialer: Dialer,
-    /// Whether the server is about to stop. It is sent anew whenever the connection is lost or made.
+    /// Whether the server is in lame duck mode. Receivers are also notified of every connect and disconnect.
     pub(super) lame_duck: watch::Sender<bool>,
-    /// The subjects that the server refuses, for those who do not read the events of the link.
+    /// Broadcasts the denied subjects to tasks that don't own the connection's event queue.
     pub(super) denials: broadcast::Sender<String>,
     servers: Mutex<ServerPool>,
-    /// How many events were dropped for lack of room.
+    /// How many events were dropped because the queue was full.
     dropped: AtomicU64,
 }
 
@@ -115,7 +117,7 @@ impl ConnectionState {
         self.unanswered().get_or_insert_with(Instant::now);
     }
 
-    /// Records that something was received.
+    /// Records that a message was received, which shows that the server is responsive.
     pub(super) fn record_received(&self) {
         *self.unanswered() = None;
     }
@@ -124,7 +126,7 @@ impl ConnectionState {
         self.unanswered.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns how many events were dropped for lack of room.
+    /// Returns how many connection events were dropped because their queue was full.
     pub(super) fn dropped(&self) -> u64 {
         self.dropped.load(Ordering::Relaxed)
     }
@@ -146,12 +148,11 @@ impl ConnectionMonitor {
         Self { sender, role: dialer.config.role, state: Arc::new(ConnectionState::new(dialer)) }
     }
 
-    /// Returns the state of the connection.
     pub(super) fn state(&self) -> Arc<ConnectionState> {
         Arc::clone(&self.state)
     }
 
-    /// Records the first connection, which is to this server.
+    /// Records the server of the first connection.
     pub(super) fn begin(&self, server: &ServerAddr) {
         self.state.servers().begin(server);
     }
@@ -195,7 +196,7 @@ impl ConnectionMonitor {
                     state.reconnect_failed.notify_one();
                 }
             }
-            // Not an error yet: the login file may have been renewed, and the next attempt uses it.
+            // Don't log an error yet, because the next attempt may find a renewed credentials file.
             Event::ServerError(ServerError::AuthorizationViolation) => state.servers().credentials_expired(),
             Event::ServerError(ServerError::Other(text)) if diagnose::is_auth_error(text) => {
                 state.servers().credentials_expired();
@@ -209,7 +210,7 @@ impl ConnectionMonitor {
             | Event::ServerError(_)
             | Event::ClientError(_) => {}
         }
-        // If the login cannot even be sent, `choose` logs the reason.
+        // If the credentials could not even be sent, `choose` logs the reason.
         let rejected = matches!(&event, Event::ClientError(ClientError::Other(text)) if is_auth_failure(text) && !is_signing_failure(text));
         let Some(event) = translate(event) else { return };
         if rejected && !self.state.has_logged_failure.swap(true, Ordering::Relaxed) {
@@ -225,17 +226,17 @@ impl ConnectionMonitor {
         if let LinkEvent::PermissionDenied { subject, .. } = &event {
             state.denials.send(subject.clone()).ok();
         }
-        // Room is kept for the events that come once. It is fine if nobody reads them.
+        // Reserve a quarter of the queue for one-off events. Never block, because there may be no reader.
         let full = self.sender.capacity() <= self.sender.max_capacity() / 4;
         if (full && event.is_noise()) || self.sender.try_send(event).is_err() {
             self.state.dropped.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    /// Chooses the server for the next attempt to reconnect, among those that the client knows. `last` is the
-    /// `INFO` of the server that was lost. `None` lets the client choose: at the very first attempt.
+    /// Chooses the server for the next reconnect from those that the client knows. `last` is the `INFO` of
+    /// the previous server. Returns `None` before the first connection, which lets the client choose.
     ///
-    /// Only here do we learn at once that a connection is lost, and why attempts to reconnect fail.
+    /// This callback is the only place where we learn of a disconnect immediately, and why reconnects fail.
     pub(super) async fn choose(self, mut known: Vec<Server>, last: ServerInfo) -> Option<ReconnectToServer> {
         let state = &self.state;
         let tries = {
@@ -263,8 +264,8 @@ impl ConnectionMonitor {
         Some(ReconnectToServer { addr, delay: Some(Duration::ZERO) })
     }
 
-    /// Probes the servers side by side. The client would try them in turn, and wait for each that is frozen
-    /// or unreachable. Returns the server, and the address at which it has answered.
+    /// Probes the servers in parallel, whereas the client would wait for each frozen or unreachable server in
+    /// turn. Returns the first server that responds, and the address that reached it.
     async fn first_to_respond(&self, tries: Vec<Candidate>) -> Option<(ServerAddr, ServerAddr)> {
         let mut probes = JoinSet::new();
         for Candidate { server, after, .. } in tries {
@@ -310,17 +311,16 @@ impl ConnectionMonitor {
     }
 }
 
-/// Returns an address in its usual form.
 fn url(server: &ServerAddr) -> String {
     server.as_url_str().to_owned()
 }
 
-/// Whether the client reports with this text that the login was refused at a reconnect.
+/// Whether this client error means that a reconnect failed to authenticate.
 fn is_auth_failure(text: &str) -> bool {
     text == ConnectErrorKind::AuthorizationViolation.to_string() || is_signing_failure(text)
 }
 
-/// Whether the client reports with this text that it could not sign, because a file is missing or broken.
+/// Whether this client error means that the nonce could not be signed, because a file is missing or invalid.
 fn is_signing_failure(text: &str) -> bool {
     text == ConnectErrorKind::Authentication.to_string()
 }

@@ -1,4 +1,6 @@
-//! Keeps a link able to go to another server, and takes it there when its own is of no use.
+//! Keeps a connection's list of servers up to date, and fails over from a server that is reachable but
+//! unusable. For example, a partitioned server still responds to pings, so the client would never leave it by
+//! itself.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -24,25 +26,28 @@ use crate::tools::doctor::{Item, Outcome};
 const SECOND: Duration = Duration::from_secs(1);
 /// The longest pause between two attempts to open the connection for discovery.
 const DISCOVERY_PAUSE_MAX: Duration = Duration::from_secs(60);
-/// How long to stay with a server in lame duck mode, so that the alert about it does not fall into the move.
+/// How long to stay connected to a server in lame duck mode, so that the alert about it isn't lost during the
+/// failover.
 const LAME_DUCK_STAY: Duration = Duration::from_secs(3);
-/// How often a configured address is tried to see whether it leads to several servers.
+/// How many times a configured address is probed, in case it is a load balancer for several servers.
 const BALANCER_TRIES: usize = 6;
-/// How often a link dials again if a load balancer hands it back to the server that it has left.
+/// How many times to reconnect if a load balancer returns us to the server that we just left.
 const REDIALS_MAX: usize = 16;
-/// How long servers that start together with us may take to meet.
+/// How long servers that start at the same time as metawatch may need to form their cluster.
 const CLUSTER_FORMATION_TIME: Duration = Duration::from_secs(3);
 /// How often a newly advertised server is probed. While it starts, it can be too slow for one probe.
 const NEW_SERVER_PROBES: usize = 5;
-/// How long a remembered server has to be advertised again. All hosts of a site may start slowly together.
+/// A saved server is forgotten if it isn't advertised again within this time. The time is generous, because a
+/// whole site may be slow to start.
 const RETIRED_AFTER: Duration = Duration::from_secs(24 * 3_600);
 /// How often the configured host names are looked up.
 const RESOLVE_EVERY: Duration = Duration::from_secs(60);
-/// How long to listen for a heartbeat at other servers, and every how many seconds at most.
+/// How long to wait for a heartbeat on other servers. `HEARTBEAT_SEARCH_EVERY` is the number of seconds
+/// between such searches.
 const HEARTBEAT_WAIT: Duration = Duration::from_secs(15);
 const HEARTBEAT_SEARCH_EVERY: u32 = 15;
 
-/// A handle on a link for choosing its server. It keeps the connection open.
+/// A handle for controlling which server a connection uses. It keeps the connection open.
 #[derive(Clone, Debug)]
 pub(crate) struct FailoverHandle {
     pub(crate) client: Client,
@@ -54,7 +59,7 @@ impl FailoverHandle {
         &self.state.dialer
     }
 
-    /// Opens another link to the address of this one, named after its purpose.
+    /// Opens a second connection to the current address, with `purpose` appended to the connection name.
     pub(crate) async fn open_sibling(&self, purpose: &str) -> Result<Link, Failure> {
         let mut dialer = self.dialer().for_sibling();
         let config = Arc::make_mut(&mut dialer.config);
@@ -66,12 +71,13 @@ impl FailoverHandle {
         Ok(round(&dialer, ConnectTimeout::in_turn(dialer.config.timeout)).await?.0)
     }
 
-    /// Returns the address that is connected. Other links trust it, so there is none while the connection is lost.
+    /// Returns the connected address. Returns `None` while disconnected, because other connections trust this
+    /// address without checking which system it belongs to.
     pub(crate) fn address(&self) -> Option<ServerAddr> {
         self.generation().and_then(|_| self.state.servers().current().cloned())
     }
 
-    /// Returns the subjects that the server refuses from now on.
+    /// Subscribes to the subjects of future permission denials.
     pub(crate) fn denials(&self) -> broadcast::Receiver<String> {
         self.state.denials.subscribe()
     }
@@ -85,7 +91,8 @@ impl FailoverHandle {
     /// Lets the client reconnect to the configured servers, and to these advertised ones.
     pub(super) async fn learn(&self, advertised: &[String]) {
         let cluster = self.client.server_info().cluster;
-        // A configured address has led to another cluster, so the addresses of the last one are no longer ours.
+        // A configured address now leads to a different cluster, so forget the addresses of the previous
+        // cluster.
         if self.dialer().system().cluster.as_ref().is_some_and(|known| Some(known) != cluster.as_ref()) {
             self.state.servers().forget_learned();
         }
@@ -105,7 +112,7 @@ impl FailoverHandle {
         }
     }
 
-    /// Keeps the IP addresses of the configured names at hand for a reconnect. Never returns.
+    /// Periodically caches the IP addresses of the configured host names for reconnects. Never returns.
     pub(super) async fn resolve_names(&self) {
         let Dialer { resolved, config, .. } = self.dialer();
         loop {
@@ -118,21 +125,22 @@ impl FailoverHandle {
         }
     }
 
-    /// Forgets the remembered servers that have left the cluster. A stranger may get such an address one day.
+    /// Waits for [`RETIRED_AFTER`], and then forgets the saved servers that haven't been advertised again,
+    /// because their addresses may be reassigned.
     pub(super) async fn forget_retired(&self) {
         sleep(RETIRED_AFTER).await;
         self.state.servers().forget_unconfirmed();
         self.learn(&[]).await;
     }
 
-    /// Leaves the server, if another address is known. Returns whether it did.
+    /// Forces a reconnect, if another address is known. Returns whether it did.
     pub(super) async fn leave(&self, why: DisconnectReason, to: Option<ServerAddr>) -> bool {
         let leaves = self.generation().is_some() && self.state.servers().leave(why, to);
-        // This fails if the client has ended.
+        // `force_reconnect` fails if the client has been closed.
         leaves && self.client.force_reconnect().await.is_ok()
     }
 
-    /// Learns addresses and leaves lame ducks, on this connection and all later ones. Never returns.
+    /// Discovers new servers and fails over from servers in lame duck mode, across reconnects. Never returns.
     pub(super) async fn maintain(&self) {
         let mut lame_duck = self.state.lame_duck.subscribe();
         loop {
@@ -197,7 +205,8 @@ impl FailoverHandle {
                     if there.server_info().server_id != own {
                         return test(there).await.then_some(server);
                     }
-                    // The first address of this name is silent, and would hold up every further try.
+                    // The probe was slow, so the name's first IP address is unresponsive and would delay
+                    // every retry.
                     if slow.now_or_never().is_some() {
                         break;
                     }
@@ -212,7 +221,7 @@ impl FailoverHandle {
         }
     }
 
-    /// Runs `visit` with a client of each other server that a known address leads to.
+    /// Connects to each other server that is reachable at a known address, and calls `visit` with the client.
     pub(crate) async fn visit_others<F>(&self, visit: impl Fn(Client) -> F + Clone + Send + 'static)
     where
         F: Future<Output = ()> + Send,
@@ -220,7 +229,8 @@ impl FailoverHandle {
         self.find(move |there| visit(there).map(|()| false)).await;
     }
 
-    /// Moves to another server that `is_better`, given a client of it. Returns whether there was one.
+    /// Probes the other servers, and fails over to the first whose client passes `is_better`. Returns whether
+    /// it did.
     pub(crate) async fn fail_over_if<F>(
         &self,
         is_better: impl Fn(Client) -> F + Clone + Send + 'static,
@@ -240,8 +250,8 @@ impl FailoverHandle {
         true
     }
 
-    /// The client cannot take over the connection of a probe, so it dials the same address. If that is a load balancer,
-    /// it may get the server that it has just `left`.
+    /// Reconnects until the server is no longer the one with the ID `left`. The client can't take over a
+    /// probe's connection and must dial again, so a load balancer may return it to the old server.
     async fn redial_while_at(&self, left: &str, server: &ServerAddr, mut generation: u64) {
         for redial in 0..REDIALS_MAX {
             let next = timeout(self.dialer().config.timeout, self.connection_after(generation)).await;
@@ -249,7 +259,8 @@ impl FailoverHandle {
             if self.client.server_info().server_id != left {
                 return;
             }
-            // A balancer that takes turns gives the same server to every dial if the dials are equally far apart.
+            // A round-robin balancer keeps picking the same server if our dials are evenly spaced in its
+            // rotation. An extra probe shifts the rotation.
             if redial % 2 == 1 {
                 self.dialer().clone().probe(server.clone()).await.ok();
             }
@@ -264,12 +275,12 @@ impl FailoverHandle {
         while self.generation().is_none_or(|current| current == generation) {
             changes.changed().await.ok()?;
         }
-        // The client reports a connection before it updates what it knows of the server.
+        // The client reports the connection before it updates `server_info`, so wait for a flush.
         self.client.flush().await.ok()?;
         self.generation()
     }
 
-    /// Returns a warning if the server is part of a cluster, and the link could reach no other one.
+    /// Returns a warning if the server is clustered, but no other server is reachable for failover.
     pub(crate) async fn failover(&self) -> Option<Item> {
         let (info, config) = (self.client.server_info(), &self.dialer().config);
         let [given] = &config.servers[..] else { return None };
@@ -292,7 +303,7 @@ impl FailoverHandle {
         Some(Item::new("connection", Outcome::Warning, text).next(hint))
     }
 
-    /// Logs the warning of [`Self::failover`], and its end.
+    /// Logs the warning from [`Self::failover`], and logs again once another server has been discovered.
     pub(super) async fn warn_of_no_failover(&self) {
         sleep(CLUSTER_FORMATION_TIME).await;
         let mut known = self.state.servers().pool().len();
@@ -312,11 +323,12 @@ impl FailoverHandle {
         }
     }
 
-    /// Moves a subscriber whose server passes no heartbeats on to one that does. Never returns.
+    /// Fails a subscriber over when heartbeats stop arriving through its server but still arrive through
+    /// another. Never returns.
     pub(super) async fn follow_heartbeats(&self, subject: String) {
         let statistics = self.client.statistics();
         let received = || statistics.in_messages.load(Ordering::Relaxed);
-        // In seconds: the current silence, and the one that is normal for this watcher's interval.
+        // The seconds since the last message, and the usual number of seconds between messages.
         let (mut silence, mut usual) = (0_u32, 2);
         loop {
             let before = received();
@@ -328,7 +340,7 @@ impl FailoverHandle {
                     async move {
                         let Ok(mut heartbeats) = there.subscribe(subject).await else { return false };
                         let heard = matches!(timeout(HEARTBEAT_WAIT, heartbeats.next()).await, Ok(Some(_)));
-                        // The same heartbeat may be on its way here.
+                        // Give the same heartbeat time to arrive on the current connection.
                         sleep(SECOND / 2).await;
                         heard && here.in_messages.load(Ordering::Relaxed) == before
                     }

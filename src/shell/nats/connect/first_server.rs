@@ -1,5 +1,5 @@
-//! Takes a watcher back to the first of its servers. Otherwise a rolling restart gathers all sidecars on one
-//! server, and none of them can tell in time when that host freezes.
+//! Fails a watcher back to its first configured server. Otherwise a rolling restart would leave all watchers
+//! connected to one server, and none of them could alert in time if that host froze.
 
 use std::time::Duration;
 
@@ -9,14 +9,15 @@ use tokio::time::{sleep, timeout};
 use super::FailoverHandle;
 use super::servers::DisconnectReason;
 
-/// How often to look whether the link is away, and for how long its server must have run again.
+/// How often to check whether a failback is needed, and how long the first server must have been up before
+/// it.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The backoff grows up to this while nothing answers at the address ...
+/// The maximum backoff while the first server is unreachable.
 const DOWN_BACKOFF_MAX: Duration = Duration::from_secs(4);
-/// ... and up to this while its server is of no use.
+/// The maximum backoff while the first server is reachable but not ready.
 const UNFIT_BACKOFF_MAX: Duration = Duration::from_secs(30);
 
-/// What is at the first address.
+/// The result of probing the first configured address.
 enum FirstServer {
     Down,
     Unfit,
@@ -26,10 +27,12 @@ enum FirstServer {
 }
 
 impl FailoverHandle {
-    /// Returns to the first configured address whenever its server `is_ready`, given a client of it. Never returns.
+    /// Fails back to the first configured address whenever a client connected there passes `is_ready`. Never
+    /// returns.
     pub(crate) async fn fail_back<F: Future<Output = bool>>(&self, is_ready: impl Fn(Client) -> F) {
         let Some(first_server) = self.state.dialer.config.servers.first() else { return };
-        // The connection that is known to be at home, and the time before the next look.
+        // `at_first_server` is the generation of a connection that reaches the first server under another
+        // address.
         let (mut at_first_server, mut backoff) = (None, CHECK_INTERVAL);
         loop {
             sleep(backoff).await;
@@ -47,7 +50,8 @@ impl FailoverHandle {
                 FirstServer::AlreadyConnected => at_first_server = generation,
                 FirstServer::Ready if self.generation() == generation => {
                     self.leave(DisconnectReason::Failback, Some(first_server.clone())).await;
-                    // A load balancer may accept the probe and fail the link, again and again.
+                    // Back off anyway, because a load balancer may repeatedly accept the probe but fail the
+                    // reconnect.
                     backoff = (backoff * 2).min(UNFIT_BACKOFF_MAX);
                 }
                 FirstServer::Ready => {}
@@ -68,7 +72,7 @@ impl FailoverHandle {
         if there.server_info().server_id == self.client.server_info().server_id {
             return FirstServer::AlreadyConnected;
         }
-        // Its routes need a moment, and so does a crash right after the start.
+        // Give the server time to connect its routes, or to crash again if it is in a crash loop.
         sleep(CHECK_INTERVAL).await;
         if is_ready(there).await { FirstServer::Ready } else { FirstServer::Unfit }
     }

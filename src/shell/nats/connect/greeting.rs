@@ -1,9 +1,11 @@
-//! Tells from a server's greeting, which comes before the login, whether an advertised address still leads to our
-//! system. Another cluster may have got the address since. It must get no password, and its health is not ours.
+//! Checks whether an advertised address still belongs to our system. If another cluster has been given the IP
+//! address of a retired server, connecting would leak our password and report that cluster's health as ours.
+//!
+//! The check uses the server's greeting (its initial `INFO`), which arrives before authentication.
 
 use async_nats::{ServerAddr, ServerInfo};
 
-/// What is known of the system that has advertised our addresses.
+/// The cluster name and addresses by which our own servers are recognized.
 #[derive(Clone, Debug, Default)]
 pub(super) struct KnownSystem {
     /// `None` if the addresses come from a file of release 0.4.0.
@@ -13,7 +15,8 @@ pub(super) struct KnownSystem {
 }
 
 impl KnownSystem {
-    /// Returns why the server that greets like this at `address` belongs to another system, if it does.
+    /// Returns a reason if the `INFO` received from `address` shows that the server belongs to another
+    /// system.
     pub(super) fn rules_out(&self, address: &ServerAddr, greeting: &ServerInfo) -> Option<&'static str> {
         let is_at = |known: &ServerAddr, url: &str| {
             url.parse::<ServerAddr>().is_ok_and(|it| (it.host(), it.port()) == (known.host(), known.port()))
@@ -23,7 +26,8 @@ impl KnownSystem {
             Some("it is not in the same cluster")
         } else if others.peek().is_some() && !others.any(|url| self.addresses.iter().any(|it| is_at(it, url)))
         {
-            // Many clusters have the same name, such as that of the Helm chart.
+            // A matching name isn't enough, because many clusters use the same one, such as the Helm chart's
+            // default.
             Some("it advertises none of the known servers")
         } else {
             None

@@ -1,7 +1,7 @@
-//! Finds out on which inbox a login may receive replies, if the user has named none.
+//! Detects which inbox prefix the user may subscribe to, if none is configured.
 //!
-//! A server confirms no subscription. But it handles a connection in order, so a request behind the
-//! subscription ends the wait: by a reply, by "no responders" or by its own refusal.
+//! A server doesn't acknowledge subscriptions, but it processes a connection in order. A request sent after
+//! the subscription therefore ends the wait, whether it gets a reply, "no responders" or a denial of its own.
 
 use futures_util::StreamExt;
 use tokio::time::timeout;
@@ -10,12 +10,11 @@ use super::{Link, LinkEvent, RESPONSE_TIMEOUT};
 use crate::tools::doctor::rights::SHIPPED_INBOX;
 use crate::tools::doctor::user_info::USER_INFO;
 
-/// Whether the server refuses the inbox of this new link, and accepts the shipped one. `None` if it has not
-/// reacted in time.
+/// Whether the server denies the default inbox but allows [`SHIPPED_INBOX`]. Returns `None` on a timeout.
 pub(super) async fn needs_shipped(link: &mut Link) -> Option<bool> {
     let mut others = Vec::new();
     let needs_shipped = timeout(RESPONSE_TIMEOUT / 2, trial(link, &mut others)).await.ok().flatten();
-    // The owner of the link gets all events but those of the trial, in their order.
+    // Put the events that the trial didn't cause back into the queue, in their original order.
     others.extend(std::iter::from_fn(|| link.events.try_recv().ok()));
     for event in others {
         link.sender.try_send(event).ok();
@@ -26,7 +25,8 @@ pub(super) async fn needs_shipped(link: &mut Link) -> Option<bool> {
 async fn trial(link: &mut Link, others: &mut Vec<LinkEvent>) -> Option<bool> {
     let usual = link.client.new_inbox();
     let shipped = format!("{SHIPPED_INBOX}.{usual}");
-    // The requests that the server has not refused yet. It may refuse all or none.
+    // The number of requests that haven't been denied yet. They share a subject, so either all or none are
+    // denied.
     let mut requests = 0;
     for inbox in [&usual, &shipped] {
         let mut replies = link.client.subscribe(inbox.clone()).await.ok()?;

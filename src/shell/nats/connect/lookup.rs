@@ -1,4 +1,5 @@
-//! Looks up host names. A slow name server says nothing about a NATS server, so it gets none of that one's time.
+//! Resolves and caches host names. Lookups have their own timeout, so that slow DNS isn't mistaken for an
+//! unresponsive NATS server.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -9,9 +10,9 @@ use async_nats::ServerAddr;
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
-/// How long a look-up may take. By default, a resolver waits 5 s for each of up to three name servers.
+/// How long a lookup may take. By default, a resolver waits 5 s for each of up to three name servers.
 pub(super) const LOOKUP_MAX: Duration = Duration::from_secs(20);
-/// A look-up that takes longer than this is probably waiting for a silent name server.
+/// A lookup that takes longer than this is probably waiting for a silent name server.
 const LOOKUP_SLOW: Duration = Duration::from_millis(700);
 
 /// Returns the IP addresses of a server.
@@ -22,7 +23,8 @@ pub(super) async fn look_up(server: &ServerAddr) -> io::Result<Vec<SocketAddr>> 
     Ok(timeout(LOOKUP_MAX, server.socket_addrs()).await.map_err(late)??.collect())
 }
 
-/// Whether the IP addresses of a host name can take its place. A WebSocket request must carry the name.
+/// Whether the server has a host name that can be replaced by its IP addresses. WebSocket requests need the
+/// name.
 fn is_replaceable(server: &ServerAddr) -> bool {
     !server.is_websocket() && server.host().parse::<IpAddr>().is_err()
 }
@@ -36,7 +38,7 @@ pub(super) fn are_several_hosts(addresses: &[SocketAddr]) -> bool {
     addresses.iter().any(|one| addresses.iter().any(|other| one != other && one.is_ipv4() == other.is_ipv4()))
 }
 
-/// Returns the addresses of a name that stands for several servers, and none for any other.
+/// Returns the addresses as URLs if they belong to several hosts, and an empty list otherwise.
 fn urls_if_several(server: &ServerAddr, addresses: &[SocketAddr]) -> Vec<ServerAddr> {
     if are_several_hosts(addresses) { urls(server, addresses) } else { Vec::new() }
 }
@@ -46,10 +48,11 @@ async fn look_up_quickly(server: &ServerAddr) -> Option<Vec<SocketAddr>> {
     timeout(LOOKUP_SLOW, look_up(server)).await.ok()?.ok()
 }
 
-/// Each configured host name, with the IP addresses that it last had. A reconnect by name takes two look-ups, one for
-/// the probe and one for the client. With a silent name server, that is long enough for a forwarder to page.
+/// Caches the last IP addresses of each configured host name. A reconnect by name needs two lookups, one for
+/// the probe and one for the client. During a DNS outage, that takes long enough for a forwarder to page.
 ///
-/// They are never saved, and each lookup replaces them, because another system may get a name's former address.
+/// The addresses are never saved to disk, and each lookup replaces them, because a former address may be
+/// reassigned to another system.
 #[derive(Debug, Default)]
 pub(super) struct ResolvedNames(Mutex<Vec<(ServerAddr, Vec<SocketAddr>)>>);
 
@@ -66,8 +69,8 @@ impl ResolvedNames {
             .collect()
     }
 
-    /// Looks a server up again, and returns its addresses if it stands for several servers. If the lookup fails, the
-    /// name keeps its last addresses.
+    /// Refreshes the cached addresses of a name, and returns them if they belong to several hosts. A failed
+    /// lookup leaves the cache unchanged.
     pub(super) async fn resolve(&self, server: &ServerAddr) -> Vec<ServerAddr> {
         let found = if is_replaceable(server) { look_up(server).await.ok() } else { None };
         let Some(addresses) = found else { return Vec::new() };
@@ -84,17 +87,18 @@ impl ResolvedNames {
         join_all(lookups).await;
     }
 
-    /// Returns the addresses of the names that stand for several servers.
+    /// Returns the cached addresses of the names that resolve to several hosts.
     pub(super) fn of_several_hosts(&self) -> Vec<ServerAddr> {
         self.entries().iter().flat_map(|(name, addresses)| urls_if_several(name, addresses)).collect()
     }
 
-    /// Returns the addresses that `pool` does not have.
+    /// Returns the cached addresses that are not in `pool`.
     pub(super) fn addresses_except(&self, pool: &[ServerAddr]) -> Vec<ServerAddr> {
         self.entries().iter().flat_map(|(name, it)| urls(name, it)).filter(|it| !pool.contains(it)).collect()
     }
 
-    /// Whether one of these servers has this address now. If a lookup fails or is slow, the last one counts.
+    /// Whether one of these servers currently resolves to `address`. Uses the cache if a lookup fails or is
+    /// slow.
     pub(super) async fn is_current(&self, servers: &[ServerAddr], address: &ServerAddr) -> bool {
         let named: Vec<&ServerAddr> = servers.iter().filter(|it| is_replaceable(it)).collect();
         let lookups: Vec<_> = named.iter().copied().map(look_up_quickly).collect();
@@ -104,7 +108,7 @@ impl ResolvedNames {
         })
     }
 
-    /// Returns the last addresses of a server if its look-up fails now, or is slow.
+    /// Returns the cached addresses of a server if a new lookup fails or is slow.
     pub(super) async fn fallbacks(&self, server: &ServerAddr) -> Vec<ServerAddr> {
         let last = self.last(server);
         if !last.is_empty() && look_up_quickly(server).await.is_none() { last } else { Vec::new() }
@@ -124,7 +128,7 @@ mod tests {
             let (names, servers) =
                 (ResolvedNames::default(), ["tls://localhost:1", "ws://localhost:2"].map(url));
             names.refresh(&servers).await;
-            // A look-up needs the one thread that this occupies.
+            // Occupy the only blocking thread, so that DNS lookups hang.
             let (_release, held) = std::sync::mpsc::sync_channel::<()>(1);
             let _occupied = tokio::task::spawn_blocking(move || held.recv());
             assert!(names.fallbacks(&servers[0]).await.contains(&url("tls://127.0.0.1:1")));

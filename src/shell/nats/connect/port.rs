@@ -8,9 +8,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::sleep;
 
-/// Returns when the address has been silent for this long and then answers an HTTP request; otherwise never.
+/// Waits for `silent_for`, and then completes only if the address responds to an HTTP request.
 ///
-/// NATS servers speak first, so a working one is never sent the request.
+/// A working NATS server sends `INFO` immediately, so the caller connects before the request is sent.
 pub(super) async fn speaks_http(address: SocketAddr, silent_for: Duration) {
     sleep(silent_for).await;
     if !responds_with_http(address).await.unwrap_or(false) {

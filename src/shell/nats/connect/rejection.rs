@@ -1,6 +1,7 @@
-//! Finds out whether a lost connection is due to rejected credentials, to an outage, or to both.
+//! Finds out whether a lost connection is due to rejected credentials, an outage, or both.
 //!
-//! The attempts to reconnect can't tell, because they stop at the first server that answers.
+//! Reconnects can't distinguish these, because they stop at the first server that responds. One server that
+//! rejects our password would then hide that the others are down.
 
 use std::time::Duration;
 
@@ -12,11 +13,13 @@ use tokio::time::{sleep, timeout};
 use super::{FailoverHandle, diagnose};
 use crate::base::rejection::{Attempt, Rejection};
 
-/// The pause between two surveys. Servers log every rejection, so it is longer than that between reconnects.
+/// The pause between surveys of all servers. It is longer than the reconnect backoff, because servers log
+/// every rejection.
 const SURVEY_PAUSE: Duration = Duration::from_secs(10);
 
 impl FailoverHandle {
-    /// Follows whether the servers reject the credentials. The value is `None` while there is a connection.
+    /// Returns a receiver for whether the servers reject the credentials. The value is `None` while
+    /// connected.
     pub(crate) fn rejection(&self) -> watch::Receiver<Option<Rejection>> {
         self.state.rejection.subscribe()
     }
@@ -31,7 +34,7 @@ impl FailoverHandle {
             let found = if is_connected() { None } else { self.survey().await };
             let found = found.filter(|_| !is_connected());
             self.state.rejection.send_if_modified(|known| std::mem::replace(known, found) != found);
-            // After a reconnect, the next loss must be explained without the rest of this pause.
+            // A reconnect ends the pause, so that the next disconnect is diagnosed without delay.
             tokio::select! {
                 () = sleep(SURVEY_PAUSE), if !is_connected() => {}
                 () = self.state.reconnected.notified(), if !is_connected() => {}
@@ -53,7 +56,7 @@ impl FailoverHandle {
         let attempts = pool.into_iter().map(|server| {
             let is_expected = is_expected(&server);
             async move {
-                // One limit each for the look-up, which has none of its own, the greeting and the connection.
+                // Allow one timeout each for the DNS lookup, the `INFO` check and the connection.
                 match timeout(dialer.limit * 3, dialer.clone().probe(server)).await {
                     Ok(Ok(_)) => Attempt::Accepted,
                     Ok(Err(error)) if diagnose::is_rejection(&error) => Attempt::Rejected,

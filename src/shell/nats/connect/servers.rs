@@ -7,12 +7,12 @@ use async_nats::{Server, ServerAddr};
 
 use super::pause;
 
-/// How many advertised addresses are remembered. Those of servers that have left stay as long as there is
-/// room, because a server without routes advertises nobody.
+/// The maximum number of advertised addresses to keep. Addresses that are no longer advertised are kept while
+/// there is room, because a partitioned server advertises no other servers.
 pub(super) const LEARNED_MAX: usize = 32;
 /// The head start of each address over the next one.
 const HEAD_START: Duration = Duration::from_millis(100);
-/// The head start of all others over the address that was left on purpose.
+/// The delay before retrying a server that we left on purpose, which gives all others a head start.
 const LONG_HEAD_START: Duration = Duration::from_millis(700);
 /// The head start of the server that was chosen for a failover. Its probe takes several round trips, and must finish
 /// before that of a local server even if the chosen one is in another region.
@@ -21,17 +21,18 @@ const CHOSEN_HEAD_START: Duration = Duration::from_secs(3);
 /// Why a connection ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DisconnectReason {
-    /// It was closed, by the server or on the way. Unanswered pings look the same if no request was open.
+    /// The server or the network closed the connection. A ping timeout looks the same if no request was
+    /// pending.
     Closed,
-    /// The server answered neither a request nor our pings: it is frozen or cut off.
+    /// The server responded to neither requests nor pings, so it is frozen or unreachable.
     Silent,
-    /// The server is about to stop, and we left it before that.
+    /// We disconnected because the server entered lame duck mode.
     LameDuck,
-    /// The server lacks routes, and we left it for one that has them.
+    /// We failed over because the server is frozen or is missing routes to other servers.
     Partitioned,
     /// The first configured server works again, and we returned to it.
     Failback,
-    /// The server ended the connection because of the login: it has expired, was changed or was revoked.
+    /// The server closed the connection because the credentials expired, or were changed or revoked.
     CredentialsExpired,
 }
 
@@ -63,17 +64,17 @@ impl DisconnectReason {
 pub(super) struct ServerPool {
     /// The configured servers, in their order.
     given: Vec<ServerAddr>,
-    /// The addresses of the configured names that stand for several servers, as of the last lookup.
+    /// The latest IP addresses of the configured names that resolve to several hosts.
     resolved: Vec<ServerAddr>,
     /// The advertised servers, the most recent last.
     learned: Vec<ServerAddr>,
-    /// Those of `learned` that are known only from an earlier run.
+    /// The entries of `learned` that an earlier process saved and that haven't been advertised since.
     unconfirmed: Vec<ServerAddr>,
-    /// Why we are about to leave the server, and for which one.
+    /// The reason for a deliberate disconnect that is in progress, and the failover target if there is one.
     leaving: Option<(DisconnectReason, Option<ServerAddr>)>,
     /// The server that is connected or was tried last; `None` before the first connection.
     current: Option<ServerAddr>,
-    /// Whether the server has said that it ends the connection because of the login.
+    /// Whether the server has sent an authentication error, after which it closes the connection.
     credentials_expired: bool,
     search: Option<Search>,
 }
@@ -81,13 +82,14 @@ pub(super) struct ServerPool {
 /// A search for a server, from the loss of a connection to the next connection.
 #[derive(Debug)]
 struct Search {
-    /// The server that was left although it may still accept connections.
+    /// The frozen, partitioned or lame duck server that we left. It may still accept connections, so it is
+    /// tried last.
     left: Option<ServerAddr>,
-    /// The server that it was left for.
+    /// The target of a deliberate failover.
     wanted: Option<ServerAddr>,
     /// How often the client has tried each server.
     tried: Vec<(ServerAddr, usize)>,
-    /// The loss, until it is logged.
+    /// The disconnect, if it hasn't been logged yet.
     unlogged: Option<LostConnection>,
 }
 
@@ -97,32 +99,29 @@ impl Search {
     }
 }
 
-/// A connection that was lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct LostConnection {
-    /// Why.
     pub(super) reason: DisconnectReason,
     /// The name of the server.
     pub(super) server: String,
-    /// Its address, for messages.
+    /// The server's address, for log messages.
     pub(super) address: String,
 }
 
 /// The result of a search that has ended.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct SearchResult {
-    /// The loss, if it has not been logged yet.
+    /// The disconnect, if it hasn't been logged yet.
     pub(super) unlogged: Option<LostConnection>,
 }
 
 /// A server to try.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Candidate {
-    /// The server to connect to.
     pub(super) server: ServerAddr,
-    /// How often the client has failed there since the loss.
+    /// The number of failed attempts at this server since the disconnect.
     pub(super) failures: usize,
-    /// How long to wait first.
+    /// The delay before the attempt.
     pub(super) after: Duration,
 }
 
@@ -140,7 +139,7 @@ impl ServerPool {
         }
     }
 
-    /// Returns all addresses: the configured ones, those of their names, then the advertised ones.
+    /// Returns all addresses in order: configured, resolved from configured names, and advertised.
     pub(super) fn pool(&self) -> Vec<ServerAddr> {
         let mut pool = self.given.clone();
         for server in self.resolved.iter().filter(|it| !self.learned.contains(it)).chain(&self.learned) {
@@ -151,14 +150,14 @@ impl ServerPool {
         pool
     }
 
-    /// Returns all addresses with the number of connections that it takes to find another server there. Only
-    /// a configured one may be a load balancer.
+    /// Returns each address with the number of times to probe it. A configured address may be a load
+    /// balancer, so it gets `balancer` tries. The others get one.
     pub(super) fn with_tries(&self, balancer: usize) -> Vec<(ServerAddr, usize)> {
         let tries = |server: &ServerAddr| if self.given.contains(server) { balancer } else { 1 };
         self.pool().iter().map(|server| (server.clone(), tries(server))).collect()
     }
 
-    /// Remembers advertised addresses (`host:port`) under the scheme of the current one. Returns the pool.
+    /// Adds advertised addresses (`host:port`), using the URL scheme of the current server. Returns the pool.
     pub(super) fn learn(&mut self, advertised: &[String]) -> Vec<ServerAddr> {
         let scheme = self.current.as_ref().map_or("nats", ServerAddr::scheme);
         let parse = |address| format!("{scheme}://{address}").parse().ok();
@@ -175,7 +174,8 @@ impl ServerPool {
 
     /// Replaces the addresses of the configured names.
     pub(super) fn set_resolved(&mut self, resolved: Vec<ServerAddr>) {
-        // Release 0.7.0 saved these as if they had been advertised.
+        // Release 0.7.0 saved resolved addresses as if they had been advertised, so remove them from
+        // `learned`.
         self.learned.retain(|server| !(self.unconfirmed.contains(server) && resolved.contains(server)));
         self.resolved = resolved;
     }
@@ -191,7 +191,7 @@ impl ServerPool {
         self.unconfirmed.clear();
     }
 
-    /// Forgets the addresses of an earlier run that no server has advertised since, unless one is in use.
+    /// Forgets the saved addresses that haven't been advertised again, except for the one in use.
     pub(super) fn forget_unconfirmed(&mut self) {
         let unconfirmed = std::mem::take(&mut self.unconfirmed);
         self.learned.retain(|server| !unconfirmed.contains(server) || self.current.as_ref() == Some(server));
@@ -218,14 +218,14 @@ impl ServerPool {
         }
     }
 
-    /// Ends the search: there is a connection again. Returns `None` if it had not been lost.
+    /// Ends the search after a reconnect. Returns `None` if there was no disconnect.
     pub(super) fn found(&mut self) -> Option<SearchResult> {
         self.credentials_expired = false;
         self.search.take().map(|search| SearchResult { unlogged: search.unlogged })
     }
 
-    /// Records that the server ends the connection because of the login. This may be heard before or after
-    /// the loss.
+    /// Records an authentication error as the reason for the disconnect. The client may report the two in
+    /// either order.
     pub(super) fn credentials_expired(&mut self) {
         self.credentials_expired = true;
         if let Some(lost) = self.search.as_mut().and_then(|search| search.unlogged.as_mut()) {
@@ -257,15 +257,15 @@ impl ServerPool {
         });
     }
 
-    /// Returns the loss, once. A short search is logged only at its end, as one message.
+    /// Takes the disconnect for logging. After a quick reconnect, both are logged in one message instead.
     pub(super) fn take_unlogged(&mut self) -> Option<LostConnection> {
         self.search.as_mut()?.unlogged.take()
     }
 
-    /// Returns the servers to try side by side, of those that the client knows; `None` before the first
-    /// connection. `rejected` tells whether the login was refused last time.
+    /// Returns the servers to try in parallel, each with a delay, or `None` before the first connection.
+    /// `rejected` is whether the last attempt failed to authenticate.
     ///
-    /// The configured servers start first, in their order, because the first one is the local server.
+    /// The configured servers start first and in order, because the first of them is the local server.
     pub(super) fn next(&self, known: &[Server], rejected: bool) -> Option<Vec<Candidate>> {
         let (current, search) = (self.current.as_ref()?, self.search.as_ref()?);
         let plan = |server: &ServerAddr, behind: Duration| {
@@ -275,8 +275,9 @@ impl ServerPool {
         if let [only] = known {
             return Some(vec![plan(&only.addr, Duration::ZERO)]);
         }
-        // It answered the probe, but not the client. A load balancer that takes turns between a live and a
-        // dead server would do that forever.
+        // The probe succeeded but the client's own attempt failed, so retry once without a probe. Otherwise a
+        // load balancer that alternates between a live and a dead server would always give the client the
+        // dead one.
         if search.failures(current) % 2 == 1 {
             return Some(vec![plan(current, Duration::ZERO)]);
         }
@@ -287,8 +288,8 @@ impl ServerPool {
         let mut servers: Vec<_> = known.iter().map(|server| &server.addr).enumerate().collect();
         servers.sort_by_key(|&(index, server)| {
             let given = self.given.iter().position(|given| given == server);
-            // The last ones come first: a server lists its own addresses first, and we have just lost it
-            // (nats-server `server/server.go`, updateServerINFOAndSendINFOToClients).
+            // Try advertised addresses in reverse order, because the server that we just lost lists its own
+            // first (nats-server `server/server.go`, updateServerINFOAndSendINFOToClients).
             (search.failures(server), is_last(server), given.is_none(), given, Reverse(index))
         });
         let last_after = if search.wanted.is_some() { CHOSEN_HEAD_START } else { LONG_HEAD_START };
@@ -420,6 +421,7 @@ mod tests {
         assert_eq!(servers.found(), Some(SearchResult { unlogged: None }));
     }
 
+    /// The authentication error may arrive before or after the disconnect.
     #[test]
     fn auth_error_overrides_disconnect_reason() {
         let mut servers = connected(&["a"], "a");

@@ -1,7 +1,7 @@
-//! Remembers the advertised servers across a restart, in a file beside the state file.
+//! Saves the advertised servers in a file next to the state file, so that they survive a restart.
 //!
-//! After a reboot the local server often starts last. A process that knew only that one would report that no
-//! server can be reached, while all others run.
+//! After a reboot, the local server often starts last. A process that knew only that server would report that
+//! no server is reachable, although all the others are running.
 
 use std::fs::OpenOptions;
 use std::io::{self, Read};
@@ -23,28 +23,29 @@ use crate::shell::clock::Clock;
 use crate::shell::nats::config::{ConnectConfig, ConnectionRole, reason};
 use crate::shell::text_file::in_background;
 
-/// A longer file is not ours.
+/// The size limit for reading the file. metawatch never writes a larger one.
 const BYTES_MAX: u64 = 1 << 20;
-/// An older file is ignored, because strangers may have its addresses by now.
+/// An older file is ignored, because its addresses may have been reassigned.
 const VALID_FOR: Duration = Duration::from_secs(7 * 86_400);
-/// How often a running process renews the date.
+/// How often a running process rewrites the file to keep it from expiring.
 const RENEWED_EVERY: Duration = Duration::from_secs(86_400);
 
 /// The optional fields are missing in the files of release 0.4.0.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Content {
-    /// The configured servers. With other ones, the file may be about another system, which must not get our
-    /// login.
+    /// The configured servers. If they have changed, the saved addresses may belong to another system, which
+    /// must not receive our credentials.
     given: Vec<String>,
     advertised: Vec<String>,
-    /// The cluster that has advertised them.
+    /// The name of the cluster that advertised the addresses.
     cluster: Option<String>,
-    /// [`CredentialSource::checksum`]. A sidecar's address stays the same when its host moves to another system.
+    /// The [`CredentialSource::checksum`] of the credentials. It detects that the host has moved to another
+    /// system even though the address of its local server is unchanged.
     login: Option<String>,
     saved_at: Option<String>,
 }
 
-/// The servers of the last run, and the task that saves those of this run.
+/// The servers that the previous process saved, and a channel to the task that saves the current ones.
 #[derive(Debug)]
 pub(super) struct ServersFile {
     pub(super) remembered: KnownSystem,
@@ -73,9 +74,9 @@ impl ServersFile {
         Some(Self { remembered, latest })
     }
 
-    /// Saves these servers in the background, unless this run has saved them already.
+    /// Saves these servers in the background, unless they are unchanged since the last call.
     pub(super) fn save(&self, cluster: Option<String>, advertised: &[ServerAddr]) {
-        // Servers shuffle their lists.
+        // Sort before comparing, because servers advertise their addresses in random order.
         let mut advertised = urls(advertised);
         advertised.sort();
         self.latest.send_if_modified(|latest| latest.replace((cluster, advertised)) != *latest);
@@ -83,7 +84,7 @@ impl ServersFile {
 }
 
 impl Content {
-    /// Returns the cluster with its advertised servers, or why they may not be ours.
+    /// Returns the saved cluster and addresses, or the reason why they can't be trusted.
     fn usable(self, given: &[String], login: &str, now: Stamp) -> Result<KnownSystem, &'static str> {
         let is_old = |time: &str| parse_wall_ns(time).is_none_or(|ns| between(ns, now.wall_ns()) > VALID_FOR);
         if self.given != given {

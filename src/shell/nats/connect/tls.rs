@@ -18,7 +18,7 @@ type Content = std::io::Result<Vec<u8>>;
 /// The content of the TLS files.
 #[derive(Debug, Default)]
 pub(super) struct TlsFiles {
-    /// `None` for those of the system.
+    /// The trusted CA certificates, or `None` to use the system's.
     pub(super) authorities: Option<Vec<CertificateDer<'static>>>,
     pub(super) client: Option<Arc<CertifiedKey>>,
 }
@@ -35,7 +35,8 @@ pub(super) async fn load(tls: &Tls) -> Result<TlsFiles, Failure> {
             let hint = "use RSA with 2,048 to 4,096 bits, ECDSA with P-256 or P-384, or Ed25519";
             wrong("the client key", key, "has an unsupported type", hint)
         })?;
-        // The check of rustls refuses X.509 v1, which `openssl x509 -req` makes and servers accept.
+        // Match the key ourselves, because rustls's check rejects X.509 v1 certificates, which
+        // `openssl x509 -req` creates and servers accept.
         let is_foreign = chain
             .first()
             .zip(private.public_key())

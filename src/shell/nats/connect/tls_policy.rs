@@ -19,7 +19,7 @@ use async_nats::rustls::{
 
 use super::tls::{TlsFiles, public_authorities};
 
-/// The TLS decisions of one link.
+/// The certificate verifier and client certificate resolver for one connection.
 #[derive(Debug)]
 pub(super) struct TlsPolicy {
     files: Mutex<Arc<TlsFiles>>,
@@ -49,7 +49,7 @@ impl TlsPolicy {
     pub(super) fn client_config(self: &Arc<Self>) -> ClientConfig {
         let builder = ClientConfig::builder().dangerous().with_custom_certificate_verifier(self.clone());
         let mut config = builder.with_client_cert_resolver(self.clone());
-        // A resumed session would skip renewed files.
+        // A resumed TLS session would ignore renewed certificates.
         config.resumption = Resumption::disabled();
         config
     }
@@ -62,7 +62,8 @@ impl TlsPolicy {
     }
 }
 
-/// Whether a server presented the certificate of an authority as its own. Its dates were checked before.
+/// Whether the error means that a server presented a CA certificate as its own. The validity period is
+/// checked before this error is raised.
 pub(super) fn is_authority(error: &Error) -> bool {
     matches!(error, Error::InvalidCertificate(CertificateError::Other(other))
         if other.to_string() == "CaUsedAsEndEntity")

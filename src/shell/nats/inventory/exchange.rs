@@ -1,11 +1,13 @@
-//! How a command gets the inventory of a running watcher.
+//! Transfers a running watcher's inventory to a command.
 //!
-//! The subject is one of the watchers' own, so it needs no further permission and, unlike the micro service,
-//! is offered in no other account. A request holds an offset, and the reply the next bytes of the gzipped
-//! JSON; none at the end. If the inventory changes between two pages, the checksum of gzip fails.
+//! The subject is under `<prefix>.watcher`, so it needs no additional permission and, unlike the micro
+//! service, isn't offered in other accounts. A request contains an offset, and the reply contains the next
+//! chunk of the gzipped JSON, or is empty at the end. If the inventory changes between chunks, the gzip
+//! checksum fails.
 //!
-//! Replies use such a subject, too. A watcher gets each request twice, once through `<prefix>.watcher.*`, and
-//! the server then refuses the reply that `allow_responses` would permit (measured on 2.15.1).
+//! Reply subjects are under `<prefix>.watcher` too, because `allow_responses` doesn't work here. A watcher
+//! receives each request a second time through `<prefix>.watcher.*`, after which the server denies the reply
+//! (measured on 2.15.1).
 
 use std::io::{BufReader, Read};
 use std::time::Duration;
@@ -24,20 +26,21 @@ use crate::shell::nats::connect::Link;
 use crate::shell::nats::request::OpenRequest;
 use crate::shell::nats::request::run_blocking;
 
-/// The largest page, in bytes: small enough not to hold up the observing connection.
+/// The maximum chunk size in bytes, which is small enough not to delay the polling connection.
 const PAGE_MAX: usize = 64 << 10;
 /// The largest inventory, packed or not, in bytes.
 const BYTES_MAX: usize = 64 << 20;
-/// How long a watcher may take for a page.
+/// How long to wait for each chunk.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How often to begin while a server has failed. The watcher that gets a request may be on the very host that has failed.
+/// How many times to attempt the transfer while a server is down, because the watcher that receives a request
+/// may be on the failed host.
 const TRIES: usize = 3;
 
 fn subject(prefix: &str) -> String {
     format!("{prefix}.watcher.inventory")
 }
 
-/// Answers requests from the time that there is an inventory.
+/// Waits for the first inventory, and then serves requests.
 pub(super) async fn serve(client: Client, prefix: String, mut current: watch::Receiver<Inventories>) {
     if current.wait_for(|inventories| !inventories.is_empty()).await.is_err() {
         return;
@@ -65,7 +68,7 @@ fn pack(inventories: &Inventories) -> std::io::Result<Vec<u8>> {
     Ok(packed)
 }
 
-/// Returns the inventories of any watcher; `None` if none answers.
+/// Returns the inventories of any one watcher, or `None` if no watcher responds.
 pub(super) async fn fetch(link: &mut Link, prefix: &str, has_failed: bool) -> Option<Inventories> {
     let client = link.client.clone();
     let tries = async {
@@ -84,7 +87,7 @@ pub(super) async fn fetch(link: &mut Link, prefix: &str, has_failed: bool) -> Op
     }
 }
 
-/// Returns the pages that arrive in time; `None` if no watcher runs.
+/// Returns the chunks that arrive in time, concatenated, or `None` if no watcher is running.
 async fn pages(client: &Client, prefix: &str) -> Option<Vec<u8>> {
     let inbox = format!("{}-{}", subject(prefix), client.new_inbox().rsplit('.').next()?);
     let mut packed = Vec::new();

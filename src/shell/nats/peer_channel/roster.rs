@@ -1,8 +1,9 @@
-//! What watchers exchange for their status pages alone: their hosts, and the page of the active one.
+//! The data that watchers exchange only for their status pages: their host names, and the active watcher's
+//! status.
 //!
-//! A reserve asks for the page on `<prefix>.watcher.page`, which needs no further permission. Watchers that
-//! tell no host would count such a request as a lost message, so the active one invites requests only while
-//! none of those hears that subject.
+//! A reserve requests the status on `<prefix>.watcher.page`, which needs no additional permission. Older
+//! watchers, which send no host name, would count that request as a lost message. The active watcher
+//! therefore offers its status only while none of them subscribes to the subject.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,26 +22,27 @@ use crate::shell::host::HOST;
 use crate::shell::nats::service::is_allowed_reply_subject;
 use crate::watcher::election::{PeerMessage, Role};
 
-/// How many watchers are remembered, and how many may wait for the page.
+/// The maximum number of known watchers, and of pending status requests.
 const WATCHERS_MAX: usize = 1_024;
-/// How many watchers a page lists.
+/// The maximum number of watchers that the status page lists.
 const LISTED_MAX: usize = 32;
 /// The longest name of a watcher, a host or a server, in bytes.
 const NAME_MAX: usize = 128;
-/// How long a reserve waits for the page. The active watcher answers after its next epoch, or within 3 s.
+/// How long a reserve waits for the status. The active watcher responds after its next epoch, or within 3 s.
 const TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Further fields of a message between watchers. A part of a state has no room for them.
+/// The fields that the roster adds to a watcher message. They are omitted from state chunks, which have no
+/// room.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct RosterFields {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     host: Option<String>,
-    /// Whether the sender may be asked for its page.
+    /// Whether the sender accepts requests for its status page data.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     page: bool,
 }
 
-/// The watchers that were heard lately, including this one.
+/// The watchers that have sent a message recently, including this one.
 #[derive(Clone, Debug)]
 pub(crate) struct Roster {
     client: Client,
@@ -52,7 +54,7 @@ pub(crate) struct Roster {
 #[derive(Debug, Default)]
 struct KnownWatchers {
     watchers: BTreeMap<String, Entry>,
-    /// Where to send the next page.
+    /// The reply subjects of the pending status requests.
     waiting: Vec<Subject>,
 }
 
@@ -79,7 +81,7 @@ impl Roster {
         known
     }
 
-    /// Returns what to add to a message of this watcher.
+    /// Returns the roster's fields for an outgoing message.
     pub(super) fn extra_fields(&self, message: &PeerMessage) -> RosterFields {
         if message.chunk.is_some() {
             return RosterFields::default();
@@ -89,7 +91,7 @@ impl Roster {
         RosterFields { host: Some(HOST.clone()), page }
     }
 
-    /// Notes the sender of a message.
+    /// Updates the sender's entry, or removes it if the sender is shutting down.
     pub(super) fn record_sender(&self, message: &PeerMessage, payload: &[u8]) {
         if message.chunk.is_some() {
             return;
@@ -99,7 +101,7 @@ impl Roster {
         let [instance, name, server] = [&message.instance, &message.name, &message.server].map(short);
         let watchers = &mut self.lock().watchers;
         watchers.remove(&instance);
-        // The last places are kept for those that matter most.
+        // Reserves and joining watchers must leave room for the active watcher and its standbys.
         let room = if role == Role::Reserve || role == Role::Joining {
             WATCHERS_MAX - LISTED_MAX
         } else {
@@ -116,7 +118,7 @@ impl Roster {
         }
     }
 
-    /// Returns the first watchers: the active one, its standbys, and then the others.
+    /// Returns up to [`LISTED_MAX`] watchers: the active one, its standbys, and then the others.
     pub(crate) fn watchers(&self) -> Vec<ListedWatcher> {
         let known = self.current();
         let mut entries: Vec<&Entry> = known.watchers.values().collect();
@@ -124,7 +126,7 @@ impl Roster {
         entries.into_iter().take(LISTED_MAX).map(|entry| entry.watcher.clone()).collect()
     }
 
-    /// Notes a request for the page. Returns false for every other message.
+    /// Queues the message if it is a status request. Returns false for any other message.
     pub(super) fn queue_status_request(&self, message: &Message) -> bool {
         let is_request = message.subject.strip_prefix(&self.prefix) == Some("watcher.page");
         let waiting = &mut self.lock().waiting;
@@ -135,7 +137,8 @@ impl Roster {
         is_request
     }
 
-    /// Ends all waiting requests: with the page, if there is one. It is made only if somebody waits.
+    /// Responds to all pending status requests, or drops them if `page` returns `None`. `page` is only called
+    /// if a request is pending.
     pub(crate) fn serve_status(&self, page: impl FnOnce() -> Option<RelayedStatus>) {
         let waiting = std::mem::take(&mut self.lock().waiting);
         let page = (!waiting.is_empty()).then(page).flatten();
@@ -152,10 +155,10 @@ impl Roster {
         }));
     }
 
-    /// Asks the active watcher for its next page.
+    /// Requests the status page data from the active watcher.
     pub(crate) async fn request_status(&self) -> Option<RelayedStatus> {
         self.current().watchers.values().any(|entry| entry.serves_status).then_some(())?;
-        // An inbox of its own ends with the request, also if no reply comes.
+        // Use a dedicated inbox, which is cleaned up even if no reply arrives.
         let request = async_nats::Request::new().inbox(self.client.new_inbox());
         let reply = self.client.send_request(format!("{}watcher.page", self.prefix), request);
         serde_json::from_slice(&timeout(TIMEOUT, reply).await.ok()?.ok()?.payload).ok()

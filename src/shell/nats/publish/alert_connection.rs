@@ -1,5 +1,5 @@
-//! The connection for events: the observing connection, or a separate one into the account of the
-//! subscribers.
+//! The connection on which events are published: either the polling connection, or a separate one in the
+//! subscribers' account.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -14,25 +14,24 @@ use crate::shell::failure::Failure;
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::{FailoverHandle, Link, LinkEvent, Retry, connect};
 
-/// When to try again after the configuration could not be used.
+/// The retry interval after a configuration error, such as a missing credentials file.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The connection that events are published on.
 #[derive(Debug)]
 pub enum AlertConnection {
-    /// The observing connection.
+    /// The connection that is also used for polling.
     Shared(Client),
     /// A separate connection.
     Own(Own),
 }
 
-/// A connection that is made in the background and reconnects by itself. Nothing waits for it.
+/// A separate alert connection, which connects and reconnects in the background without blocking the watcher.
 #[derive(Debug)]
 pub struct Own {
     link: Option<Link>,
     /// Whether [`AlertConnection::lend`] has returned its client.
     lent: bool,
-    /// The prefix of its inboxes.
     inbox_prefix: String,
     /// The task that connects; empty once it is done.
     connecting: JoinSet<Link>,
@@ -44,7 +43,8 @@ impl AlertConnection {
         Self::following_majority(config, watch::Sender::default().subscribe())
     }
 
-    /// Starts a separate connection that moves to the servers with these ids, whenever there are some.
+    /// Starts a separate connection that fails over to one of the server IDs in `majority` whenever that set
+    /// is not empty.
     pub(crate) fn following_majority(
         config: ConnectConfig,
         majority: watch::Receiver<BTreeSet<String>>,
@@ -59,7 +59,7 @@ impl AlertConnection {
         Self::Own(Own { link: None, lent: false, inbox_prefix, connecting })
     }
 
-    /// Whether this is the observing connection, whose events are handled elsewhere.
+    /// Whether this is the polling connection, whose connection events are handled by the collector.
     pub fn is_shared(&self) -> bool {
         matches!(self, Self::Shared(_))
     }
@@ -103,8 +103,7 @@ impl AlertConnection {
         }
     }
 
-    /// Returns the next event of the separate connection; the first one is that it has connected. Dropping
-    /// the future loses nothing.
+    /// Returns the next connection event of the separate connection, starting with `Connected`. Cancel safe.
     pub async fn news(&mut self) -> LinkEvent {
         let Self::Own(own) = self else { return std::future::pending().await };
         while own.link.is_none()
@@ -122,7 +121,8 @@ impl AlertConnection {
     }
 }
 
-/// Leaves a server that the watcher does not hear: it would accept alerts and pass them on to nobody.
+/// Fails over from a server that is outside the responding majority. A partitioned server would accept alerts
+/// without delivering them to the subscribers.
 async fn follow_majority(mut majority: watch::Receiver<BTreeSet<String>>, failover_handle: FailoverHandle) {
     while majority.changed().await.is_ok() {
         let ids = majority.borrow_and_update().clone();

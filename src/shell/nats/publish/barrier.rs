@@ -1,52 +1,54 @@
-//! Confirms that the events on a separate alert connection have arrived.
+//! Confirms that the server has received the events published on a separate alert connection. Core NATS has
+//! no acknowledgements, so an alert written just before a disconnect would otherwise be lost silently.
 //!
-//! A server handles the messages of one connection in order. So any response to a request proves that the
-//! server has taken the events before it: a reply, "no responders" (503), and even a refusal. The barrier
-//! therefore needs only the permission to receive replies on its inbox. Without the permission to publish the
-//! request, the server logs a violation each time.
+//! A server processes each connection in order, so any response to a later request proves that it has
+//! received the events: a reply, "no responders" (503), or even a permission denial. The barrier therefore
+//! only needs permission to subscribe to its inbox. Without permission to publish the request, the server
+//! logs a violation each time.
 //!
-//! The client may send a request again on its next connection, where it proves nothing about events that were
-//! lost with the last one. A reply therefore counts only on the connection on which the request was made. A
-//! refusal names only the subject, so it counts only for a subject that is used once.
+//! The client may resend a request after a reconnect, where it proves nothing about events on the old
+//! connection. A reply therefore counts only on the connection on which the request was made. A denial names
+//! only the subject, so it counts only if that subject is unique to the request.
 
 use async_nats::Client;
 use async_nats::client::RequestErrorKind;
 use tokio::task::JoinSet;
 
-/// The connected server answers this request for every user of every account. Source: nats-server 2.10 to
+/// The connected server responds to this request for every user in every account. Source: nats-server 2.10 to
 /// 2.15, `server/events.go` (`userDirectReqSubj`).
 pub(super) const SUBJECT: &str = crate::tools::doctor::user_info::USER_INFO;
 
-/// What the refusal of a subject means.
+/// What a permission denial proves about the events published before the barrier request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DenialMeaning {
-    /// The current request was refused: the server has taken the events before it.
+    /// The pending request was denied, so the server has received the events before it.
     Passed,
-    /// A request was refused, but perhaps not the current one.
+    /// A barrier request was denied, but possibly an earlier one.
     Inconclusive {
-        /// Whether this is the first refusal.
+        /// Whether this is the first denial of a barrier request.
         is_first: bool,
     },
-    /// Another subject was refused.
+    /// The denied subject is unrelated to the barrier.
     Other,
 }
 
-/// At most one open request behind the events. Dropping this cancels it.
+/// A request sent after a batch of events to confirm them. At most one is pending, and dropping this cancels
+/// it.
 #[derive(Debug, Default)]
 pub(super) struct Barrier {
     requesting: JoinSet<(u64, bool)>,
-    /// Whether the server refuses the request.
+    /// Whether the server has denied permission for the request.
     denied: bool,
     number: u64,
 }
 
 impl Barrier {
-    /// Whether a reply is awaited. It would not cover what is published in the meantime.
+    /// Whether a request is awaiting its reply. The reply won't confirm events published after the request.
     pub(super) fn is_pending(&self) -> bool {
         !self.requesting.is_empty()
     }
 
-    /// Sends a request behind everything that was published on this connection, which is the `generation`th.
+    /// Sends a request that confirms everything published so far on the connection with this `generation`.
     pub(super) fn send(&mut self, client: Client, generation: u64) {
         self.number += 1;
         let subject = self.subject();
@@ -55,20 +57,20 @@ impl Barrier {
                 Ok(_) => true,
                 Err(error) => error.kind() == RequestErrorKind::NoResponders,
             };
-            // The refusal of an event is sent before the reply, but arrives over another channel: let it
-            // arrive first.
+            // The server sends the denial of an event before this reply, but the client delivers it on
+            // another channel. Yield so that it arrives first.
             tokio::task::yield_now().await;
             (generation, responded)
         });
     }
 
-    /// Returns the subject of the current request. A user who may not publish to [`SUBJECT`] is refused on
-    /// any subject below it, too, so each request can have its own.
+    /// Returns the subject of the current request. A user who may not publish to [`SUBJECT`] is also denied
+    /// the subjects below it, so each request can then use a unique one.
     fn subject(&self) -> String {
         if self.denied { format!("{SUBJECT}.{}", self.number) } else { SUBJECT.to_owned() }
     }
 
-    /// Handles a refusal by the server. Returns what it proves about the events before the request.
+    /// Handles a permission denial, and returns what it proves about the events before the request.
     pub(super) fn handle_denial(&mut self, subject: &str) -> DenialMeaning {
         if !subject.starts_with(SUBJECT) {
             return DenialMeaning::Other;
@@ -81,8 +83,8 @@ impl Barrier {
         if is_current { DenialMeaning::Passed } else { DenialMeaning::Inconclusive { is_first } }
     }
 
-    /// Returns the generation of the request, and whether it was answered in time. Waits forever without a
-    /// request. Dropping the future loses nothing.
+    /// Returns the connection generation of the pending request, and whether the server responded in time.
+    /// Waits forever if no request is pending. Cancel safe.
     pub(super) async fn passed(&mut self) -> (u64, bool) {
         while let Some(joined) = self.requesting.join_next().await {
             if let Ok(passed) = joined {
@@ -118,7 +120,7 @@ mod tests {
         let second = up(&mut barrier);
         barrier.cancel();
         let third = up(&mut barrier);
-        // Both were in flight when the connection broke.
+        // The first two requests were in flight during a disconnect, so their denials prove nothing.
         assert_eq!(barrier.handle_denial(&first), DenialMeaning::Inconclusive { is_first: false });
         assert_eq!(barrier.handle_denial(&second), DenialMeaning::Inconclusive { is_first: false });
         assert!(barrier.is_pending());

@@ -22,11 +22,12 @@ struct PubAckError {
     description: String,
 }
 
-/// Nobody answered. A missing stream looks like this if the subject has other subscribers.
+/// The reason given for a timeout. A missing stream also causes a timeout if the subject has other
+/// subscribers.
 const ACK_TIMEOUT_REASON: &str = "no stream acknowledged it in time";
 const SEE_STREAM: &str = "check `nats stream report` and the limits of the stream";
 
-/// Returns what to do when no stream answers.
+/// Returns the hint for when no stream responds.
 fn no_stream(prefix: &str) -> String {
     format!(
         "create a stream with `nats stream add ALERTS --subjects '{prefix}.alert.>' --defaults`, or check \

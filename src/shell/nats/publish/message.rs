@@ -9,15 +9,14 @@ use crate::publish::event::Outgoing;
 
 /// The outcome of publishing a message.
 pub(super) enum PublishResult {
-    /// The client has accepted it.
+    /// The client has accepted the message.
     Done,
-    /// The client does not accept it now.
+    /// The client can't accept the message now, but a retry may succeed.
     NotNow,
-    /// No client will ever accept it, for this reason.
+    /// The message can never be published, for this reason.
     Never(String),
 }
 
-/// Publishes an event.
 pub(super) async fn publish(client: &Client, outgoing: &Outgoing) -> PublishResult {
     let payload = match serde_json::to_vec(&outgoing.document()) {
         Ok(payload) => payload,
@@ -34,7 +33,6 @@ pub(super) async fn publish(client: &Client, outgoing: &Outgoing) -> PublishResu
     }
 }
 
-/// Returns the headers of an event.
 pub(super) fn headers_of(outgoing: &Outgoing) -> HeaderMap {
     header_map(outgoing.sent_headers())
 }

@@ -12,7 +12,7 @@ async fn slow_connection_applies_backpressure() {
     let (reports, mut reported) = mpsc::channel(16);
     let publisher = Publisher::start(AlertConnection::Shared(client), Clock::new(), "metawatch", reports);
     let mut event: AlertEvent = serde_json::from_str(FIRING).expect("an event");
-    // All of them are much more than the buffers of the two systems hold.
+    // Make the batch much larger than the socket buffers on both sides.
     event.summary = "x".repeat(100_000);
     let subject = "metawatch.alert.META_001.default.s3.firing".to_owned();
     let outgoing = Outgoing { subject, headers: Vec::new(), event };

@@ -1,5 +1,6 @@
-//! Requests for the history. They come on `<prefix>.history`, or inside a request on `<prefix>.alerts`.
-//! metawatch itself asks the second way, which every login that may offer the service allows.
+//! Handles history requests, which arrive on `<prefix>.history` or wrapped in a request to `<prefix>.alerts`.
+//! metawatch itself uses the second form, which works with the permissions of any watcher that offers the
+//! service.
 
 use bytes::Bytes;
 use serde::Deserialize;
@@ -8,7 +9,7 @@ use super::{BUSY, EndpointKind, Request, Requests, service_error, to_json};
 use crate::publish::history::HistoryQuery;
 use crate::watcher::daemon::Daemon;
 
-/// Each reply is written anew, and may be large.
+/// The rate limit for history requests, whose replies aren't cached and can be large.
 const REPLIES_PER_SECOND: u32 = 16;
 
 #[derive(Deserialize)]
@@ -22,7 +23,7 @@ pub(in crate::shell) fn request(prefix: &str, query: &HistoryQuery) -> (String, 
 }
 
 impl Requests {
-    /// Answers a request for the history. Any other request is handed back.
+    /// Responds to a history request. Any other request is returned to the caller.
     pub(in crate::shell) fn serve_history(&mut self, incoming: Request, daemon: &Daemon) -> Option<Request> {
         let query = match (incoming.kind, serde_json::from_slice(&incoming.body)) {
             (EndpointKind::Alerts, Ok(HistoryEnvelope { history })) => Ok(history),

@@ -25,17 +25,17 @@ use crate::shell::clock::Clock;
 const NAME: &str = "metawatch";
 const DESCRIPTION: &str =
     "Watches the JetStream meta group: view, alerts, check, history, impact, ok-to-stop";
-/// The queue group. If several watchers run, one of them answers.
+/// The queue group, which ensures that only one of several watchers responds.
 pub(super) const QUEUE: &str = "q";
 
-/// The requests that every micro service answers.
+/// The discovery requests that every micro service supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verb {
-    /// Who is there?
+    /// Identifies the service instance.
     Ping,
-    /// What is offered?
+    /// Lists the endpoints.
     Info,
-    /// How many requests were there?
+    /// Reports the request statistics of each endpoint.
     Stats,
 }
 
@@ -179,7 +179,7 @@ impl MicroService {
         serde_json::to_vec(&self.describe(verb))
     }
 
-    /// Answers the requests for `verb` until the subscription ends.
+    /// Responds to the requests for `verb` until the subscription ends.
     pub(super) async fn serve(self: Arc<Self>, verb: Verb, mut incoming: Subscriber, policy: ReplyPolicy) {
         while let Some(message) = incoming.next().await {
             let Some(reply) = policy.reply_of(&message) else { continue };
@@ -235,7 +235,8 @@ pub(super) async fn deliver(policy: ReplyPolicy, clock: Clock, mut responses: mp
             Ok(body) => client.publish(pending.reply, body).await,
             Err(ServiceError { code, why }) => {
                 let mut headers = HeaderMap::new();
-                // It may quote the request. `nats req --raw` shows only the body.
+                // Escape the error, which may quote the request. Repeat it in the body, because
+                // `nats req --raw` doesn't show headers.
                 let why = printable(&why);
                 let body = serde_json::json!({"error": {"code": code, "description": why}}).to_string();
                 headers.insert("Nats-Service-Error", &*why);

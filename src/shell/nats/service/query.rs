@@ -1,4 +1,5 @@
-//! The requests that need a fresh list of streams and consumers, and their answers.
+//! Parses `impact` and `ok-to-stop` requests, which need a fresh list of streams and consumers, and builds
+//! their responses.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -12,11 +13,12 @@ use crate::decide::stop_gate::StopRequest;
 use crate::observe::view::ClusterView;
 use crate::tools::asset_reports::ImpactList;
 
-/// What an entry of a list may say of an asset that must not be named. Reasons can quote names.
+/// The fields of an asset that are kept with `--no-asset-names`. Reasons are dropped too, because they can
+/// contain names.
 const ANONYMOUS_FIELDS: [&str; 8] =
     ["group", "state", "replicas", "online", "in_sync", "needed", "loses_messages", "broken"];
 
-/// What is asked.
+/// A parsed `impact` or `ok-to-stop` request.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum AssetQuery {
     Impact(AssetFilter),
@@ -41,7 +43,7 @@ impl AssetQuery {
         Ok(Self::OkToStop(stop))
     }
 
-    /// Whether its answer would show that an account or a stream exists.
+    /// Whether the response would reveal that a particular account or stream exists.
     pub(super) fn names_assets(&self) -> bool {
         match self {
             Self::Impact(filter) => *filter != AssetFilter::default(),
@@ -54,7 +56,7 @@ fn read<'a, T: Deserialize<'a>>(body: &'a [u8], example: &str) -> Result<T, Serv
     if body.len() > BODY_MAX {
         return Err(malformed(&format!("the request has more than {BODY_MAX} bytes"), example));
     }
-    // A struct can be read from an array, too.
+    // serde would also deserialize the struct from an array.
     if !body.trim_ascii().starts_with(b"{") {
         return Err(malformed("the request is not a JSON object", example));
     }
@@ -65,7 +67,7 @@ fn malformed(why: &str, example: &str) -> ServiceError {
     ServiceError { code: 400, why: format!("{}; for example, send {example}", shortened(why, 200)) }
 }
 
-/// Returns the answer of `metawatch impact` for a selection.
+/// Returns the output of `metawatch impact` for the assets that match `filter`.
 pub(super) fn impact(
     filter: &AssetFilter,
     view: &ClusterView,
@@ -75,7 +77,7 @@ pub(super) fn impact(
     if reports.is_empty() {
         return service_error(503, "no peer has listed its streams; try again");
     }
-    // An empty list for a mistyped name would be an all-clear.
+    // For a mistyped name, an empty list would wrongly suggest that nothing is affected.
     if *filter != AssetFilter::default() && !reports.values().any(|report| report.holds(filter)) {
         let why =
             "unknown account or stream; check the spelling, or send {} to list everything that is affected";
@@ -84,7 +86,7 @@ pub(super) fn impact(
     response(&ImpactList::new(view, reports).only(filter), names)
 }
 
-/// Writes an answer, with or without the names of assets.
+/// Serializes a response, and removes the names of assets unless `names` is set.
 pub(super) fn response(document: &impl Serialize, names: bool) -> Result<Bytes, ServiceError> {
     if names {
         return to_json(document);

@@ -1,7 +1,8 @@
-//! Answers `impact` and `ok-to-stop` in rounds. A round takes the requests that wait, asks the servers once for
-//! all of them, and is followed by a rest.
+//! Serves `impact` and `ok-to-stop` in rounds, so that a burst of requests can't overload the servers. A
+//! round dequeues all waiting requests, queries the servers once for all of them, and then pauses.
 //!
-//! **Invariant:** a round asks the servers only after it has taken its requests.
+//! **Invariant:** a round queries the servers only after it has dequeued its requests. Otherwise a script
+//! that stops s1 and then checks s2 could get an approval based on data from before s1 stopped.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -35,12 +36,13 @@ use crate::tools::stop_report::StopReport;
 
 /// How many requests may wait for a round.
 const WAITING_MAX: usize = 128;
-/// The shortest rest. After a longer round it is as long as that, because the cost to the servers grows with it.
+/// The minimum pause between rounds. A longer round is followed by an equally long pause, to limit the load
+/// on the servers.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 
 /// The result of an epoch, and the alerts after it.
 type Epoch = (EpochResult, AlertTable);
-/// Each question, and those who wait for its answer.
+/// The waiting requests, grouped by identical query.
 type Batch = BTreeMap<AssetQuery, Vec<Request>>;
 
 /// The watcher's end of the task that runs the rounds. Dropping it ends the task.
@@ -103,7 +105,7 @@ impl Rounds {
         Self { queue: RequestQueue { waiting, options }, epoch_requests, epoch_request: None, _task: task }
     }
 
-    /// Returns when a round wants a new epoch. Dropping the future loses nothing.
+    /// Returns when a round wants a new epoch. Cancel safe.
     pub(crate) async fn epoch_wanted(&mut self) -> Option<()> {
         self.epoch_request = Some(self.epoch_requests.recv().await?);
         Some(())
@@ -147,8 +149,9 @@ impl Worker {
         }
     }
 
-    /// Returns an epoch that opens after this time; `None` if this watcher runs none any more. If it `settles`,
-    /// a peer that has just fallen silent gets its verdict first, as in the command.
+    /// Waits for an epoch that opens at or after `began`. Returns `None` if this watcher has stopped polling.
+    /// With `settles`, also waits for the verdict on a peer that has just stopped responding, as the command
+    /// does.
     async fn epoch_after(&self, began: Stamp, settles: bool) -> Option<Epoch> {
         let (mut settled, mut epochs) = (Settled::default(), 0);
         loop {
@@ -168,7 +171,8 @@ impl Worker {
         }
     }
 
-    /// Returns the critical alerts after a new epoch. Those from before the lists would lack what has happened since.
+    /// Returns the critical alerts after a new epoch. An earlier epoch would miss failures that happened
+    /// while the streams were being listed.
     async fn own_alerts(&self) -> WatcherResponse {
         let asked = self.clock.now();
         let Some((result, table)) = self.epoch_after(asked, false).await else {
@@ -218,9 +222,9 @@ impl Worker {
                 }
             }
         };
-        // Judging thousands of streams must not hold up the epochs.
+        // Evaluating thousands of streams must not delay the epochs.
         run_blocking(move || {
-            // The evidence for the stops is ageing, so they come first.
+            // Reverse order puts the `ok-to-stop` queries first, because their evidence expires.
             for (query, waiting) in batch.into_iter().rev() {
                 let response = response(&query);
                 waiting.into_iter().for_each(|request| request.respond(response.clone()));
@@ -230,7 +234,7 @@ impl Worker {
     }
 }
 
-/// Whether a silent peer still counts as online for lack of a verdict.
+/// Whether an unresponsive peer still counts as online because it has no verdict yet.
 fn has_undecided_peer(Step { view, findings, .. }: &Step) -> bool {
     check::by_group(view, findings).any(|(group, found)| {
         let mut unknown = check::peers_of(found).filter(|finding| finding.verdict == Verdict::Unknown);

@@ -100,6 +100,7 @@ fn check_request_waits_for_fresh_epoch() {
     assert_eq!(sent.len(), 1);
 }
 
+/// Excess requests are rejected without blocking, even if the connection accepts no responses.
 #[test]
 fn request_queue_is_bounded() {
     let mut requests = Requests::new(Clock::new());
@@ -133,7 +134,7 @@ fn standby_rejects_requests_with_503() {
     assert!(requests.take(check(), None, 0, &alerts));
 }
 
-/// Returns the result of an epoch in which nobody answers.
+/// Returns the result of an epoch with no responders.
 fn step() -> Step {
     let mut pipeline = Pipeline::new(Settings {
         rules: crate::base::rules::Rules::default(),
