@@ -1,5 +1,5 @@
-//! Receives alerts and heartbeats and posts them as [`crate::tools::forward`] decides, each post in a task of its
-//! own.
+//! Receives alerts and heartbeats and posts them as [`crate::tools::forward`] decides, each post in a task of
+//! its own.
 
 mod format;
 mod ping;
@@ -38,9 +38,9 @@ use saver::Saver;
 use setup::receivers;
 use subscriptions::Subscriptions;
 
-/// How long it may take to post what is left after the command was stopped.
+/// How long a shutdown waits for queued notifications to be delivered.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long it may then take to write the state file.
+/// How long a shutdown waits for the state file to be written.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Where alerts are posted to, and how.
@@ -50,34 +50,33 @@ pub struct ForwardOptions {
     pub prefix: String,
     /// Which alerts are forwarded.
     pub rules: ForwardRules,
-    /// Addresses of Alertmanagers, or pointers to them such as `env://NAME`.
+    /// Alertmanager URLs, or references to them such as `env://NAME`.
     pub alertmanagers: Vec<Secret>,
-    /// Addresses of webhooks, or pointers to them.
+    /// Webhook URLs, or references to them such as `env://NAME`.
     pub webhooks: Vec<Secret>,
     /// Headers for Alertmanagers, as `Name: value`.
     pub alertmanager_headers: Vec<Secret>,
     /// Headers for webhooks.
     pub webhook_headers: Vec<Secret>,
-    /// Authorities to trust besides the public ones.
+    /// A file with CA certificates to trust in addition to the public ones.
     pub tls_ca: Option<PathBuf>,
     /// Where undelivered alerts are saved; `None` for the default place.
     pub state: Option<StateLocation>,
 }
 
-/// The configuration of a forwarder.
 #[derive(Clone, Debug)]
 pub(crate) struct ForwardConfig {
     pub(crate) options: ForwardOptions,
-    /// Addresses of incoming webhooks of Slack, or pointers to them.
+    /// Slack incoming webhook URLs, or references to them such as `env://NAME`.
     pub(crate) slack: Vec<Secret>,
-    /// Routing keys of PagerDuty, or pointers to them.
+    /// PagerDuty routing keys, or references to them such as `env://NAME`.
     pub(crate) pagerduty: Vec<Secret>,
     pub(crate) pagerduty_url: Option<Secret>,
-    /// One for all webhooks, or one for each.
+    /// Body templates: either one for all webhooks, or one per webhook.
     pub(crate) templates: Vec<PathBuf>,
-    /// Whether webhooks and Slack get only what PagerDuty gets.
+    /// Whether webhooks and Slack get only pages and their resolutions, as PagerDuty does.
     pub(crate) only_critical: bool,
-    /// The URL of a dead man's switch, or a pointer to it.
+    /// The URL of a dead man's switch, or a reference to it such as `env://NAME`.
     pub(crate) ping_url: Option<Secret>,
 }
 
@@ -174,7 +173,8 @@ async fn warn_outside_system_account(link: FailoverHandle) {
     }
 }
 
-/// Posts a test alert to every receiver. Returns the name of each, its answer, and what it says if it refuses.
+/// Posts a test alert to every receiver. Returns each receiver's name, its response, and the start of the
+/// response body if the post failed.
 pub(crate) async fn test(
     config: &ForwardConfig,
     env: &Env,
@@ -204,7 +204,8 @@ pub(crate) async fn test(
     Ok(answers)
 }
 
-/// Calls `--ping-url` once, if it is given. Returns the name of its service, and why it did not accept the ping.
+/// Calls `--ping-url` once, if it is given. Returns the name of its service, and why it did not accept the
+/// ping.
 pub(crate) async fn test_ping(
     config: &ForwardConfig,
     env: &Env,
@@ -244,7 +245,7 @@ struct Driver {
 enum Never {}
 
 impl Driver {
-    /// Returns the line for the service manager.
+    /// Returns the status line for systemd.
     fn status(&self, link: ConnectionStatus) -> String {
         let names = self.receivers.iter().map(|receiver| receiver.name.clone());
         match link {
@@ -256,7 +257,7 @@ impl Driver {
         }
     }
 
-    /// Does what is due, again and again, while the first connection is being made.
+    /// Keeps running timers and sending posts while the first NATS connection is being established.
     async fn run_while_connecting(&mut self, mut status_updates: watch::Receiver<ConnectionStatus>) -> Never {
         loop {
             if self.step(status_updates.changed()).await.is_some() {
@@ -265,8 +266,8 @@ impl Driver {
         }
     }
 
-    /// Does what is due, then waits for the first of these: `next`, the answer to a post, or the time when
-    /// something is due.
+    /// Sends the posts that are due, and then waits for `next`, a response or a timer. Returns `Some` only if
+    /// `next` completed.
     async fn step<T>(&mut self, next: impl Future<Output = T>) -> Option<T> {
         let now = self.clock.now();
         while let Some(post) = self.forward.poll_post(now) {
@@ -304,7 +305,7 @@ impl Driver {
         }
     }
 
-    /// Posts what is left, as far as time allows, and writes the state file.
+    /// Delivers the queued notifications, as far as time allows, and writes the state file.
     async fn shut_down(mut self) {
         self.pinger = None;
         let posting = async {

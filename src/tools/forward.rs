@@ -1,36 +1,47 @@
-//! Forwards alerts to receivers that notify people: decides what to post where and when.
+//! The core of the forwarder: decides which notifications to post to which receiver, and when.
 //!
-//! This is a pure state machine. `shell::forward` receives the alerts and heartbeats, posts what
-//! `poll_post` returns, and reports the answer to `handle_response`. It follows state: it knows which
-//! alerts are open and what each receiver has accepted, and posts the difference. Events make that quick, and
-//! heartbeats make it right (`reconcile`).
+//! This is a pure state machine. `shell::forward` feeds it alert events and heartbeats, sends the HTTP
+//! requests ("posts") that `poll_post` returns, and passes each response to `handle_response`. It tracks
+//! which alerts are open and what each receiver has accepted, and posts the difference. Events update that
+//! state immediately, and heartbeats correct it if an event was lost (`reconcile`).
 //!
-//! An event becomes a `Notification`, which passes these stages in order. A notice made from heartbeats begins at the
-//! second one, and a notice about missing heartbeats at the third.
+//! In this module, a *page* is a critical alert that wakes someone. An alert is *folded* if it is only a
+//! symptom of a lost quorum, in which case it doesn't page by itself. The *quiet alert* is `MetawatchQuiet`,
+//! which the forwarder raises when the heartbeats stop.
+//!
+//! An event becomes a `Notification`, which passes through these stages in order. A notification that is
+//! derived from heartbeats starts at the second stage, and the quiet alert at the third.
 //!
 //! | stage | module | its job |
 //! |---|---|---|
-//! | `deduplicate` | this one | drops an event that is known already |
-//! | `hold_if_late` | `held` | lets news that may be outdated wait for its end |
-//! | `defer_resolution` | `resolutions` | keeps a page open until the pages that take its place are |
-//! | `fan_out` | this one | updates the open alerts, which Alertmanagers get, and goes to each other receiver |
-//! | `enqueue_if_wanted` | `audience` | queues the notice if the people behind a receiver want it |
-//! | `poll_post` | `receiver` | picks the next post, but no end that the heartbeats contradict (`evidence`) |
-//! | `handle_response` | `receiver` | records an accepted post, or plans the next attempt |
+//! | `deduplicate` | this one | drops an event that was already received |
+//! | `hold_if_late` | `held` | holds a late notification in case its resolution follows |
+//! | `defer_resolution` | `resolutions` | keeps a page open until the pages that replace it are open |
+//! | `fan_out` | this one | updates the Alertmanager alerts, and offers it to the other receivers |
+//! | `enqueue_if_wanted` | `audience` | queues the notification if the receiver wants it |
+//! | `poll_post` | `receiver` | picks the next post, skipping unconfirmed resolutions (`evidence`) |
+//! | `handle_response` | `receiver` | records an accepted post, or schedules a retry |
 //!
-//! It keeps three promises, the most important first: while an outage lasts, a page about it is
-//! open (`resolutions`, `evidence`); every page ends (`orphans`, `expiry`); an outage pages once (`held`, `audience`).
+//! The forwarder makes three promises, in order of importance:
 //!
-//! Four rules let its mistakes heal. What is open is said again (`reconcile`, `silence`, `pacing`). Every wait has a
-//! limit, and concerns only its own group (`resolutions`, `evidence`). A blind watcher is no watcher (`blind`). A
-//! forwarder that starts pages only what is still true (`held`).
+//! 1. While an outage lasts, a page about it is open (`resolutions`, `evidence`).
+//! 2. Every page is eventually resolved (`orphans`, `expiry`).
+//! 3. An outage pages only once (`held`, `audience`).
 //!
-//! If it cannot page at all, it stops calling an outside service, which then pages instead (`ping`).
+//! Four rules let it recover from mistakes:
 //!
-//! **Invariants:** each receiver gets one post at a time, and one that is down delays no other. An event is posted
-//! until the receiver has accepted it, a newer one of its incident has replaced it, or it is dropped, counted
-//! and logged. Every queue has a limit. Undelivered events and open alerts can be saved and restored
-//! ([`SavedForward`]).
+//! - Open alerts are re-sent (`reconcile`, `silence`, `pacing`).
+//! - Every wait has a limit, and affects only its own meta group (`resolutions`, `evidence`).
+//! - A watcher that sees no servers counts as absent (`blind`).
+//! - After a start, only faults that still exist page (`held`).
+//!
+//! If the forwarder cannot page at all, it stops pinging an external service, which then pages instead
+//! (`ping`).
+//!
+//! **Invariants:** each receiver gets one post at a time, and a receiver that is down delays no other. An
+//! event is retried until the receiver accepts it, a newer event of its incident replaces it, or it is
+//! dropped, counted and logged. Every queue is bounded. Undelivered events and open alerts can be saved and
+//! restored ([`SavedForward`]).
 
 mod accepted;
 pub mod alertmanager;
@@ -86,8 +97,8 @@ use systems::{SystemState, Systems};
 
 /// The largest number of open alerts that are tracked.
 const ALERTS_MAX: usize = 1_000;
-/// How often an open page is triggered at PagerDuty. It drops events during a maintenance window, and another
-/// forwarder can resolve a page by mistake.
+/// How often an open page is triggered again at PagerDuty. PagerDuty discards events during a maintenance
+/// window, and another forwarder can resolve a page by mistake.
 const RETRIGGER_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The kind of a receiver.
@@ -99,42 +110,47 @@ pub enum ReceiverKind {
     Webhook,
 }
 
-/// What is forwarded.
+/// Settings that control which alerts are forwarded, and when they expire.
 #[derive(Clone, Debug)]
 pub struct ForwardRules {
-    /// Whether to forward only firing alerts and their ends.
+    /// Whether to forward only firing alerts and their resolutions, omitting suspected alerts
+    /// (`--only-firing`).
     pub only_firing: bool,
-    /// How long open alerts are kept open when nobody is watching any more.
+    /// How long alerts stay open after the heartbeats of their system have stopped (`--keep`).
     pub keep: Duration,
 }
 
-/// A post to send.
+/// An HTTP POST request to send to a receiver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Post {
     /// The index of the receiver.
     pub receiver: usize,
-    /// The id of the event, which is the same for every attempt; `None` if repetitions are harmless.
+    /// The `Idempotency-Key`: the event's ID, which is the same for every retry. `None` for Alertmanager,
+    /// where duplicates are harmless.
     pub key: Option<String>,
     /// The body as JSON.
     pub body: Arc<str>,
 }
 
-/// An alert in its current state.
+/// The current state of an alert, as it is posted to Alertmanager.
 #[derive(Clone, Debug)]
 struct AlertmanagerAlert {
     identity: AlertIdentity,
     annotations: Annotations,
     since: Stamp,
-    /// The number of its last change.
+    /// A version number: the value of `Forward::changes` when this alert last changed.
     state: u64,
     resolved_at: Option<Stamp>,
-    /// The open incidents behind this alert.
+    /// The IDs of the open incidents that share this alert's labels.
     incidents: BTreeSet<String>,
-    /// Whether only another forwarder may have opened it. Its end is then posted once.
+    /// Whether this entry exists only to resolve an alert that another forwarder may have opened. Such a
+    /// resolution is posted once, without repetitions.
     is_foreign: bool,
-    /// Until when an open alert from the state file is not posted, because it may be over.
+    /// Until when an open alert from the state file is held back, because it may have resolved during the
+    /// restart.
     held_until: Option<Stamp>,
-    /// Until when an open alert is not repeated, because it is over and its end waits.
+    /// Until when the alert is not re-sent, because it has already resolved and its resolution is being
+    /// deferred.
     paused_until: Option<Stamp>,
 }
 
@@ -143,11 +159,13 @@ struct AlertmanagerAlert {
 struct OpenIncident {
     identity: AlertIdentity,
     system: Option<String>,
-    /// Whether the last heartbeat gave it a page of its own, although it is folded into a lost quorum.
+    /// Whether the last heartbeat listed this alert as firing independently, although we still have it folded
+    /// into a lost quorum.
     is_listed_as_page: bool,
-    /// When it began, or was last triggered again.
+    /// When the incident was opened, or last re-triggered at PagerDuty.
     posted_at: Stamp,
-    /// The last document about a page. Unlike a heartbeat, it has the impact and the advice.
+    /// The JSON body of the page's latest notification. It is used for re-triggers, because a heartbeat has
+    /// neither the impact nor the advice.
     page_body: Option<Arc<str>>,
 }
 
@@ -161,10 +179,11 @@ impl OpenIncident {
     }
 }
 
-/// The state of everything that is forwarded.
+/// The forwarder's state machine, which tracks the open alerts and each receiver's backlog.
 #[derive(Clone, Debug)]
 pub struct Forward {
-    /// Whether this user may not receive heartbeats. Until one arrives, none is missing.
+    /// Whether the subscription to heartbeats was denied. While this is set, missing heartbeats are not
+    /// reported. Any heartbeat clears it.
     pub deaf: bool,
     rules: ForwardRules,
     started: Stamp,
@@ -174,25 +193,25 @@ pub struct Forward {
     receivers: Vec<Receiver>,
     systems: Systems,
     history_cursor: HistoryCursor,
-    /// The name of the host that this runs on; empty if it is not known.
+    /// The name of the forwarder's host; empty if unknown.
     host: String,
     connection: ConnectionStatus,
     connection_changed_at: Stamp,
     /// How many watchers the last heartbeat counted.
     watchers: u64,
-    /// Late news, by incident.
+    /// Notifications that arrived late and are being held, by incident ID.
     held: BTreeMap<String, HeldNotifications>,
-    /// The ends that wait for the pages that take their place, by incident.
+    /// Resolutions that are held back until the pages that replace them are open, by incident ID.
     deferred_resolutions: BTreeMap<String, DeferredResolution>,
     changes: u64,
-    /// Grows with every change that is worth saving.
+    /// Incremented by every change that should be written to the state file.
     revision: u64,
     /// Whether it was logged that there are too many alerts.
     logged_full: bool,
 }
 
 impl Forward {
-    /// Creates the forwarder for these receivers, each with its name in log lines.
+    /// Creates a forwarder. Each receiver is given as its kind and its name for log lines.
     pub fn new(receivers: Vec<(ReceiverKind, String)>, rules: ForwardRules, now: Stamp) -> Self {
         Self {
             deaf: false,
@@ -216,26 +235,28 @@ impl Forward {
         }
     }
 
-    /// Sets who is behind a receiver.
+    /// Sets whether a receiver is a program, a chat or a pager.
     pub(crate) fn set_audience(&mut self, receiver: usize, audience: ReceiverAudience) {
         if let Some(receiver) = self.receivers.get_mut(receiver) {
             receiver.audience = audience;
         }
     }
 
-    /// Sets the host that a page about a failed connection names.
+    /// Sets the host name that appears in the alert when the forwarder cannot reach NATS.
     pub(crate) fn set_host(&mut self, host: &str) {
         self.host = printable(host).into_owned();
     }
 
-    /// Lets webhooks and chats get only what a pager gets. An Alertmanager routes by the severity itself.
+    /// Applies `--only-critical` to webhooks and chats. Alertmanager is unaffected, because it routes by
+    /// severity itself.
     pub(crate) fn set_only_critical(&mut self) {
         self.receivers.iter_mut().for_each(|receiver| receiver.only_critical = true);
     }
 
     /// Handles a received alert event. `raw` is its original payload.
     pub(crate) fn handle_event(&mut self, event: &AlertEvent, raw: &str, now: Stamp) -> Vec<Line> {
-        // A watcher that was cut off again may report a catch-up while the peer is offline for all others.
+        // A catch-up event must not resolve an open incident. A watcher that is partitioned again may report
+        // that a peer has caught up while that peer is offline for everyone else.
         let is_open = self.incidents.state_of(&event.incident).is_some_and(|state| state != State::Resolved);
         if is_open && Details::of_payload(raw.as_bytes()).recovered_at.is_some() {
             return Vec::new();
@@ -274,7 +295,7 @@ impl Forward {
         self.hold_if_late(notification, before, arrival, now)
     }
 
-    /// Reports a test alert to all receivers.
+    /// Queues a test alert for all receivers.
     pub fn test(&mut self, now: Stamp) -> Vec<Line> {
         self.defer_resolution(Notification::of_test(now), None, now)
     }
@@ -284,7 +305,7 @@ impl Forward {
         self.heartbeat_with_details(heartbeat, &ListDetails::default(), now)
     }
 
-    /// Handles a received heartbeat, with the fields that only its JSON has.
+    /// Handles a received heartbeat. `details` holds the JSON fields that the public `Heartbeat` type omits.
     pub(crate) fn heartbeat_with_details(
         &mut self,
         heartbeat: &Heartbeat,
@@ -313,18 +334,19 @@ impl Forward {
         if answering.any(|(answering, size)| answering < size) {
             self.stop_repeating_resolutions();
         }
-        // Whoever lists an incident answers for it now.
+        // The system's ID may have changed, so assign each listed incident to the system that lists it now.
         for incident in &heartbeat.active {
             if let Some(open_incident) = self.open_incidents.get_mut(&incident.incident) {
                 open_incident.system.clone_from(&heartbeat.system);
             }
         }
         let mut lines = self.record_system_watched(heartbeat, &learned, now);
-        // The last heartbeat under a former id must not hold up the ends that this one allows.
+        // If the system's ID has changed, the last heartbeat under the old ID must not block resolutions.
         self.forget_evidence(now);
         for Missed { incident, before } in learned.missed {
             let notification = Notification::of_incident(&incident, heartbeat, details, now);
-            // One seq can stand for several ends and beginnings, so receivers may know this id already.
+            // An incident can resolve and reopen several times with the same `seq`, so receivers may already
+            // have seen this ID.
             let may_be_known = before == Some(State::Resolved) || incident.state == State::Resolved;
             let notification = if may_be_known { notification.with_unique_id(now) } else { notification };
             lines.extend(self.hold_if_late(notification, before, Arrival::AfterGap, now));
@@ -338,7 +360,7 @@ impl Forward {
         lines
     }
 
-    /// Handles the passing of time. Everything that has arrived by now must have been handled before.
+    /// Runs the timers that are due. The caller must first pass in all messages that have already arrived.
     pub(crate) fn handle_timeout(&mut self, now: Stamp) -> Vec<Line> {
         let expected = self.incidents.expected();
         let mut lines = self.report_missing_heartbeats(now);
@@ -351,7 +373,7 @@ impl Forward {
         lines
     }
 
-    /// Returns the next post, for any receiver that is not busy, and counts it as being sent.
+    /// Returns the next post for any receiver that is not busy, and marks it as in flight.
     pub(crate) fn poll_post(&mut self, now: Stamp) -> Option<Post> {
         let mut receivers = self.receivers.iter_mut().enumerate();
         receivers.find_map(|(receiver, it)| {
@@ -359,13 +381,13 @@ impl Forward {
         })
     }
 
-    /// Whether what a receiver's current post says is over: the incident has ended since, or has begun again. Such a
-    /// post must neither open nor end a page.
+    /// Whether a receiver's in-flight post is outdated, because its incident has since resolved or fired
+    /// again. Such a post must neither open nor resolve a page.
     pub(crate) fn is_already_over(&self, receiver: usize) -> bool {
         self.receivers.get(receiver).is_some_and(|receiver| receiver.is_already_over)
     }
 
-    /// Handles the answer to the current post of this receiver.
+    /// Handles a receiver's response to its in-flight post.
     pub(crate) fn handle_response(&mut self, receiver: usize, answer: &Answer, now: Stamp) -> Vec<Line> {
         let Some(receiver) = self.receivers.get_mut(receiver).filter(|receiver| receiver.in_flight) else {
             return Vec::new();
@@ -377,7 +399,7 @@ impl Forward {
         lines
     }
 
-    /// Records what time it is for a receiver, in nanoseconds since 1970.
+    /// Records the time on an Alertmanager's clock, in nanoseconds since 1970, to correct for clock skew.
     pub(crate) fn set_clock(&mut self, receiver: usize, clock_ns: i64, now: Stamp) {
         if let Some(Receiver { backlog: ReceiverBacklog::States(posted), .. }) =
             self.receivers.get_mut(receiver)
@@ -386,12 +408,12 @@ impl Forward {
         }
     }
 
-    /// Grows with every change that is worth saving.
+    /// Returns a counter that increases whenever the state needs to be saved again.
     pub fn revision(&self) -> u64 {
         self.revision
     }
 
-    /// When there is something to do if nothing is received before.
+    /// Returns when the next timer expires or the next post is due.
     pub fn next_wake(&self, now: Stamp) -> Option<Stamp> {
         let resends = self.systems.iter().filter_map(|(_, system)| self.resend_at(system, now));
         let quiet = self.quiet_at().into_iter().chain(resends);
@@ -413,7 +435,7 @@ impl Forward {
             .min_by_key(|at| at.steady_ns())
     }
 
-    /// Whether every receiver has everything.
+    /// Whether all notifications that are due have been delivered.
     pub fn is_idle(&self, now: Stamp) -> bool {
         self.receivers.iter().all(|receiver| {
             !receiver.in_flight
@@ -426,18 +448,18 @@ impl Forward {
         })
     }
 
-    /// How many events wait for webhooks.
+    /// Returns the number of events that are queued for webhooks.
     pub fn waiting(&self) -> usize {
         self.receivers.iter().filter_map(|receiver| receiver.backlog.queue()).map(|queue| queue.len()).sum()
     }
 
-    /// Whether an incident is open, and has a page of its own.
+    /// Whether an incident is open, critical and not folded into a lost quorum.
     fn is_page(&self, incident: &str) -> bool {
         self.open_incidents.get(incident).is_some_and(OpenIncident::is_page)
     }
 
-    /// Applies a notice to the open alerts, and offers it to every receiver. `before` is the previous state of its
-    /// incident.
+    /// Applies a notification to the open alerts, and offers it to every receiver. `before` is the previous
+    /// state of its incident.
     fn fan_out(&mut self, notification: Notification, before: Option<State>, now: Stamp) -> Vec<Line> {
         self.revision += 1;
         if notification.state == State::Firing
@@ -465,11 +487,12 @@ impl Forward {
     fn relevance(&self, notification: &Notification, before: Option<State>) -> Relevance {
         let (is_resolution, open) =
             (notification.state == State::Resolved, self.open_incidents.get(&notification.incident));
-        // A firing alert whose end was missed can be suspected again. It stays open until the next end. The news of
-        // a catch-up follows only an alert that has fired.
+        // If a resolution was missed, a firing alert can reappear as suspected. It then stays open until the
+        // next resolution. A catch-up event is only published for an alert that has fired.
         let has_fired = before == Some(State::Firing) || open.is_some() || notification.is_catch_up;
         let is_confirmed = notification.state == State::Firing || (is_resolution && has_fired);
-        // An end that only heartbeats show does not name the lost quorum.
+        // A resolution that is inferred from heartbeats has no `quorum_incident`, so check the open alert
+        // too.
         let is_part = notification.identity.is_folded()
             || (is_resolution && open.is_some_and(|open| open.identity.is_folded()));
         let is_second_resolution =
@@ -481,7 +504,7 @@ impl Forward {
         }
     }
 
-    /// Removes an incident that is over from the open alerts.
+    /// Removes a resolved incident from the open alerts.
     fn close(&mut self, resolution: Notification, now: Stamp) {
         let was_page = self.is_page(&resolution.incident);
         self.remove_incident(&resolution.incident, now);
@@ -495,8 +518,9 @@ impl Forward {
         if !resolution.identity.is_page() || resolution.is_catch_up {
             return;
         }
-        // While the outage goes on, a forwarder behind a cut may open this page again. And one that we never had open
-        // may be open through another forwarder.
+        // Remember the resolution for `orphans` if another forwarder may have this page open. That is
+        // possible if we never opened it ourselves, or if the outage continues and a partitioned forwarder
+        // reopens it.
         if !was_page || self.lasting_pages().next().is_some() {
             self.systems.entry(&resolution.system).orphans.record_resolution(resolution);
         } else {

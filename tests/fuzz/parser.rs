@@ -1,4 +1,5 @@
-//! Gives libFuzzer's inputs to the target that `FUZZ_TARGET` names, after it has put samples into `FUZZ_CORPUS`.
+//! The libFuzzer entry point. It writes samples to `FUZZ_CORPUS`, and runs the target that `FUZZ_TARGET`
+//! names.
 
 #![no_main]
 
@@ -8,7 +9,7 @@ use std::{env, fs, process};
 
 use metawatch::fuzz::{TARGETS, Target};
 
-/// Neighbouring samples are much alike, so about this many are taken, evenly.
+/// Neighbouring samples are very similar, so only about this many are used, evenly spaced.
 const SAMPLES_MAX: usize = 200;
 
 static CHOSEN: LazyLock<(&Target, Vec<Vec<u8>>)> = LazyLock::new(|| {
@@ -19,7 +20,7 @@ static CHOSEN: LazyLock<(&Target, Vec<Vec<u8>>)> = LazyLock::new(|| {
     };
     let all = (target.samples)();
     let step = all.len().div_ceil(SAMPLES_MAX);
-    // The last ones may be the only ones of their kind.
+    // Always keep the last 16 samples, which may be the only ones of their kind.
     let is_selected = |index: usize| index.is_multiple_of(step) || index + 16 >= all.len();
     (target, (0..all.len()).filter(|index| is_selected(*index)).map(|index| all[index].clone()).collect())
 });

@@ -1,6 +1,7 @@
-//! Several watchers of one system in random histories. They crash, freeze and restart, lose sight of the
-//! servers and of each other, and have slow or hanging disks, broken connections and floods of messages at
-//! any moment. Every fault is published, in order and in one incident, whichever watcher is active.
+//! Simulates several watchers of one system under random faults. They crash, freeze and restart, lose sight
+//! of the servers and of each other, and have slow or hanging disks, broken connections and floods of
+//! messages at any moment. Every server fault must be published, in order and in one incident, whichever
+//! watcher is active.
 //!
 //! The watchers are real [`metawatch::daemon::Daemon`]s, which make all decisions. Everything that carries
 //! out their effects is simulated: the files, the connections, the messages between watchers, the clocks and
@@ -36,7 +37,7 @@ const INTERVAL: i64 = 1_000;
 const START: i64 = 1_795_380_222_000;
 const SERVERS: usize = 5;
 
-/// Checks that every fault was published in order and once, and is over.
+/// Checks that every fault was published as exactly one incident, with its events in order, and has resolved.
 fn check_published_once(story: &Story) {
     let seed = story.seed;
     let reported = story.reported();
@@ -77,11 +78,12 @@ fn check_story(seed: u64) -> i64 {
 #[test]
 fn faults_are_published_once_despite_watcher_failures() {
     let longest = seeds(2, 24).map(check_story).max().expect("a story");
-    // Two missed beats, the settling, and the epoch. It is never more than three intervals.
+    // A takeover needs two silent lease units, the settling time and one poll, which is at most three
+    // intervals.
     assert!(longest <= 3 * INTERVAL, "nobody spoke for {longest} ms");
 }
 
-/// Checks that subscribers receive the end of every incident: its last event, or the last event of the
+/// Checks that subscribers receive the resolution of every incident: its last event, or the last event of the
 /// incident that it was merged into, is a resolution.
 fn check_resolved(story: &Story) {
     let seed = story.seed;
@@ -108,7 +110,8 @@ fn check_resolved(story: &Story) {
 }
 
 /// Checks the incidents after a partition. If a fault returns within the flap window, it continues the same
-/// incident on both sides. With every other seed, the links deliver afterwards what they held.
+/// incident on both sides. With odd seeds, messages are buffered during the partition and delivered when it
+/// heals.
 fn check_partition(seed: u64, flap_window: Duration) {
     let mut story = Story::with_flap_window(seed, 4, flap_window);
     (story.partitions, story.links_stall) = (true, seed % 2 == 1);

@@ -1,4 +1,4 @@
-//! The kinds of receivers, and which body each takes.
+//! The request body format of each kind of receiver.
 
 use std::sync::Arc;
 
@@ -7,13 +7,12 @@ use crate::tools::forward::message::Message;
 use crate::tools::forward::template::BodyTemplate;
 use crate::tools::forward::{ReceiverAudience, ReceiverKind};
 
-/// What a receiver takes.
 #[derive(Clone)]
 pub(super) enum BodyFormat {
     Alertmanager,
     Webhook(Option<Arc<BodyTemplate>>),
     Slack,
-    /// With its routing key.
+    /// Holds the routing key.
     PagerDuty(Secret),
 }
 
@@ -30,7 +29,7 @@ impl BodyFormat {
         }
     }
 
-    /// Returns the flag of its address, and its word in messages.
+    /// Returns the flag that sets this receiver's URL, and the receiver's name in log messages.
     pub(super) fn flag_and_name(&self) -> (&'static str, &'static str) {
         match self {
             Self::Alertmanager => ("--alertmanager", "alertmanager"),

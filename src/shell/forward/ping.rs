@@ -1,4 +1,5 @@
-//! Calls `--ping-url` when [`PingSchedule`] says so, in a task of its own so that no notification waits for it.
+//! Calls `--ping-url` when [`PingSchedule`] says so, in a task of its own so that no notification waits for
+//! it.
 
 use reqwest::Client;
 use tokio::task::JoinSet;
@@ -33,8 +34,8 @@ impl PingService {
         Ok(Some(Self { name: format!("ping service {origin}"), url, client }))
     }
 
-    /// Sends one ping. It is a GET, because older versions of Uptime Kuma accept nothing else. healthchecks.io, Dead
-    /// Man's Snitch, Opsgenie and Grafana OnCall accept GET too.
+    /// Sends one ping. It is a GET, because older versions of Uptime Kuma accept nothing else.
+    /// healthchecks.io, Dead Man's Snitch, Opsgenie and Grafana OnCall accept GET too.
     pub(super) async fn ping(self) -> Result<(), String> {
         let response = self.client.get(self.url).send().await.map_err(describe_error)?;
         outcome(response.status().as_u16(), &read_beginning(response).await)

@@ -1,4 +1,4 @@
-//! A receiver: its address, its headers, and how to post to it.
+//! The HTTP client for a receiver: parses its URL and headers, and sends posts.
 
 use std::error::Error;
 use std::io;
@@ -21,21 +21,20 @@ use crate::shell::text_file;
 use crate::tools::forward::Post;
 use crate::tools::forward::answer::Answer;
 
-/// How long a receiver may take to answer. After that, the post counts as not delivered.
+/// How long a receiver may take to respond. After that, the post counts as not delivered.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long it may take to connect. The addresses of a host share this time.
+/// The connect timeout, which is shared among all IP addresses of the host.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(9);
 /// How many bytes of a response body are read.
 const BODY_READ_MAX: usize = 8 << 10;
-/// How many bytes of a refusal are shown.
+/// How many bytes of an error response are shown to the user.
 const REJECTION_SHOWN_MAX: usize = 300;
 /// The path of an Alertmanager's API. Source: prometheus/alertmanager 0.16 and later, `api/v2/openapi.yaml`.
 const ALERTS_PATH: &str = "/api/v2/alerts";
 
-/// The receiver of posts.
 #[derive(Clone)]
 pub(super) struct HttpReceiver {
-    /// The name for messages. It contains neither the path nor a login, because both may be secrets.
+    /// The name for log messages. It contains neither the path nor credentials, because both may be secrets.
     pub(super) name: String,
     pub(super) format: BodyFormat,
     url: Url,
@@ -52,15 +51,14 @@ pub(super) struct Endpoint {
     pub(super) client: Client,
 }
 
-/// The result of a post.
 pub(super) struct PostResult {
     pub(super) answer: Answer,
-    /// The clock of the receiver (`Date`), in nanoseconds since 1970.
+    /// The receiver's time from its `Date` header, in nanoseconds since 1970.
     pub(super) clock_ns: Option<i64>,
     response: Option<Response>,
 }
 
-/// A header. Its value is read again for every post, because it may have been renewed.
+/// A configured HTTP header. Its value is read again for every post, because a token may have been rotated.
 #[derive(Clone)]
 pub(super) struct Header {
     name: HeaderName,
@@ -74,7 +72,7 @@ impl PostResult {
 }
 
 impl Header {
-    /// Parses `Name: value`. The value may be or end with a pointer, as in
+    /// Parses `Name: value`. The value may be or end with a reference, as in
     /// `Authorization: Bearer env://NAME`.
     pub(super) fn parse(flag: &str, text: &Secret, env: &Env) -> Result<Self, Failure> {
         let bad = |what: &str| {
@@ -89,7 +87,7 @@ impl Header {
         Ok(header)
     }
 
-    /// Whether it names no other type of body than JSON.
+    /// False if this header sets a `Content-Type` other than JSON.
     pub(super) fn allows_json(&self) -> bool {
         self.name != CONTENT_TYPE || self.value.expose().to_lowercase().contains("json")
     }
@@ -110,7 +108,8 @@ impl Header {
 }
 
 impl Endpoint {
-    /// Parses the URL of a flag. `given` may be a pointer to it. No error repeats the URL.
+    /// Parses the URL of a flag. `given` may be a reference such as `env://NAME`. Errors never include the
+    /// URL, which may be secret.
     pub(super) fn parse(
         flag: &str,
         given: &Secret,
@@ -142,7 +141,7 @@ impl Endpoint {
 }
 
 impl HttpReceiver {
-    /// Parses an address. `given` may be a pointer to it.
+    /// Creates a receiver from its URL, which may be a reference such as `env://NAME`.
     pub(super) fn parse(
         format: BodyFormat,
         given: &Secret,
@@ -154,7 +153,8 @@ impl HttpReceiver {
         let credentials_hint = "pass the credentials in a header: --webhook-header or --alertmanager-header \
             'Authorization: env://NAME'";
         let Endpoint { origin, mut url, client } = Endpoint::parse(flag, given, credentials_hint, tls, env)?;
-        // As it was written: saved queues and the default state file go by this name.
+        // The origin is not normalized, because saved queues and the default state file are looked up by this
+        // name.
         let name = format!("{word} {origin}");
         if format.routing_key().is_some() && url.path() == "/" {
             url.set_path("/v2/enqueue");
@@ -166,7 +166,8 @@ impl HttpReceiver {
         Ok(Self { name, format, url, client, headers, env: env.clone() })
     }
 
-    /// Returns what tells it from other receivers on its host, without giving its address away.
+    /// Returns a hash that distinguishes this receiver from others on the same host, without revealing its
+    /// URL.
     pub(super) fn fingerprint(&self) -> String {
         base62(&Sha256::digest(format!("{} {}", self.url, self.format.routing_key().unwrap_or_default())))
             .take(8)
@@ -174,7 +175,6 @@ impl HttpReceiver {
             .collect()
     }
 
-    /// Sends one post.
     pub(super) async fn post(&self, post: &Post, is_already_over: bool, now: Stamp) -> PostResult {
         let without_response = |answer| PostResult { answer, clock_ns: None, response: None };
         let Some(body) = self.format.body(&post.body, is_already_over) else {
@@ -191,7 +191,7 @@ impl HttpReceiver {
             Some(u64::try_from(wait_ns).ok()?.div_ceil(1_000_000_000))
         };
         let retry_after = header(RETRY_AFTER).and_then(|value| value.parse().ok().or_else(|| until(value)));
-        // Discord may count `Retry-After` in milliseconds. This header of its own counts seconds.
+        // Discord may give `Retry-After` in milliseconds, but its own rate limit header is in seconds.
         let reset = header(HeaderName::from_static("x-ratelimit-reset-after"))
             .and_then(|value| Duration::try_from_secs_f64(value.parse::<f64>().ok()?.ceil()).ok());
         let retry_after = retry_after.map(|asked| reset.map_or(asked, |reset| reset.as_secs().min(asked)));
@@ -208,7 +208,7 @@ impl HttpReceiver {
         if let Some(key) = key.and_then(|key| HeaderValue::from_str(&printable(key)).ok()) {
             headers.entry("idempotency-key").or_insert(key);
         }
-        // The body of a plain webhook stays as it was published.
+        // This is a header because a plain webhook gets the event's body unchanged.
         if is_already_over {
             headers.insert("metawatch-already-over", HeaderValue::from_static("true"));
         }
@@ -216,7 +216,8 @@ impl HttpReceiver {
         request.body(body).send().await.map_err(describe_error)
     }
 
-    /// Returns the beginning of what the receiver wrote in its answer, without our address, headers and key.
+    /// Returns the start of the response body, with our URL path, query, header values and routing key
+    /// redacted.
     pub(super) async fn explanation(&self, result: PostResult) -> String {
         let Some(response) = result.response else { return String::new() };
         let body = read_beginning(response).await;
@@ -263,7 +264,7 @@ fn client(url: &Url, tls: &ClientConfig) -> reqwest::Result<Client> {
         .tls_backend_preconfigured(tls.clone())
         .user_agent(concat!("metawatch/", env!("CARGO_PKG_VERSION")))
         .redirect(redirect::Policy::none())
-        // A page must not wait for a connection that a firewall has forgotten.
+        // Don't reuse connections: a page must not wait on an idle connection that a firewall has dropped.
         .pool_max_idle_per_host(0)
         .connect_timeout(CONNECT_TIMEOUT)
         .timeout(RESPONSE_TIMEOUT);
@@ -272,7 +273,7 @@ fn client(url: &Url, tls: &ClientConfig) -> reqwest::Result<Client> {
         Host::Ipv4(address) => address.is_loopback(),
         Host::Ipv6(address) => address.is_loopback(),
     });
-    // The proxy of a company cannot reach the Alertmanager on this host, and must not read its login.
+    // A corporate proxy cannot reach an Alertmanager on localhost, and must not see its credentials.
     if is_local && url.scheme() == "http" { builder.no_proxy().build() } else { builder.build() }
 }
 
@@ -280,7 +281,7 @@ fn date_ns(text: &str) -> Option<i64> {
     httpdate::parse_http_date(text).ok()?.duration_since(UNIX_EPOCH).ok()?.as_nanos().try_into().ok()
 }
 
-/// Returns why a post failed, without its address.
+/// Describes why a request failed, without including its URL.
 pub(super) fn describe_error(error: reqwest::Error) -> String {
     let error = error.without_url();
     let mut cause: &(dyn Error + 'static) = &error;
@@ -289,7 +290,7 @@ pub(super) fn describe_error(error: reqwest::Error) -> String {
         if cause.to_string().starts_with("tunnel error") {
             way = " through the proxy";
         }
-        // The source of an I/O error skips the error that it wraps.
+        // `io::Error::source` skips the wrapped error, so unwrap it with `get_ref`.
         let wrapped = cause.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
         match (wrapped, cause.source()) {
             (Some(inner), _) => cause = inner,
@@ -309,8 +310,8 @@ pub(super) fn describe_error(error: reqwest::Error) -> String {
     }
 }
 
-/// Returns the TLS configuration. It trusts the public authorities, and those in this file: one forwarder
-/// serves private and public receivers.
+/// Returns a TLS configuration that trusts both the public CAs and those in `ca`, because one forwarder can
+/// have public and private receivers.
 pub(super) fn tls_config(ca: Option<&Path>) -> Result<ClientConfig, Failure> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(public_authorities());
@@ -327,8 +328,8 @@ mod tests {
 
     use super::*;
 
-    /// Returns the result of a post to a receiver that sends `first`, and then `rest` for as long as anyone
-    /// reads it.
+    /// Posts to a mock server that responds with `first`, and then repeats `rest` until the client
+    /// disconnects.
     async fn post_to_mock(first: &'static str, rest: &'static str) -> Answer {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = format!("http://{}/secret", listener.local_addr().expect("its address"));

@@ -1,4 +1,4 @@
-//! Saves what `forward` continues with after a restart.
+//! Writes the forwarder's state file in the background.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,11 +16,11 @@ use crate::tools::forward::{Forward, ReceiverKind, SavedForward};
 
 /// The shortest pause between two saves. The first change is saved at once.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
-/// The pause is at least this many times as long as it took to copy the state.
+/// The pause between saves is at least this multiple of the time that it took to copy the state.
 const PAUSE_FACTOR: u32 = 20;
-/// The shortest pause after the disk did not accept the state.
+/// The shortest pause between saves after a failed write.
 const PAUSE_FAILED: Duration = Duration::from_secs(10);
-/// How often to check whether the last state is written.
+/// How often a shutdown checks whether the final state has been written.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Saves the state, if there is a file for it.
@@ -30,12 +30,12 @@ pub(super) struct Saver {
     pub(super) path: Option<PathBuf>,
     /// How many states were passed to the writer.
     submitted: u64,
-    /// The revision of the last of them.
+    /// The revision of the state that was last passed to the writer.
     revision: u64,
     next_save_at: Option<Stamp>,
 }
 
-/// What the writer has reported.
+/// The progress of the writer thread: how many writes have finished, and whether the last one failed.
 #[derive(Debug, Default)]
 struct SaveResult {
     done: AtomicU64,
@@ -78,7 +78,7 @@ impl Saver {
         due.then(|| self.next_save_at.filter(|at| !now.has_reached(*at)).unwrap_or(now))
     }
 
-    /// Saves what is due.
+    /// Saves the state if a save is due.
     pub(super) fn save(&mut self, forward: &Forward, clock: &Clock) {
         let now = clock.now();
         if self.next_at(forward, now).is_some_and(|at| now.has_reached(at)) {
@@ -101,7 +101,7 @@ impl Saver {
         submitted
     }
 
-    /// Saves the last state, and waits until it is written.
+    /// Saves the final state, and waits until it is written.
     pub(super) async fn finish(&mut self, forward: &Forward, clock: &Clock) {
         while !self.save_now(forward, clock) {
             sleep(POLL_INTERVAL).await;
@@ -113,7 +113,8 @@ impl Saver {
     }
 }
 
-/// Returns the default location. If there is no file yet, that of this forwarder's last configuration is moved there.
+/// Returns the default state file location. If no file exists there, the file from this forwarder's previous
+/// configuration is moved there.
 pub(super) fn default_location(
     env: &Env,
     connection: &ConnectConfig,
@@ -123,7 +124,7 @@ pub(super) fn default_location(
     let names: Vec<&str> = receivers.iter().map(|(_, name)| name.as_str()).collect();
     let alertmanagers = receivers.iter().take_while(|(kind, _)| *kind == ReceiverKind::Alertmanager).count();
     let location = StateLocation::usual_of_forward(env, connection, prefix, &names);
-    // The shipped units give the watcher and the forwarder the same variables.
+    // The shipped systemd units give the forwarder the watcher's environment, including the system name.
     location.inherit_for_forwarder(
         connection,
         prefix,

@@ -21,7 +21,8 @@ use crate::tools::doctor::forwarders;
 use crate::tools::doctor::rights::SHIPPED_INBOX;
 use crate::tools::forward::{self, Forward};
 
-/// How long heartbeats wait for a reply. They would report the same incidents, without cause and advice.
+/// How long heartbeats are left unread while a history query is pending. They would report the same
+/// incidents, but without cause and advice.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The subscriptions of one connection.
@@ -35,16 +36,17 @@ pub(super) struct Subscriptions {
     marker: Subscriber,
     inbox: String,
     replies: Subscriber,
-    /// Until when a reply is waited for.
+    /// Set while the reply to a history query is pending.
     reply_deadline: Option<Instant>,
-    /// Whether the server has refused a request or its inbox on this connection.
+    /// Whether the server has denied the history request, or the subscription to its inbox, on this
+    /// connection.
     denied: bool,
 }
 
-/// Something that was received.
+/// An input from the NATS connection.
 pub(super) enum FeedMessage {
     Link(LinkEvent),
-    /// Servers have begun or ceased to reject the credentials, which leaves the connection in this state.
+    /// Servers have started or stopped rejecting the credentials. Holds the resulting connection status.
     Rejection(forward::ConnectionStatus),
     Alert(Message),
     Heartbeat(Message),
@@ -97,7 +99,8 @@ impl Subscriptions {
             reply_deadline: None,
             denied: false,
         };
-        // The log says next that alerts are forwarded. After a failure, the next connection subscribes again.
+        // Flush the subscriptions before the caller logs that forwarding has started. A failure is harmless,
+        // because the client subscribes again when it reconnects.
         timeout(REPLY_TIMEOUT, subscriptions.link.client.flush()).await.ok();
         Ok(subscriptions)
     }
@@ -123,7 +126,7 @@ impl Subscriptions {
         self.rejection.borrow().map_or(forward::ConnectionStatus::Lost, forward::ConnectionStatus::Rejected)
     }
 
-    /// Passes an input on, and asks the watchers if events may have been missed.
+    /// Passes an input to `forward`, and queries the watchers' history if events may have been missed.
     pub(super) async fn handle(
         &mut self,
         input: FeedMessage,
@@ -179,7 +182,7 @@ impl Subscriptions {
         Ok(())
     }
 
-    /// Handles an event of the connection. Returns whether to ask the watchers.
+    /// Handles a connection event. Returns whether to query the watchers' history.
     async fn handle_connection_event(&mut self, event: &LinkEvent) -> Result<bool, Failure> {
         let LinkEvent::PermissionDenied { operation, subject } = event else {
             let has_gap = matches!(event, LinkEvent::Connected | LinkEvent::SlowConsumer);

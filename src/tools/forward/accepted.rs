@@ -1,8 +1,11 @@
-//! What a webhook, a chat or PagerDuty has accepted about each incident.
+//! Tracks what a webhook, a chat or PagerDuty has accepted, so that deduplication can't swallow a resolution.
 //!
-//! The key of a post is the id of its event, so that two forwarders page once. A webhook that drops repeated keys
-//! can miss an end that way: another forwarder has posted it before our late beginning, or a watcher with an
-//! outdated state file has used its id twice. Only then is an event posted once more, under a key of its own.
+//! Suppose that forwarder A delivers a resolution, and our delayed alert arrives after it and opens the page.
+//! The webhook then drops our resolution as a duplicate, and the page stays open. The same happens if a
+//! watcher with an outdated state file uses an event ID twice.
+//!
+//! The idempotency key is normally the event ID, so that two forwarders page only once. In the cases above,
+//! the event is posted a second time with a unique key (`has_own_key`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +16,7 @@ use super::delivery_log::Delivered;
 use super::webhook::{Delivery, LANES_MAX};
 use crate::base::stamp::Stamp;
 
-/// The last post about one incident.
+/// The last post about one incident that the receiver accepted. `is_end` marks a resolution.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct AcceptedPost {
@@ -21,15 +24,15 @@ pub(super) struct AcceptedPost {
     pub(super) summary: String,
     /// When it was accepted, in nanoseconds since 1970.
     at_ns: i64,
-    /// Whether this post, or one since the last end, had a key of its own.
+    /// Whether this post, or another since the last resolution, had a unique idempotency key.
     has_own_key: bool,
-    /// The highest seq since the last end.
+    /// The highest event `seq` accepted since the last resolution.
     seq: u64,
-    /// The highest seq before the last end, until the incident pages again.
+    /// The highest event `seq` accepted before the last resolution. Reset when the incident pages again.
     earlier_seq: u64,
-    /// The watcher that wrote the first post since the last end.
+    /// The instance ID of the watcher that published the first event since the last resolution.
     writer: String,
-    /// Whether this process has received every event since then.
+    /// Whether this process has received every event of the incident since the last resolution.
     #[serde(skip)]
     is_complete: bool,
     /// Whether this process has delivered a critical event since the last resolution.
@@ -40,12 +43,13 @@ pub(super) struct AcceptedPost {
     pub(super) body: Option<Arc<str>>,
 }
 
-/// The last posts, by incident. An end is forgotten at once, unless it had a key of its own.
+/// The last accepted post of each incident. A resolution removes the entry, unless it had a unique
+/// idempotency key.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct AcceptedPosts(BTreeMap<String, AcceptedPost>);
 
 impl AcceptedPosts {
-    /// Returns the posts of a receiver of which only the open incidents are known.
+    /// Creates placeholder entries for open incidents, for older state files that store only their IDs.
     pub(super) fn of_open<'a>(incidents: impl Iterator<Item = &'a String>) -> Self {
         Self(incidents.take(LANES_MAX).map(|id| (id.clone(), AcceptedPost::default())).collect())
     }
@@ -106,8 +110,9 @@ impl AcceptedPosts {
         self.0.insert(delivery.lane.clone(), post);
     }
 
-    /// Records a post that was accepted, and was marked as already over. Such an end closes no page, but the webhook
-    /// now knows its key. A watcher that goes back to an older state gives the same key to the true end.
+    /// Records an accepted post that was marked as already over. Such a resolution closes no page, but the
+    /// webhook has now seen its key. A watcher that reverts to an older state reuses that key for the real
+    /// resolution.
     pub(super) fn record_already_over(&mut self, delivery: &Delivery) {
         if delivery.is_end {
             let last = self.0.entry(delivery.lane.clone()).or_default();
@@ -115,16 +120,18 @@ impl AcceptedPosts {
         }
     }
 
-    /// Whether our last post may have undone another forwarder's post of this delivery, whose key the receiver then
-    /// knows.
+    /// Whether `delivery` must be posted again with a unique key, because the receiver may have dropped it as
+    /// a duplicate. For example, another forwarder delivered it first, and our previous post then undid it.
     pub(super) fn needs_own_key(&self, delivery: &Delivery) -> bool {
         let Some(last) = self.0.get(&delivery.lane) else { return false };
         let came_later = last.at_ns > delivery.written_ns;
-        // A watcher that has started since may repeat ids that were used while we were away.
+        // A different watcher process may reuse the IDs of events that this forwarder missed.
         let may_be_outdated = !last.is_complete && last.writer != delivery.writer;
-        // A beginning has a key of its own if its id was used before, and so may the id of its end be.
+        // An alert gets a unique key if its ID was used before, in which case its resolution's ID may have
+        // been too.
         let may_be_used = last.has_own_key || (1..=last.seq).contains(&delivery.seq) || may_be_outdated;
-        // The watcher that used these ids was lost behind a cut, and another one uses them for a new page.
+        // The watcher that used these IDs was lost in a partition, and another watcher is reusing them for a
+        // new page.
         let pages_with_used_id = !delivery.is_warning && (1..=last.earlier_seq).contains(&delivery.seq);
         !delivery.has_own_key
             && match (last.is_end, delivery.is_end) {

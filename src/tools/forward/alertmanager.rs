@@ -1,9 +1,9 @@
-//! What an Alertmanager gets: every open alert again and again, and every end for a while.
+//! Builds the posts for Alertmanager, which needs open alerts to be re-sent periodically.
 //!
-//! An Alertmanager considers an alert over when its `endsAt` has passed. So an open alert is posted again and
-//! again, with an end some minutes ahead, and with its real end once it is over. An Alertmanager identifies
-//! an alert by its labels. Two incidents with the same labels are one alert there, which is open while either
-//! of them is.
+//! Alertmanager resolves an alert once its `endsAt` has passed. An open alert is therefore re-sent with
+//! `endsAt` a few minutes ahead, and a resolved alert is sent with its real end time, repeatedly for a while.
+//! Alertmanager identifies an alert by its labels, so two incidents with the same labels are one alert, which
+//! is open while either incident is.
 
 use std::cmp::{Reverse, min_by_key};
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,19 +19,22 @@ use super::systems::Systems;
 use super::systems::evidence::AlertSubject;
 use crate::base::stamp::Stamp;
 
-/// How often an open warning is posted.
+/// How often an open warning is re-sent.
 pub const AGAIN: Duration = Duration::from_secs(60);
-/// How often a critical alert is posted. An Alertmanager that has restarted knows no alerts until then.
+/// How often a critical alert is re-sent. This is short because Alertmanager forgets its alerts when it
+/// restarts.
 const CRITICAL_RESEND_INTERVAL: Duration = Duration::from_secs(10);
-/// How far ahead the end of an open alert is: as long as an Alertmanager itself waits (`resolve_timeout`).
+/// How far in the future the `endsAt` of an open alert is set. It matches Alertmanager's default
+/// `resolve_timeout`.
 pub const AHEAD: Duration = Duration::from_secs(300);
-/// How long an end is repeated, because an Alertmanager that has just started may have missed it. Each repetition
-/// keeps its group alive there, which delays the next page in that group.
+/// How long a resolution is repeated, because an Alertmanager that has just started may have missed it. Each
+/// repetition keeps the alert's group alive in Alertmanager, which delays the next page in that group.
 pub const ENDS_TOLD: Duration = Duration::from_secs(60);
-/// When an end is first repeated. An Alertmanager ignores one that lies ahead of its own clock.
+/// The delay before a resolution is first repeated. Alertmanager ignores a resolution that is dated ahead of
+/// its own clock.
 const RESOLUTION_RESEND_MIN: Duration = Duration::from_secs(1);
-/// How far an end is dated back until an answer has shown the Alertmanager's clock, in nanoseconds. If that clock is
-/// behind ours, it would take the end for an alert that still fires, and page.
+/// How far a resolution is backdated until a response has revealed Alertmanager's clock. If that clock is
+/// behind ours, Alertmanager would treat the resolution as an alert that still fires, and page.
 const UNKNOWN_SKEW_NS: i64 = 10_000_000_000;
 /// The largest number of alerts in one post.
 const POST_MAX: usize = 64;
@@ -47,35 +50,38 @@ struct Alert<'a> {
     ends_at: String,
 }
 
-/// What one Alertmanager has received.
+/// The delivery state of the alerts at one Alertmanager.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PostedStates {
-    /// By labels: the accepted state of an alert, and when it was last posted.
+    /// For each alert, the version that was last delivered and when. An alert that was rejected individually
+    /// is entered too, so that it is retried at the normal interval.
     accepted: BTreeMap<AlertIdentity, (u64, Stamp)>,
-    /// The alerts in the current post.
+    /// The alerts in the in-flight post, with their versions.
     in_flight: Vec<(AlertIdentity, u64)>,
     /// What to log if the current post is accepted.
     to_log: BTreeMap<AlertIdentity, Delivered>,
     /// For each alert whose delivery was logged, whether the last line was about its resolution.
     logged_as_resolved: BTreeMap<AlertIdentity, bool>,
-    /// The alerts of a refused post. One of them may have caused the refusal, so they are posted one by one.
+    /// The alerts of a rejected batch. Any of them may have caused the rejection, so they are retried one at
+    /// a time.
     posted_singly: BTreeSet<AlertIdentity>,
-    /// The alerts whose own refusal was logged.
+    /// The alerts whose individual rejection has been logged.
     logged_rejections: BTreeSet<AlertIdentity>,
-    /// Since when each undelivered critical alert has been due. If it resolves meanwhile, the wait goes on until the
-    /// resolution is accepted.
+    /// Since when each undelivered critical alert has been due. If it resolves meanwhile, the wait goes on
+    /// until the resolution is accepted.
     critical_since: BTreeMap<AlertIdentity, Stamp>,
     /// Whether the last post was not accepted.
     is_failing: bool,
-    /// How far its clock is ahead of ours, at least; `None` before its first answer.
+    /// A lower bound on how far Alertmanager's clock is ahead of ours; `None` before its first response.
     skew_ns: Option<i64>,
-    /// When the last heartbeat arrived in time.
+    /// When the last heartbeat arrived, not counting late heartbeats.
     pub(super) last_heartbeat_at: Option<Stamp>,
 }
 
 impl PostedStates {
     pub(super) fn set_skew(&mut self, skew_ns: i64) {
-        // With a clock so far ahead, it may have taken open alerts for ended ones.
+        // With a clock this far ahead, Alertmanager may have treated our open alerts as expired, so re-send
+        // them.
         if self.skew_ns.replace(skew_ns).is_none()
             && skew_ns > 0
             && Duration::from_nanos(skew_ns.unsigned_abs()) > AGAIN
@@ -89,8 +95,9 @@ impl PostedStates {
         self.due_at(alert, systems, now).is_some_and(|at| now.has_reached(at))
     }
 
-    /// When to post an alert next, as far as that is known. An end is repeated only with a heartbeat: while we hear
-    /// nothing, another forwarder may have opened the alert again, and our old end would close it.
+    /// When to post an alert next; `None` if no post can be scheduled yet. A resolution is only repeated
+    /// after a new heartbeat. While we receive none, another forwarder may have reopened the alert, and our
+    /// old resolution would close it.
     fn due_at(&self, alert: &AlertmanagerAlert, systems: &Systems, now: Stamp) -> Option<Stamp> {
         if waits_for_evidence(alert, systems, now) {
             return None;
@@ -108,7 +115,8 @@ impl PostedStates {
             .is_some_and(|(state, at)| *state == alert.state && at.has_reached(resolved_at))
     }
 
-    /// When to post an alert next; `None` for never.
+    /// When the resend schedule calls for the next post of an alert, regardless of heartbeats; `None` for
+    /// never.
     fn planned_at(&self, alert: &AlertmanagerAlert, now: Stamp) -> Option<Stamp> {
         let Some((state, at)) = self.accepted.get(&alert.identity).filter(|(state, _)| *state == alert.state)
         else {
@@ -121,16 +129,18 @@ impl PostedStates {
         };
         let since_resolution = at.since(resolved_at);
         if since_resolution < ENDS_TOLD && !alert.is_foreign {
-            // The Alertmanager's group must be gone when the flap window ends, because a later alert has no `flaps`
-            // label to give it a new one.
+            // The Alertmanager's group must be gone when the flap window ends, because a later alert has no
+            // `flaps` label to give it a new one.
             let again = at.plus(since_resolution.max(RESOLUTION_RESEND_MIN));
             return Some(again.clamp(resolved_at, resolved_at.plus(ENDS_TOLD)));
         }
-        // Both the alert and its resolution were rejected. Only another attempt can show that this was repaired.
+        // Both the alert and its resolution were rejected. Keep retrying, because only an accepted post lets
+        // the pings resume.
         self.critical_since.contains_key(&alert.identity).then(|| at.plus(CRITICAL_RESEND_INTERVAL))
     }
 
-    /// Starts the wait of each critical alert that has become due, even if nothing can be posted now.
+    /// Records since when each due critical alert has been waiting, for the dead man's switch. This must
+    /// happen even if nothing can be posted now.
     pub(super) fn start_waits(
         &mut self,
         alerts: &BTreeMap<AlertIdentity, AlertmanagerAlert>,
@@ -146,8 +156,8 @@ impl PostedStates {
         }
     }
 
-    /// Since when a critical alert has been waiting. While the Alertmanager works, an alert whose resolution we hold
-    /// back ourselves does not count.
+    /// Since when a critical alert has been waiting. While the Alertmanager works, an alert whose resolution
+    /// we hold back ourselves does not count.
     pub(super) fn critical_waiting_since(
         &self,
         alert: &AlertmanagerAlert,
@@ -158,7 +168,7 @@ impl PostedStates {
         since.filter(|_| self.is_failing || !waits_for_evidence(alert, systems, now))
     }
 
-    /// Returns the next post, if any alert is due, and counts it as being sent.
+    /// Returns the body of the next post, if any alert is due, and marks its alerts as in flight.
     pub(super) fn next(
         &mut self,
         alerts: &BTreeMap<AlertIdentity, AlertmanagerAlert>,
@@ -183,7 +193,8 @@ impl PostedStates {
             .iter()
             .filter_map(|alert| Some((alert.identity.clone(), self.delivered(alert)?)))
             .collect();
-        // An end must be past on both clocks, and that of an open alert ahead on both.
+        // `endsAt` must be in the past on both clocks for a resolved alert, and in the future on both for an
+        // open alert.
         let skew_ns = self.skew_ns.unwrap_or(0);
         let shifted = |by_ns: i64| Stamp::at_wall(now.wall_ns().saturating_add(by_ns), now);
         let (earlier, later) = (shifted(skew_ns.min(0)), shifted(skew_ns.max(0)));
@@ -196,7 +207,8 @@ impl PostedStates {
                 }
                 Some(_) | None => later.plus(AHEAD),
             };
-            // An Alertmanager refuses an alert that starts after its end, which can happen if clocks differ.
+            // Alertmanager rejects an alert whose `startsAt` is after its `endsAt`, which can happen if
+            // clocks differ.
             let latest = min_by_key(end, earlier, |at| at.wall_ns());
             let start = if alert.since.wall_ns() > latest.wall_ns() { latest } else { alert.since };
             (start.to_string(), end.to_string())
@@ -246,9 +258,9 @@ impl PostedStates {
         }
     }
 
-    /// Records that the current post was refused. If it had several alerts, each is posted alone from now on,
-    /// so that an unreadable one does not affect the others. Returns an alert that was refused alone, the
-    /// first time.
+    /// Records that the in-flight post was rejected. The alerts of a batch are then posted individually, so
+    /// that one invalid alert doesn't block the others. Returns an alert the first time it is rejected
+    /// individually.
     pub(super) fn record_rejection(&mut self, now: Stamp) -> Option<AlertIdentity> {
         self.is_failing = true;
         let mut in_flight = std::mem::take(&mut self.in_flight);

@@ -1,4 +1,4 @@
-//! The open alerts, as Alertmanagers get them.
+//! Maintains the table of alerts that is posted to Alertmanager.
 
 use std::collections::BTreeSet;
 
@@ -10,12 +10,12 @@ use crate::base::stamp::Stamp;
 use crate::watcher::daemon::Line;
 
 impl Forward {
-    /// Returns the identity of a notice, with the names that must stay as they were when its incident began.
+    /// Returns the labels for a notification, keeping those that must not change while its incident is open.
     pub(super) fn identity_for(&self, notification: &Notification) -> AlertIdentity {
         let mut identity = notification.identity.clone();
         let Some(known) = self.open_incidents.get(&notification.incident) else { return identity };
-        // The name of a peer may become known only later, and a system may get another id. With another
-        // name, an Alertmanager would see another alert. A page that only now begins is another one anyway.
+        // A peer's name may become known only later, and a system's ID may change. Alertmanager would treat
+        // changed labels as a new alert. An alert that is only now becoming a page gets new labels anyway.
         let begins_page = !known.is_page() && identity.is_page();
         let keep = |new: &mut Option<String>, old: &Option<String>| *new = old.clone().or(new.take());
         keep(&mut identity.system, &known.identity.system);
@@ -23,7 +23,8 @@ impl Forward {
         if !begins_page {
             keep(&mut identity.peer, &known.identity.peer);
         }
-        // A page that is open would end if it were folded, or got another count.
+        // Adding `quorum_incident` or changing `flaps` would change the labels, which would resolve the open
+        // page.
         if known.is_page() {
             identity.quorum_incident = None;
             identity.flaps.clone_from(&known.identity.flaps);
@@ -31,7 +32,6 @@ impl Forward {
         identity
     }
 
-    /// Adds an alert, or updates it.
     pub(super) fn upsert_alert(&mut self, notification: Notification, now: Stamp) -> Vec<Line> {
         let identity = notification.identity;
         if self.open_incidents.get(&notification.incident).is_some_and(|known| known.identity != identity) {
@@ -55,7 +55,7 @@ impl Forward {
         }
         self.revision += 1;
         self.changes += 1;
-        // An Alertmanager counts its `group_wait` from this time, so a fault that returns needs a new one.
+        // Alertmanager counts `group_wait` from `startsAt`, so a recurring fault needs a new start time.
         let since = self
             .incidents
             .reopened_at(&notification.incident)
@@ -83,13 +83,14 @@ impl Forward {
         alert.incidents.insert(notification.incident.clone());
         let page_body = identity.is_page().then_some(notification.body);
         let open = OpenIncident { page_body, ..OpenIncident::new(identity, notification.system, now) };
-        // PagerDuty does not get every update, so an update must not put off the next repetition.
+        // PagerDuty does not get every update, so an update must not postpone the next re-trigger.
         let posted_at = self.open_incidents.get(&notification.incident).map_or(now, |known| known.posted_at);
         self.open_incidents.insert(notification.incident, OpenIncident { posted_at, ..open });
         lines
     }
 
-    /// Posts the end of an alert that another forwarder may have opened, unless we have it open.
+    /// Schedules the resolution of an alert that another forwarder may have opened, unless we have it open
+    /// ourselves.
     pub(super) fn resolve_foreign_alert(&mut self, resolution: Notification, now: Stamp) {
         self.changes += 1;
         let is_full = self.alerts.len() >= ALERTS_MAX;
@@ -113,7 +114,8 @@ impl Forward {
         }
     }
 
-    /// Gives up an incident that is less urgent than one with these labels. Returns whether there was one.
+    /// Removes the least urgent open incident if it is less urgent than `identity`. Returns whether one was
+    /// removed.
     fn evict_less_urgent(&mut self, identity: &AlertIdentity, now: Stamp) -> bool {
         let least =
             self.open_incidents.iter().min_by_key(|(_, open_incident)| open_incident.identity.urgency());
@@ -123,7 +125,8 @@ impl Forward {
         true
     }
 
-    /// Removes an incident from its alert, because it is over or has other labels now.
+    /// Detaches an incident that has resolved or changed its labels from its alert. The alert resolves when
+    /// its last incident is removed.
     pub(super) fn remove_incident(&mut self, incident: &str, now: Stamp) {
         let Some(open_incident) = self.open_incidents.remove(incident) else { return };
         self.revision += 1;
@@ -135,7 +138,7 @@ impl Forward {
         }
     }
 
-    /// Forgets alerts whose end every Alertmanager has received for long enough.
+    /// Removes the resolved alerts that no Alertmanager needs to be sent again.
     pub(super) fn forget_resolved_alerts(&mut self, now: Stamp) {
         let Self { alerts, receivers, .. } = &*self;
         let is_done_everywhere = |receivers: &[Receiver], alert: &AlertmanagerAlert| {
@@ -152,15 +155,15 @@ impl Forward {
         over.iter().for_each(|identity| self.remove(identity));
     }
 
-    /// Forgets the ends that every Alertmanager has accepted. While the network may be cut, a forwarder on the other
-    /// side may have opened the same alert again, and our old end would close it.
+    /// Removes the resolutions that every Alertmanager has accepted. During a partition, a forwarder on the
+    /// other side may have reopened the same alert, and repeating our old resolution would close it.
     pub(super) fn stop_repeating_resolutions(&mut self) {
         let resolved = self.alerts.values().filter(|alert| self.is_resolution_accepted(alert));
         let resolved: Vec<AlertIdentity> = resolved.map(|alert| alert.identity.clone()).collect();
         resolved.iter().for_each(|identity| self.remove(identity));
     }
 
-    /// Whether an alert has ended, and every Alertmanager has accepted that.
+    /// Whether an alert has resolved, and every Alertmanager has accepted the resolution.
     pub(super) fn is_resolution_accepted(&self, alert: &AlertmanagerAlert) -> bool {
         alert.resolved_at.is_some()
             && self.receivers.iter().all(|receiver| match &receiver.backlog {
@@ -169,8 +172,8 @@ impl Forward {
             })
     }
 
-    /// Forgets the least urgent alert that has ended. An Alertmanager that has not received its end, and may
-    /// be gone for good, ends it by itself.
+    /// Removes the least urgent resolved alert. An Alertmanager that has not received the resolution, and may
+    /// never come back, expires the alert by itself.
     fn make_room(&mut self) {
         let resolved_at =
             self.alerts.values().filter_map(|alert| Some((alert.resolved_at?, &alert.identity)));

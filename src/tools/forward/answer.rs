@@ -1,46 +1,47 @@
-//! The meaning of a receiver's answer, and when to try again.
+//! Classifies a receiver's HTTP response, and decides when to retry.
 
 use std::time::Duration;
 
-/// The pause after the first failure ...
+/// The retry delay after the first failure.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
-/// ... the longest one, unless the receiver asks us to wait. With an attempt that hangs for 10 s, a page still arrives
-/// within 15 s of the receiver's return ...
+/// The longest retry delay, unless the receiver asks for more. Even if an attempt hangs for 10 s, a page
+/// arrives within 15 s of the receiver's recovery.
 pub(super) const RETRY_MAX: Duration = Duration::from_secs(4);
-/// ... and the longest one that a receiver can ask for.
+/// The longest retry delay that a receiver can request.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
-/// How long a refused warning waits. A receiver is unlikely to accept it soon.
+/// The retry delay for a rejected warning. It is long because the receiver is unlikely to accept the warning
+/// soon.
 const REJECTED_WARNING_RETRY: Duration = Duration::from_secs(300);
 
-/// The result of a post.
+/// A receiver's response to a post, or the reason why there was none.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// An HTTP status, with the pause in seconds that the receiver asks for (`Retry-After`).
+    /// The receiver responded with an HTTP status.
     Status {
         /// The status code.
         code: u16,
-        /// The pause in seconds.
+        /// The delay that the receiver requests with `Retry-After`, in seconds.
         retry_after: Option<u64>,
     },
-    /// There was no answer, for this reason. The text contains no secrets.
+    /// There was no response. The text gives the reason, and contains no secrets.
     None(String),
 }
 
-/// What an answer means for the post.
+/// The classification of a response, which determines whether and when the post is retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Meaning {
-    /// It was accepted.
+    /// The post was accepted.
     Taken,
-    /// The receiver cannot accept anything now. It may have asked for a pause.
+    /// The receiver is temporarily unavailable. Holds the retry delay that it requested, if any.
     Later(Option<Duration>),
-    /// The receiver refuses this post.
+    /// The receiver rejected this particular post.
     Refused,
-    /// The wrong server answers, or it denies access: it accepts nothing.
+    /// The URL or the credentials are wrong, so no post will be accepted.
     Misdirected,
 }
 
 impl Answer {
-    /// Returns the meaning. Redirects are not followed, because the user has not configured their target.
+    /// Classifies the response. Redirects are not followed, because the user has not configured their target.
     pub fn meaning(&self) -> Meaning {
         match self {
             Self::None(_) => Meaning::Later(None),
@@ -54,18 +55,18 @@ impl Answer {
         }
     }
 
-    /// Returns how long to wait after this many failures in a row, the last of which is this answer.
+    /// Returns the retry delay after `failures` consecutive failures, the last of which is this response.
     pub(super) fn retry_after(&self, failures: u32) -> Duration {
         let backoff = pause(failures, self.meaning());
         match (self, self.meaning()) {
             (_, Meaning::Later(Some(asked))) => backoff.min(RETRY_MAX).max(asked),
-            // PagerDuty asks for a pause with this status alone.
+            // PagerDuty signals its rate limit with a 429 that has no `Retry-After`.
             (Self::Status { code: 429, .. }, _) => backoff,
             (Self::Status { .. } | Self::None(_), _) => backoff.min(RETRY_MAX),
         }
     }
 
-    /// Returns the answer in words, and what to do about it.
+    /// Returns a description of the failure, and a hint on how to fix it.
     pub fn in_words(&self) -> (String, &'static str) {
         match self {
             Self::None(why) => (why.clone(), "retrying"),
@@ -88,18 +89,19 @@ impl Answer {
     }
 }
 
-/// Returns how long to wait after this many failures in a row, the last of which has this meaning.
+/// Returns the exponential backoff after `failures` consecutive failures. `meaning` classifies the last of
+/// them.
 pub fn pause(failures: u32, meaning: Meaning) -> Duration {
     let grown = PAUSE_MIN.saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1).min(10)));
     match meaning {
         Meaning::Taken | Meaning::Refused => Duration::ZERO,
         Meaning::Later(asked) => grown.max(asked.unwrap_or_default()).min(PAUSE_MAX),
-        // A proxy also answers 404 while its backend starts.
+        // Keep retrying, because a proxy can also respond with 404 while its backend starts.
         Meaning::Misdirected => grown.min(PAUSE_MAX),
     }
 }
 
-/// Returns how long a refused warning waits.
+/// Returns the retry delay for a rejected warning.
 pub fn parked() -> Duration {
     REJECTED_WARNING_RETRY
 }

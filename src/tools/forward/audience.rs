@@ -1,7 +1,8 @@
-//! Which notices each receiver gets.
+//! Decides which notifications each receiver gets.
 //!
-//! A side without a quorum has an alert about every server that it cannot reach. Those name the incident of the lost
-//! quorum, and people get only that one.
+//! The minority side of a partition raises an alert for every server that it cannot reach, which would page
+//! several times for one outage. Those alerts refer to the incident of the lost quorum, so chats and pagers
+//! get only that incident.
 
 use super::Forward;
 use super::notification::Notification;
@@ -12,18 +13,18 @@ use super::webhook::Delivery;
 use crate::base::stamp::Stamp;
 use crate::decide::alert::State;
 
-/// What a notice means, as far as that decides who gets it.
+/// The properties of a notification that decide which receivers get it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Relevance {
-    /// False if `--only-firing` leaves it out.
+    /// False if `--only-firing` filters the notification out.
     pub(super) is_wanted: bool,
     pub(super) is_part_of_lost_quorum: bool,
-    /// Whether it opens, changes or ends a page.
+    /// Whether the notification opens, updates or resolves a page.
     pub(super) is_about_a_page: bool,
 }
 
 impl Forward {
-    /// Lets a notice wait for PagerDuty alone.
+    /// Queues a notification for PagerDuty receivers only.
     pub(super) fn enqueue_at_pagers(&mut self, notification: &Notification, now: Stamp) {
         let pagers = self.receivers.iter_mut().filter(|it| it.audience == ReceiverAudience::Pager);
         pagers.for_each(|pager| pager.enqueue(notification, now));
@@ -31,7 +32,8 @@ impl Forward {
 }
 
 impl Receiver {
-    /// Lets a notice wait for this receiver, if it wants it. It always gets the end of what it saw begin.
+    /// Queues a notification if this receiver wants it. An alert that is open at the receiver always gets its
+    /// resolution.
     pub(super) fn enqueue_if_wanted(
         &mut self,
         notification: &Notification,
@@ -57,17 +59,18 @@ impl Receiver {
         self.only_critical || self.audience == ReceiverAudience::Pager
     }
 
-    /// Whether it has neither got the beginning of this incident, nor waits for it.
+    /// Whether this page is neither open at the receiver nor queued for it. Always false for Alertmanager.
     pub(super) fn is_missing(&self, page: &Notification) -> bool {
         self.backlog.queue().is_some() && self.open_summary(&self.queue_key(page)).is_none()
     }
 
-    /// Returns the incidents that are open at the receiver, and whose end does not wait.
+    /// Returns the incidents that are open at the receiver and have no resolution queued.
     pub(super) fn open_incidents(&self) -> Vec<String> {
         self.accepted.incidents().filter(|lane| self.open_summary(lane).is_some()).cloned().collect()
     }
 
-    /// Returns what the receiver shows of an incident once all posts have arrived; `None` if it is not open then.
+    /// Returns the summary that the receiver will show for an incident once the queue has drained; `None` if
+    /// the incident won't be open then.
     fn open_summary(&self, lane: &str) -> Option<&str> {
         let waiting = self.backlog.queue()?.last(lane).map(|last| (last.is_end, &last.summary));
         let (is_end, summary) =
@@ -75,8 +78,9 @@ impl Receiver {
         (!is_end).then_some(summary)
     }
 
-    /// Returns under which name the receiver knows the incident of a notice. At PagerDuty, all lost quorums of a
-    /// group have one name, so that any forwarder can end the page. Release 0.4.0 opened it under the incident.
+    /// Returns the key by which the receiver knows a notification's incident. At PagerDuty, all lost quorums
+    /// of a group share one key, so that any forwarder can resolve the page. A page that release 0.4.0 opened
+    /// under its incident ID keeps that key.
     fn queue_key(&self, notification: &Notification) -> String {
         let is_shared = self.audience == ReceiverAudience::Pager
             && notification.identity.is_quorum()
@@ -85,7 +89,7 @@ impl Receiver {
         if is_shared { notification.identity.quorum_key() } else { notification.incident.clone() }
     }
 
-    /// Lets the end of a page that another forwarder may have opened wait for this receiver, if it is PagerDuty.
+    /// Queues the resolution of a page that another forwarder may have opened, if this receiver is PagerDuty.
     pub(super) fn enqueue_precaution(&mut self, resolution: &Notification, now: Stamp) {
         if self.audience != ReceiverAudience::Pager {
             return;
@@ -128,7 +132,8 @@ impl Receiver {
             priority,
             lane,
         };
-        // PagerDuty shows only the last state. At any pager, an end before a new beginning would close the page.
+        // PagerDuty only needs the latest state. At any receiver that pages, delivering a queued resolution
+        // after the alert has fired again would close the page.
         let supersedes_resolution = !is_end && queue.last(&delivery.lane).is_some_and(|last| last.is_end);
         if self.audience == ReceiverAudience::Pager || (wants_only_pages && supersedes_resolution) {
             queue.replace(delivery, now);

@@ -1,4 +1,8 @@
-//! A watcher that sees nothing counts as none. Its heartbeats end no page, and a minute of them opens one.
+//! Treats a blind watcher, which sees no meta group peer, as if it weren't running.
+//!
+//! Suppose that a watcher loses its permission to poll the servers. It still publishes heartbeats, and they
+//! list no alerts, so the system would look healthy while nobody monitors it. Such heartbeats therefore
+//! resolve nothing, and a minute of them fires `MetawatchQuiet`.
 
 use std::time::Duration;
 
@@ -11,8 +15,8 @@ use crate::publish::event::Heartbeat;
 use crate::publish::event::heartbeat::BLIND_MAX;
 
 impl Forward {
-    /// Handles a heartbeat if its watcher is blind, and returns whether it is. If servers answer, and their system
-    /// never had a meta group, there is nothing to see.
+    /// Handles a heartbeat if its watcher is blind, and returns whether it is. A watcher isn't blind if
+    /// servers respond and their system has never had a meta group.
     pub(super) fn handle_if_blind(
         &mut self,
         heartbeat: &Heartbeat,
@@ -34,8 +38,8 @@ impl Forward {
             let first = Blindness { cause, since: now, until: now };
             let blindness = system.blindness.get_or_insert(first);
             blindness.until = now.plus(BLIND_MAX.saturating_add(interval));
-            // An open page keeps its words, because each change of them is a post.
-            // Rejected credentials are the exception, because they must not hide an outage that follows.
+            // An open page keeps its cause, because every change sends another notification. Rejected
+            // credentials are the exception, because they must not hide a later outage.
             if cause.rejection() != blindness.cause.rejection() {
                 (blindness.cause, blindness.since) = (cause, now);
             }
@@ -48,8 +52,8 @@ impl Forward {
         !unseen.is_empty()
     }
 
-    /// Returns the systems that have had a meta group, and that the watcher of a heartbeat should see. A watcher
-    /// without its state knows no id until it has seen the servers, so it may belong to any of them.
+    /// Returns the systems with a known meta group that this heartbeat's watcher should see. A watcher that
+    /// has lost its state has no system ID until it reaches the servers, so it may belong to any of them.
     fn systems_watched_by(&self, heartbeat: &Heartbeat) -> Vec<SystemId> {
         let is_new = !self.incidents.follows(&heartbeat.system);
         let is_other_id = |id: &SystemId| {

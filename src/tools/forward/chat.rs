@@ -1,7 +1,7 @@
-//! Which queued events a chat can do without, because its readers would learn nothing from them.
+//! Omits chat messages that would give their readers no new information.
 //!
-//! This is decided when an event's turn comes, not when it is queued. A duplicate is therefore omitted only after the
-//! chat has accepted the original.
+//! This is decided when an event is about to be sent, not when it is queued. A duplicate is therefore omitted
+//! only after the chat has accepted the original.
 
 use super::accepted::AcceptedPosts;
 use super::message::Message;
@@ -13,7 +13,8 @@ use crate::publish::event::AlertEvent;
 /// `is_over` means that the incident's resolution is queued behind `delivery`.
 pub(super) fn is_redundant(delivery: &Delivery, is_over: bool, accepted: &AcceptedPosts) -> bool {
     let Ok(event) = serde_json::from_str::<AlertEvent>(&delivery.body) else { return false };
-    // Any other alert may be the only record of an outage or of lost messages.
+    // Only planned stops and suspected alerts are omitted once they are over. Any other alert may be the only
+    // record of an outage or of lost messages.
     let is_stop = event.cause.as_ref().is_some_and(|cause| cause.kind == CauseKind::Stopping);
     if is_over && delivery.is_warning && (is_stop || event.state == State::Suspected) {
         return true;

@@ -1,4 +1,7 @@
-//! Ends the pages of a system that nobody has watched for a long time.
+//! Expires the alerts of a system whose heartbeats stopped long ago.
+//!
+//! If a cluster is decommissioned together with its watchers, no resolution is ever published, so its pages
+//! would otherwise stay open forever.
 
 use std::time::Duration;
 
@@ -10,11 +13,12 @@ use crate::decide::alert::State;
 use crate::publish::system::looks_generated;
 use crate::watcher::daemon::Line;
 
-/// If one system is heard and another has been silent for this long, the silent one is renamed or gone.
+/// A system that has been silent for this long while another still sends heartbeats is considered renamed or
+/// removed.
 const GONE_AFTER: Duration = Duration::from_secs(24 * 3_600);
 
 impl Forward {
-    /// Ends the alerts about missing heartbeats for systems that are gone. `live` is a system that is not.
+    /// Resolves `MetawatchQuiet` for systems that were renamed or removed. `live` has just sent a heartbeat.
     pub(super) fn forget_systems(&mut self, live: &Option<String>, now: Stamp) -> Vec<Line> {
         let Some(live) = self.systems.get(live) else { return Vec::new() };
         let gone = self.systems.iter().filter(|(id, system)| is_gone(id, system, live, self.rules.keep, now));
@@ -34,7 +38,8 @@ impl Forward {
         lines
     }
 
-    /// Stops waiting for the heartbeats of a system that has another name now, was given up, or may not be heard.
+    /// Stops requiring heartbeats to confirm a system's resolutions if the system was renamed or has expired,
+    /// or if the heartbeat subscription is denied.
     pub(super) fn forget_evidence(&mut self, now: Stamp) {
         for (id, system) in self.systems.iter_mut() {
             let is_awaited = match system.silence {
@@ -47,8 +52,8 @@ impl Forward {
         }
     }
 
-    /// Ends the open alerts of systems that nobody has watched for too long, at every receiver. The page about the
-    /// missing heartbeats stays open in their place.
+    /// Resolves, at every receiver, the open alerts of systems that have sent no heartbeat for `--keep`.
+    /// `MetawatchQuiet` stays open in their place.
     pub(super) fn expire_alerts(&mut self, now: Stamp) -> Vec<Line> {
         let mut lines = Vec::new();
         let is_too_long = |since: Stamp| now.since(since) >= self.rules.keep;
@@ -92,8 +97,9 @@ impl Forward {
     }
 }
 
-/// Whether a silent system is renamed or removed. A system without a name gets a new id when all its servers and
-/// state files are replaced. The same clusters then appear under an id that was never heard beside the old one.
+/// Whether a silent system was renamed or removed. An unnamed system gets a new ID when all its servers and
+/// state files are replaced. The same clusters then appear under an ID whose first heartbeat came after the
+/// old ID's last.
 fn is_gone(id: &SystemId, silent: &SystemState, live: &SystemState, keep: Duration, now: Stamp) -> bool {
     let Some(silence) = silent.silence else { return false };
     let is_replaced = id.as_deref().is_some_and(looks_generated)

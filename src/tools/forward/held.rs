@@ -1,7 +1,9 @@
-//! The forwarder's only wait for a page: news that arrives late may be over already, so its end gets time to follow.
+//! Holds a notification that arrives late, in case its resolution is about to follow.
 //!
-//! When a cut heals, connections deliver what they held, and the watchers of both sides need some seconds to agree
-//! that it is over. An event that is released together with its end is posted as already over.
+//! When a partition heals, stalled connections deliver their backlog, and the watchers on both sides need a
+//! few seconds to agree that the outage is over. Forwarding the backlog at once would page someone for an
+//! outage that has ended. An event that is released together with its resolution is posted as already over.
+//! This is the only case in which the forwarder delays a page.
 
 use std::time::Duration;
 
@@ -14,22 +16,23 @@ use crate::base::stamp::Stamp;
 use crate::decide::alert::State;
 use crate::watcher::daemon::Line;
 
-/// How long late news waits for its end. Two heartbeats may have passed before, and a page is due within 15 s.
+/// How long a late notification waits for its resolution. Two heartbeats may already have passed, and a page
+/// is due within 15 s.
 pub(super) const LATE_WAIT: Duration = Duration::from_secs(10);
 
-/// How something became known.
+/// How an event reached the forwarder, which determines whether it may be outdated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Arrival {
     InTime,
-    /// A stalled connection has delivered it.
+    /// The event was delayed, typically by a stalled connection.
     Late,
-    /// Its first event was missed.
+    /// The event that opened the incident was missed.
     AfterGap,
-    /// The history has told it, and has its end too.
+    /// The event comes from the watchers' history, in which its incident is already resolved.
     AlreadyOver,
 }
 
-/// The notices of one incident, each with the state before it.
+/// The held notifications of one incident, each with the incident's previous state.
 #[derive(Clone, Debug)]
 pub(super) struct HeldNotifications {
     until: Stamp,
@@ -37,7 +40,7 @@ pub(super) struct HeldNotifications {
 }
 
 impl HeldNotifications {
-    /// Whether it is only what heartbeats said of this event.
+    /// Whether the only held notification is a placeholder for `event` that was derived from heartbeats.
     fn is_placeholder_for(&self, event: &Notification) -> bool {
         let [(only, _)] = &self.notifications[..] else { return false };
         only.id == event.id || only.id.starts_with(&format!("{}.", event.id))
@@ -45,7 +48,7 @@ impl HeldNotifications {
 }
 
 impl Forward {
-    /// Reports a notice about an incident, or holds it back.
+    /// Holds a notification if it may be outdated, and otherwise passes it to `defer_resolution`.
     pub(super) fn hold_if_late(
         &mut self,
         mut notification: Notification,
@@ -58,7 +61,7 @@ impl Forward {
         notification.is_already_over = arrival == Arrival::AlreadyOver;
         notification.has_gap = arrival == Arrival::AfterGap || notification.is_already_over;
         let uptime = now.since(self.started);
-        // Heartbeats can overtake an event that waits for its replication.
+        // An event waits to be replicated to the standbys, so heartbeats can report its incident first.
         if arrival == Arrival::InTime
             && self.held.get(&incident).is_some_and(|held| held.is_placeholder_for(&notification))
         {
@@ -66,14 +69,17 @@ impl Forward {
         }
         let may_be_outdated = match arrival {
             Arrival::InTime => false,
-            // Heartbeats contradict an end, so a true page may have been closed.
+            // Heartbeats still list an incident that we resolved. A valid page may have been closed, so
+            // reopen it at once.
             Arrival::AfterGap if before == Some(State::Resolved) && notification.has_own_key => false,
             Arrival::Late | Arrival::AlreadyOver => true,
-            // The events of a young incident are missed while we move to another server. Any other incident has begun
-            // behind a cut, or before our start. If our host was down, its return may be about to end it.
+            // If the incident is recent, we missed its events while failing over to another server. An older
+            // incident began across a partition or before we started. If it is about our own host, it may be
+            // about to resolve.
             Arrival::AfterGap => now.since(notification.since) > LATE_WAIT.min(uptime),
         };
-        // Another forwarder may have ended a page that our state file has as open.
+        // Right after a start, an open page doesn't count: it comes from our state file, and another
+        // forwarder may have resolved it.
         let has_paged = self.is_page(&incident) && uptime >= LATE_WAIT && !notification.is_already_over;
         let begins = may_be_outdated && !is_resolution && !has_paged && self.held.len() < LANES_MAX;
         if !begins && !self.held.contains_key(&incident) {
@@ -90,7 +96,7 @@ impl Forward {
         }
     }
 
-    /// Reports the held notices whose wait is over.
+    /// Releases the held notifications whose deadline has passed.
     pub(super) fn release_overdue(&mut self, now: Stamp) -> Vec<Line> {
         let overdue = self.held.iter().filter(|(_, held)| now.has_reached(held.until));
         let overdue: Vec<String> = overdue.map(|(incident, _)| incident.clone()).collect();
@@ -104,7 +110,7 @@ impl Forward {
             .map(|(notification, _)| &notification.identity)
     }
 
-    /// When the next wait is over.
+    /// Returns the earliest deadline of the held notifications.
     pub(super) fn held_until(&self) -> Option<Stamp> {
         self.held.values().map(|held| held.until).min_by_key(|at| at.steady_ns())
     }
@@ -112,8 +118,9 @@ impl Forward {
     fn release(&mut self, incident: &str, now: Stamp) -> Vec<Line> {
         let mut notifications = self.held.remove(incident).map(|held| held.notifications).unwrap_or_default();
         let Some((last, before)) = notifications.pop() else { return Vec::new() };
-        // The page may be open from before our start, and a watcher with an outdated state file may use the id of an
-        // earlier end again. A beginning that is already over is not recorded, so `accepted` cannot notice that.
+        // The page may have been open since before we started, and a watcher with an outdated state file may
+        // reuse the ID of an earlier resolution. `accepted` cannot detect that, because it doesn't record
+        // alerts that are already over.
         let may_be_used = now.since(self.started) <= 2 * LATE_WAIT
             && notifications
                 .iter()
@@ -123,7 +130,8 @@ impl Forward {
         self.defer_resolution_after(notifications, last, before, now)
     }
 
-    /// Lets the pages of a state file wait like other late news. Call this after [`Self::restore`].
+    /// Holds the pages from the state file like late notifications, because they may have resolved meanwhile.
+    /// Call this after [`Self::restore`].
     pub(crate) fn hold_restored_pages(&mut self, now: Stamp) {
         let until = now.plus(LATE_WAIT);
         self.alerts.values_mut().for_each(|alert| alert.held_until = Some(until));

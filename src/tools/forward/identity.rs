@@ -1,4 +1,4 @@
-//! What identifies an alert at a receiver. An Alertmanager gets it as labels.
+//! The fields that identify an alert at a receiver. Alertmanager gets them as labels.
 
 use std::cmp::Ordering;
 
@@ -14,7 +14,7 @@ use crate::publish::event::heartbeat::ActiveIncident;
 /// The largest size of a label, in bytes. An Alertmanager keeps them all in memory.
 pub(super) const NAME_MAX: usize = 1 << 10;
 
-/// The check behind an alert, as far as the forwarder tells checks apart.
+/// The check that raised an alert. Only checks that the forwarder treats specially have their own variant.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(from = "Option<String>")]
 pub(super) enum AlertCheck {
@@ -43,7 +43,7 @@ impl AlertCheck {
         }
     }
 
-    /// Whether its page stands for faults that have no page of their own yet.
+    /// Whether this check's page also covers other faults, which have no page of their own while it is open.
     pub(super) fn covers_other_faults(&self) -> bool {
         match self {
             Self::LostQuorum | Self::MissingHeartbeats => true,
@@ -61,10 +61,11 @@ pub(super) struct AlertIdentity {
     pub(super) system: Option<String>,
     pub(super) group: Option<String>,
     pub(super) peer: Option<String>,
-    /// The incident of the lost quorum that this alert is folded into.
+    /// The incident ID of the lost quorum, if this alert is only a symptom of it ("folded").
     pub(super) quorum_incident: Option<String>,
-    /// How often a critical alert has begun again. An Alertmanager notifies at once only for a new group. In the group of
-    /// the last outage, the page would wait for `group_interval`, and a slow member of a cluster could end it.
+    /// How many times a critical alert has fired again. This label gives it a new Alertmanager group, which
+    /// notifies promptly. In the previous outage's group, the page would wait for `group_interval`, and a
+    /// slow member of an Alertmanager cluster could resolve it.
     pub(super) flaps: Option<String>,
 }
 
@@ -116,17 +117,18 @@ impl AlertIdentity {
         self.quorum_incident.is_some()
     }
 
-    /// Whether the alert has a page of its own.
+    /// Whether the alert pages someone: it is critical, and not folded into a lost quorum.
     pub(super) fn is_page(&self) -> bool {
         self.is_critical() && !self.is_folded()
     }
 
-    /// Orders alerts. That nobody watches comes before any fault, because it hides all further ones.
+    /// Returns a sort key. `MetawatchQuiet` ranks above any fault, because without a watcher all further
+    /// faults go unnoticed.
     pub(super) fn urgency(&self) -> (bool, bool) {
         (self.is_quiet(), self.is_critical())
     }
 
-    /// Returns the name that every forwarder gives to a lost quorum in the group of this alert.
+    /// Returns the deduplication key that all forwarders use for a lost quorum in this alert's meta group.
     pub(super) fn quorum_key(&self) -> String {
         let [system, group] = [&self.system, &self.group].map(|name| name.as_deref().unwrap_or_default());
         format!("quorum.{system}.{group}")
@@ -164,7 +166,7 @@ impl PartialOrd for AlertIdentity {
     }
 }
 
-/// An Alertmanager refuses a label without a value.
+/// Returns `None` for empty text, because Alertmanager rejects a label without a value.
 fn label_value(text: &str) -> Option<String> {
     (!text.is_empty()).then(|| shortened(&printable(text), NAME_MAX))
 }

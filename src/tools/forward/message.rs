@@ -1,7 +1,7 @@
-//! A waiting document in words for people, and as the bodies that Slack and PagerDuty take.
+//! Renders a queued JSON document as readable text, and as request bodies for Slack and PagerDuty.
 //!
-//! Queues hold the documents of a plain webhook. Other bodies are made from them for each post, so the state
-//! file holds no routing key, and a corrected template also applies to what waits.
+//! Queues hold the documents that a plain webhook would get. Other bodies are rendered from them for each
+//! post, so the state file contains no routing key, and a corrected template also applies to queued events.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -15,7 +15,7 @@ use crate::decide::impact::AssetImpact;
 use crate::publish::event::explain_command;
 use crate::publish::event::summary_parts::{HEADLINE_MAX, clipped};
 
-/// The name of the alert that nobody is watching.
+/// The name of the alert that fires when the heartbeats stop.
 pub(super) const QUIET: &str = "MetawatchQuiet";
 pub(super) const QUIET_ADVICE: &str = "check that the NATS servers and the watchers are running, and that the \
     forwarder can reach NATS. Also look for rejected credentials in the watchers' logs";
@@ -24,16 +24,17 @@ pub(super) const INCIDENT_TYPE: &str = "io.metawatch.forward.v1.incident";
 pub(super) const QUIET_TYPE: &str = "io.metawatch.forward.v1.quiet";
 pub(super) const TEST_TYPE: &str = "io.metawatch.forward.v1.test";
 
-/// The longest name and the longest `dedup_key` of PagerDuty, in bytes.
+/// The maximum length of a name, and of PagerDuty's `dedup_key`, in bytes.
 const NAME_MAX: usize = 255;
-/// The longest sentence.
+/// The maximum length of a summary, a reason or a piece of advice, in bytes.
 const SENTENCE_MAX: usize = 1_024;
 /// The longest text of a section in Slack.
 const SECTION_MAX: usize = 3_000;
-/// The most reasons, and the most advice.
+/// The maximum number of entries in `because` and in `advice`.
 const SENTENCES_MAX: usize = 8;
 
-/// What every kind of document says. Each text is printable, and empty if it is not known.
+/// The fields that all document types have in common, which are also the template variables. Each text is
+/// printable, and empty if unknown.
 #[derive(Debug, Serialize)]
 pub(crate) struct Message {
     id: String,
@@ -48,25 +49,26 @@ pub(crate) struct Message {
     peer: String,
     since: String,
     pub(super) summary: String,
-    /// The summary in full.
+    /// The long form of the summary.
     pub(super) description: String,
     cause: String,
     because: Vec<String>,
-    /// What is down, and what is degraded.
+    /// The streams and consumers that are down or degraded, as one line.
     pub(super) impact: String,
     down: String,
     degraded: String,
-    /// Whether what is down may work on the other side of a cut.
+    /// Whether the impact is only the view from one side of a partition, so that the streams may work on the
+    /// other side.
     #[serde(skip)]
     is_local: bool,
     advice: Vec<String>,
-    /// The command that explains an open alert.
+    /// The `metawatch explain` command for an open alert.
     pub(super) explain: String,
     /// The status and the summary.
     headline: String,
-    /// Everything else, as lines.
+    /// The lines of text below the headline.
     details: Vec<String>,
-    /// The document itself.
+    /// The original JSON document.
     event: Value,
 }
 
@@ -75,7 +77,7 @@ impl Message {
         Self::new(document, false)
     }
 
-    /// `is_over` says that the incident has ended since the document was written.
+    /// `is_over` means that the incident has resolved since the document was written.
     pub(crate) fn new(document: &str, is_over: bool) -> Self {
         let event: Value = serde_json::from_str(document).unwrap_or_default();
         let sentence = |text: &str| shortened(&printable(text), SENTENCE_MAX);
@@ -95,7 +97,7 @@ impl Message {
         let headline = format!("{}: {summary}", status.to_uppercase());
         let is_truncated = headline.chars().count() > HEADLINE_MAX;
         let description = event["description"].as_str().map(sentence).or(is_truncated.then_some(whole));
-        // Watchers of 0.4.0 send no `impact` beside `local_impact`.
+        // Watchers of 0.4.0 omit `impact` when they send `local_impact`.
         let is_local = !event["local_impact"].is_null();
         let [down, degraded] = affected(&event, is_local).map(|assets| sentence(&assets));
         let advice: Vec<Advice> = list("/advice")
@@ -150,7 +152,8 @@ impl Message {
         message
     }
 
-    /// Whether this message has the same headline, unavailable streams and advice as `earlier`, in the same outage.
+    /// Whether this message has the same headline, unavailable streams and advice as `earlier`, in the same
+    /// outage.
     pub(super) fn repeats(&self, earlier: &Self) -> bool {
         self.headline == earlier.headline
             && self.down == earlier.down
@@ -158,14 +161,15 @@ impl Message {
             && self.event["flaps"] == earlier.event["flaps"]
     }
 
-    /// Returns the name of its section in the runbook. Some sections have no public cause, so only the event's own
-    /// command names them.
+    /// Returns the runbook topic for this alert. Some topics don't correspond to a public cause, so they
+    /// appear only in the event's `explain` field.
     fn topic(&self) -> &str {
         let own = self.event["explain"].as_str().and_then(|command| command.rsplit(' ').next());
         own.filter(|topic| Attribution::TOPICS.contains(topic)).unwrap_or(&self.cause)
     }
 
-    /// The advice comes last, because it can be so long that a chat cuts it.
+    /// Returns the lines below the headline. The advice comes last, because it can be so long that a chat
+    /// truncates it.
     fn lines(&self, is_over: bool) -> Vec<String> {
         let place = [
             ("", &self.check),
@@ -194,7 +198,8 @@ impl Message {
         lines
     }
 
-    /// Returns the body for an incoming webhook of Slack. It is plain text, so no name mentions or links.
+    /// Returns the body for a Slack incoming webhook. It is plain text, so that a name can't turn into a
+    /// mention or a link.
     pub(crate) fn for_slack(&self) -> String {
         let escaped = |text: &str| {
             shortened(&text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;"), SECTION_MAX)

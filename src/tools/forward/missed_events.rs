@@ -1,4 +1,7 @@
-//! Gets missed events from the history of the watchers: core NATS keeps nothing for an absent subscriber.
+//! Fetches missed events from the watchers' history.
+//!
+//! Core NATS stores nothing for a disconnected subscriber, so an outage that begins and ends while the
+//! forwarder is restarting would otherwise never be reported.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,26 +18,27 @@ use crate::publish::event::{AlertEvent, Heartbeat};
 use crate::publish::history::{EVENTS_KEPT_FOR, HistoryQuery, HistoryReply, IncidentRecord, ago_ns};
 use crate::watcher::daemon::Line;
 
-/// How often to ask without any sign of a gap: a whole incident can fall between two heartbeats that arrive.
+/// How often to query the history even if no event seems to be missing. A whole incident can fall between two
+/// received heartbeats.
 const QUERY_INTERVAL: Duration = Duration::from_secs(60);
-/// When to ask again if no reply has come.
+/// How soon to repeat a history query that got no reply.
 const QUERY_RETRY: Duration = Duration::from_secs(5);
 /// How far the history, or the clock, of one watcher may be behind that of another.
 const OVERLAP: Duration = Duration::from_secs(60);
-/// How long an incident that is over when we learn of it fires at an Alertmanager, which tells nobody of an
-/// alert that arrives ended. Its default `group_wait` is 30 s.
+/// How long an incident that was already over when we learned of it fires at Alertmanager, which doesn't
+/// notify for an alert that arrives resolved. This exceeds the default `group_wait` of 30 s.
 const BRIEF_WARNING_DURATION: Duration = Duration::from_secs(60);
 
-/// When to ask the watchers for their history.
+/// Tracks when to query the watchers' history.
 #[derive(Clone, Debug, Default)]
 pub(super) struct HistoryCursor {
-    /// The gaps that the last heartbeat with any showed.
+    /// The missed events that last triggered a query, as incident ID and `seq`. They don't trigger another.
     gaps: BTreeSet<(String, u64)>,
     next_query_at: Option<Stamp>,
 }
 
 impl Forward {
-    /// Whether to ask the watchers now. Call this before [`Self::heartbeat`].
+    /// Whether to query the watchers' history now. Call this before [`Self::heartbeat`].
     pub(crate) fn is_behind(&mut self, heartbeat: &Heartbeat, now: Stamp) -> bool {
         let gaps = self.incidents.gaps(heartbeat);
         let has_new_gaps = !gaps.is_subset(&self.history_cursor.gaps);
@@ -45,14 +49,15 @@ impl Forward {
         has_new_gaps || is_back || self.history_cursor.next_query_at.is_none_or(|at| now.has_reached(at))
     }
 
-    /// Returns what to ask the watchers, and counts it as asked.
+    /// Returns the history query to send, and schedules a retry in case no reply arrives.
     pub(crate) fn query(&mut self, now: Stamp) -> HistoryQuery {
         self.history_cursor.next_query_at = Some(now.plus(QUERY_RETRY));
         let since = self.systems.iter().filter_map(|(_, system)| system.history_known_until).min();
         HistoryQuery { since: since.map(|wall_ns| Stamp::at_wall(wall_ns, now).to_string()), events: true }
     }
 
-    /// Handles the reply. Incidents that ended before the first reply of their system are not reported.
+    /// Handles the reply to a history query. Incidents that resolved before a system's first reply are not
+    /// reported.
     pub(crate) fn catch_up(&mut self, reply: &HistoryReply, now: Stamp) -> Vec<Line> {
         self.incidents.announced_interval = Duration::from_millis(reply.interval_ms.unwrap_or(0));
         let (Some(_), Some(reply_ns)) = (&reply.system, parse_wall_ns(&reply.timestamp)) else {
@@ -79,7 +84,8 @@ impl Forward {
         lines
     }
 
-    /// A page that ended before our first start may be open through a forwarder whose state is lost.
+    /// Remembers a page that resolved before our first start. A forwarder whose state is lost may have left
+    /// it open.
     fn record_earlier_page(&mut self, record: &IncidentRecord, now: Stamp) {
         let Some(raw) = record.events.values().next_back() else { return };
         let event = serde_json::from_str::<AlertEvent>(raw.get()).ok();
@@ -87,7 +93,8 @@ impl Forward {
             event.filter(|event| event.state == State::Resolved && event.severity == Severity::Critical);
         if let Some(resolution) = resolution {
             let mut resolution = Notification::of_event(&resolution, raw.get(), now);
-            // What was part of a lost quorum may have paged by itself since, if the watchers have lost that.
+            // An alert that was folded into a lost quorum may later have paged by itself, even if the
+            // watchers have no record of that.
             resolution.identity.quorum_incident = None;
             self.systems.entry(&resolution.system).orphans.record_resolution(resolution);
         }
@@ -98,7 +105,8 @@ impl Forward {
         for raw in record.events.values() {
             let event = serde_json::from_str::<AlertEvent>(raw.get()).ok();
             let Some(event) = event.filter(|event| !self.incidents.is_past(event)) else { continue };
-            // The history can have an event before it is published. Only heartbeats show whether it is that new.
+            // An event can appear in the history before it is published. Telling whether it is that recent
+            // requires a heartbeat to compare timestamps with.
             let is_new =
                 self.systems.get(&event.system).is_some_and(|system| system.last_heartbeat_ms.is_some())
                     && now.since(self.started) > LATE_WAIT
@@ -118,7 +126,8 @@ impl Forward {
         lines
     }
 
-    /// Lets an alert that has ended unseen fire for a while, as a warning, so that it wakes nobody.
+    /// Briefly fires an alert that resolved before Alertmanager ever saw it. It is sent as a warning, so that
+    /// it wakes nobody.
     pub(super) fn fire_as_brief_warning(&mut self, identity: &AlertIdentity, now: Stamp) {
         let Some(mut alert) = self.alerts.get(identity).filter(|it| it.resolved_at.is_some()).cloned() else {
             return;
@@ -128,7 +137,7 @@ impl Forward {
         if is_full || self.alerts.get(&alert.identity).is_some_and(|other| other.resolved_at.is_none()) {
             return;
         }
-        // The advice is outdated.
+        // This annotation holds the advice, which no longer applies.
         alert.annotations.remove("description");
         let summary = alert.annotations.entry("summary".into()).or_default();
         *summary = already_over_summary(summary);

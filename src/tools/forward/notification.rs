@@ -1,4 +1,4 @@
-//! What is reported: labels and annotations for an Alertmanager, JSON for a webhook.
+//! Builds notifications: labels and annotations for Alertmanager, and a JSON body for webhooks.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -23,54 +23,57 @@ use crate::publish::system::looks_generated;
 
 const TEXT_MAX: usize = 8 << 10;
 
-/// The texts of an alert at an Alertmanager.
+/// The annotations of an Alertmanager alert.
 pub(super) type Annotations = BTreeMap<Cow<'static, str>, String>;
 
-/// Something to report.
+/// A change of an alert that is to be sent to the receivers.
 #[derive(Clone, Debug)]
 pub(super) struct Notification {
-    /// Its id, the same for every attempt.
+    /// The ID that serves as the idempotency key, which is the same for every retry.
     pub(super) id: String,
-    /// The id of the incident. Notices with the same one are delivered in order.
+    /// The incident ID. The notifications of one incident are delivered in order.
     pub(super) incident: String,
     pub(super) state: State,
     pub(super) system: Option<String>,
     pub(super) since: Stamp,
-    /// Its check, its severity, and the lost quorum that it is folded into.
+    /// The alert's labels, such as its check, severity and peer.
     pub(super) identity: AlertIdentity,
     pub(super) annotations: Annotations,
     /// The body for a webhook.
     pub(super) body: Arc<str>,
-    /// The seq of its event; 0 if it has none.
+    /// The event's sequence number within its incident; 0 if there is none.
     pub(super) seq: u64,
-    /// The run of the watcher that wrote it; empty if it is no event.
+    /// The instance ID of the watcher that published the event; empty if the forwarder created the
+    /// notification.
     pub(super) writer: String,
     /// Whether earlier events of its incident may have been missed.
     pub(super) has_gap: bool,
-    /// From when another forwarder may have posted it, in nanoseconds since 1970.
+    /// The earliest time at which another forwarder may have posted this notification, in nanoseconds since
+    /// 1970.
     pub(super) written_ns: i64,
-    /// Whether no other post has its id.
+    /// Whether `id` was made unique, so that a receiver can't drop the post as a duplicate.
     pub(super) has_own_key: bool,
-    /// Whether it is the second end of an incident, which says that the replicas have caught up.
+    /// Whether this is an incident's second resolved event, which reports that the replicas have caught up.
     pub(super) is_catch_up: bool,
-    /// Whether a watcher repeats that the alert is still open.
+    /// Whether this is a watcher's periodic reminder that the alert is still open.
     pub(super) is_reminder: bool,
-    /// Whether it comes from the history of an incident that is over.
+    /// Whether the event was fetched from the history after its incident had resolved.
     pub(super) is_already_over: bool,
-    /// Whether its server is known to have crashed or stopped, so that no cut is behind it.
+    /// Whether the server is known to have crashed or stopped, which rules out a partition as the cause.
     pub(super) is_known_down: bool,
 }
 
-/// A time without heartbeats.
+/// Identifies a period in which a system sent no heartbeats.
 pub(super) struct HeartbeatGap {
     pub(super) system: Option<String>,
-    /// What people call it; empty if that is not known.
+    /// The system's display name; empty if unknown.
     pub(super) name: String,
-    /// The time in the last heartbeat before it, in milliseconds since 1970.
+    /// The timestamp of the last heartbeat before the gap, in milliseconds since 1970.
     pub(super) after_ms: i64,
 }
 
-/// A change of an incident that only a heartbeat reported.
+/// The webhook body for an incident change that has no event, because it was inferred from heartbeats or the
+/// alert expired.
 #[derive(Serialize)]
 struct IncidentDocument<'a> {
     #[serde(rename = "type")]
@@ -86,7 +89,7 @@ struct IncidentDocument<'a> {
     system: Option<&'a str>,
 }
 
-/// Nobody is watching, or somebody is watching again; or a test.
+/// The webhook body for `MetawatchQuiet`, for its resolution, and for a test alert.
 #[derive(Serialize)]
 struct QuietDocument<'a> {
     #[serde(rename = "type")]
@@ -102,7 +105,7 @@ struct QuietDocument<'a> {
 }
 
 impl Notification {
-    /// Creates a notice that no watcher has written, and that begins now.
+    /// Creates a notification that isn't based on a watcher's event, with `now` as its start time.
     fn new(
         id: String,
         incident: String,
@@ -133,7 +136,7 @@ impl Notification {
         }
     }
 
-    /// Creates the notice for an event. A webhook gets the event unchanged.
+    /// Creates the notification for an event. A webhook gets the event unchanged.
     pub(super) fn of_event(event: &AlertEvent, raw: &str, now: Stamp) -> Self {
         let peer = event.peer.as_ref().map(|peer| peer.name.as_deref().unwrap_or(&peer.id));
         let system = event.system.clone();
@@ -177,8 +180,8 @@ impl Notification {
         }
     }
 
-    /// Creates the notice for an incident known only from heartbeats: it is older than this process, or its
-    /// event was missed.
+    /// Creates the notification for an incident known only from heartbeats: it is older than this process, or
+    /// its event was missed.
     pub(super) fn of_incident(
         incident: &ActiveIncident,
         heartbeat: &Heartbeat,
@@ -186,7 +189,8 @@ impl Notification {
         now: Stamp,
     ) -> Self {
         let system = heartbeat.system.clone();
-        // An open one stands in for its last event, which another forwarder may have posted.
+        // An open incident uses the ID of its last event, so that receivers can deduplicate it if another
+        // forwarder posted that event.
         let end = if incident.state == State::Resolved { ".resolved" } else { "" };
         let id = format!("{}.{}{end}", incident.incident, incident.seq);
         let peer = (incident.name != "_").then_some(incident.name.as_str());
@@ -229,7 +233,8 @@ impl Notification {
         Self { seq: incident.seq, since: parse_time_or_now(&incident.since, now), system, ..notification }
     }
 
-    /// Creates the end of an incident whose system nobody has watched for too long. `name` is that of the system.
+    /// Creates the resolution of an incident whose system has sent no heartbeat for `--keep`. `name` is the
+    /// system's display name.
     pub(super) fn of_expired(known: &ActiveIncident, open: &OpenIncident, name: &str, now: Stamp) -> Self {
         let ActiveIncident { incident, seq, check, group, .. } = known;
         let about = open.identity.peer.clone().unwrap_or_else(|| format!("group {group}"));
@@ -255,7 +260,7 @@ impl Notification {
         Self { seq: *seq, system: open.system.clone(), ..notification }.with_unique_id(now)
     }
 
-    /// Creates the notice that no heartbeat has arrived since `last`.
+    /// Creates the `MetawatchQuiet` alert. `last` is when the last heartbeat arrived.
     pub(super) fn of_quiet(
         gap: HeartbeatGap,
         cause: SilenceCause,
@@ -271,13 +276,14 @@ impl Notification {
         notification
     }
 
-    /// Gives it an id of its own, because it replaces a notice that receivers already have.
+    /// Appends a timestamp to the ID, so that receivers don't drop this notification as a duplicate of an
+    /// earlier one.
     pub(super) fn with_unique_id(self, now: Stamp) -> Self {
         let (id, body) = unique_id_and_body(&self.id, &self.body, now);
         Self { id, body, has_own_key: true, ..self }
     }
 
-    /// Returns the same notice about an incident of another name.
+    /// Returns a copy with a different incident ID.
     pub(super) fn with_incident(&self, incident: String) -> Self {
         Self { body: self.body_with_incident(&incident), incident, ..self.clone() }
     }
@@ -290,7 +296,7 @@ impl Notification {
         }
     }
 
-    /// Creates the end of any lost quorum of a group, for PagerDuty and Alertmanagers.
+    /// Creates a resolution that matches any lost quorum of a group, for PagerDuty and Alertmanager.
     pub(super) fn of_quorum_resolution(system: Option<String>, group: &str, now: Stamp) -> Self {
         let identity = AlertIdentity::new(code::META_006, Severity::Critical, group, None, system.as_deref());
         let incident = identity.quorum_key();
@@ -304,20 +310,20 @@ impl Notification {
         Self { has_own_key: true, system, ..notification }
     }
 
-    /// Creates the notice that somebody is watching again.
+    /// Creates the resolution of `MetawatchQuiet`.
     pub(super) fn of_heartbeats_resumed(gap: HeartbeatGap, now: Stamp) -> Self {
         Self::about_quiet(gap, State::Resolved, "heartbeats from metawatch have resumed", now, now)
     }
 
-    /// Creates the notice that a system has long been silent while another one is heard.
+    /// Creates the resolution of `MetawatchQuiet` for a system that was probably renamed or removed.
     pub(super) fn of_gone(gap: HeartbeatGap, last: Stamp, now: Stamp) -> Self {
         let lasted = human_duration(now.since(last));
         let summary = format!("no heartbeats for {lasted}. This system was probably renamed or removed");
         Self::about_quiet(gap, State::Resolved, &summary, now, now)
     }
 
-    /// Creates a test. It looks like a critical alert about a peer, so that an Alertmanager sends it to the
-    /// same people.
+    /// Creates a test alert. It looks like a critical alert about a peer, so that an Alertmanager sends it to
+    /// the same people.
     pub(super) fn of_test(now: Stamp) -> Self {
         let summary = "this is a test alert from metawatch. No action is needed";
         let id = format!("test.{}", now.wall_ns() / 1_000_000);
@@ -336,7 +342,6 @@ impl Notification {
         Self::new(id.clone(), id, State::Firing, identity, "a test", &body, now)
     }
 
-    /// Returns one sentence about what happened.
     pub(super) fn summary(&self) -> &str {
         self.annotations.get("summary").map_or("", String::as_str)
     }
@@ -365,7 +370,7 @@ impl Notification {
     }
 }
 
-/// Returns an id that no other post has, and the body with that id.
+/// Appends the current time to `id`. Returns the new ID, and the body with its `id` field updated.
 pub(super) fn unique_id_and_body(id: &str, body: &Arc<str>, now: Stamp) -> (String, Arc<str>) {
     let id = format!("{id}.{}", now.wall_ns() / 1_000_000);
     let body = with_field(body, "id", &id);
@@ -378,7 +383,7 @@ fn with_field(body: &Arc<str>, name: &str, value: &str) -> Arc<str> {
     Value::Object(fields).to_string().into()
 }
 
-/// Returns the incident of the lost quorum that an alert in a heartbeat is part of.
+/// Returns the incident ID of the lost quorum that a listed alert is folded into, if any.
 pub(super) fn lost_quorum<'a>(
     incident: &ActiveIncident,
     heartbeat: &'a Heartbeat,
@@ -389,7 +394,8 @@ pub(super) fn lost_quorum<'a>(
     {
         return entry.quorum_incident.as_deref();
     }
-    // Watchers before 0.4.0 do not say it, so every offline peer counts.
+    // Watchers before 0.4.0 send no `quorum_incident`, so every offline peer counts as part of its group's
+    // lost quorum.
     let is_it = |other: &&ActiveIncident| {
         other.check == code::META_006 && other.group == incident.group && other.state == State::Firing
     };
@@ -397,7 +403,8 @@ pub(super) fn lost_quorum<'a>(
     quorum.map(|quorum| quorum.incident.as_str())
 }
 
-/// Returns what people call the system of a heartbeat: its given name, or else its clusters, or else its id.
+/// Returns the display name of a heartbeat's system: its configured name, or else its cluster names, or else
+/// its ID.
 pub(super) fn system_name(heartbeat: &Heartbeat) -> String {
     let id = heartbeat.system.as_deref().unwrap_or_default();
     let clusters = heartbeat.groups.first().map(|group| group.clusters.join("+")).unwrap_or_default();
@@ -419,7 +426,6 @@ fn annotations(document: &str, title: &str, incident: &str) -> Annotations {
     given.map(|(name, value)| (name.into(), shortened(&printable(value), TEXT_MAX))).collect()
 }
 
-/// Parses a time, or returns the current one if it cannot be read.
 pub(super) fn parse_time_or_now(text: &str, now: Stamp) -> Stamp {
     parse_wall_ns(text).map_or(now, |wall_ns| Stamp::at_wall(wall_ns, now))
 }

@@ -1,8 +1,10 @@
-//! Ends the pages that another forwarder has opened, in case its host is gone.
+//! Resolves pages that another forwarder opened and may have left behind.
 //!
-//! A forwarder behind a cut pages about a lost quorum or missing heartbeats, and may keep a page open that our side
-//! has ended. We never hear of these pages, but we know their keys. So once a group is well after an outage, their
-//! ends go to PagerDuty and to the Alertmanagers. Both ignore the end of a page that is not open.
+//! Suppose that a partitioned forwarder pages about a lost quorum or missing heartbeats, and its host is then
+//! replaced. Nobody would resolve that page. Such a forwarder may also keep a page open that our side has
+//! resolved. We never see these pages, but we can derive their keys. So once a group is healthy after an
+//! outage, we send their resolutions to PagerDuty and Alertmanager, which both ignore the resolution of an
+//! alert that isn't open.
 
 use super::notification::Notification;
 use super::systems::{Orphans, SystemId};
@@ -12,13 +14,13 @@ use crate::publish::event::incidents::SYSTEMS_MAX;
 use crate::publish::event::{EventGroup, Heartbeat};
 
 impl Orphans {
-    /// Records an outage of a group, or of the whole system.
+    /// Records an outage of a meta group, or of the whole system if `group` is `None`.
     pub(super) fn record_outage(&mut self, group: Option<&str>) {
         self.had_outage = true;
         self.swept.retain(|swept| group.is_some_and(|group| group != swept));
     }
 
-    /// Remembers the end of a page, to post it when its group is well.
+    /// Remembers a page's resolution, to be posted once its meta group is healthy.
     pub(super) fn record_resolution(&mut self, resolution: Notification) {
         self.record_outage(resolution.identity.group.as_deref());
         self.possible_partition = true;
@@ -30,7 +32,8 @@ impl Orphans {
 }
 
 impl Forward {
-    /// Posts the ends for the groups that this heartbeat, which has arrived in time, shows to be well again.
+    /// Resolves possibly orphaned pages in the groups that this heartbeat shows to be healthy again. The
+    /// heartbeat must not be late.
     pub(super) fn resolve_orphans(&mut self, heartbeat: &Heartbeat, now: Stamp) {
         let aliases = heartbeat.system_aliases.iter().take(SYSTEMS_MAX).cloned().map(Some);
         let ids: Vec<SystemId> = [heartbeat.system.clone()].into_iter().chain(aliases).collect();
@@ -45,7 +48,7 @@ impl Forward {
                 .into_iter()
                 .for_each(|resolution| orphans.record_resolution(resolution));
         }
-        // Forwarders at an unreachable site may open pages that we never hear of.
+        // Forwarders at an unreachable site may open pages that we never learn of.
         for group in heartbeat.groups.iter().filter(|group| group.is_unreachable()) {
             orphans.possible_partition |= orphans.swept.contains(&group.name);
             orphans.record_outage(Some(&group.name));
@@ -56,7 +59,7 @@ impl Forward {
             .filter(|group| self.is_healthy(group, heartbeat, &ids))
             .map(|group| group.name.clone())
             .collect();
-        // The page about missing heartbeats stands for every group, so it is not enough that one is well.
+        // `MetawatchQuiet` covers every group, so one healthy group is not enough to resolve it.
         let is_settled = |group: &EventGroup| {
             heartbeat.is_unreachable_without_suspects(group)
                 || self.is_healthy(group, heartbeat, &ids)
@@ -81,8 +84,9 @@ impl Forward {
         for resolution in due {
             self.revision += 1;
             self.receivers.iter_mut().for_each(|receiver| receiver.enqueue_precaution(&resolution, now));
-            // An Alertmanager ends an alert by itself after minutes, and a needless end delays its next page with the
-            // same labels. So neither our start nor a plain crash is a reason.
+            // Alertmanager expires an alert by itself within minutes, and a needless resolution delays its
+            // next page with the same labels. So send one only after a possible partition, not after our own
+            // start or a plain crash.
             if orphans.possible_partition {
                 self.resolve_foreign_alert(resolution, now);
             }
@@ -94,9 +98,9 @@ impl Forward {
         self.systems.entry(&heartbeat.system).orphans = orphans;
     }
 
-    /// Whether a group is calm, or at least has all its peers online.
+    /// Whether the heartbeat shows a group as healthy (`calm`), or at least with all its peers online.
     fn is_healthy(&self, group: &EventGroup, heartbeat: &Heartbeat, ids: &[SystemId]) -> bool {
-        // An event can overtake a heartbeat that was written before it.
+        // An event can overtake an older heartbeat, so don't trust a heartbeat that omits an open page.
         let is_listed = |incident: &String| heartbeat.active.iter().any(|it| it.incident == *incident);
         let mut pages = self.open_incidents.iter().filter(|(_, open)| {
             open.is_page()

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::stamp::Stamp;
 
-/// The time that each post uses up.
+/// The interval between rate-limited posts once the burst is used up.
 const SPACING: Duration = Duration::from_secs(3);
 /// How many follow-ups can be posted at once after a pause.
 const BURST: u32 = 10;
@@ -16,16 +16,16 @@ const BURST: u32 = 10;
 /// How urgent a post is, the most urgent first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Priority {
-    /// A new page, or any post to a receiver that is not paced.
+    /// A new page, or any post to a receiver that is not rate-limited.
     #[default]
     Immediate,
-    /// An update, a repetition or the end of a page.
+    /// An update, a re-trigger or the resolution of a page.
     FollowUp,
-    /// The end of a page that is probably not open.
+    /// A precautionary resolution of a page that is probably not open (see `orphans`).
     Precaution,
 }
 
-/// A leaky bucket.
+/// A leaky-bucket rate limiter.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Pacer {
     /// When the bucket is empty again.
@@ -33,7 +33,8 @@ pub(super) struct Pacer {
 }
 
 impl Pacer {
-    /// When a post of this priority may be sent. Precautions leave half of the bucket to the follow-ups.
+    /// When a post of this priority may be sent. Precautionary resolutions use at most half of the burst,
+    /// which leaves the rest for follow-ups.
     pub(super) fn ready_at(self, priority: Priority, now: Stamp) -> Stamp {
         let burst = match priority {
             Priority::Immediate => return now,
@@ -43,7 +44,8 @@ impl Pacer {
         now.plus(self.level(now).saturating_sub(SPACING * (burst - 1)))
     }
 
-    /// Records an accepted post. Many pages at once fill the bucket, and no more, so that their ends need not wait long.
+    /// Records an accepted post. The bucket's level is capped, so that a flood of pages doesn't delay their
+    /// resolutions for long.
     pub(super) fn record(&mut self, now: Stamp) {
         self.drained_at = Some(now.plus((self.level(now) + SPACING).min(SPACING * BURST)));
     }

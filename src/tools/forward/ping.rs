@@ -1,9 +1,9 @@
 //! The dead man's switch: decides when to call `--ping-url`.
 //!
-//! An outside service pages when the pings stop, so a ping means "this forwarder can page". It is withheld while a
-//! critical notification has been waiting for a minute, and while the forwarder may not subscribe to heartbeats, without
-//! which it cannot report that all servers are down. A forwarder that has no NATS connection keeps pinging as long as
-//! its receivers accept the notification about that.
+//! An outside service pages when the pings stop, so a ping means "this forwarder can page". It is withheld
+//! while a critical notification has been waiting for a minute, and while the forwarder may not subscribe to
+//! heartbeats, without which it cannot report that all servers are down. A forwarder that has no NATS
+//! connection keeps pinging as long as its receivers accept the notification about that.
 
 use std::time::Duration;
 
@@ -15,8 +15,8 @@ use crate::watcher::daemon::Line;
 const INTERVAL: Duration = Duration::from_secs(60);
 /// How long a critical notification may wait before the pings stop.
 const WAIT_MAX: Duration = Duration::from_secs(60);
-/// The delay of the first ping. A new forwarder needs about 15 s to report an open incident or missing heartbeats, so
-/// one that keeps crashing sooner cannot page, and must not ping.
+/// The delay of the first ping. A new forwarder needs about 15 s to report an open incident or missing
+/// heartbeats, so one that keeps crashing sooner cannot page, and must not ping.
 const FIRST_AFTER: Duration = Duration::from_secs(30);
 
 /// Why the pings have stopped.
@@ -43,8 +43,9 @@ impl PingSchedule {
         Self { service, due_at, has_pinged: false, withheld: None, is_failing: false }
     }
 
-    /// Returns whether to ping now, and a line to log if the pings stop or resume. Call this after every change of
-    /// `forward`, once its posts have been polled: a withheld ping is sent as soon as the receiver recovers.
+    /// Returns whether to ping now, and a line to log if the pings stop or resume. Call this after every
+    /// change of `forward`, once its posts have been polled: a withheld ping is sent as soon as the receiver
+    /// recovers.
     pub(crate) fn poll(&mut self, forward: &Forward, now: Stamp) -> (bool, Option<Line>) {
         if !now.has_reached(self.due_at) {
             return (false, None);
@@ -63,7 +64,8 @@ impl PingSchedule {
                     Line::error(text).hint("fix the receiver, and the pings will resume automatically");
                 return self.withhold(Withheld::NotificationWaiting, line);
             }
-            // Waiting times are not saved, so this notification may have been waiting since long before a restart.
+            // Waiting times are not saved, so this notification may have been waiting since long before a
+            // restart.
             Some(_) if !self.has_pinged => return (false, None),
             Some(_) | None => {}
         }
@@ -95,7 +97,7 @@ impl PingSchedule {
     }
 }
 
-/// Judges the response to a ping. The error is the reason, and quotes nothing from the body, which may repeat the URL.
+/// Checks the response to a ping. The error quotes nothing from the body, which may contain the secret URL.
 pub(crate) fn outcome(status: u16, body: &[u8]) -> Result<(), String> {
     match status {
         // healthchecks.io responds like this to a UUID that it does not know.
@@ -107,7 +109,8 @@ pub(crate) fn outcome(status: u16, body: &[u8]) -> Result<(), String> {
 }
 
 impl Forward {
-    /// Returns since when the oldest undelivered critical notification has been waiting, and for which receiver.
+    /// Returns since when the oldest undelivered critical notification has been waiting, and for which
+    /// receiver.
     fn longest_wait(&self, now: Stamp) -> Option<(Stamp, &str)> {
         let (mut waits, mut alertmanagers) = (Vec::new(), Vec::new());
         for receiver in &self.receivers {
@@ -119,7 +122,8 @@ impl Forward {
                 }
             }
         }
-        // Any member of an Alertmanager cluster can notify, so an alert waits only while it waits for all of them.
+        // Any member of an Alertmanager cluster can notify, so an alert waits only while it waits for all of
+        // them.
         for alert in self.alerts.values() {
             let at_each: Option<Vec<Stamp>> =
                 alertmanagers.iter().map(|it| it.critical_waiting_since(alert, &self.systems, now)).collect();

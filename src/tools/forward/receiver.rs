@@ -1,4 +1,4 @@
-//! A single receiver: what it still has to get, and how its answers change that.
+//! The delivery state of a single receiver: its backlog, its retries and the handling of its responses.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,23 +14,23 @@ use crate::base::name::printable;
 use crate::base::stamp::Stamp;
 use crate::watcher::daemon::Line;
 
-/// Who reads what a receiver gets.
+/// Who consumes a receiver's notifications, which determines how they are filtered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReceiverAudience {
-    /// A plain webhook or an Alertmanager, which decides for itself.
+    /// A plain webhook or Alertmanager, which does its own filtering.
     Program,
-    /// People read every message.
+    /// Slack or a webhook with a template, where people read every message.
     Chat,
-    /// Every message wakes somebody.
+    /// PagerDuty, where every new alert wakes someone.
     Pager,
 }
 
-/// What a receiver still has to get.
+/// What has yet to be delivered to a receiver.
 #[derive(Clone, Debug)]
 pub(super) enum ReceiverBacklog {
-    /// The states of alerts.
+    /// Alertmanager gets the current state of each alert.
     States(PostedStates),
-    /// Events, in order within each incident.
+    /// All other receivers get events, in order within each incident.
     Events(WebhookQueue),
 }
 
@@ -43,18 +43,18 @@ impl ReceiverBacklog {
     }
 }
 
-/// A receiver.
 #[derive(Clone, Debug)]
 pub(super) struct Receiver {
     pub(super) name: String,
-    /// A digest of its whole address; empty if unknown.
+    /// A hash of the receiver's full URL and routing key; empty if unknown.
     pub(super) fingerprint: String,
     pub(super) audience: ReceiverAudience,
-    /// Whether it gets only what a pager gets.
+    /// Whether `--only-critical` is set, so that the receiver gets only pages and their resolutions.
     pub(super) only_critical: bool,
-    /// Whether the incident of the current post has ended since, or has begun again since this end.
+    /// Whether the in-flight post is outdated: an alert that has since resolved, or a resolution whose alert
+    /// has fired again.
     pub(super) is_already_over: bool,
-    /// Empty for an Alertmanager, whose backlog knows that.
+    /// The last accepted post of each incident. Empty for Alertmanager, where `backlog` tracks this.
     pub(super) accepted: AcceptedPosts,
     pub(super) backlog: ReceiverBacklog,
     pub(super) in_flight: bool,
@@ -87,7 +87,7 @@ impl Receiver {
         }
     }
 
-    /// When the next post is due, whatever the pauses.
+    /// When the next post is due, ignoring the backoff in `retry_at`.
     pub(super) fn next_at(
         &self,
         alerts: &BTreeMap<AlertIdentity, AlertmanagerAlert>,
@@ -100,7 +100,7 @@ impl Receiver {
         }
     }
 
-    /// Returns the key and the body of the next post, if one is due, and counts it as being sent.
+    /// Returns the idempotency key and the body of the next post, if one is due, and marks it as in flight.
     pub(super) fn poll_post(
         &mut self,
         alerts: &BTreeMap<AlertIdentity, AlertmanagerAlert>,
@@ -128,7 +128,8 @@ impl Receiver {
                     next = queue.next(systems, now);
                 }
                 let post = next.map(|delivery| (Some(delivery.id), delivery.body));
-                // A chat shows the end like any other. Nothing there closes.
+                // A chat shows an outdated resolution like any other, because it has no page that could be
+                // closed by mistake.
                 self.is_already_over = queue.is_over()
                     || (self.audience == ReceiverAudience::Program && queue.has_fired_again());
                 post
@@ -138,7 +139,7 @@ impl Receiver {
         post
     }
 
-    /// Handles the answer to the current post.
+    /// Handles the response to the in-flight post, and schedules a retry if it failed.
     pub(super) fn handle_response(&mut self, answer: &Answer, now: Stamp) -> Vec<Line> {
         let meaning = answer.meaning();
         let mut delivered = None;
@@ -147,7 +148,7 @@ impl Receiver {
                 self.accepted.record_already_over(delivery);
                 return false;
             }
-            // Only a program looks at the keys.
+            // Only a plain webhook deduplicates by idempotency key.
             let is_repeated =
                 self.audience == ReceiverAudience::Program && self.accepted.needs_own_key(delivery);
             delivered = self.accepted.delivered(delivery);
@@ -197,7 +198,7 @@ impl Receiver {
         Line::error(text).hint(hint)
     }
 
-    /// Logs a refused event once when it is first refused, and once when a newer one replaces it.
+    /// Returns a log line when an event is first rejected, and when it is skipped in favour of a newer event.
     fn rejected_event_line(&self, rejection: &RejectionOutcome, answer: &Answer) -> Option<Line> {
         let RejectionOutcome { id, again, replaced } = rejection;
         let (why, hint) = answer.in_words();
@@ -215,7 +216,8 @@ impl Receiver {
         Some(Line::error(text).hint(hint))
     }
 
-    /// Logs each change once.
+    /// Returns log lines when the receiver starts failing, fails for a new reason or recovers, and when
+    /// events were dropped.
     fn log_changes(&mut self, answer: &Answer, meaning: Meaning) -> Vec<Line> {
         let name = &self.name;
         let mut lines = Vec::new();

@@ -1,6 +1,9 @@
-//! Compares a current heartbeat with the open alerts, and those with what each receiver has. The difference is posted.
+//! Corrects the open alerts and the receivers from each fresh heartbeat.
 //!
-//! Events normally leave no difference. One remains if an event was missed or dropped, or if a receiver is new.
+//! Core NATS delivers at most once, so a forwarder that only relayed events could miss a page or leave it
+//! open. This module compares the heartbeat with the open alerts, and those with what each receiver has
+//! accepted, and posts the difference. There is only a difference if an event was missed or dropped, or if a
+//! receiver is new.
 
 use super::notification::{Notification, lost_quorum};
 use super::receiver::ReceiverBacklog;
@@ -31,7 +34,8 @@ impl Forward {
                 lines.extend(self.upsert_alert(notification(), now));
             }
             if self.has_outlasted_quorum(listed, lost_quorum(listed, heartbeat, details).is_some()) {
-                // A webhook may know the id of this seq from the post that was part of the lost quorum.
+                // Use a unique ID, because a webhook may have seen this one while the alert was folded into
+                // the lost quorum.
                 lines.extend(self.defer_resolution(
                     notification().with_unique_id(now),
                     Some(State::Firing),
@@ -48,7 +52,7 @@ impl Forward {
         lines
     }
 
-    /// Whether an open alert was ended while nobody was watching.
+    /// Whether the heartbeat lists an alert that we expired while no heartbeats arrived.
     fn has_expired(&self, listed: &ActiveIncident) -> bool {
         let id = &listed.incident;
         let is_known = self.open_incidents.contains_key(id) || self.held.contains_key(id);
@@ -56,19 +60,20 @@ impl Forward {
         !is_known && !is_unwanted && self.incidents.state_of(id) == Some(listed.state)
     }
 
-    /// Whether two heartbeats in a row show that an alert is no longer part of a lost quorum. The first is not enough,
-    /// because it usually overtakes the event that says so.
+    /// Whether two heartbeats in a row show that an alert is no longer part of a lost quorum. The first is
+    /// not enough, because it usually overtakes the event that says so.
     fn has_outlasted_quorum(&mut self, listed: &ActiveIncident, is_listed_as_part: bool) -> bool {
         let Some(open) = self.open_incidents.get_mut(&listed.incident) else { return false };
         let differs = open.identity.is_folded() && listed.state == State::Firing && !is_listed_as_part;
         std::mem::replace(&mut open.is_listed_as_page, differs) && differs
     }
 
-    /// Posts an open page to the receivers that lack it. PagerDuty may lack a page although it has accepted it.
+    /// Queues an open page for the receivers that don't have it. PagerDuty is also re-triggered periodically,
+    /// because it can discard a page that it has accepted.
     fn post_missing_page(&mut self, page: &Notification, has_quorum: bool, now: Stamp) {
         let Some(open) = self.open_incidents.get_mut(&page.incident) else { return };
         let page = Notification { identity: open.identity.clone(), ..page.clone() };
-        // A host that is cut off keeps the alert of a server that may be back, and must not open its page again.
+        // A partitioned host keeps the alert of a server that may be back, and must not open its page again.
         // A lost quorum and a lost site are exempt, because their group never shows a quorum while they last.
         let is_group_outage = matches!(open.identity.check.code(), Some(code::META_006 | code::META_101));
         if (has_quorum || is_group_outage) && now.since(open.posted_at) >= RETRIGGER_INTERVAL {
@@ -87,7 +92,8 @@ impl Forward {
             let wants_only_pages = self.receivers[number].wants_only_pages();
             for incident in self.receivers[number].open_incidents() {
                 let Some(known) = self.incidents.of_system(&incident, &heartbeat.system) else { continue };
-                // An alert whose end was missed can have returned as a warning.
+                // If we missed a page's resolution, the alert may be open again as a warning. The page must
+                // still be resolved.
                 let is_no_page =
                     wants_only_pages && heartbeat.is_calm_in(&known.group) && !self.is_page(&incident);
                 let is_waiting =

@@ -1,9 +1,11 @@
-//! A page ends only after the pages that take its place are open.
+//! Defers a resolution until the pages that replace it are open.
 //!
-//! Two pages stand for other faults: a lost quorum, and missing heartbeats. When the quorum or the heartbeats return,
-//! servers may still be out, and their own pages take some seconds. The end waits for them, so that a pager never
-//! shows nothing during an outage. It waits for the page of a critical alert as long as that takes, and for a verdict
-//! only for a while. The end of a lost quorum looks at its own group alone.
+//! Suppose that two of three servers crash, which pages as a lost quorum, and then one returns. The quorum is
+//! back, but the other server's own page takes a few seconds. Resolving at once would leave the pager empty
+//! during an outage. `MetawatchQuiet` covers other faults in the same way.
+//!
+//! The resolution of these two alerts waits without a limit for the page of a known critical alert, but only
+//! for `VERDICT_WAIT` if a peer has no verdict yet. A lost quorum waits only for its own meta group.
 
 use std::time::Duration;
 
@@ -19,13 +21,14 @@ use crate::publish::event::heartbeat::Status;
 use crate::publish::event::{EventGroup, Heartbeat};
 use crate::watcher::daemon::Line;
 
-/// An end that waits.
+/// A resolution that is held back until the pages that replace it are open.
 #[derive(Clone, Debug)]
 pub(super) struct DeferredResolution {
     pub(super) resolution: Notification,
-    /// The late notices of its incident, each with the state before it. Passed on alone, they would page.
+    /// The incident's held notifications, each with the previous state. They are released together with the
+    /// resolution, because they would page if they were sent alone.
     earlier: Vec<(Notification, Option<State>)>,
-    /// For how long current heartbeats have supported it.
+    /// How long the resolution has waited, counting only time in which fresh heartbeats confirmed it.
     waited: Duration,
 }
 
@@ -36,8 +39,8 @@ impl DeferredResolution {
 }
 
 impl Forward {
-    /// Passes a notice on, unless it ends a page that stands for other faults. `before` is the previous state of its
-    /// incident.
+    /// Passes a notification to `fan_out`, unless it resolves a lost quorum or `MetawatchQuiet`, in which
+    /// case it is deferred. `before` is the previous state of its incident.
     pub(super) fn defer_resolution(
         &mut self,
         notification: Notification,
@@ -47,7 +50,7 @@ impl Forward {
         self.defer_resolution_after(Vec::new(), notification, before, now)
     }
 
-    /// The same, for a notice that follows earlier ones which were held.
+    /// Like `defer_resolution`, but keeps the incident's `earlier` held notifications in front of this one.
     pub(super) fn defer_resolution_after(
         &mut self,
         earlier: Vec<(Notification, Option<State>)>,
@@ -96,7 +99,8 @@ impl Forward {
         lines
     }
 
-    /// Adds the time since the last heartbeat to the wait of the ends that this one supports.
+    /// Adds `watched`, the time since the previous heartbeat, to the waiting time of each deferred resolution
+    /// that this heartbeat confirms.
     pub(super) fn count_wait(&mut self, heartbeat: &Heartbeat, watched: Duration, now: Stamp) {
         for DeferredResolution { resolution, waited, .. } in self.deferred_resolutions.values_mut() {
             let subject = AlertSubject::of(&resolution.identity);
@@ -108,7 +112,8 @@ impl Forward {
         }
     }
 
-    /// Passes on the ends whose pages are no longer needed. `heartbeat` is one that has just arrived in time.
+    /// Releases the deferred resolutions whose pages are no longer needed. `heartbeat`, if given, has just
+    /// arrived and is not late.
     pub(super) fn send_due_resolutions(&mut self, heartbeat: Option<&Heartbeat>, now: Stamp) -> Vec<Line> {
         let lines =
             self.send_resolutions_if(|forward, deferred| forward.is_due(deferred, heartbeat, now), now);
@@ -116,8 +121,9 @@ impl Forward {
         lines
     }
 
-    /// Stops repeating the pages whose ends wait for late news. A forwarder that got this news in time has ended them
-    /// already, so a repetition would page again at an Alertmanager.
+    /// Pauses the re-sending of alerts whose resolution is waiting for a held notification. A forwarder that
+    /// received that notification on time has already resolved them, so re-sending would page again through
+    /// Alertmanager.
     fn pause_repetitions(&mut self, now: Stamp) {
         for (incident, deferred) in &self.deferred_resolutions {
             if self
@@ -132,8 +138,8 @@ impl Forward {
         }
     }
 
-    /// Passes on the ends for which no heartbeat will come. The others wait for the next message of a watcher,
-    /// because the quorum may be lost again since the last one.
+    /// Releases the deferred resolutions of systems from which no heartbeat is expected. The others wait for
+    /// a watcher's next message, because the quorum may have been lost again since the last one.
     pub(super) fn send_unwatched_resolutions(&mut self, now: Stamp) -> Vec<Line> {
         let is_due = |forward: &Self, deferred: &DeferredResolution| {
             !forward.systems.expects_heartbeats(&AlertSubject::of(&deferred.resolution.identity))
@@ -175,7 +181,7 @@ impl Forward {
             && (!awaits_a_verdict || *waited >= VERDICT_WAIT)
     }
 
-    /// Whether a critical alert that the page stands for has none of its own yet.
+    /// Whether a critical alert that is covered by the deferred page still has no page of its own.
     fn awaits_a_page(&self, deferred: &DeferredResolution, heartbeat: Option<&Heartbeat>) -> bool {
         let Some(heartbeat) = heartbeat else {
             let open = self
@@ -193,8 +199,8 @@ impl Forward {
         })
     }
 
-    /// A watcher that has just started sees the servers for some seconds before it has a verdict. A page about one
-    /// server does not stand for others that are silent.
+    /// Whether a group looks unhealthy, but its faults have no verdict yet. A watcher that has just started
+    /// needs a few seconds for that. A page about one server does not cover other silent servers.
     fn awaits_a_verdict(&self, heartbeat: &Heartbeat) -> bool {
         let is_undecided = |group: &EventGroup| {
             let has_lost_quorum = count_listed(heartbeat, group, code::META_006, State::Firing) > 0;
@@ -210,17 +216,17 @@ impl Forward {
         self.lasting_pages().any(|page| page.identity.group.as_ref() == Some(&group.name))
     }
 
-    /// Whether an alert has a page that goes on: its own, or that of the lost quorum of its group.
+    /// Whether an alert has a page of its own, or is folded into a lost quorum whose page stays open.
     fn is_covered(&self, open: &OpenIncident) -> bool {
         open.is_page() || (open.identity.is_folded() && self.has_quorum_page(&open.identity.quorum_key()))
     }
 
-    /// Whether a lost quorum with this key has a page that goes on.
+    /// Whether a lost quorum with this key has an open page with no deferred resolution.
     pub(super) fn has_quorum_page(&self, key: &str) -> bool {
         self.lasting_pages().any(|page| page.identity.is_quorum() && page.identity.quorum_key() == key)
     }
 
-    /// Returns the open pages, without those whose end waits.
+    /// Returns the open pages, except those with a deferred resolution.
     pub(super) fn lasting_pages(&self) -> impl Iterator<Item = &OpenIncident> {
         let lasting = self
             .open_incidents

@@ -1,8 +1,9 @@
-//! What is kept over a restart of `forward`: undelivered events, open alerts, and what is open at each webhook.
+//! The state that survives a restart of `forward`: undelivered events, open alerts, and what is open at each
+//! webhook.
 //!
-//! What an Alertmanager has received is not saved; it gets everything again. A webhook is identified by its
-//! fingerprint. Failing that, its name counts, which contains no path. So it is recognized even with a new
-//! secret in its address.
+//! Deliveries to Alertmanager are not saved, so it gets all alerts again. A webhook is matched to its saved
+//! queue by its fingerprint, or else by its name. The name contains no URL path, so rotating a secret in the
+//! path doesn't lose the queue.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,15 +27,16 @@ pub struct SavedForward {
     incidents: SavedIncidents,
     #[serde(rename = "standing")]
     alerts: Vec<SavedAlertmanagerAlert>,
-    /// The waiting events, by the name of their webhook.
+    /// The queued events of each webhook, with the webhook's name.
     waiting: Vec<(String, Vec<Delivery>)>,
-    /// The fingerprints of these webhooks, in the same order.
+    /// The fingerprints of the webhooks in `waiting`, in the same order.
     #[serde(default)]
     fingerprints: Vec<String>,
     /// The names of all receivers.
     #[serde(default)]
     receivers: Vec<String>,
-    /// The systems that nobody is watching, with the time of their last heartbeat in nanoseconds since 1970.
+    /// The systems whose heartbeats have stopped, with the time of their last heartbeat in nanoseconds since
+    /// 1970.
     quiet: Vec<(Option<String>, i64)>,
     /// The systems whose heartbeats were arriving.
     #[serde(default)]
@@ -45,21 +47,22 @@ pub struct SavedForward {
     names: Vec<(Option<String>, String)>,
     #[serde(default)]
     known_until: BTreeMap<String, i64>,
-    /// What these webhooks have accepted, in the same order; `None` in the files of earlier releases.
+    /// What each webhook in `waiting` has accepted, in the same order; `None` in the files of earlier
+    /// releases.
     #[serde(default)]
     accepted: Option<Vec<AcceptedPosts>>,
-    /// In those files: the open incidents that pagers have got ...
+    /// Only in the files of earlier releases: the open incidents that were sent to PagerDuty.
     #[serde(default, skip_serializing)]
     paged: BTreeSet<String>,
-    /// ... that chats have got ...
+    /// Only in the files of earlier releases: the open incidents that were sent to chats.
     #[serde(default, skip_serializing)]
     shown: BTreeSet<String>,
-    /// ... and that webhooks and chats have got, if `--only-critical` was given.
+    /// Only in the files of earlier releases: the open incidents that were sent to webhooks and chats under
+    /// `--only-critical`.
     #[serde(default, skip_serializing)]
     only_critical: Option<BTreeSet<String>>,
 }
 
-/// An alert in its current state.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct SavedAlertmanagerAlert {
     #[serde(rename = "labels")]
@@ -68,19 +71,19 @@ struct SavedAlertmanagerAlert {
     since_ns: i64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     ended_ns: Option<i64>,
-    /// Its incidents, with their systems.
+    /// The alert's open incidents, as pairs of incident ID and system ID.
     incidents: Vec<(String, Option<String>)>,
 }
 
 impl SavedForward {
-    /// Whether it has had heartbeats of this system; `None` if it has had none of any.
+    /// Whether the saved state has seen heartbeats from this system; `None` if it knows no system ID at all.
     pub(crate) fn knows_system(&self, system: &str) -> Option<bool> {
         let known = self.expected.iter().map(|(id, _)| id).chain(self.quiet.iter().map(|(id, _)| id));
         known.flatten().map(|id| id == system).max()
     }
 
-    /// Returns the lists of receivers that may have saved this. A file that lists only its webhooks may have
-    /// had any run of these Alertmanagers before them.
+    /// Returns the receiver lists that the forwarder which saved this state may have had. Older files list
+    /// only the webhooks, which any contiguous slice of `alertmanagers` may have preceded.
     pub(crate) fn possible_receivers<'a>(&'a self, alertmanagers: &[&'a str]) -> Vec<Vec<&'a str>> {
         if !self.receivers.is_empty() {
             return vec![self.receivers.iter().map(String::as_str).collect()];
@@ -92,7 +95,8 @@ impl SavedForward {
 }
 
 impl Forward {
-    /// Tells a receiver from others of the same name. Call this before [`Self::restore`].
+    /// Sets the fingerprint that distinguishes a receiver from others with the same name. Call this before
+    /// [`Self::restore`].
     pub(crate) fn set_fingerprint(&mut self, receiver: usize, fingerprint: &str) {
         if let Some(receiver) = self.receivers.get_mut(receiver) {
             fingerprint.clone_into(&mut receiver.fingerprint);
@@ -101,7 +105,8 @@ impl Forward {
 
     /// Returns the state to save.
     pub fn save(&self) -> SavedForward {
-        // After a restart, all pages wait anew.
+        // Save held notifications as if they had been released, because all pages are held again after a
+        // restart.
         if let Some(until) = self.held_until() {
             let mut released = self.clone();
             released.release_overdue(until);
@@ -118,7 +123,8 @@ impl Forward {
         let system = |incident: &String| {
             self.open_incidents.get(incident).and_then(|open_incident| open_incident.system.clone())
         };
-        // By the time of a restart, another forwarder may have opened an alert again, and our old end would close it.
+        // Omit accepted resolutions. By the time we restart, another forwarder may have reopened the alert,
+        // and our old resolution would close it.
         let alerts = self.alerts.values().filter(|alert| !self.is_resolution_accepted(alert)).map(|alert| {
             SavedAlertmanagerAlert {
                 identity: alert.identity.clone(),
@@ -197,28 +203,30 @@ impl Forward {
         }
         for (id, last_heartbeat_ms) in saved.last_beats {
             let system = self.systems.entry(&id);
-            // The ends of its pages wait for its next heartbeat.
+            // Empty evidence makes the system's resolutions wait for its next heartbeat.
             (system.last_heartbeat_ms, system.evidence) =
                 (Some(last_heartbeat_ms), Some(LastHeartbeat::default()));
         }
         for (id, name) in saved.names {
             self.systems.entry(&id).name = Some(name);
         }
-        // Without a list of systems, the open alerts tell at least some.
+        // If the file doesn't list the expected systems, use the systems that have open alerts.
         let unmonitored = self.systems.iter().filter(|(id, system)| id.is_some() && system.is_unmonitored);
         let alerted = unmonitored.map(|(id, _)| (id.clone(), SavedSystem::default())).collect();
         let expected = if saved.expected.is_empty() { alerted } else { saved.expected };
         for (id, system) in expected {
             self.incidents.expect(id, system);
         }
-        // The pages of an expected system stay open until one about its missing heartbeats takes their place.
+        // If heartbeats are expected from a system, its pages must not expire before `MetawatchQuiet` has
+        // fired to replace them.
         for (id, system) in self.systems.iter_mut() {
             system.is_unmonitored &= !self.incidents.follows(id);
         }
         self.restore_waiting(saved.waiting, &saved.fingerprints, now)
     }
 
-    /// A webhook that is new gets the open pages with the next heartbeat.
+    /// Restores what each webhook has accepted. A newly added webhook starts empty, so the next heartbeat
+    /// sends it the open pages.
     fn restore_accepted(
         &mut self,
         accepted: &[AcceptedPosts],
@@ -268,7 +276,8 @@ impl Forward {
             let free = (0..self.receivers.len()).filter(|number| !by_receiver.contains_key(number));
             let successors: Vec<usize> =
                 free.filter(|number| self.receivers[*number].name == *name).collect();
-            // If their number has changed, the order does not tell whose queue is whose.
+            // If the number of receivers with this name has changed, queues can't be matched by position, so
+            // each receiver gets their union.
             let shares = if successors.len() == queues.len() {
                 queues.clone()
             } else {
@@ -299,7 +308,7 @@ impl Forward {
     }
 }
 
-/// Returns, for each incident, its events in the queue that is furthest behind.
+/// Merges queues, taking each incident's events from the queue that has the most of them.
 fn union(queues: &[Vec<Delivery>]) -> Vec<Delivery> {
     let mut by_incident: Vec<&[Delivery]> =
         queues.iter().flat_map(|queue| queue.chunk_by(|one, next| one.lane == next.lane)).collect();

@@ -1,4 +1,7 @@
-//! The page about missing heartbeats: when it begins, what it says, and when it ends.
+//! Fires, updates and resolves `MetawatchQuiet`, the alert about missing heartbeats.
+//!
+//! If all servers or all watchers fail at once, nobody is left to publish an alert, so the forwarder has to
+//! raise this one itself.
 
 use std::time::Duration;
 
@@ -15,8 +18,8 @@ use crate::publish::event::Heartbeat;
 use crate::publish::event::incidents::{Learned, Quiet};
 use crate::watcher::daemon::Line;
 
-/// How long another cause must last before an open page gets other words. Watchers that have lost their connections
-/// too need this long to elect one that sends heartbeats.
+/// How long a new cause must last before the summary of an open `MetawatchQuiet` alert changes. Watchers that
+/// have also lost their connections need this long to elect an active watcher.
 const REWORD_AFTER: Duration = Duration::from_secs(5);
 
 impl Forward {
@@ -28,7 +31,7 @@ impl Forward {
         self.allow_for_takeover();
     }
 
-    /// Records that the system of a heartbeat is watched.
+    /// Records a heartbeat from a watcher that isn't blind, and resolves `MetawatchQuiet` for its system.
     pub(super) fn record_system_watched(
         &mut self,
         heartbeat: &Heartbeat,
@@ -39,7 +42,7 @@ impl Forward {
         self.allow_for_takeover();
         self.learn_name(heartbeat);
         let mut lines = Vec::new();
-        // Also under another id, if that was reported before a restart.
+        // An alert from before a restart may have been opened under another ID of the same system.
         let aliases = heartbeat.system_aliases.iter().cloned().map(Some);
         let ids = aliases.chain([heartbeat.system.clone(), None]);
         let mut back: Vec<_> = ids
@@ -76,7 +79,7 @@ impl Forward {
     pub(super) fn learn_name(&mut self, heartbeat: &Heartbeat) {
         let name = &mut self.systems.entry(&heartbeat.system).name;
         let is_first = name.is_none() && !heartbeat.groups.is_empty();
-        // A group of which nobody answers names no cluster.
+        // A group in which no peer responds lists no clusters, so it must not overwrite a known name.
         if is_first || heartbeat.groups.iter().any(|group| !group.clusters.is_empty()) {
             *name = Some(notification::system_name(heartbeat));
         }
@@ -101,8 +104,9 @@ impl Forward {
         Some(self.started.plus(overdue))
     }
 
-    /// Waits longer for heartbeats while another watcher may be taking over on our side of a cut. Its page about the
-    /// lost quorum says more, and would be a further one. Beyond three watchers, only a reserve may be left.
+    /// Extends the heartbeat timeout while another watcher may be taking over on our side of a partition. Its
+    /// alert about the lost quorum is more informative, and would be a second page. With more than three
+    /// watchers, only a reserve may be left, which takes longer.
     fn allow_for_takeover(&mut self) {
         self.incidents.extra_wait = Duration::from_secs(match self.watchers {
             _ if self.connection != ConnectionStatus::Up => 0,
@@ -112,7 +116,7 @@ impl Forward {
         });
     }
 
-    /// Returns why nothing is learned about a system, and since when that is the cause.
+    /// Returns why no usable heartbeats arrive from a system, and since when that has been the cause.
     fn silence_cause(&self, blindness: Option<Blindness>, now: Stamp) -> (SilenceCause, Stamp) {
         // A watcher that can't connect soon steps down, so its last heartbeat remains the best explanation.
         let holds = |it: &Blindness| it.cause.rejection().is_some() || !now.has_reached(it.until);
@@ -122,19 +126,20 @@ impl Forward {
         }
     }
 
-    /// When the open page of a system needs other words, if it does.
+    /// When to update the summary of a system's `MetawatchQuiet` alert; `None` if its cause is unchanged.
     fn reword_at(&self, system: &SystemState, now: Stamp) -> Option<Stamp> {
         let (cause, since) = self.silence_cause(system.blindness, now);
         (cause != system.silence?.cause).then(|| since.plus(REWORD_AFTER).max(self.started.plus(LATE_WAIT)))
     }
 
-    /// When the open page of a system is next passed on.
+    /// When a system's open `MetawatchQuiet` alert is next updated or re-triggered.
     pub(super) fn resend_at(&self, system: &SystemState, now: Stamp) -> Option<Stamp> {
         let again = system.silence?.posted_at.plus(RETRIGGER_INTERVAL);
         self.reword_at(system, now).into_iter().chain([again]).min_by_key(|at| at.steady_ns())
     }
 
-    /// Tells all receivers if the cause of an open page has changed, and triggers it at PagerDuty once a minute.
+    /// Notifies all receivers if the cause of an open `MetawatchQuiet` alert has changed, and re-triggers the
+    /// alert at PagerDuty once a minute.
     fn resend_quiet_alerts(&mut self, now: Stamp) -> Vec<Line> {
         let is_due = |at: Option<Stamp>| at.is_some_and(|at| now.has_reached(at));
         let due = self.systems.list(|system| {
@@ -167,7 +172,8 @@ impl Forward {
         }
         self.stop_repeating_resolutions();
         for Quiet { system, since, .. } in self.incidents.quiet(now.since(self.started)) {
-            // This was reported before a restart, and no heartbeat has been received since.
+            // The missing heartbeats were reported before a restart, and no heartbeat has been received
+            // since.
             if since.is_none() && self.systems.silences().any(|silence| silence.is_restored) {
                 continue;
             }

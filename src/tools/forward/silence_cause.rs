@@ -1,10 +1,11 @@
-//! Why the forwarder learns nothing about a system: it has no connection, no watcher runs, or the watcher is blind.
+//! The causes of `MetawatchQuiet`: the forwarder has no connection, no watcher is running, or the watcher is
+//! blind.
 
 use crate::base::name::elided;
 use crate::base::rejection::Rejection;
 use crate::publish::event::Heartbeat;
 
-/// The longest host name in a headline, which leaves room for the words after it.
+/// The longest host name in a headline, which leaves room for the rest of the sentence.
 const HOST_MAX: usize = 32;
 
 /// The state of the connection to NATS.
@@ -12,11 +13,11 @@ const HOST_MAX: usize = 32;
 pub(crate) enum ConnectionStatus {
     #[default]
     Up,
-    /// It was lost, and no server answers.
+    /// The connection was lost, and no server responds.
     Lost,
-    /// There was none yet, and no server has rejected the credentials.
+    /// No connection has succeeded yet, and no server has rejected the credentials.
     NeverConnected,
-    /// Servers answer, but reject the credentials.
+    /// Servers respond, but reject the credentials.
     Rejected(Rejection),
 }
 
@@ -24,13 +25,13 @@ pub(crate) enum ConnectionStatus {
 pub(crate) enum SilenceCause {
     /// No heartbeats arrive, while our own connection is in this state.
     NoHeartbeats(ConnectionStatus),
-    /// The watcher's login may not ask the servers.
+    /// The watcher's user has no permission to poll the servers.
     WatcherDenied,
     /// The servers reject the credentials with which the watcher polls them.
     WatcherRejected(Rejection),
-    /// No server answers the watcher.
+    /// No server responds to the watcher.
     NoResponses,
-    /// Servers answer the watcher, but none as a member of a meta group.
+    /// Servers respond to the watcher, but none of them is a peer of a meta group.
     NoPeers,
 }
 
@@ -60,7 +61,7 @@ impl SilenceCause {
         }
     }
 
-    /// Returns the words of the page. `host` is that of the forwarder, or empty.
+    /// Returns the alert's headline. `host` is the forwarder's host name, or empty if unknown.
     pub(crate) fn headline(self, host: &str) -> String {
         let forwarder = if host.is_empty() {
             "the forwarder".to_owned()

@@ -1,4 +1,4 @@
-//! What the forwarder keeps for each system.
+//! The forwarder's state for each monitored NATS system.
 
 pub(super) mod evidence;
 
@@ -10,25 +10,29 @@ use super::silence_cause::{ConnectionStatus, SilenceCause};
 use crate::base::stamp::Stamp;
 use evidence::LastHeartbeat;
 
-/// The id of a system; `None` for watchers that tell none.
+/// The ID of a system; `None` for watchers that don't send one.
 pub(super) type SystemId = Option<String>;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct SystemState {
-    /// What people call the system; `None` until a heartbeat has shown a meta group.
+    /// The system's display name; `None` until a heartbeat has shown a meta group.
     pub(super) name: Option<String>,
-    /// The time in its last heartbeat, in milliseconds since 1970. All forwarders name a silence by it.
+    /// The timestamp of the last heartbeat, in milliseconds since 1970. It is part of the ID of
+    /// `MetawatchQuiet`, so that all forwarders use the same ID.
     pub(super) last_heartbeat_ms: Option<i64>,
-    /// `None` if no heartbeat is awaited. Nothing speaks against the end of a page then.
+    /// The heartbeat that resolutions are checked against. `None` if no heartbeat is expected, in which case
+    /// they are sent unchecked.
     pub(super) evidence: Option<LastHeartbeat>,
-    /// Set while the page about its missing heartbeats is open.
+    /// Set while `MetawatchQuiet` is open for this system.
     pub(super) silence: Option<Silence>,
     pub(super) blindness: Option<Blindness>,
-    /// When its first heartbeat arrived; `None` if that was before our restart.
+    /// When the system's first heartbeat arrived; `None` if that was before our restart.
     pub(super) first_heartbeat_at: Option<Stamp>,
-    /// Whether it has open alerts from before our restart, but no heartbeat of it is expected or has come.
+    /// Whether the system has open alerts from before our restart, but no heartbeat from it is expected or
+    /// has arrived.
     pub(super) is_unmonitored: bool,
-    /// Incidents that ended before this time need no report. It is in nanoseconds since 1970, by the watchers' clock.
+    /// Incidents that resolved before this time are not replayed from history. In nanoseconds since 1970,
+    /// by the watchers' clock.
     pub(super) history_known_until: Option<i64>,
     pub(super) orphans: Orphans,
 }
@@ -39,16 +43,16 @@ impl SystemState {
     }
 }
 
-/// The open page about the missing heartbeats of a system.
+/// The open `MetawatchQuiet` alert of a system.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Silence {
     /// When the last heartbeat arrived.
     pub(super) since: Stamp,
     /// Whether the page was opened before our restart.
     pub(super) is_restored: bool,
-    /// What the page says.
+    /// The cause that the alert's summary currently gives.
     pub(super) cause: SilenceCause,
-    /// When it was last passed on.
+    /// When the alert was last sent or re-triggered.
     pub(super) posted_at: Stamp,
 }
 
@@ -63,30 +67,30 @@ impl Silence {
     }
 }
 
-/// The heartbeats of a blind watcher, while no others arrive.
+/// A period in which a system's only heartbeats come from a blind watcher.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Blindness {
     pub(super) cause: SilenceCause,
-    /// When the first of them arrived.
+    /// When the first blind heartbeat arrived.
     pub(super) since: Stamp,
-    /// When the watcher counts as gone, unless it is heard again.
+    /// When the blind watcher counts as stopped, unless it sends another heartbeat.
     pub(super) until: Stamp,
 }
 
-/// What to end when the groups of a system are well again.
+/// Tracks pages that another forwarder may have left open, to resolve them once the system's groups are
+/// healthy.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Orphans {
     /// Whether the system has had an outage since our start.
     pub(super) had_outage: bool,
-    /// Whether its last outage was more than the plain crash or stop of a server.
+    /// Whether the last outage may have been a partition, and not just a crashed or stopped server.
     pub(super) possible_partition: bool,
-    /// The groups whose ends were posted after their last outage.
+    /// The groups whose orphaned pages have been resolved since their last outage.
     pub(super) swept: BTreeSet<String>,
-    /// The ends that another forwarder may have missed.
+    /// The resolutions that another forwarder may have missed.
     pub(super) resolutions: Vec<Notification>,
 }
 
-/// The systems, by their ids.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Systems(BTreeMap<SystemId, SystemState>);
 
@@ -99,7 +103,8 @@ impl Systems {
         self.0.get_mut(id)
     }
 
-    /// Returns the state of a system, and adds it if it is new. A full table gives up a system without a page first.
+    /// Returns the state of a system, inserting it if it is new. A full table first evicts a system that has
+    /// neither expected heartbeats nor an open `MetawatchQuiet` alert.
     pub(super) fn entry(&mut self, id: &SystemId) -> &mut SystemState {
         if self.0.len() >= ALERTS_MAX && !self.0.contains_key(id) {
             let least = self
@@ -120,7 +125,7 @@ impl Systems {
         self.0.iter_mut()
     }
 
-    /// Returns a value for each system that has one.
+    /// Returns the system IDs for which `value` returns `Some`, each with that value.
     pub(super) fn list<T>(&self, value: impl Fn(&SystemState) -> Option<T>) -> Vec<(SystemId, T)> {
         self.iter().filter_map(|(id, system)| value(system).map(|value| (id.clone(), value))).collect()
     }

@@ -16,7 +16,7 @@ pub(crate) const BYTES_MAX: usize = 256 << 10;
 const FUEL: u64 = 100_000;
 const NAME: &str = "body";
 
-/// A template that has made a valid body of every kind of document.
+/// A compiled template that has been tested against a sample of every kind of notification.
 #[derive(Clone, Debug)]
 pub(crate) struct BodyTemplate {
     environment: Environment<'static>,
@@ -24,7 +24,8 @@ pub(crate) struct BodyTemplate {
 }
 
 impl BodyTemplate {
-    /// Compiles a template and tries it. The error names the place, but quotes nothing: it may hold a secret.
+    /// Compiles a template and renders the samples. An error gives the location but doesn't quote the
+    /// template, which may contain a secret.
     pub(crate) fn new(source: &str, is_json: bool) -> Result<Self, String> {
         let source = source.trim_start_matches('\u{feff}').replace("\r\n", "\n");
         let mut environment = Environment::new();
@@ -45,12 +46,12 @@ impl BodyTemplate {
         if is_empty {
             return Err("it renders nothing, even for a critical alert".to_owned());
         }
-        // From now on, a field that some event lacks must not cost a page.
+        // After validation, tolerate undefined fields, so that an event without some field still pages.
         template.environment.set_undefined_behavior(UndefinedBehavior::Chainable);
         Ok(template)
     }
 
-    /// Finds misspelled variables, which conditions and some filters would take for empty ones.
+    /// Finds misspelled variables, which conditions and some filters would silently treat as empty.
     fn check_names(&self) -> Result<(), String> {
         let template = self.environment.get_template(NAME).map_err(|error| describe_error(&error))?;
         let fields = json!(Message::of("{}"));
@@ -88,7 +89,7 @@ impl BodyTemplate {
     }
 }
 
-/// Writes a value so that it cannot end the JSON string around it. The result of `tojson` stays as it is.
+/// Escapes a value for use inside a JSON string. The output of `tojson` is written unchanged.
 fn write_inside_string(out: &mut Output<'_>, _: &State<'_, '_>, value: &Value) -> Result<(), Error> {
     let text = match value.as_str() {
         Some(text) if value.is_safe() => return Ok(out.write_str(text)?),
@@ -105,7 +106,7 @@ fn describe_error(error: &Error) -> String {
     format!("line {}: {}{detail}", error.line().unwrap_or(1), error.kind())
 }
 
-/// Returns documents with each status, and with names that need escaping.
+/// Returns sample documents for validating a template, with every status and with names that need escaping.
 fn samples() -> [(&'static str, String); 6] {
     let now = Stamp::new(0, 0);
     let quiet = Notification::of_quiet(

@@ -1,4 +1,4 @@
-//! What is posted and when, in virtual time.
+//! Tests of what the forwarder posts and when, in virtual time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -45,7 +45,7 @@ fn at(seconds: u64) -> Stamp {
     Stamp::new(0, 1_795_380_222_000_000_000).plus(Duration::from_secs(seconds))
 }
 
-/// The wall clock at this time, as written in JSON.
+/// Returns the JSON timestamp for this many seconds after the start of the test.
 fn wall(seconds: u64) -> String {
     at(seconds).to_string()
 }
@@ -77,9 +77,9 @@ struct Harness {
     forward: Forward,
     now: u64,
     posts: Vec<(u64, Post)>,
-    /// The keys of the posts whose incident was over.
+    /// The idempotency keys of the posts that were marked as already over.
     over: Vec<String>,
-    /// The log, except for `deliveries`.
+    /// The log lines, except those about successful deliveries, which are in `deliveries`.
     lines: Vec<String>,
     deliveries: Vec<String>,
 }
@@ -124,7 +124,7 @@ impl Harness {
         self.record_lines(lines);
     }
 
-    /// Posts everything that is due now, with these answers.
+    /// Sends every post that is due now. `answer` supplies the receiver's response.
     fn post(&mut self, answer: impl Fn(&Post) -> Answer) {
         let lines = self.forward.handle_timeout(at(self.now));
         self.record_lines(lines);
@@ -149,7 +149,7 @@ impl Harness {
         }
     }
 
-    /// What an Alertmanager has received: the time of the post, the alert, and its end.
+    /// Returns the alerts posted to Alertmanager, as the time of the post, `alertname/severity` and `endsAt`.
     fn alerts(&self) -> Vec<(u64, String, String)> {
         let read = |(at, post): &(u64, Post)| {
             let alerts: Vec<Value> = serde_json::from_str(&post.body).expect("alerts");
@@ -167,17 +167,19 @@ impl Harness {
         self.posts.iter().filter(|(_, post)| post.key.is_none()).flat_map(read).collect()
     }
 
-    /// The keys of everything that a webhook has received.
+    /// Returns the idempotency keys of all posts to webhooks.
     fn all_keys(&self) -> Vec<String> {
         self.posts.iter().filter_map(|(_, post)| post.key.clone()).collect()
     }
 
-    /// The same, without reports about missing heartbeats.
+    /// Like `all_keys`, but without the posts about missing heartbeats.
     fn keys(&self) -> Vec<String> {
         self.all_keys().into_iter().filter(|key| !key.starts_with("quiet.")).collect()
     }
 }
 
+/// A critical alert is re-sent every 10 s with `endsAt` in the future, and its resolution is repeated for a
+/// minute.
 #[test]
 fn alertmanager_resend_schedule() {
     let mut harness = Harness::new(&[ReceiverKind::Alertmanager]);
@@ -245,7 +247,7 @@ fn receivers_get_short_summary_and_impact() {
         "streams": {"unavailable": 1, "no_margin": 58}, "consumers": {"unavailable": 0, "no_margin": 0},
         "complete": true, "age_ms": 0, "worst": [asset("LOGS", 1), asset("ORDERS", 3)],
     });
-    // As from a watcher of 0.2.0.
+    // Watchers of 0.2.0 send long summaries like this one.
     let long = "s1 is offline; ".repeat(20);
     raw["summary"] = long.clone().into();
     harness.forward.handle_event(&serde_json::from_value(raw.clone()).unwrap(), &raw.to_string(), at(0));
@@ -305,6 +307,8 @@ fn unnamed_system_uses_cluster_name() {
     }
 }
 
+/// At Alertmanager, the warning resolves and a critical alert opens. `--only-firing` omits the suspected
+/// stage.
 #[test]
 fn suspected_alert_escalates_to_critical() {
     let mut harness = Harness::new(&[ReceiverKind::Alertmanager]);
@@ -340,7 +344,7 @@ fn only_firing_survives_missed_resolution() {
     let rules = ForwardRules { only_firing: true, keep: Duration::from_secs(MINUTE) };
     let mut harness = Harness::with(&[ReceiverKind::Alertmanager, ReceiverKind::Webhook], rules);
     harness.event("a", 1, State::Firing);
-    // The second event, its end, is missed. Then it comes back as a suspicion.
+    // Event 2, the resolution, is lost. The alert then returns as suspected.
     harness.event("a", 3, State::Suspected);
     harness.post(|_| OK);
     assert_eq!(harness.alerts().last().unwrap().2, wall(300), "it stays open");
@@ -351,6 +355,7 @@ fn only_firing_survives_missed_resolution() {
     assert_eq!(harness.alerts().last().unwrap().2, wall(9));
 }
 
+/// The alert stays open until both incidents have resolved.
 #[test]
 fn incidents_with_same_labels_share_alert() {
     let mut harness = Harness::new(&[ReceiverKind::Alertmanager]);
@@ -529,7 +534,7 @@ fn open_incidents_are_learned_from_heartbeats() {
     let body: Value = serde_json::from_str(&body).unwrap();
     assert_eq!((&body["type"], &body["incident"]), (&json!("io.metawatch.forward.v1.incident"), &json!("a")));
     assert_eq!(harness.alerts().len(), 1);
-    // The next event is news, but a repetition of it is not.
+    // The next event is forwarded, but its duplicate is not.
     harness.event("a", 8, State::Firing);
     harness.event("a", 8, State::Firing);
     harness.post(|_| OK);
@@ -564,7 +569,7 @@ proptest::proptest! {
             if answer == 0 {
                 for key in harness.keys() {
                     let (incident, seq) = key.split_once('.').unwrap_or_default();
-                    // A longer key repeats the last event, and no earlier one.
+                    // A key with a timestamp suffix may only repeat the most recent event.
                     if let Some((seq, _)) = seq.split_once('.').filter(|_| incident.starts_with('i')) {
                         let last = accepted.get(incident).map(u64::to_string);
                         proptest::prop_assert_eq!(last.as_deref(), Some(seq), "{}", key);

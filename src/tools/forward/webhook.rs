@@ -1,10 +1,12 @@
-//! The queue of a webhook: every event is delivered at least once, in order within each incident.
+//! The delivery queue of a webhook: events are delivered at least once, and in order within each incident.
 //!
-//! Each incident has a lane of its own. A refused event waits there. If a newer event of the same incident is
-//! waiting behind it, it is tried once more, and then the newer one replaces it. A lane that grows too long
-//! keeps only its newest event and its newest page. Open pages are posted first, then other critical events,
-//! and both are dropped last. All events that are not delivered are counted. An event whose end is waiting behind it is posted as
-//! already over.
+//! With a single queue, one event that the receiver keeps rejecting would block every later page, so each
+//! incident has its own queue (a *lane* in public and stored names). If a newer event is waiting behind a
+//! rejected one, the rejected event is retried once and then skipped. A queue that grows too long keeps only
+//! its newest event and its newest page.
+//!
+//! Open pages are posted first, then other critical events, and both are dropped last. Events that are
+//! dropped are counted. An event whose resolution is queued behind it is posted as already over.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -19,48 +21,47 @@ use super::systems::Systems;
 use super::systems::evidence::AlertSubject;
 use crate::base::stamp::Stamp;
 
-/// The largest number of waiting events of one incident ...
+/// The maximum number of events in the queue ("lane") of one incident.
 pub const LANE_MAX: usize = 16;
-/// ... of waiting incidents ...
+/// The maximum number of incidents with queued events, per receiver.
 pub const LANES_MAX: usize = 1_000;
-/// ... and of bytes in the queue.
+/// The maximum total size of the queued events per receiver, in bytes.
 pub const BYTES_MAX: usize = 16 << 20;
-/// When to retry a refused event if a newer one is waiting behind it.
+/// The retry delay for a rejected event if a newer event is queued behind it.
 const SUPERSEDED_RETRY: Duration = Duration::from_secs(1);
 
 /// An event to deliver.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Delivery {
-    /// Its id, the same for every attempt.
+    /// The idempotency key, which is the same for every retry.
     pub(super) id: String,
-    /// The incident that it belongs to.
+    /// The key of the incident's queue, which is normally the incident ID.
     pub(super) lane: String,
-    /// Whether it ends the incident.
+    /// Whether the event is a resolution.
     pub(super) is_end: bool,
-    /// Whether it is less than critical.
+    /// Whether the severity is below critical.
     #[serde(default)]
     pub(super) is_warning: bool,
     /// The body, shared by all receivers.
     pub(super) body: Arc<str>,
-    /// The seq of its event; 0 if it has none.
+    /// The event's sequence number within its incident; 0 if there is none.
     #[serde(default)]
     pub(super) seq: u64,
-    /// Its text for people.
     #[serde(default)]
     pub(super) summary: String,
-    /// From when another forwarder may have posted it, in nanoseconds since 1970.
+    /// The earliest time at which another forwarder may have posted this event, in nanoseconds since 1970.
     #[serde(default)]
     pub(super) written_ns: i64,
-    /// Whether no other post has its id.
+    /// Whether `id` was made unique, so that the receiver can't drop the post as a duplicate.
     #[serde(default)]
     pub(super) has_own_key: bool,
-    /// The run of the watcher that wrote it; empty if it is no event.
+    /// The instance ID of the watcher that published the event; empty if the forwarder created it.
     #[serde(default)]
     pub(super) writer: String,
     /// Whether earlier events of its incident may have been missed.
     #[serde(default)]
     pub(super) has_gap: bool,
-    /// Set for an end that may close a page.
+    /// For a resolution that may close a page, the alert that heartbeats must confirm as resolved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) ends_page_about: Option<AlertSubject>,
     #[serde(default)]
@@ -76,13 +77,13 @@ impl Delivery {
 #[derive(Clone, Debug, Default)]
 struct IncidentQueue {
     waiting: VecDeque<Delivery>,
-    /// Its position among the lanes: the number of its first event.
+    /// This queue's turn in the round robin between incidents. Lower numbers go first.
     order: u64,
-    /// How often the receiver has refused its first event.
+    /// How many times the receiver has rejected the event at the front.
     rejections: u32,
-    /// When to retry that event, or to post one from the state file.
+    /// Until when the front event waits, because it was rejected or was restored from the state file.
     delayed_until: Option<Stamp>,
-    /// Whether that event was replaced while it was being sent, and so is not tried again.
+    /// Whether the front event was superseded while it was in flight, and so must not be retried.
     is_replaced: bool,
     /// Since when a critical alert has been waiting. If a newer event replaces it, the wait goes on until the
     /// receiver accepts that one.
@@ -98,7 +99,8 @@ impl IncidentQueue {
         pacer.ready_at(self.priority(), now).max(self.delayed_until.unwrap_or(now))
     }
 
-    /// Orders the lanes. Paced events take turns, so that the repetitions of many pages hold up no end for ever.
+    /// Returns the sort key for choosing the next queue. Rate-limited events take turns, so that re-triggers
+    /// of many pages can't starve a resolution.
     fn rank(&self) -> (Priority, bool, bool, u64) {
         match self.priority() {
             Priority::Immediate => {
@@ -116,7 +118,7 @@ impl IncidentQueue {
         self.waiting.back().is_some_and(Delivery::is_critical_alert)
     }
 
-    /// Call this when the first event has been accepted, before it is removed.
+    /// Updates `critical_since`. Call this when the front event has been accepted, before it is removed.
     fn update_wait_after_delivery(&mut self, now: Stamp) {
         if !self.waiting.iter().skip(1).any(Delivery::is_critical_alert) {
             self.critical_since = None;
@@ -125,18 +127,19 @@ impl IncidentQueue {
         }
     }
 
-    /// The events before such an end wait with it, because they are over.
+    /// Whether the newest event is a resolution that heartbeats don't confirm yet. The earlier events wait
+    /// with it, because they are already over.
     fn waits_for_evidence(&self, systems: &Systems, now: Stamp) -> bool {
         let subject = self.waiting.back().and_then(|last| last.ends_page_about.as_ref());
         subject.is_some_and(|subject| !systems.allows_resolution(subject, now))
     }
 }
 
-/// The events that wait for one webhook.
+/// The queued events of one webhook, grouped by incident.
 #[derive(Clone, Debug, Default)]
 pub(super) struct WebhookQueue {
     queues: BTreeMap<String, IncidentQueue>,
-    /// The lane whose first event is being sent.
+    /// The key of the queue whose front event is being sent.
     in_flight: Option<String>,
     number: u64,
     pacer: Pacer,
@@ -149,14 +152,14 @@ pub(super) struct WebhookQueue {
     pub(super) dropped: u64,
 }
 
-/// The consequence of a refusal.
+/// What happened to an event that the receiver rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct RejectionOutcome {
-    /// The id of the refused event.
+    /// The ID of the rejected event.
     pub(super) id: String,
-    /// Whether it was refused before.
+    /// Whether the event had been rejected before.
     pub(super) again: bool,
-    /// Whether a newer event of its incident has replaced it.
+    /// Whether the event was dropped in favour of a newer event of its incident.
     pub(super) replaced: bool,
 }
 
@@ -185,7 +188,7 @@ impl WebhookQueue {
         while self.bytes > BYTES_MAX && self.shrink() {}
     }
 
-    /// Adds an event in place of those of its incident that are not being sent.
+    /// Queues an event and discards the earlier events of its incident, except one that is in flight.
     pub(super) fn replace(&mut self, delivery: Delivery, now: Stamp) {
         let sent = usize::from(self.is_in_flight(&delivery.lane));
         if let Some(lane) = self.queues.get_mut(&delivery.lane) {
@@ -204,8 +207,8 @@ impl WebhookQueue {
         self.in_flight.as_deref() == Some(lane)
     }
 
-    /// Returns the places of the events that a lane can do without: all but the newest one, the newest page,
-    /// and one that is being sent.
+    /// Returns the indices of the events that can be dropped from an incident's queue: all except the newest
+    /// event, the newest page and an event in flight.
     fn outdated(&self, name: &str) -> Vec<usize> {
         let Some(IncidentQueue { waiting, .. }) = self.queues.get(name) else { return Vec::new() };
         let page = waiting.iter().rposition(Delivery::is_critical_alert);
@@ -213,7 +216,7 @@ impl WebhookQueue {
         older.filter(|place| Some(*place) != page).collect()
     }
 
-    /// Removes the outdated events of a lane. Returns whether there were any.
+    /// Drops the outdated events of an incident. Returns whether there were any.
     fn drop_outdated(&mut self, name: &str) -> bool {
         let outdated = self.outdated(name);
         let Some(queue) = self.queues.get_mut(name) else { return false };
@@ -226,14 +229,15 @@ impl WebhookQueue {
         !outdated.is_empty()
     }
 
-    /// Frees memory. Outdated events are removed before any incident.
+    /// Frees memory by dropping outdated events, or a whole incident if there are none. Returns whether
+    /// anything was dropped.
     fn shrink(&mut self) -> bool {
         let most = self.queues.keys().max_by_key(|name| self.outdated(name).len()).cloned();
         most.is_some_and(|most| self.drop_outdated(&most)) || self.make_room()
     }
 
-    /// Removes the least severe lane that is not being sent: ended incidents first, then the oldest. Returns
-    /// whether there was one.
+    /// Drops the least severe incident that has no event in flight, preferring resolved incidents and then
+    /// the oldest. Returns whether one was dropped.
     fn make_room(&mut self) -> bool {
         let is_open = |queue: &IncidentQueue| queue.waiting.back().is_none_or(|last| !last.is_end);
         let rank = |queue: &IncidentQueue| (queue.is_critical(), is_open(queue), queue.order);
@@ -245,7 +249,7 @@ impl WebhookQueue {
         true
     }
 
-    /// Returns the next event of the most severe lane that has waited longest, and counts it as being sent.
+    /// Returns the next event of the most urgent incident that has waited longest, and marks it as in flight.
     pub(super) fn next(&mut self, systems: &Systems, now: Stamp) -> Option<Delivery> {
         let ready = |queue: &&IncidentQueue| now.has_reached(queue.ready_at(self.pacer, now));
         let queues =
@@ -256,7 +260,7 @@ impl WebhookQueue {
         Some(delivery)
     }
 
-    /// Whether the current event is followed by its end.
+    /// Whether the in-flight event has its resolution queued behind it.
     pub(super) fn is_over(&self) -> bool {
         let queue = self.in_flight.as_ref().and_then(|name| self.queues.get(name));
         queue
@@ -264,7 +268,8 @@ impl WebhookQueue {
             .is_some_and(|end| end > 0)
     }
 
-    /// Whether the current event is an end, and a page of its incident waits behind it.
+    /// Whether the in-flight event is a resolution, and the incident's newest queued event is a critical
+    /// alert.
     pub(super) fn has_fired_again(&self) -> bool {
         let queue = self.in_flight.as_ref().and_then(|name| self.queues.get(name));
         queue.is_some_and(|queue| {
@@ -272,7 +277,8 @@ impl WebhookQueue {
         })
     }
 
-    /// Records that the current event was accepted. If `is_repeated` says so, it is posted again with an id of its own.
+    /// Records that the in-flight event was accepted. If `is_repeated` returns true, the event stays queued
+    /// to be posted again with a unique ID.
     pub(super) fn record_accepted(&mut self, is_repeated: impl FnOnce(&Delivery) -> bool, now: Stamp) {
         let Some(name) = self.in_flight.take() else { return };
         self.pacer.record(now);
@@ -299,14 +305,14 @@ impl WebhookQueue {
         self.pop(&name);
     }
 
-    /// Removes the first event of a lane.
+    /// Removes the front event of an incident's queue.
     fn pop(&mut self, name: &str) -> Option<Delivery> {
         self.number += 1;
         let queue = self.queues.get_mut(name)?;
         let first = queue.waiting.pop_front();
         self.bytes -= first.as_ref().map_or(0, |delivery| delivery.body.len());
         (queue.rejections, queue.delayed_until, queue.is_replaced) = (0, None, false);
-        // All other lanes come first now.
+        // Move this incident to the back of the round robin.
         queue.order = self.number;
         if queue.waiting.is_empty() {
             self.queues.remove(name);
@@ -314,7 +320,8 @@ impl WebhookQueue {
         first
     }
 
-    /// Records that the current event was not accepted. It is tried again together with the receiver.
+    /// Records that the receiver was unavailable. The in-flight event is retried after the receiver's
+    /// backoff, unless it was superseded.
     pub(super) fn record_failure(&mut self) {
         let Some(name) = self.in_flight.take() else { return };
         self.is_failing = true;
@@ -323,7 +330,7 @@ impl WebhookQueue {
         }
     }
 
-    /// Records that the current event was refused. Its lane waits, and the others continue.
+    /// Records that the in-flight event was rejected. Only its own incident is delayed.
     pub(super) fn record_rejection(&mut self, now: Stamp) -> Option<RejectionOutcome> {
         let name = self.in_flight.take()?;
         self.is_failing = true;
@@ -345,15 +352,16 @@ impl WebhookQueue {
     /// When the next event is due.
     pub(super) fn next_at(&self, systems: &Systems, now: Stamp) -> Option<Stamp> {
         let queues = || self.queues.values().filter(|queue| !queue.waits_for_evidence(systems, now));
-        // Usually some lane is free, so there is no need to search all of them for the earliest time.
+        // Usually some queue is ready, so there is no need to search all of them for the earliest time.
         if queues().any(|queue| now.has_reached(queue.ready_at(self.pacer, now))) {
             return Some(now);
         }
         queues().map(|queue| queue.ready_at(self.pacer, now)).min_by_key(|at| at.steady_ns())
     }
 
-    /// Since when the oldest undelivered critical alert has been waiting. While the receiver works, what we hold back
-    /// ourselves does not count: an incident whose resolution waits for evidence, or a paced update.
+    /// Since when the oldest undelivered critical alert has been waiting. While the receiver works, what we
+    /// hold back ourselves does not count: an incident whose resolution waits for evidence, or a paced
+    /// update.
     pub(super) fn critical_waiting_since(&self, systems: &Systems, now: Stamp) -> Option<Stamp> {
         let is_held_back = |queue: &IncidentQueue| {
             queue.waits_for_evidence(systems, now)
@@ -363,7 +371,7 @@ impl WebhookQueue {
         queues.filter_map(|queue| queue.critical_since).min_by_key(|at| at.steady_ns())
     }
 
-    /// Lets the events that would open a page wait, unless a newer one of their incident comes.
+    /// Delays the events that would open a page. A newer event of the same incident ends the delay.
     pub(super) fn delay_pages(&mut self, until: Stamp) {
         for queue in self.queues.values_mut().filter(|queue| queue.leaves_a_page_open()) {
             queue.delayed_until = Some(until);
@@ -375,12 +383,11 @@ impl WebhookQueue {
         self.queues.values().all(|queue| queue.priority() == Priority::Precaution)
     }
 
-    /// Returns how many events wait.
     pub(super) fn len(&self) -> usize {
         self.queues.values().map(|queue| queue.waiting.len()).sum()
     }
 
-    /// Returns all waiting events, in the order of the lanes.
+    /// Returns all queued events for the state file, grouped by incident in round-robin order.
     pub(super) fn saved(&self) -> Vec<Delivery> {
         let mut queues: Vec<&IncidentQueue> = self.queues.values().collect();
         queues.sort_by_key(|queue| queue.order);

@@ -1,4 +1,4 @@
-//! The targets for what servers say about streams, and for what a watcher keeps beside its state.
+//! Fuzz targets for the servers' replies about streams, and for the auxiliary state files.
 
 use serde_json::Value;
 
@@ -23,7 +23,8 @@ fn world() -> FakeCluster {
     FakeCluster::new(3, &[("R1", &[3]), ("R2", &[2, 3]), ("R3", &[1, 2, 3]), ("R3/c", &[1, 2, 3])])
 }
 
-/// Returns lists of s3 that fit the others of [`world`], one of a real server, and its other replies.
+/// Returns sample replies: stream lists of s3 that match [`world`], a real server's stream list, and Raft,
+/// health and gateway replies.
 pub(super) fn replies() -> Vec<Vec<u8>> {
     let mut behind = world();
     behind.store(3, "R3", [1, 240, 200]);
@@ -37,7 +38,8 @@ pub(super) fn replies() -> Vec<Vec<u8>> {
     lists.into_iter().chain([samples::read("files/streams.json")]).chain(others.map(wrapped)).collect()
 }
 
-/// One server's reply goes all the way to the gate and to the impact. An unreadable list allows no stop.
+/// Runs one server's reply through `ok-to-stop` and the impact report. An unreadable stream list must never
+/// allow a stop.
 pub(super) fn reply(sample: &[u8], input: &[u8]) -> bool {
     let (mut world, mut history) = (world(), History::default());
     let gathered = world.epoch(|number, now, timeout| history.plan(number, now, timeout));
@@ -77,7 +79,7 @@ pub(super) fn reply(sample: &[u8], input: &[u8]) -> bool {
     is_listed
 }
 
-/// Returns the content of the files that 0.2.0 stored, and what today's watcher and gate would send.
+/// Returns the contents of the state files of 0.2.0, a current inventory, and an `ok-to-stop` report.
 pub(super) fn documents() -> Vec<Vec<u8>> {
     let content = |name| {
         let file = samples::read(&format!("releases/7cbc2ad/{name}"));
@@ -95,7 +97,7 @@ pub(super) fn documents() -> Vec<Vec<u8>> {
     released.map(content).into_iter().chain(own).collect()
 }
 
-/// A watcher or a forwarder works on from any document that it accepts.
+/// Checks that a watcher or a forwarder keeps working after loading any document that it can parse.
 pub(super) fn document(_: &[u8], input: &[u8]) -> bool {
     if serde_json::from_slice::<Value>(input).is_err() {
         return false;

@@ -1,5 +1,6 @@
 //! The fuzz targets. They are compiled into the library, so that they reach its private parsers. cargo-fuzz
-//! drives them with coverage (`tests/fuzz/run`), and `mutate` without. A target fails by panicking.
+//! drives them with coverage (`tests/fuzz/run`), and the `mutate` module without coverage. A target fails by
+//! panicking.
 
 mod assets;
 #[cfg(test)]
@@ -9,9 +10,9 @@ mod targets;
 
 pub use targets::TARGETS;
 
-/// A parser, and what must hold for it.
+/// A fuzz target: a parser and the invariants that it must keep.
 pub struct Target {
-    /// Its name on the command line.
+    /// The target's name on the command line.
     pub name: &'static str,
     /// Returns inputs that real servers and programs wrote.
     pub samples: fn() -> Vec<Vec<u8>>,

@@ -1,4 +1,5 @@
-//! Changes to a sample. Half of them keep JSON valid, so that they reach what follows the syntax.
+//! Random mutations of a sample. Half of them keep the JSON valid, so that they reach the code behind the
+//! JSON parser.
 
 use std::ops::Range;
 
@@ -13,7 +14,7 @@ const PIECES: [&str; 20] = [
     "$", "\0",
 ];
 
-/// Returns the sample with a few changes, some of which take a part of `other`.
+/// Returns the sample with a few mutations, some of which splice in a part of `other`.
 pub(super) fn mutated(sample: &[u8], other: &[u8], random: &mut Random) -> Vec<u8> {
     let (mut text, keeps_json) = (sample.to_vec(), random.one_in(2));
     for _ in 0..1 << random.below(3) {
@@ -55,7 +56,7 @@ fn part_of(text: &[u8], random: &mut Random) -> Range<usize> {
     start..text.len().min(start + 1 + random.below(longest))
 }
 
-/// Returns the place of the value of a random field.
+/// Returns the byte range of a random JSON field's value.
 fn value_in(text: &[u8], random: &mut Random) -> Option<Range<usize>> {
     let from = random.below(text.len());
     let start = from + text[from..].windows(2).position(|pair| pair == b"\":")? + 2;

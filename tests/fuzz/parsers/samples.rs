@@ -1,4 +1,5 @@
-//! What real servers and programs wrote, from `tests/data`, and what metawatch makes of it.
+//! Seed inputs for fuzzing: real output from `tests/data`, and the states and messages that metawatch derives
+//! from it.
 
 use std::io::{Read, Write};
 use std::sync::LazyLock;
@@ -76,7 +77,7 @@ pub(super) fn recordings() -> Samples {
     LINES.chunks(6).map(|lines| lines.join(&b'\n')).collect()
 }
 
-/// Returns context files of the nats CLI, one for each kind of login.
+/// Returns context files of the nats CLI, one for each kind of authentication.
 pub(super) fn contexts() -> Samples {
     let texts = [
         r#"{"description":"prod","url":"nats://a.test:4222,tls://b.test","user":"sys","password":"env://SECRET","tls_first":true,"inbox_prefix":"_M","socks_proxy":""}"#,
@@ -125,7 +126,8 @@ pub(super) fn watcher(instance: &str) -> Election {
     Election::new(me, SECOND, ReplicatedState::default(), Stamp::new(0, 0))
 }
 
-/// Returns runs of what two watchers tell each other while they elect one and share its states.
+/// Returns short sequences of the messages that two watchers exchange during an election and state
+/// replication.
 pub(super) fn peer_messages() -> Samples {
     let (mut watchers, mut lines, mut states) =
         ([watcher("a"), watcher("b")], Vec::new(), eventful().take(3));

@@ -61,7 +61,7 @@ fn is_read<T>(decoded: Result<T, Reject>) -> bool {
     decoded.inspect_err(|reject| check_message(&reject.detail)).is_ok()
 }
 
-/// The template, the strict and the lenient decoder agree.
+/// Checks that the three JSZ decoders (template, strict and lenient) agree.
 fn jsz(sample: &[u8], input: &[u8]) -> bool {
     let (decoded, mut templates) = (decode_jsz(input), Templates::default());
     for (before, payload) in [(sample, input), (input, sample)] {
@@ -78,7 +78,7 @@ fn jsz(sample: &[u8], input: &[u8]) -> bool {
     if let (Ok(strict), Some(rest)) = (&decoded, input.strip_prefix(b"{"))
         && strict.flaws.is_empty()
     {
-        // A field of the wrong type leaves the payload to the lenient decoder.
+        // A field of the wrong type forces the fallback to the lenient decoder.
         let lenient = decode_jsz(&[br#"{"error":7,"#, rest].concat()).expect("one bad field");
         assert_eq!((&lenient.server, &lenient.jetstream), (&strict.server, &strict.jetstream));
     }
@@ -97,7 +97,8 @@ fn follow_up_reply(input: &[u8]) -> bool {
     is_read(decode_healthz(input)) | is_read(decode_raftz(input))
 }
 
-/// A context gives a configuration or one line that says why not, and that line never has a variable's secret.
+/// Checks that a context file yields a configuration or a one-line error, which never contains a secret from
+/// the environment.
 fn context(_: &[u8], input: &[u8]) -> bool {
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(&file, input).expect("a file");
@@ -109,7 +110,7 @@ fn context(_: &[u8], input: &[u8]) -> bool {
     config.is_ok()
 }
 
-/// A file goes all the way to a report, with a few short complaints.
+/// Runs a file through to the final report, and checks that its warnings are few and short.
 fn file(_: &[u8], input: &[u8]) -> bool {
     assert!(items(input, 1).count() <= input.len());
     let (file, mut complaints) = (tempfile::NamedTempFile::new().expect("a file"), Vec::new());
@@ -126,7 +127,8 @@ fn file(_: &[u8], input: &[u8]) -> bool {
     true
 }
 
-/// A watcher works on from any state that it accepts, and can read what it saves then.
+/// Checks that a watcher keeps working from any state that it can parse, and can read back what it then
+/// saves.
 fn state(_: &[u8], input: &[u8]) -> bool {
     let Ok(state) = serde_json::from_slice::<ReplicatedState>(input) else { return false };
     let (mut pipeline, mut clock) = (pipeline(SECOND), RecordingClock::default());
@@ -169,7 +171,7 @@ fn event(sample: &[u8], input: &[u8]) -> bool {
     read[1]
 }
 
-/// Times, versions, names and lists of servers.
+/// Fuzzes the parsers for timestamps, versions, names and server lists.
 fn word(_: &[u8], input: &[u8]) -> bool {
     let text = String::from_utf8_lossy(input);
     check_message(&Name::new(&text).to_string());

@@ -7,8 +7,8 @@ use super::{TARGETS, Target, mutate};
 use crate::support::{Random, print_line};
 
 impl Target {
-    /// Tries inputs while `should_continue` says so for their number. Returns how many there were, and how many of them
-    /// were accepted. An input that fails is saved in a temporary file.
+    /// Runs mutated inputs while `should_continue` returns true for the count so far. Returns how many were
+    /// tried and how many were accepted. A failing input is saved to a temporary file.
     fn fuzz(&self, seed: u64, should_continue: impl Fn(u64) -> bool) -> (u64, u64) {
         let (samples, mut random) = ((self.samples)(), Random::new(seed));
         let (mut inputs, mut accepted) = (0, 0);
@@ -26,7 +26,7 @@ impl Target {
     }
 }
 
-/// `bench fuzz` runs this for longer, through the variables.
+/// `bench fuzz` runs this test for longer by setting the `FUZZ_*` environment variables.
 #[test]
 #[expect(clippy::disallowed_methods, reason = "a long run is limited by real time")]
 #[ignore = "slow: tests/run runs it"]

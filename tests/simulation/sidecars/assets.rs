@@ -1,4 +1,4 @@
-//! The streams of the simulated servers, and how these list them.
+//! The streams of the simulated servers, and the JSZ replies that list them.
 
 use metawatch::name::PeerId;
 use serde_json::{Value, json};

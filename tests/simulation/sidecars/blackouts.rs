@@ -1,4 +1,4 @@
-//! All servers are down at once, with or without their watchers.
+//! Tests of total outages (META_108), in which all servers are down at once, with or without their watchers.
 
 use metawatch::alert::State;
 use metawatch::check::Severity;
@@ -12,7 +12,8 @@ use crate::publish::history::HistoryQuery;
 
 const OUTAGE_DURATION: i64 = 25_000;
 
-/// Returns watchers that have run for long enough that their shared copy of the runs is old.
+/// Returns a healthy simulation that has run long enough for the watchers' replicated record of the server
+/// runs to be old.
 fn healthy_story(seed: u64, watchers: usize) -> Story {
     let mut story = Story::new(seed, watchers);
     story.io_faults = false;
@@ -22,7 +23,7 @@ fn healthy_story(seed: u64, watchers: usize) -> Story {
 }
 
 impl Story {
-    /// For this long no server answers or passes a message on.
+    /// Disconnects all watchers from the servers and from each other for `millis`.
     fn disconnect_watchers(&mut self, millis: i64) {
         self.loses_one_in = Some(1);
         self.nodes.iter_mut().for_each(|node| node.blind = true);
@@ -39,14 +40,14 @@ impl Story {
         (0..SERVERS).for_each(|at| self.restart_server(at));
     }
 
-    /// Servers that start together need seconds to elect a leader.
+    /// Leaves the meta group without a leader for 4 s, as happens when all servers start together.
     fn elect(&mut self) {
         let leader = self.world.groups[0].leader.take();
         self.run_for(4_000);
         self.world.groups[0].leader = leader;
     }
 
-    /// Returns the different events, after every watcher in turn has been the active one.
+    /// Lets every watcher take over in turn, and returns all published events without duplicates.
     fn events_after_takeovers(&mut self) -> Vec<AlertEvent> {
         self.run_for(12_000);
         assert_eq!(promises::history(self, &[]), Ok(()));
@@ -61,7 +62,8 @@ impl Story {
         events
     }
 
-    /// Checks that there was one incident, with this severity and a time of at most `excess` too much.
+    /// Asserts that exactly one total outage was reported, with this severity and a duration that is at most
+    /// `excess` milliseconds too long.
     #[track_caller]
     fn assert_one_blackout(&mut self, severity: Severity, excess: i64) {
         let events = self.events_after_takeovers();
@@ -102,13 +104,14 @@ fn restarted_watchers_report_total_outage_once() {
         story.restart_all_servers();
         story.restart_watcher(first);
         story.elect();
-        // The others have only their old files when the incident is long over.
+        // The other watchers start from outdated state files, long after the incident has resolved.
         story.run_for(10_000);
         (0..watchers).filter(|who| *who != first).for_each(|who| story.restart_watcher(who));
         story.assert_one_blackout(Severity::Critical, 8_000);
     }
 }
 
+/// A watcher that was stopped can't tell a total outage from a rolling restart, so it must not page.
 #[test]
 fn outage_while_watcher_stopped_is_only_warning() {
     let mut story = healthy_story(6, 1);
@@ -119,6 +122,7 @@ fn outage_while_watcher_stopped_is_only_warning() {
     story.assert_one_blackout(Severity::Warning, 4_000);
 }
 
+/// A watcher that was killed or disconnected can't tell a total outage from a rolling restart.
 #[test]
 fn possible_rolling_restart_is_only_warning() {
     for is_killed in [true, false] {

@@ -1,5 +1,5 @@
-//! The auxiliary state files of one watcher, on a disk that is sometimes slow or full. A crash loses the running
-//! writes.
+//! The auxiliary state files of one watcher, on a disk that is sometimes slow or full. A crash loses the
+//! writes in progress.
 
 use std::sync::Arc;
 
@@ -12,9 +12,9 @@ use crate::watcher::daemon::{AuxState, AuxStateContents, Input};
 #[derive(Clone)]
 pub(super) struct AuxStateFiles {
     pub(super) contents: AuxStateContents,
-    /// Writes fail before this time ...
+    /// Writes fail until this time.
     pub(super) full_until: i64,
-    /// ... and do not end before this one.
+    /// Writes don't complete until this time.
     pub(super) hangs_until: i64,
 }
 

@@ -1,4 +1,5 @@
-//! Real forwarders beside the watchers, and the pagers that all of them post to.
+//! Runs the real forwarder core on the simulated hosts, with models of the receivers that all forwarders
+//! share.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -11,7 +12,7 @@ use super::story::Story;
 use crate::tools::forward::answer::Answer;
 use crate::tools::forward::{Forward, ForwardRules, Post, ReceiverAudience, ReceiverKind, SavedForward};
 
-/// A webhook that drops repeated keys, and PagerDuty.
+/// A webhook that deduplicates by idempotency key, and PagerDuty.
 pub(super) const PAGERS: [ReceiverAudience; 2] = [ReceiverAudience::Program, ReceiverAudience::Pager];
 
 /// What a watcher publishes.
@@ -23,9 +24,9 @@ pub(super) enum Message {
 
 pub(super) struct Forwarder {
     forward: Forward,
-    /// The watcher on whose host it runs.
+    /// The index of the watcher that shares this forwarder's host.
     host: usize,
-    /// What is on its way from each watcher. A stalled link delivers it later.
+    /// The messages in transit from each watcher. They stay here while the link is stalled.
     inbox: BTreeMap<usize, VecDeque<Message>>,
     pub(super) reaches_pagers: bool,
 }
@@ -41,7 +42,7 @@ pub(super) struct Page {
 #[derive(Debug, Default)]
 pub(super) struct Pagers {
     keys: BTreeSet<String>,
-    /// By pager and incident.
+    /// The open pages, as pairs of receiver index and incident ID.
     pub(super) open: BTreeSet<(usize, String)>,
     pub(super) pages: Vec<Page>,
 }
@@ -54,7 +55,8 @@ impl Pagers {
         }
         let body: Value = serde_json::from_str(&post.body).unwrap();
         let key = (post.receiver, body["incident"].as_str().unwrap_or("quiet").to_owned());
-        // PagerDuty pages for all that it gets. The webhook knows what is part of a lost quorum.
+        // PagerDuty pages for every alert that it gets, whereas the webhook ignores alerts that are part of a
+        // lost quorum.
         let is_folded = is_webhook && !body["quorum_incident"].is_null();
         if body["state"] == "resolved" || (is_over && !is_webhook) {
             self.open.remove(&key);

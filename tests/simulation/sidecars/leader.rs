@@ -1,5 +1,5 @@
-//! An active watcher that reports to be there but does not work. It gives up the lease by itself, or another
-//! watcher takes over, and either is logged.
+//! Tests of an active watcher that is still running but can't do its job. It must step down or be replaced,
+//! and the reason must be logged.
 
 use metawatch::alert::State;
 use metawatch::daemon::{AlertLink, DeliveryReport, LinkNews, Published, Wake};
@@ -10,7 +10,8 @@ use super::node::stamp;
 use super::story::Story;
 
 impl Story {
-    /// The server refuses these events. On the observing connection, the end of an epoch reports that.
+    /// Simulates the server denying permission to publish these events. If alerts share the polling
+    /// connection, the daemon learns of that when the epoch ends.
     pub(super) fn reject(&mut self, who: usize, batch: Vec<Dispatched>, generation: u64) {
         let node = &mut self.nodes[who];
         let now = stamp(self.now, node.skew);
@@ -29,7 +30,7 @@ impl Story {
     }
 }
 
-/// Returns which watcher published each event that says that this server has failed.
+/// Returns the index of the publishing watcher for each firing event about this server.
 fn publishers_of(story: &Story, server: &str) -> Vec<usize> {
     let reported = story.arrived.iter().filter(|(_, _, outgoing)| {
         let about = outgoing.event.peer.as_ref().and_then(|peer| peer.name.as_deref());
@@ -38,8 +39,8 @@ fn publishers_of(story: &Story, server: &str) -> Vec<usize> {
     reported.map(|(_, who, _)| *who).collect()
 }
 
-/// Plays three watchers, and harms the active one with `hurt`. Checks that a different one is active `after`
-/// that.
+/// Runs three watchers and applies `hurt` to the active one. Asserts that another is active `after`
+/// milliseconds later.
 fn assert_takeover(seed: u64, after: i64, hurt: impl FnOnce(&mut Story, usize)) -> (Story, usize) {
     let mut story = Story::new(seed, 3);
     story.io_faults = false;
@@ -50,7 +51,7 @@ fn assert_takeover(seed: u64, after: i64, hurt: impl FnOnce(&mut Story, usize)) 
     let active = story.active();
     assert_eq!(active.len(), 1, "seed {seed}: {}", story.roles());
     assert_ne!(active[0], leader, "seed {seed}: {}", story.roles());
-    // A fault from now on is published once, and by the other watcher.
+    // A new fault must be published by the new active watcher only.
     story.set_down("s2", true);
     story.run_for(6_000);
     let firing = publishers_of(&story, "s2");
@@ -67,7 +68,7 @@ fn disconnected_or_stuck_watcher_steps_down() {
     for seed in 0..crate::support::tries(1, 4) {
         let (story, leader) = assert_takeover(seed, 4 * INTERVAL, |story, at| story.nodes[at].blind = true);
         assert!(has_logged(&story, leader, "cannot reach the servers"), "{:?}", story.lines);
-        // The timeout of an epoch, two seconds that it may take longer, and the takeover.
+        // Allow for the epoch timeout, its two seconds of slack, and the takeover.
         let (story, leader) = assert_takeover(seed, 9 * INTERVAL, |story, at| story.nodes[at].stuck = true);
         assert!(has_logged(&story, leader, "cannot reach the servers"), "{:?}", story.lines);
     }
@@ -114,6 +115,7 @@ fn watcher_without_publish_permission_steps_down() {
     }
 }
 
+/// Each watcher tries to publish, and then one stays active until another gets the permission.
 #[test]
 fn active_watcher_is_stable_when_all_are_denied() {
     for seed in 0..crate::support::tries(1, 4) {
@@ -153,7 +155,7 @@ fn restored_permission_works_without_reconnect() {
     story.nodes.iter_mut().for_each(|node| node.publish_denied = true);
     story.set_down("s1", true);
     story.run_for(15 * INTERVAL);
-    // A server reloads its configuration, and all connections stay.
+    // A configuration reload grants the permission without closing any connection.
     let other = (story.active()[0] + 1) % 3;
     story.nodes[other].publish_denied = false;
     story.run_for(11 * 60 * INTERVAL);
@@ -164,8 +166,8 @@ fn restored_permission_works_without_reconnect() {
 #[test]
 fn watcher_sending_no_heartbeats_is_replaced() {
     for seed in 0..crate::support::tries(1, 4) {
-        // Three intervals, but at least six seconds. The replaced watcher stays active until it hears of the
-        // other one.
+        // Missing heartbeats are noticed after three intervals, but at least six seconds. The replaced
+        // watcher stays active until it learns of its successor.
         let (story, leader) = assert_takeover(seed, 9 * INTERVAL, |story, at| {
             story.nodes[at].without_heartbeats = true;
             story.partitions = true;
@@ -193,7 +195,7 @@ fn disconnected_standby_does_not_take_over() {
             story.run_for(INTERVAL);
             assert_eq!(story.active(), [leader], "seed {seed}: {}", story.roles());
         }
-        // It is back, and the first heartbeat that arrives is that of another system.
+        // The standby reconnects, and the first heartbeat that it receives is from another system.
         story.wake(other, Wake::Delivery(DeliveryReport::Link(AlertLink { up: true, ..link })));
         story.wake(other, Wake::Heartbeat("stranger".into()));
         story.nodes[other].misses_heartbeats = false;

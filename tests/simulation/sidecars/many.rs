@@ -1,5 +1,5 @@
-//! Three to thirty watchers in random schedules. The active one and its standbys are lost together, the
-//! system splits and heals, processes freeze and restart, links are slow and lose messages.
+//! Random simulations with 3 to 30 watchers. The active watcher and its standbys fail together, partitions
+//! form and heal, processes freeze and restart, and links are slow and lose messages.
 
 use metawatch::election::Role;
 
@@ -9,11 +9,11 @@ use super::{INTERVAL, SERVERS, TICK, check_published_once, check_resolved, seeds
 /// The state of the links between the watchers.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Links {
-    /// They deliver everything quickly.
+    /// All messages are delivered quickly.
     Good,
-    /// They are cut for a while, so that there are two sides.
+    /// The network is partitioned into two sides from time to time.
     Partition,
-    /// They are slow and lose one of eight messages.
+    /// Messages are slow, and one in eight is lost.
     Bad,
 }
 
@@ -35,7 +35,7 @@ impl Story {
         }
     }
 
-    /// Splits the system, or joins it again.
+    /// Partitions the watchers at random, or heals the current partition.
     fn toggle_partition(&mut self) {
         let heals = self.nodes.iter().any(|node| node.side == 1);
         for node in &mut self.nodes {
@@ -74,7 +74,8 @@ fn check_many(seed: u64, links: Links) {
     story.end();
     if links == Links::Good {
         check_published_once(&story);
-        // Three units of silence, the spread, one lost candidate, and the settling.
+        // Allow for three silent lease units, the reserves' staggered start, one failed candidate and the
+        // settling time.
         let longest = story.longest_without_active;
         assert!(longest <= 5 * INTERVAL, "seed {seed}: nobody spoke for {longest} ms");
     } else {

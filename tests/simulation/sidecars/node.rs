@@ -23,7 +23,7 @@ use crate::observe::inventory::InventoryRefresh;
 use crate::simulation::model::World;
 use crate::watcher::daemon::{AuxState, Config};
 
-/// What the tasks of a watcher are about to do.
+/// A scheduled I/O operation or input of a simulated watcher.
 pub(super) enum Pending {
     Wake(Wake),
     Connect,
@@ -33,7 +33,7 @@ pub(super) enum Pending {
     RefreshAssets(Box<InventoryRefresh>),
     CheckHealth,
     Ask(Box<FollowUp>),
-    /// The subject and the payload of what a server announces.
+    /// The subject and payload of a server's system event, such as `SHUTDOWN`.
     Announcement(String, String),
     SendLatestToPeers(Box<PeerMessage>),
     SendToPeers(Vec<PeerMessage>),
@@ -43,12 +43,11 @@ pub(super) enum Pending {
     Store(Box<Dispatched>, u64),
 }
 
-/// The options of a watcher.
 #[derive(Clone, Copy)]
 pub(super) struct NodeOptions {
     pub(super) mode: Mode,
     pub(super) interval: Duration,
-    /// Whether alerts use the observing connection.
+    /// Whether alerts are published on the connection that polls the servers.
     pub(super) shared: bool,
     pub(super) flap_window: Duration,
     pub(super) remind: Duration,
@@ -60,38 +59,38 @@ pub(super) struct Node {
     pub(super) name: String,
     pub(super) daemon: Daemon,
     pub(super) node_options: NodeOptions,
-    /// The error of its wall clock, in milliseconds.
+    /// The offset of the watcher's wall clock, in milliseconds.
     pub(super) skew: i64,
     pub(super) running: bool,
     pub(super) frozen: bool,
     pub(super) blind: bool,
-    /// Whether its epochs never end.
+    /// Whether the watcher's polls hang forever.
     pub(super) stuck: bool,
-    /// Whether its heartbeats are lost.
+    /// Whether the heartbeats that this watcher publishes are lost.
     pub(super) without_heartbeats: bool,
-    /// Whether it receives no heartbeats.
+    /// Whether this watcher receives no heartbeats.
     pub(super) misses_heartbeats: bool,
-    /// Whether the server refuses its alerts.
+    /// Whether the server denies this watcher permission to publish alerts.
     pub(super) publish_denied: bool,
-    /// What happened to its observing connection since the last epoch.
+    /// The events on the polling connection since the last epoch.
     pub(super) news: Vec<LinkNews>,
-    /// The side of the partition that it is on.
+    /// Which side of a partition the watcher is on.
     pub(super) side: u8,
     pub(super) tasks: BTreeMap<(i64, u64), Pending>,
-    /// The number of its connection for alerts.
+    /// Counts the watcher's connections for publishing alerts. Each reconnect increments it.
     pub(super) generation: u64,
-    /// The state that a restart finds.
+    /// The contents of the state file, which a restart loads.
     pub(super) disk: ReplicatedState,
     pub(super) files: AuxStateFiles,
-    /// The server that it is connected to while that runs.
+    /// The server that the watcher is connected to, as long as that server is running.
     pub(super) server: Option<String>,
-    /// What servers have announced since the last epoch.
+    /// The system events received since the last epoch, as time, subject and payload.
     pub(super) announcements: Vec<(Stamp, String, String)>,
-    /// The disk does not answer before this time.
+    /// Disk writes don't complete until this time.
     pub(super) disk_hangs_until: i64,
-    /// When to wake it if nothing else happens.
+    /// When the daemon's next timer expires.
     pub(super) wake_at: Stamp,
-    /// Whether it receives the messages of all watchers.
+    /// Whether this watcher subscribes to the election messages of all watchers.
     pub(super) subscribes_to_all: bool,
 }
 
@@ -158,8 +157,8 @@ impl Node {
         self.running && !self.frozen
     }
 
-    /// Whether it sees the servers, is active or a standby, and has the newest state of the active watcher.
-    /// With `reserve_suffices`, a reserve is enough.
+    /// Whether this watcher sees the servers, is active or a standby, and has the active watcher's newest
+    /// state. With `reserve_suffices`, a reserve counts too.
     pub(super) fn is_healthy(&self, newest: Option<&StateVersion>, reserve_suffices: bool) -> bool {
         let role = self.daemon.role();
         let sees =

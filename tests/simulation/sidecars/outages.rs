@@ -1,7 +1,8 @@
-//! Planned stops and crashes of servers, seen by one to five watchers with a planned grace and an inventory.
+//! Planned stops and crashes of servers, seen by one to five watchers with a grace period for planned stops
+//! and an inventory.
 //!
-//! Meanwhile the watchers crash, stop, freeze and go blind, alone or all at once. Their auxiliary state writes
-//! fail, hang or are lost. [`super::promises`] judges the result.
+//! Meanwhile the watchers crash, stop, freeze and go blind, alone or all at once. Their auxiliary state
+//! writes fail, hang or are lost. [`super::promises`] checks the result.
 //!
 //! `SEEDS=300 tests/run --core outages::pages` must pass.
 
@@ -17,7 +18,7 @@ use crate::simulation::known_failures::{KnownFailure, listed_seeds, unexpected_r
 use crate::simulation::model::{PeerRow, announcement};
 
 pub(super) const GRACE: i64 = 30_000;
-/// How long after the end of its trouble a disk has all that it missed. A failed write is repeated after 5 s.
+/// How long after a disk recovers all failed writes have been retried. The retry interval is 5 s.
 const REWRITTEN_WITHIN: i64 = 6_500;
 /// The seeds whose [`random_trial`] breaks a promise.
 const KNOWN_FAILURES: &[KnownFailure] = &[
@@ -29,7 +30,7 @@ const KNOWN_FAILURES: &[KnownFailure] = &[
     KnownFailure { seeds: &[203], report: "history:", exception: "can lack the end of an incident" },
 ];
 
-/// A time in which one server was down.
+/// A period in which one server was down.
 #[derive(Clone, Debug)]
 pub(super) struct Outage {
     pub(super) server: String,
@@ -37,18 +38,18 @@ pub(super) struct Outage {
     pub(super) time: Range<i64>,
 }
 
-/// A story with outages.
+/// A simulation, with a record of the outages that were injected into it.
 pub(super) struct Trial {
     pub(super) story: Story,
     pub(super) outages: Vec<Outage>,
-    /// The times in which no watcher ran.
+    /// The periods in which no watcher was running.
     pub(super) blackouts: Vec<Range<i64>>,
-    /// Whether watchers and their files have random trouble.
+    /// Whether random faults are injected into the watchers and their files.
     pub(super) has_watcher_faults: bool,
 }
 
 impl Trial {
-    /// Returns a calm system whose watchers have found each other and listed its streams.
+    /// Returns a healthy system whose watchers have found each other and listed its streams.
     fn new(seed: u64, watchers: usize) -> Self {
         let planned_grace = Some(Duration::from_millis(GRACE as u64));
         let mut story = Story::with_options(seed, watchers, |node_options| NodeOptions {
@@ -113,14 +114,15 @@ impl Trial {
         self.story.tick();
     }
 
-    /// `left` is how long the servers stay as they are.
+    /// Injects random watcher and disk faults. `left` is the time until a server next stops or starts.
     fn inject_faults(&mut self, left: i64) {
         let story = &mut self.story;
         story.inject_watcher_fault();
         if story.random.one_in(900) {
             story.inject_file_fault();
         }
-        // What is on no disk when all watchers die is lost, whatever they do.
+        // Only kill all watchers when their files are up to date, because unsaved state would unavoidably be
+        // lost.
         let mut files = story.nodes.iter().map(|node| node.files.full_until.max(node.files.hangs_until));
         let are_saved = files.all(|until| story.now > until + REWRITTEN_WITHIN);
         let has_rested = self.blackouts.last().is_none_or(|last| story.now > last.end + 8_000);
@@ -160,7 +162,7 @@ impl Trial {
         })
     }
 
-    /// Returns the broken promises.
+    /// Runs all checks in `promises`, and returns their failures.
     fn broken(&self) -> Vec<String> {
         let history = promises::history(&self.story, &self.blackouts);
         let verdicts = [
@@ -197,12 +199,13 @@ impl Trial {
     }
 }
 
-/// Most outages hit the same server, so that a stop that counts as a crash soon makes a loop.
+/// Runs random outages. Most hit the same server, so that mistaking a planned stop for a crash soon shows up
+/// as a false crash loop.
 fn random_trial(seed: u64) -> Trial {
     random_trial_of(seed, "s1")
 }
 
-/// The other outages hit s2.
+/// Runs up to four random outages. Most hit the server `usual`, and the rest hit s2.
 fn random_trial_of(seed: u64, usual: &str) -> Trial {
     let mut trial = Trial::new(seed, 1 + seed as usize % 5);
     trial.has_watcher_faults = true;

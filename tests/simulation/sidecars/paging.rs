@@ -1,10 +1,10 @@
-//! The three promises of the pager, judged at the receivers while faults overlap.
+//! Checks the forwarder's three delivery guarantees ("promises") at the receivers while faults overlap.
 //!
 //! Each host has a server of [`crate::simulation::virtual_system`], a real watcher and a real forwarder. All
-//! forwarders post to models of PagerDuty, an Alertmanager and a webhook. [`judge`] has the promises.
+//! forwarders post to models of PagerDuty, an Alertmanager and a webhook. [`judge`] defines the promises.
 //!
-//! `FIRST_SEED=40000 SEEDS=500 tests/run --core paging::random` plays 2,000 outages, and must pass. It prints the
-//! counts, and every seed that breaks a promise and is not among the [`KNOWN_FAILURES`].
+//! `FIRST_SEED=40000 SEEDS=500 tests/run --core paging::random` simulates 2,000 outages, and must pass. It
+//! prints the counts, and every seed that breaks a promise and is not among the [`KNOWN_FAILURES`].
 
 mod cases;
 mod complications;
@@ -29,13 +29,14 @@ use counts::Counts;
 use faults::TimedFault;
 use site::{Setup, Site};
 
-/// Later outages of a story meet what the earlier ones have left: flap windows, used keys and repeated ends.
+/// Each simulation has several outages, so that later ones encounter leftover state: flap windows, used
+/// idempotency keys and repeated resolutions.
 const OUTAGES_IN_A_STORY: usize = 4;
-/// At most this many broken promises are reported with their events and posts.
+/// The maximum number of failing seeds that are reported with their full log of events and posts.
 const REPORTED_MAX: usize = 3;
-/// At most this share of the outages may have a surplus page.
+/// The largest acceptable fraction of outages that page more often than their faults justify.
 const SURPLUS_MAX: f64 = 0.07;
-/// The seeds whose [`plain_story`] has ever broken a promise.
+/// Regression seeds, whose [`plain_story`] broke a promise in the past.
 const FAILED_ONCE: &[u64] = &[
     6, 9, 16, 32, 34, 47, 56, 60, 85, 88, 194, 195, 202, 203, 205, 254, 259, 264, 272, 289, 311, 346, 347,
     579, 633, 749, 949, 950, 1045, 1232, 1293, 1336, 1557, 1795, 1893, 2236, 2281, 2707, 2933, 3716, 3937,
@@ -95,10 +96,10 @@ const KNOWN_FAILURES: &[KnownFailure] = &[
     },
 ];
 
-/// A site, and the faults of each of its outages.
+/// A simulated deployment, and the faults of each of its outages.
 type Outages = (Setup, Vec<Vec<TimedFault>>);
 
-/// Draws outages of one meta group, which all heal.
+/// Generates random outages of a single meta group, all of which heal.
 fn plain_story(seed: u64) -> Outages {
     let mut random = Random::new(seed ^ 0x70a6e5);
     let hosts = if random.one_in(6) { 5 } else { 3 };
@@ -116,13 +117,13 @@ fn complicated_story(seed: u64) -> Outages {
     (complications.setup, outages)
 }
 
-/// The first broken promise ends the story, and is returned with its report.
+/// Runs the outages in order. Stops at the first broken promise, and returns its report.
 fn play((setup, outages): Outages, counts: &mut Counts) -> Result<(), String> {
     let mut site = Site::new(setup);
     outages.iter().try_for_each(|faults| site.outage(faults, counts))
 }
 
-/// Plays all stories, also after one has broken a promise.
+/// Runs all simulations, even after a failure, and then asserts that exactly the `known` seeds failed.
 fn check_promises(stories: impl Iterator<Item = Outages>, known: &[KnownFailure]) -> Counts {
     let (mut counts, mut reports) = (Counts::default(), Vec::new());
     for report in
@@ -140,7 +141,7 @@ fn check_promises(stories: impl Iterator<Item = Outages>, known: &[KnownFailure]
 #[test]
 fn random_overlapping_faults_page_and_resolve() {
     let counts = check_promises(seeds(1, 8).map(complicated_story), KNOWN_FAILURES);
-    // Few outages can exceed the share by chance, so two standard deviations are allowed.
+    // A small sample can exceed the limit by chance, so two standard deviations are allowed.
     let expected = SURPLUS_MAX * counts.outages as f64;
     assert!(
         counts.with_a_surplus_page as f64 <= expected + 2.0 * expected.sqrt(),

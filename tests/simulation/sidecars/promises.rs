@@ -1,5 +1,5 @@
-//! The judges of outages. Each compares what the watchers told with what happened, and returns the first
-//! difference.
+//! The checks for simulated outages. Each compares what the watchers published with what really happened, and
+//! returns the first difference.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -17,11 +17,11 @@ use crate::publish::history::HistoryQuery;
 
 /// The clocks of two watchers differ by up to this much.
 const SKEW: i64 = 4_000;
-/// The longest time without an active watcher: a blackout, and the election after it.
+/// The longest time without an active watcher: all watchers are down, and then hold an election.
 const GAP: i64 = 8_000;
-/// From the silence of a server to the epoch that confirms it.
+/// The time from when a server goes silent until a poll confirms that it is offline.
 const DETECTION: i64 = 4_000;
-/// After this long, the inventory has a new stream, even if a takeover came between.
+/// A new stream appears in the inventory within this time, even across a takeover.
 const LISTED_WITHIN: i64 = 20_000;
 /// An auxiliary state write takes less than this on a healthy disk.
 const WRITTEN_WITHIN: i64 = 200;
@@ -49,8 +49,8 @@ fn is_unwatched(trial: &Trial, time: &Range<i64>) -> bool {
     trial.blackouts.iter().any(|blackout| blackout.start <= time.start && time.end <= blackout.end)
 }
 
-/// A stop that ends in time pages nobody. An overdue one pages once, when its grace ends, and a crash at once.
-/// So does the third stop of a server, unless troubled watchers have missed an earlier one.
+/// Checks when each outage pages. A planned stop pages only if it outlasts its grace period, and a crash
+/// pages immediately. So does a server's third stop, unless failing watchers missed an earlier one.
 pub(super) fn pages(trial: &Trial) -> Verdict {
     for outage in trial.outages.iter().filter(|outage| !is_unwatched(trial, &outage.time)) {
         let (mut pages, mut is_paging, mut has_fired) = (Vec::new(), false, false);
@@ -78,7 +78,7 @@ pub(super) fn pages(trial: &Trial) -> Verdict {
     Ok(())
 }
 
-/// When all is well again, every page has ended, also at a receiver that drops repeated keys.
+/// Checks that every page has been resolved, even at a receiver that deduplicates by key.
 pub(super) fn pages_resolve(story: &Story) -> Verdict {
     let open = story.pagers.open.first();
     open.map_or(Ok(()), |(pager, id)| {
@@ -86,7 +86,8 @@ pub(super) fn pages_resolve(story: &Story) -> Verdict {
     })
 }
 
-/// Returns the streams that an outage affects, and whether an inventory must have all of them.
+/// Counts the streams that an outage really affects, and returns whether all are old enough to be in the
+/// inventory.
 fn true_impact(trial: &Trial, outage: &Outage) -> (ImpactCounts, bool) {
     let streams = trial.story.streams.iter();
     let held = streams.filter(|it| it.peers.contains(&outage.server) && it.created <= outage.time.start);
@@ -96,7 +97,8 @@ fn true_impact(trial: &Trial, outage: &Outage) -> (ImpactCounts, bool) {
     (ImpactCounts { unavailable: count(1..3), no_margin: count(3..4) }, is_listed)
 }
 
-/// An impact that is called complete is true, and a lasting outage gets one.
+/// Checks that an impact marked as complete is correct, and that firing events have one once the streams are
+/// in the inventory.
 pub(super) fn impact(trial: &Trial) -> Verdict {
     for outage in &trial.outages {
         let (truth, is_listed) = true_impact(trial, outage);
@@ -112,8 +114,8 @@ pub(super) fn impact(trial: &Trial) -> Verdict {
     Ok(())
 }
 
-/// There is a crash loop if and only if one server crashed three times. Trials are shorter than its window, and
-/// their leader never fails.
+/// Checks that a crash loop is reported if and only if one server crashed three times. Trials are shorter
+/// than the crash loop window, and their leader never fails.
 pub(super) fn crash_loop(trial: &Trial) -> Verdict {
     let third = trial.third_crash().map(|outage| outage.time.end);
     let published = trial.story.arrived.iter().find(|(.., outgoing)| outgoing.event.check == "META_103");
@@ -122,8 +124,8 @@ pub(super) fn crash_loop(trial: &Trial) -> Verdict {
     ensure(is_right, || format!("crash loop: told at {published:?}, and the third crash ended at {third:?}"))
 }
 
-/// Each outage that has fired stands in the history once, with its start, its end, its cause and its worst impact. No
-/// stream loses anything in these trials, so its last event tells no loss.
+/// Checks that each outage that fired appears in the history once, with the right start, end, cause and worst
+/// impact. No stream loses messages in these trials, so the last event must not report a loss.
 pub(super) fn postmortem(trial: &Trial) -> Verdict {
     let Some(node) = trial.story.nodes.iter().find(|node| node.running) else { return Ok(()) };
     let now = stamp(trial.story.now, node.skew);
@@ -174,8 +176,8 @@ pub(super) fn postmortem(trial: &Trial) -> Verdict {
     Ok(())
 }
 
-/// Every watcher lists each incident once, up to its last event. Only an event whose write a blackout cut short
-/// may be missing.
+/// Checks that every watcher's history lists each incident once, up to its last event. An event may only be
+/// missing if all watchers died while it was being written.
 pub(super) fn history(story: &Story, blackouts: &[Range<i64>]) -> Verdict {
     let (mut last, mut merged) = (BTreeMap::new(), BTreeSet::new());
     for (at, _, Outgoing { event, .. }) in &story.arrived {

@@ -1,4 +1,4 @@
-//! What was published in a story, and the roles of the watchers.
+//! Helpers to inspect a simulation's published events and the roles of its watchers.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! What a reserve knows when it takes over: a crash at that very moment is published as fast as any other.
+//! Tests that a reserve which takes over during a server crash detects the crash as fast as an active watcher
+//! would.
 
 use metawatch::alert::State;
 use metawatch::election::Role;

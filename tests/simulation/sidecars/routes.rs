@@ -1,4 +1,4 @@
-//! Watchers behind missing and slow routes tell one story.
+//! Tests that watchers publish no conflicting alerts when a route between them is missing or slow.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,7 +8,8 @@ use metawatch::alert::State;
 use super::story::Story;
 use super::{TICK, check_published_once, check_resolved, seeds};
 
-/// Returns a story with an open incident, its active watcher, and another one.
+/// Returns a simulation with an open incident, the index of the active watcher, and the index of another
+/// watcher.
 fn with_a_fault(seed: u64, watchers: usize) -> (Story, usize, usize) {
     let mut story = Story::with_flap_window(seed, watchers, Duration::from_secs(120));
     (story.partitions, story.io_faults) = (true, false);
@@ -20,7 +21,7 @@ fn with_a_fault(seed: u64, watchers: usize) -> (Story, usize, usize) {
     (story, active, other)
 }
 
-/// Returns all watchers that were active in this time.
+/// Runs for `millis`, and returns all watchers that were active during that time.
 fn pass(story: &mut Story, millis: i64) -> BTreeSet<usize> {
     let mut active = BTreeSet::new();
     for _ in 0..millis / TICK {
@@ -64,7 +65,7 @@ fn lagging_watcher_does_not_duplicate_resolution() {
     for seed in seeds(1, 12) {
         let (mut story, _, other) = with_a_fault(seed, 3);
         story.lagging = Some((other, 3_000 + story.random.below(2_000) as i64));
-        // It sees the recovery as late as it hears the others.
+        // The lagging watcher sees the server's recovery late, just like the other watchers' messages.
         story.nodes[other].blind = true;
         story.set_down("s3", false);
         assert!(pass(&mut story, 5_000).contains(&other), "seed {seed}: {}", story.roles());

@@ -1,5 +1,5 @@
-//! A network that drops packets: links stall, and deliver what they held when the cut heals. One outage gives one
-//! page from each side, none after it is over, and every page ends.
+//! Tests with a network that drops packets, so that links stall and deliver their backlog when the partition
+//! heals. An outage must page once from each side and never after it is over, and every page must resolve.
 
 use std::time::Duration;
 
@@ -9,10 +9,10 @@ use super::story::Story;
 use super::{SERVERS, promises, seeds};
 use crate::simulation::model::{PeerRow, ReplyMode, World};
 
-/// How long a follower names a leader that it no longer hears.
+/// How long a follower keeps reporting a leader that it no longer hears from.
 const ELECTION_TIMEOUT: i64 = 6_000;
 
-/// A host that is cut off with its server and its watcher. It is not that of the leader.
+/// A partition that isolates one host with its server and watcher. It is never the meta leader's host.
 #[derive(Clone, Copy)]
 pub(super) struct Partition {
     host: usize,
@@ -37,7 +37,7 @@ impl Partition {
 }
 
 impl Story {
-    /// Delivers what stalled links between watchers held, where they work again.
+    /// Delivers the buffered messages of the links between watchers that have recovered.
     pub(super) fn resume_links(&mut self) {
         for (from, to, wake) in std::mem::take(&mut self.stalled) {
             match self.route(from, to) {
@@ -70,7 +70,8 @@ impl Story {
         )
     }
 
-    /// Returns the pages since the last call, which must be as many at each pager.
+    /// Returns the summaries of the pages since the last call, and asserts that each receiver got the same
+    /// number.
     #[track_caller]
     fn take_pages(&mut self) -> Vec<String> {
         let pages = std::mem::take(&mut self.pagers.pages);
@@ -85,7 +86,8 @@ impl Story {
     }
 }
 
-/// Returns a calm system whose links stall, with forwarders on these hosts.
+/// Returns a healthy simulation with forwarders on these hosts, in which partitioned links buffer their
+/// messages.
 fn healthy_story(seed: u64, watchers: usize, forwarders: &[usize]) -> Story {
     healthy_story_with_flap_window(seed, watchers, forwarders, Duration::from_secs(120))
 }
@@ -109,7 +111,7 @@ fn healthy_story_with_flap_window(
 #[test]
 fn partition_pages_once_from_each_side() {
     for seed in seeds(1, 6) {
-        // These cuts are too far apart to be a link that flaps.
+        // Use a short flap window, so that the partitions below count as separate incidents.
         let mut story = healthy_story_with_flap_window(seed, 3, &[0, 1], Duration::from_secs(20));
         for _ in 0..3 {
             let (host, reaches_pagers) = (1 + story.random.below(2), story.random.one_in(2));
@@ -118,13 +120,15 @@ fn partition_pages_once_from_each_side() {
             let began = story.now;
             let lasts = 24_000 + story.random.below(10_000) as i64;
             story.run_for(lasts);
-            // TCP may wait long before it sends again, while a new connection to the pager succeeds at once.
+            // TCP may wait long before it retransmits on a stalled link, while a new connection to the pager
+            // succeeds at once.
             story.forwarders[1].reaches_pagers = true;
             let backoff = story.random.below(12_000) as i64;
             story.run_for(backoff);
             let mut wanted =
                 vec![format!("c1: s{host} is offline (frozen or partitioned). 4 of 5 peers online.")];
-            // The side behind the cut pages as soon as it can, also if the cut is just healing.
+            // The isolated side pages as soon as it reaches the receivers, even if the partition is about to
+            // heal.
             if host == 1 && (reaches_pagers || story.pagers.pages.len() > PAGERS.len()) {
                 wanted.push(
                     "c1: quorum lost, JetStream API down. s0, s2, s3, s4 unreachable from s1.".to_owned(),
@@ -207,6 +211,8 @@ fn page_resolves_despite_reused_event_id() {
     }
 }
 
+/// A server that crashed before the quorum was lost keeps its page, and one that stays offline after the
+/// quorum returns gets its own.
 #[test]
 fn peer_pages_before_and_after_quorum_loss() {
     let mut story = healthy_story(1, 1, &[0]);
@@ -219,7 +225,8 @@ fn peer_pages_before_and_after_quorum_loss() {
     assert_eq!(pages_after(&[("s4", true)], 6_000), one("s4 is offline (stopped). 4 of 5 peers online.", 1));
     let lost = "quorum lost, JetStream API down. s1, s2, s3, s4 down.";
     assert_eq!(pages_after(&[("s1", true), ("s2", true), ("s3", true)], 20_000), one(lost, 2));
-    // The third is slow to start, and pages only when it stays away. Until then, the page of the quorum stays open.
+    // s3 is slow to start, and pages only if it stays offline. Until then, the page for the lost quorum stays
+    // open.
     assert_eq!(pages_after(&[("s1", false), ("s2", false)], 8_000), (Vec::new(), 2));
     assert_eq!(pages_after(&[], 8_000), one("s3 is offline (stopped). 3 of 5 peers online.", 2));
     assert_eq!(pages_after(&[("s3", false), ("s4", false)], 8_000), (Vec::new(), 0));

@@ -1,4 +1,5 @@
-//! The servers, the watchers, what happens to them, and what the subscribers received.
+//! The simulation engine: a `Story` holds the servers and watchers, injects faults, and records what
+//! subscribers receive.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -43,18 +44,18 @@ pub(super) struct Story {
     pub(super) arrived: Vec<(i64, usize, Outgoing)>,
     /// The events that were announced in a log.
     pub(super) announced: BTreeSet<String>,
-    /// The current and the longest time without an active watcher.
+    /// Since when no watcher has been active; `None` while one is.
     pub(super) no_active_since: Option<i64>,
     pub(super) longest_without_active: i64,
     pub(super) runs: u64,
     /// The newest state of the active watcher.
     pub(super) newest: Option<StateVersion>,
     pub(super) partitions: bool,
-    /// Whether a reserve with the full state is enough to continue.
+    /// Whether a watcher may be made to fail when only a reserve with the full state would remain.
     pub(super) reserve_suffices: bool,
     /// Whether connections break, disks hang and floods arrive.
     pub(super) io_faults: bool,
-    /// The longest delay of a message between watchers, and how many are lost: one in this many.
+    /// The longest delay of a message between watchers, in milliseconds.
     pub(super) latency: i64,
     pub(super) loses_one_in: Option<usize>,
     /// Two watchers whose servers have no route to each other.
@@ -63,7 +64,7 @@ pub(super) struct Story {
     pub(super) lagging: Option<(usize, i64)>,
     /// Whether a link that does not work holds its messages, and delivers them when it works again.
     pub(super) links_stall: bool,
-    /// What such links between watchers hold, with its sender and its receiver.
+    /// The messages that are buffered in stalled links, as sender, recipient and message.
     pub(super) stalled: Vec<(usize, usize, Wake)>,
     pub(super) partition: Option<Partition>,
     pub(super) forwarders: Vec<Forwarder>,
@@ -77,7 +78,8 @@ impl Story {
         Self::with_flap_window(seed, watchers, Duration::ZERO)
     }
 
-    /// A fault that returns within this time after its end continues the same incident.
+    /// Creates a simulation in which a fault that recurs within `flap_window` of its resolution continues the
+    /// same incident.
     pub(super) fn with_flap_window(seed: u64, watchers: usize, flap_window: Duration) -> Self {
         Self::with_options(seed, watchers, |usual| NodeOptions { flap_window, ..usual })
     }
@@ -263,7 +265,7 @@ impl Story {
         self.schedule(who, after, Pending::Connect);
     }
 
-    /// Sends messages of strangers on the subject of the watchers, and requests for verdicts.
+    /// Floods a watcher with election messages of an unknown protocol version, and with check requests.
     pub(super) fn flood(&mut self, who: usize) {
         let strange = Wake::OtherVersion("stranger".into());
         for _ in 0..64 {
@@ -321,7 +323,7 @@ impl Story {
             }
             Effect::SendLatestToPeers(message) => self.schedule(who, 0, Pending::SendLatestToPeers(message)),
             Effect::SendToPeers(messages) => self.schedule(who, after, Pending::SendToPeers(messages)),
-            // The fixed delay keeps them in order.
+            // The fixed delay keeps subscription changes in order.
             Effect::SubscribeToAllPeers(all) => self.schedule(who, TICK, Pending::SubscribeToAllPeers(all)),
             Effect::Deliver(Order::Publish { batch, generation, confirm }) => {
                 self.schedule(who, after, Pending::Publish(batch, generation, confirm));
@@ -361,7 +363,7 @@ impl Story {
                 let link = AlertLink { generation: current, up: true, max_payload: 1 << 20 };
                 Wake::Delivery(DeliveryReport::Link(link))
             }
-            // The servers of a `World` answer no further questions.
+            // The simulated servers of a `World` don't respond to follow-up requests.
             Pending::Ask(_) => return,
             Pending::Epoch(..) if node.stuck => return,
             Pending::Epoch(plan, opened) => {
@@ -431,7 +433,8 @@ impl Story {
         let now = stamp(self.now, self.nodes[who].skew);
         let mut published = Published { generation, ..Published::default() };
         for Dispatched { place, outgoing } in batch {
-            // The connection may break at any of them, and the last ones sent may be lost with it.
+            // The connection may break at any event, and events that the client has already accepted may be
+            // lost with it.
             if self.io_faults && self.random.one_in(40) {
                 self.break_connection(who);
             }
@@ -565,7 +568,8 @@ impl Story {
         }
     }
 
-    /// Repairs everything, and keeps it that way for a while.
+    /// Repairs all faults, lets the watchers settle, and asserts that nothing is left open, undelivered or
+    /// unsaved.
     pub(super) fn end(&mut self) {
         let seed = self.seed;
         for server in (1..SERVERS).map(|at| format!("s{at}")) {
@@ -581,7 +585,7 @@ impl Story {
             self.tick();
         }
         self.partitions = false;
-        // Parked events are tried again within half a minute.
+        // Events that could not be published are retried within half a minute.
         for _ in 0..40_000 / TICK {
             self.tick();
         }

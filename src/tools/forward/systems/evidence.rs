@@ -1,9 +1,12 @@
-//! An end is posted only while the watchers' latest word supports it.
+//! Allows a resolution only while the latest heartbeat confirms it.
 //!
-//! All forwarders share the receivers. An end that has waited in a queue or in a stalled connection can close a page
-//! that the other side of a cut has opened again since, and that side would never notice. So an end waits while no
-//! heartbeats arrive, while they show no quorum, and while they list its subject as open. A doubt that does
-//! not become a page holds an end up only for a while.
+//! All forwarders share the receivers. Suppose that a resolution is delayed in a queue or a stalled
+//! connection, and meanwhile a forwarder on the other side of a partition reopens the page. The old
+//! resolution would close that page, and the other side would never notice.
+//!
+//! A resolution therefore waits while no heartbeats arrive, while they show no quorum, and while they list
+//! the same alert as critical or suspected. Without a critical alert, the last two delay it by at most
+//! `VERDICT_WAIT`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,9 +23,10 @@ use crate::publish::event::incidents::SYSTEMS_MAX;
 use crate::publish::event::{EventGroup, Heartbeat};
 use crate::tools::forward::identity::AlertIdentity;
 
-/// A heartbeat is current for this many of its intervals. The other side of a cut needs longer to page.
+/// A heartbeat counts as fresh for this many heartbeat intervals. The other side of a partition takes longer
+/// than that to page.
 const CURRENT_FOR_INTERVALS: u32 = 2;
-/// How long an end waits for other verdicts, while heartbeats are current.
+/// How long a resolution waits for a verdict on a possible fault, counting only time with fresh heartbeats.
 pub(in crate::tools::forward) const VERDICT_WAIT: Duration = Duration::from_secs(30);
 
 /// What an alert is about, whatever its severity.
@@ -46,36 +50,37 @@ impl AlertSubject {
     }
 }
 
-/// What the last heartbeat of a system that arrived in time has shown.
+/// The evidence from a system's latest heartbeat, not counting late heartbeats.
 #[derive(Clone, Debug, Default)]
 pub(in crate::tools::forward) struct LastHeartbeat {
-    /// When it arrived, or when a later end arrived in time; `None` if that was before our start, or if
-    /// the watcher hears no member.
+    /// When the heartbeat, or a later resolved event, arrived on time. `None` if that was before we started,
+    /// or if no peer responds to the watcher.
     received_at: Option<Stamp>,
     current_for: Duration,
-    /// The other ids of its system. A page keeps the one under which it was opened.
+    /// The system's other IDs. They are needed because a page keeps the ID under which it was opened.
     aliases: BTreeSet<Option<String>>,
     groups_awaiting_a_verdict: BTreeSet<String>,
-    /// Each objection, with how long it has lasted without a critical alert behind it.
+    /// The reasons to hold resolutions back, each with how long it has lasted without a critical alert.
     objections: BTreeMap<Objection, Duration>,
 }
 
-/// What speaks against an end.
+/// A reason to hold a resolution back.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Objection {
-    /// Less than a quorum of this group answers.
+    /// Fewer peers of this meta group respond than a quorum needs.
     NoQuorum(String),
-    /// The subject pages, or is suspected and may page on another side already. It names no system.
+    /// The heartbeat lists this alert as critical, or as suspected, in which case it may already be paging
+    /// across a partition. The `system` field is always `None`.
     Listed(AlertSubject),
 }
 
 impl LastHeartbeat {
-    /// Lets all ends wait for the next heartbeat.
+    /// Makes all resolutions wait for the next heartbeat.
     pub(in crate::tools::forward) fn invalidate(&mut self) {
         self.received_at = None;
     }
 
-    /// Returns its age, if it is current.
+    /// Returns the heartbeat's age, if it is still fresh.
     fn current_age(&self, now: Stamp) -> Option<Duration> {
         self.received_at.map(|at| now.since(at)).filter(|age| *age <= self.current_for)
     }
@@ -85,7 +90,7 @@ impl LastHeartbeat {
     }
 }
 
-/// Returns the objections in a heartbeat, each with whether a critical alert is behind it.
+/// Returns a heartbeat's reasons to hold resolutions back, each with whether a critical alert backs it.
 fn objections(heartbeat: &Heartbeat) -> impl Iterator<Item = (Objection, bool)> {
     let is_critical = |it: &ActiveIncident| it.severity == Severity::Critical;
     let short = heartbeat.groups.iter().filter(|group| !heartbeat.calm && group.lacks_quorum());
@@ -100,7 +105,8 @@ fn objections(heartbeat: &Heartbeat) -> impl Iterator<Item = (Objection, bool)> 
 }
 
 impl Systems {
-    /// Takes in a heartbeat that has arrived in time. Returns the time since the last one, or zero after a gap.
+    /// Records a heartbeat that arrived on time. Returns the time since the previous one, or zero if that was
+    /// no longer fresh.
     pub(in crate::tools::forward) fn record_heartbeat(
         &mut self,
         heartbeat: &Heartbeat,
@@ -125,7 +131,8 @@ impl Systems {
         watched
     }
 
-    /// Takes in an end that has arrived in time, and so is newer than the last heartbeat.
+    /// Records a resolved event that arrived on time, and is therefore newer evidence than the last
+    /// heartbeat.
     pub(in crate::tools::forward) fn record_resolution(&mut self, subject: &AlertSubject, now: Stamp) {
         let last = self.get_mut(&subject.system).and_then(|system| system.evidence.as_mut());
         if let Some(last) = last.filter(|last| last.received_at.is_some()) {
@@ -141,7 +148,7 @@ impl Systems {
             && !last.has(&Objection::Listed(subject.in_any_system()))
     }
 
-    /// Whether a peer of the subject's group may be about to page.
+    /// Whether a peer in this alert's meta group is silent or suspected, and so may be about to page.
     pub(in crate::tools::forward) fn expects_a_peer_alert(&self, subject: &AlertSubject) -> bool {
         let last = self.last_of(&subject.system).zip(subject.group.as_ref());
         last.is_some_and(|(last, group)| last.groups_awaiting_a_verdict.contains(group))
@@ -151,7 +158,8 @@ impl Systems {
         self.last_of(&subject.system).is_some()
     }
 
-    /// Whether a heartbeat tells anything about a system. Any does if the system goes on under an unknown id.
+    /// Whether a heartbeat is about `system`. If none is expected from that system, any heartbeat counts,
+    /// because the system may continue under an unknown ID.
     pub(in crate::tools::forward) fn applies_to(
         &self,
         heartbeat: &Heartbeat,
@@ -171,7 +179,8 @@ impl Systems {
 
 /// Whether a peer is suspected, or is silent and has no alert yet.
 pub(in crate::tools::forward) fn has_peer_without_verdict(heartbeat: &Heartbeat, group: &EventGroup) -> bool {
-    // A peer that answers again keeps its alert for a while. That one must not pass for the alert of a silent peer.
+    // A peer that responds again keeps its alert for a while. That alert must not be counted for another peer
+    // that is silent.
     let is_silent = |it: &&ActiveIncident| {
         heartbeat.epoch.missing.is_empty() || heartbeat.epoch.missing.contains(&it.name)
     };

@@ -1,4 +1,4 @@
-//! Events that come from the history of the watchers.
+//! Tests of fetching missed events from the watchers' history.
 
 use super::*;
 use crate::publish::event::Outgoing;
@@ -7,7 +7,8 @@ use crate::publish::history::IncidentLog;
 const BOTH: [ReceiverKind; 2] = [ReceiverKind::Webhook, ReceiverKind::Alertmanager];
 
 impl Harness {
-    /// Asks a watcher that knows these incidents, each with the second of its end.
+    /// Simulates a history query. The reply lists these incidents, each with the second at which it resolved,
+    /// if it has.
     pub(super) fn query_history(&mut self, incidents: &[(&str, Option<u64>)]) {
         let mut log = IncidentLog::default();
         for (incident, ended) in incidents {
@@ -37,7 +38,7 @@ fn first_start_posts_only_open_incidents() {
 }
 
 impl Harness {
-    /// Checks that no receiver has been told of a critical alert as an open one.
+    /// Asserts that no receiver was sent a firing critical alert.
     #[track_caller]
     pub(super) fn assert_nobody_is_paged(&self) {
         for (_, post) in self.posts.iter().filter(|(_, post)| post.key.is_some()) {

@@ -1,4 +1,5 @@
-//! The four rules by which mistakes heal.
+//! Tests of how the forwarder recovers from mistakes: re-sent alerts, bounded waits, blind watchers and
+//! restarts.
 
 use super::partitions::{PAGER, with_audiences};
 use super::promises::quorum;
@@ -10,7 +11,8 @@ use crate::publish::history::{HistoryReply, IncidentLog};
 const QUORUM: &str = "metawatch.quorum.sys.default";
 const QUIET: &str = "metawatch.quiet.sys";
 
-/// Returns a heartbeat about groups of three, of which this many answer. The first is `default`.
+/// Returns a heartbeat with one three-peer group per entry of `answering`, which is the number of responding
+/// peers. The first group is `default`.
 fn heartbeat_with_groups(answering: &[u64], active: &[&AlertEvent]) -> Heartbeat {
     let group = |(number, answering): (usize, &u64)| EventGroup {
         name: if number == 0 { "default".to_owned() } else { format!("leaf{number}") },
@@ -26,7 +28,7 @@ fn heartbeat_with_groups(answering: &[u64], active: &[&AlertEvent]) -> Heartbeat
 }
 
 impl Harness {
-    /// Passes this many seconds, with this heartbeat in every second one.
+    /// Advances the time, and delivers `beat` every two seconds if it is given.
     fn pass(&mut self, seconds: u64, beat: Option<&Heartbeat>) {
         for _ in 0..seconds {
             self.now += 1;
@@ -52,7 +54,8 @@ impl Harness {
         assert_eq!(self.at_pagerduty().0, keys);
     }
 
-    /// Restarts after this many seconds as the shell does, and forgets the posts so far.
+    /// Restarts the forwarder as `shell::forward` would, after `seconds` of downtime, and clears the recorded
+    /// posts.
     fn reboot(&mut self, seconds: u64) {
         let saved = self.forward.save();
         self.now += seconds;
@@ -73,7 +76,7 @@ impl Harness {
     }
 }
 
-/// Returns a forwarder that has heard a healthy system for ten seconds.
+/// Returns a forwarder that has received healthy heartbeats for ten seconds.
 fn watching() -> Harness {
     let mut harness = with_audiences();
     harness.query_history(&[]);
@@ -163,12 +166,13 @@ fn resolution_waits_at_most_30s_for_verdict() {
     }
 }
 
+/// The other side of the partition has already resolved the lost quorum, so re-sending it would page again.
 #[test]
 fn deferred_resolution_pauses_alertmanager_resends() {
     let (mut harness, lost, ours) = (watching(), quorum("q", 1, State::Firing), event("a", 2, State::Firing));
     harness.publish(&lost);
     harness.pass(20, Some(&heartbeat_with_groups(&[1], &[&lost])));
-    // The cut heals, and the page of the other side about our own server arrives late.
+    // The partition heals, and the other side's alert about our own server arrives late.
     harness.pass(4, Some(&heartbeat_with_groups(&[3], &[&lost, &ours])));
     harness.posts.clear();
     harness.publish(&quorum("q", 2, State::Resolved));

@@ -6,7 +6,8 @@ const WEBHOOK: usize = 0;
 const CHAT: usize = 1;
 
 impl Harness {
-    /// Starts a forwarder for a plain webhook, a chat and an Alertmanager, with the state of the last one.
+    /// Starts a forwarder for a plain webhook, a chat and an Alertmanager, with the state of the previous
+    /// forwarder.
     fn start(&mut self, only_critical: bool) {
         let saved = serde_json::to_string(&self.forward.save()).unwrap();
         let kinds = [ReceiverKind::Webhook, ReceiverKind::Webhook, ReceiverKind::Alertmanager];
@@ -18,8 +19,9 @@ impl Harness {
         self.forward.restore(serde_json::from_str(&saved).unwrap(), at(self.now));
     }
 
-    /// Plays steps such as `warning critical restart end`. `missed` is an event that never arrives, `calm_end` the
-    /// end of a warning, `plain` a start without `--only-critical`.
+    /// Runs steps such as `warning critical restart end`. `end` resolves a critical alert, `calm_end`
+    /// resolves a warning, `missed` is a resolution that never arrives, and `plain` restarts without
+    /// `--only-critical`.
     fn play(steps: &str) -> Self {
         let (mut harness, mut seq) = (Self::new(&[]), 0);
         harness.start(true);
@@ -61,13 +63,13 @@ fn posts_only_critical_alerts_and_resolutions() {
         ("suspected calm_end", ""),
         ("warning warning calm_end", ""),
         ("warning restart calm_end", ""),
-        // The second one says the same again.
+        // The second critical event has the same summary, so it is omitted.
         ("suspected critical critical end", "2 4"),
         // A planned stop that takes too long.
         ("warning critical end", "2 3"),
         ("warning critical restart end", "2 3"),
         ("critical end warning calm_end critical end", "1 2 5 6"),
-        // It returns as a warning, and the end of its page was missed.
+        // The page's resolution is lost, and the alert returns as a warning.
         ("critical missed warning calm_end", "1 4"),
         ("critical missed restart suspected restart calm_end warning calm_end", "1 4"),
         ("folded restart end", ""),
@@ -86,6 +88,8 @@ fn alertmanager_still_gets_warnings() {
     assert_eq!(Harness::play("warning").alerts()[0].1, "META_001/warning");
 }
 
+/// `--only-critical` lets through a resolution that is inferred from heartbeats, and the alert about missing
+/// heartbeats.
 #[test]
 fn heartbeat_based_notifications_are_posted() {
     let mut harness = Harness::play("critical restart");

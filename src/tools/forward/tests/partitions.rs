@@ -1,4 +1,4 @@
-//! What is posted during a cut and after it.
+//! Tests of notifications during and after a network partition.
 
 use super::*;
 
@@ -17,7 +17,7 @@ pub(super) fn with_audiences() -> Harness {
     harness
 }
 
-/// Returns an event that is written now, as of a frozen or partitioned peer.
+/// Returns an event about a frozen or partitioned peer, with `now` as its timestamp.
 fn unreachable_peer_event(incident: &str, seq: u64, state: State, now: u64) -> Value {
     let mut event = json!(AlertEvent { timestamp: wall(now), ..event(incident, seq, state) });
     event["cause"]["kind"] = "frozen_or_partitioned".into();

@@ -4,7 +4,7 @@ use super::*;
 use crate::tools::forward::ConnectionStatus;
 use crate::tools::forward::ping::{PingSchedule, outcome};
 
-/// Each kind of receiver, with the audience that gives it its own rules.
+/// Alertmanager, a plain webhook, a chat and PagerDuty.
 const RECEIVERS: [(ReceiverKind, ReceiverAudience); 4] = [
     (ReceiverKind::Alertmanager, ReceiverAudience::Program),
     (ReceiverKind::Webhook, ReceiverAudience::Program),

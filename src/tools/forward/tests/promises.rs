@@ -1,4 +1,5 @@
-//! While an outage lasts, a page is open. Every page ends. An outage pages once.
+//! Tests of the three delivery guarantees: a page is open while an outage lasts, every page is resolved, and
+//! an outage pages only once.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +13,8 @@ pub(super) fn quorum(incident: &str, seq: u64, state: State) -> AlertEvent {
 }
 
 impl Harness {
-    /// Returns the `dedup_key` of each page that is open at PagerDuty, and whether there was a time without any.
+    /// Returns the `dedup_key` of each page that is open at PagerDuty, and whether a resolution ever left no
+    /// page open.
     pub(super) fn at_pagerduty(&self) -> (Vec<String>, bool) {
         let (mut open, mut was_empty) = (BTreeSet::new(), false);
         for (key, is_trigger) in self.pagerduty_posts() {
@@ -38,7 +40,8 @@ impl Harness {
         self.post(|_| OK);
     }
 
-    /// Passes two seconds, and sends a heartbeat about a group. The alerts in `parts` are part of the lost quorum `q`.
+    /// Advances by two seconds and delivers a heartbeat. The incidents in `parts` are folded into the lost
+    /// quorum `q`.
     fn beat(&mut self, status: &str, active: &[&AlertEvent], parts: &[&str]) {
         self.now += 2;
         let mut beat = heartbeat(self.now, status, active);
@@ -225,6 +228,8 @@ fn pagerduty_gets_only_latest_changed_state() {
     assert_eq!(harness.keys_at(1).len(), 5, "a chat gets every event");
 }
 
+/// A resolution is repeated with a unique key only if our alert may have arrived after another forwarder's
+/// resolution.
 #[test]
 fn resolution_gets_new_key_after_late_delivery() {
     for (first_seq, ended_at, repeats) in [(1, 30, 0), (5, 30, 0), (1, 10, 1)] {
@@ -258,7 +263,7 @@ fn resolution_gets_new_key_after_late_delivery() {
 fn resolution_waits_for_confirming_heartbeat() {
     let (open, other) = (event("a", 1, State::Firing), event("b", 1, State::Firing));
     let again = AlertEvent { peer: open.peer.clone(), ..other.clone() };
-    // Without a heartbeat, without a quorum, and with the same peer offline again.
+    // The three cases: no heartbeat, no quorum, and the same peer offline again.
     for (answering, listed) in [(None, &other), (Some(1), &other), (Some(2), &again)] {
         let mut harness = with_audiences();
         harness.beat("ok", &[], &[]);
@@ -304,7 +309,7 @@ fn superseded_resolution_keeps_page_open() {
 
 #[test]
 fn resolution_with_reused_id_gets_new_key() {
-    // Without a beginning of ours, the page is open through another forwarder.
+    // If we haven't posted the alert, assume that another forwarder opened the page.
     for has_posted_beginning in [true, false] {
         let mut harness = Harness::new(&[ReceiverKind::Webhook]);
         let open = event("a", 1, State::Firing);
@@ -319,7 +324,8 @@ fn resolution_with_reused_id_gets_new_key() {
             post(&mut harness, &[&open]);
         }
         harness.posts.clear();
-        // After a cut, a watcher goes back to the state of the other side, and then ends the incident again.
+        // After a partition, a watcher reverts to the other side's older state, and then resolves the
+        // incident again.
         post(&mut harness, &[&resolution, &open]);
         post(&mut harness, &[&resolution]);
         let own_key = format!("a.2.{}", at(0).wall_ns() / 1_000_000);
@@ -342,6 +348,8 @@ fn failed_resolution_is_dropped_if_alert_refires() {
     assert_eq!(harness.keys(), ["a.1", "a.3"]);
 }
 
+/// Another forwarder may have opened the page for the lost quorum, so its resolution waits for the peer
+/// alerts that it covers.
 #[test]
 fn missed_quorum_alert_still_defers_resolution() {
     let (mut harness, folded) = (with_audiences(), event("a", 1, State::Firing));
@@ -354,6 +362,7 @@ fn missed_quorum_alert_still_defers_resolution() {
     assert_eq!(harness.keys_at(0), ["a.1", "a.2", "q.2"]);
 }
 
+/// After a restart, a resolution waits for a heartbeat with a quorum, even if the system has been renamed.
 #[test]
 fn restored_resolution_accepts_system_alias() {
     for (answering, is_resolved) in [(1, false), (2, true)] {

@@ -1,4 +1,4 @@
-//! Refused posts, and too many events.
+//! Tests of rejected posts and of queue limits.
 
 use super::*;
 use crate::tools::forward::webhook::{BYTES_MAX, LANES_MAX};
@@ -79,7 +79,7 @@ fn rejected_alertmanager_batch_is_split() {
     for incident in ["a", "b", "c"] {
         harness.event(incident, 1, State::Firing);
     }
-    // It refuses a whole post if it contains this alert.
+    // This Alertmanager rejects any batch that contains the alert about `peer-of-b`.
     let answer = |post: &Post| if post.body.contains("peer-of-b") { status(400) } else { OK };
     harness.post(answer);
     let posts: Vec<usize> = harness
@@ -157,7 +157,7 @@ fn dead_alertmanager_does_not_block_others() {
         harness.event(&format!("i{number}"), 1, State::Firing);
         harness.event(&format!("i{number}"), 2, State::Resolved);
     }
-    // The second one has received every end for long enough.
+    // Give the working Alertmanager time to receive every resolution and its repetitions.
     for second in [0, 301] {
         harness.now = second;
         harness.heartbeat("ok", &[]);

@@ -1,9 +1,10 @@
-//! What a restarted forwarder continues with.
+//! Tests of the state that a forwarder restores after a restart.
 
 use super::*;
 
 impl Harness {
-    /// Ends the process and starts another one with the saved state and these receivers.
+    /// Replaces the forwarder, `after` seconds later, with a new one that has the saved state and these
+    /// receivers.
     pub(super) fn restart(&mut self, kinds: &[ReceiverKind], after: u64) {
         let saved = serde_json::to_string(&self.forward.save()).expect("JSON");
         self.now += after;
@@ -40,7 +41,7 @@ fn undelivered_events_are_sent_once_in_order() {
         "b is over: {ends:?}"
     );
     assert!(harness.lines.iter().any(|line| line.contains("4 events from before the restart")));
-    // Events that were received before the restart are no news.
+    // Events that were received before the restart are still recognized as duplicates.
     harness.posts.clear();
     harness.event("a", 2, State::Firing);
     harness.event("b", 3, State::Resolved);

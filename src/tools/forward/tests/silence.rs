@@ -1,4 +1,4 @@
-//! Systems that fall silent.
+//! Tests of `MetawatchQuiet` (the "quiet alert"), which fires when heartbeats stop.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ fn new_system_id_resolves_quiet_alert() {
         harness.post(|_| OK);
     }
     assert_eq!(harness.all_keys().len(), 1, "{:?}", harness.all_keys());
-    // Meanwhile it has met another watcher and uses its id.
+    // Meanwhile, the watcher has adopted the system ID of another watcher.
     let beat = Heartbeat { system: Some("prod".to_owned()), ..heartbeat(harness.now, "ok", &[]) };
     let lines = harness.forward.heartbeat(&beat, at(harness.now));
     harness.record_lines(lines);
@@ -78,7 +78,7 @@ fn host_suspend_causes_no_false_alert() {
     for watched in [true, false] {
         let mut harness = Harness::new(&[ReceiverKind::Webhook]);
         harness.run(10, &[], |_| OK);
-        // The host slept.
+        // The forwarder's host was suspended for 50 seconds.
         harness.now = 60;
         harness.post(|_| OK);
         assert_eq!(harness.all_keys(), Vec::<String>::new(), "{:?}", harness.lines);
@@ -168,7 +168,7 @@ fn denied_heartbeats_are_not_reported_missing() {
     harness.forward.deaf = true;
     for heard in [false, true] {
         if heard {
-            // The permission was given.
+            // The user is granted permission to subscribe to heartbeats.
             harness.heartbeat("ok", &[]);
         }
         for _ in 0..60 {
@@ -181,7 +181,8 @@ fn denied_heartbeats_are_not_reported_missing() {
 }
 
 impl Harness {
-    /// Runs until this time with a heartbeat a second of each of these systems, each with its meta leader.
+    /// Runs until second `until`, with one heartbeat per second from each system. `systems` holds pairs of
+    /// system ID and meta leader.
     fn run_with_systems(&mut self, until: u64, systems: &[(Option<&str>, &str)]) {
         while self.now < until {
             self.now += 1;
@@ -224,6 +225,8 @@ fn forwarders_use_same_key_for_quiet_alert() {
     assert!(keys[0].len() == 3 && keys[0][0] != keys[0][2], "{keys:?}");
 }
 
+/// Watchers with and without a system ID can replace each other, but a different system that goes silent
+/// still pages.
 #[test]
 fn rolling_watcher_replacement_does_not_page() {
     let (old, new, other) = ((None, "s1"), (Some("sys"), "s1"), (Some("sys"), "n7"));
@@ -245,7 +248,7 @@ fn rolling_watcher_replacement_does_not_page() {
 }
 
 impl Harness {
-    /// Changes the connection, and passes the time without heartbeats.
+    /// Sets the connection status, and runs until second `until` without heartbeats.
     fn run_without_heartbeats(&mut self, connection: ConnectionStatus, until: u64) {
         self.forward.set_connection_status(connection, at(self.now));
         while self.now < until {
@@ -285,7 +288,8 @@ fn quiet_alert_summary_follows_connection_status() {
                 .all(|(summaries, expected_text)| summaries.contains(expected_text)),
         "{summaries:?}"
     );
-    // Another forwarder may have posted the end before the second beginning.
+    // The resolution is repeated with a new key, because another forwarder may have posted it before our
+    // updated alert.
     assert!(keys[0] != keys[1] && keys[2] != keys[3], "{keys:?}");
 }
 

@@ -1,5 +1,5 @@
-//! Single outages. The first tests also harm the watchers in a way that they cannot bear, to show that each
-//! judge notices.
+//! Hand-written outage scenarios. Several run a second time with sabotaged watchers, to prove that the checks
+//! in `promises` can fail.
 
 use super::{GRACE, Trial};
 use crate::watcher::daemon::AuxState;
@@ -31,7 +31,8 @@ impl Trial {
     }
 }
 
-/// Plays a story twice: as it is, and with `harm` at the place that the story chooses.
+/// Runs a scenario twice. It must pass unchanged, and must fail the check named `promise` when `harm` is
+/// applied.
 #[track_caller]
 fn assert_only_harm_breaks(promise: &str, harm: fn(&mut Trial), story: impl Fn(fn(&mut Trial)) -> Trial) {
     story(|_| ()).assert_promises_kept();
@@ -164,7 +165,7 @@ fn watcher_crashing_with_server_detects_crash_loop() {
     );
 }
 
-/// A stop that nobody hears looks like a crash to a watcher that was killed with its server.
+/// A watcher that is killed with its server misses the shutdown event, so it would count the stop as a crash.
 #[test]
 fn watcher_stopping_with_server_reports_no_crash_loop() {
     let kill = |trial: &mut Trial| trial.kill_active();
@@ -244,7 +245,8 @@ fn planned_stop_learned_late_is_not_crash() {
         trial.pass(4_000);
         trial.outage("s1", true, 4_000);
         trial.pass(3_000);
-        // Its first epoch comes before the other one is active and can tell it.
+        // After the restart, watcher 0 polls before watcher 1 is active and can report the planned stop to
+        // it.
         trial.blackout(|_| ());
         trial.pass(6_000);
         (crashes_before..2).for_each(|_| crash(&mut trial));
@@ -254,13 +256,15 @@ fn planned_stop_learned_late_is_not_crash() {
     }
 }
 
-/// The watcher that hands over has missed the announcement, and its ages are some seconds old.
+/// In this seed, the watcher that hands over has missed the shutdown event, and its record of each server's
+/// last response is a few seconds old.
 #[test]
 fn takeover_does_not_invent_server_restart() {
     super::random_trial(11).assert_promises_kept();
 }
 
-/// All watchers die just as the last server returns. With one server for all outages, that crash completes a loop.
+/// All watchers die just as the last crashed server returns. If all outages hit the same server, that crash
+/// completes a crash loop.
 #[test]
 #[ignore = "slow: tests/run runs it"]
 fn crash_is_counted_when_all_watchers_restart() {

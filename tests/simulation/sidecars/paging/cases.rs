@@ -10,7 +10,7 @@ fn assert_promises_kept(seed: u64, hosts: usize, faults: impl IntoIterator<Item 
     assert_promises_kept_in(Setup::new(seed, hosts, 15), faults)
 }
 
-/// Plays one outage, which must page.
+/// Simulates one outage, and asserts that it pages and breaks no promise.
 #[track_caller]
 pub(super) fn assert_promises_kept_in(setup: Setup, faults: impl IntoIterator<Item = TimedFault>) -> Counts {
     let (faults, mut counts) = (Vec::from_iter(faults), Counts::default());
@@ -36,7 +36,8 @@ fn dead_host_pages_despite_closed_receiver_connection() {
     );
 }
 
-/// The server may win the election between the cuts. It then calls itself well, and its watcher believes it.
+/// The server may win the election between the two partitions. It then reports itself as healthy, and its
+/// watcher believes it.
 #[test]
 fn repeated_partition_keeps_page_open() {
     for again in crate::support::one_in(4, [23_000, 22_000, 24_000, 25_000]) {
@@ -47,7 +48,7 @@ fn repeated_partition_keeps_page_open() {
 #[test]
 fn catch_up_during_second_partition_keeps_page_open() {
     assert_promises_kept(5, 3, partition_host(2, 0, 20_000).chain(partition_host(2, 26_000, 54_000)));
-    // After a longer outage, the catch-up is still open when the second cut has paged.
+    // After a longer outage, the replicas are still catching up when the second partition pages.
     assert_promises_kept(3, 3, partition_host(0, 0, 40_000).chain(partition_host(0, 48_000, 90_000)));
 }
 
@@ -83,7 +84,8 @@ fn restarted_alertmanager_gets_open_alerts() {
     );
 }
 
-/// The third watcher ends the lost quorum, takes over the older state of the first, and ends it again with the same id.
+/// The third watcher resolves the lost quorum, adopts the first watcher's older state, and resolves it again
+/// with the same event ID.
 #[test]
 #[ignore = "slow: tests/run runs it"]
 fn duplicate_quorum_resolution_reaches_webhook() {

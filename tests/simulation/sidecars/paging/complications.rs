@@ -1,7 +1,8 @@
-//! Adds to a random outage what makes it harder to page: a dark leaf cluster, blind watchers, a PagerDuty that
-//! forgets, and faults that never heal.
+//! Adds faults that make paging harder to a random outage: an unreachable leaf cluster, blind watchers, pages
+//! that PagerDuty discards, and faults that never heal.
 //!
-//! These have their own random numbers, so that a new one does not change what [`super::faults::Plan`] draws.
+//! They use a separate random generator, so that adding one doesn't change what [`super::faults::Plan`]
+//! generates for a seed.
 
 use super::faults::{Fault, NEVER, StateFile, TimedFault};
 use super::site::Setup;
@@ -19,7 +20,8 @@ impl Complications {
         Self { random, setup }
     }
 
-    /// Only the last outage of a story leaves a host broken, because each one begins with healthy hosts.
+    /// Adds complications to one outage. Only the last outage may leave a host broken, because each begins
+    /// with healthy hosts.
     pub(super) fn add_to(&mut self, faults: &mut Vec<TimedFault>, is_last: bool) {
         let (first, hosts) = (faults[0], 0..self.setup.hosts);
         let from = if self.random.one_in(2) { 0 } else { self.below(first.to) };
@@ -53,7 +55,8 @@ impl Complications {
             let from = faults.iter().map(TimedFault::last_change).max().unwrap() + 1_000;
             return faults.extend(return_without_jetstream(self.setup.hosts, from, NEVER));
         }
-        // The cuts that isolate a host begin together, and stay together.
+        // The link faults that isolate a host share a start time, so this makes all of them permanent
+        // together.
         let from = faults[self.random.below(faults.len())].from;
         faults.iter_mut().filter(|it| it.from == from && it.fault.may_last()).for_each(|it| it.to = NEVER);
     }

@@ -1,4 +1,4 @@
-//! How many outages had which result.
+//! Statistics on the results of the simulated outages.
 
 use std::fmt;
 
@@ -8,14 +8,16 @@ pub(super) struct Counts {
     pub(super) with_a_page: u64,
     pub(super) with_a_lost_page: u64,
     pub(super) with_an_endless_page: u64,
-    /// The outages after which the webhook kept a page whose key only a lost state file had.
+    /// Outages that left a page open at the webhook, because every forwarder that knew its key had stopped or
+    /// lost its state.
     pub(super) with_an_orphan: u64,
     pub(super) with_a_surplus_page: u64,
-    /// The outages in which an earlier end arrived after the fault had begun, so that the page was opened again.
+    /// Outages in which an in-flight resolution from an earlier fault closed the page, so that it had to be
+    /// reopened.
     pub(super) with_a_racing_resolution: u64,
-    /// The outages for which a forwarder that started has paged when they were over.
+    /// Outages for which a starting forwarder paged after they were over.
     pub(super) with_a_stale_page: u64,
-    /// The outages in which PagerDuty has answered 429.
+    /// Outages in which PagerDuty responded with 429.
     pub(super) over_the_rate_limit: u64,
 }
 

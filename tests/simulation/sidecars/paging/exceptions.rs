@@ -1,4 +1,5 @@
-//! The exceptions that `docs/forwarding.md` lists. Each must still break its promise, or the manual is out of date.
+//! Reproduces the documented exceptions to the delivery guarantees (see `docs/forwarding.md`). Each must
+//! still fail, or the documentation is out of date.
 
 use super::cases::partition_host;
 use super::counts::Counts;
@@ -23,11 +24,11 @@ fn page_stays_open_if_all_state_files_are_lost() {
 #[ignore = "slow: tests/run runs it"]
 fn unreported_follower_write_error_pages_late() {
     let faults = [
-        // These make s3 the leader.
+        // The first three faults make s3 the leader.
         Fault::ServerFreezes(1).during(700, 37_800),
         Fault::HostFreezes(0).during(17_100, 44_800),
         Fault::HostDies(1, StateFile::Lost).during(58_800, 67_400),
-        // The Raft node of s1 stops without a word, and the leader is gone before it has noticed.
+        // The Raft node of s1 stops without reporting an error, and the leader fails before it notices.
         Fault::DiskBreaks(0).during(91_500, 128_800),
         Fault::DiskBreaks(2).during(95_900, 99_000),
         Fault::ServerCrashes(1).during(97_000, 118_200),
@@ -52,8 +53,9 @@ fn partitioned_leader_crash_counts_toward_crash_loop() {
     assert_breaks(site, [third], "are in a crash loop");
 }
 
-/// The hosts that knew of the page lose their state. The third knows an earlier end of its incident, which closes the
-/// page at PagerDuty. At an Alertmanager, that end has another label `flaps`.
+/// The hosts that knew of the page lose their state. The third host knows an earlier resolution of the
+/// incident, which closes the page at PagerDuty. It doesn't match the alert at Alertmanager, because its
+/// `flaps` label differs.
 #[test]
 #[ignore = "slow: tests/run runs it"]
 fn lost_flap_count_leaves_alertmanager_alert_open() {

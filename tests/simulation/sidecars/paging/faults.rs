@@ -1,11 +1,11 @@
-//! What can go wrong, and random outages in which two or three such faults overlap.
+//! The faults that can be injected, and a generator of outages in which two or three of them overlap.
 
 use std::collections::BTreeSet;
 
 use super::receivers::Receiver;
 use crate::support::Random;
 
-/// The end of a fault that does not heal.
+/// The end time of a fault that never heals.
 pub(super) const NEVER: i64 = i64::MAX;
 
 /// Whether a program finds its state file when it starts again.
@@ -20,10 +20,10 @@ pub(super) enum StateFile {
 pub(super) enum Fault {
     ServerCrashes(usize),
     ServerFreezes(usize),
-    /// The server and both programs can write nothing. The repair restarts the server.
+    /// The host's server, watcher and forwarder can't write to disk. The repair restarts the server.
     DiskBreaks(usize),
     HostFreezes(usize),
-    /// It loses power, so it closes no connection.
+    /// The host loses power, so its connections are not closed.
     HostDies(usize, StateFile),
     WatcherDies(usize, StateFile),
     ForwarderDies(usize, StateFile),
@@ -31,19 +31,20 @@ pub(super) enum Fault {
     Partition(usize, usize),
     /// All packets between a host and the receivers are dropped.
     PartitionFromReceivers(usize),
-    /// It refuses all connections.
+    /// The receiver refuses all TCP connections.
     ReceiverIsDown(Receiver),
-    /// All its packets are dropped.
+    /// All packets to the receiver are dropped.
     ReceiverIsUnreachable(Receiver),
-    /// It fails the next post of each forwarder: with this status, or by closing the connection.
+    /// The receiver fails each forwarder's next post, with this HTTP status or else by closing the
+    /// connection.
     ReceiverFailsOnce(Receiver, Option<u16>),
-    /// It is down, and has no alerts afterwards.
+    /// Alertmanager is down, and comes back without its alerts.
     AlertmanagerRestarts,
     /// The server restarts with a configuration that has no JetStream. The repair restarts it again.
     JetStreamDisabled(usize),
-    /// Its login may not use `$SYS.>`. It can still publish alerts and heartbeats.
+    /// The watcher's user has no permissions for `$SYS.>`, but can still publish alerts and heartbeats.
     WatcherDenied(usize),
-    /// No server of this leaf cluster answers.
+    /// No server of this leaf cluster responds.
     LeafIsUnreachable(usize),
     /// PagerDuty accepts triggers, and opens no page for them.
     MaintenanceWindow,
@@ -72,7 +73,8 @@ impl Fault {
         matches!(self, Self::HostFreezes(it) | Self::HostDies(it, _) | Self::WatcherDies(it, _) if it == host)
     }
 
-    /// Whether anything is promised if it never heals. Nothing is at a receiver that stays away.
+    /// Whether this fault may be made permanent. Receiver faults may not, because nothing can be guaranteed
+    /// at a receiver that never recovers.
     pub(super) fn may_last(self) -> bool {
         match self {
             Self::ServerCrashes(_)
@@ -103,7 +105,7 @@ impl TimedFault {
     }
 }
 
-/// Returns the cuts between a host and all others.
+/// Returns the faults that partition a host from all others.
 pub(super) fn isolate(host: usize, hosts: usize) -> impl Iterator<Item = Fault> {
     (0..hosts).filter(move |other| *other != host).map(move |other| Fault::Partition(host, other))
 }
@@ -115,13 +117,14 @@ enum Program {
     Forwarder,
 }
 
-/// Draws the outages of one story. The seeds that once broke a promise depend on these very draws, so a new kind of
-/// fault belongs into [`super::complications`].
+/// Generates the outages of one simulation. The regression seeds depend on this exact sequence of random
+/// numbers, so add new kinds of faults to [`super::complications`] instead.
 pub(super) struct Plan {
     random: Random,
     /// How often each server has restarted. A third time would be a crash loop, which pages for minutes.
     restarts: Vec<u32>,
-    /// The programs that have a fault in this outage, with their hosts. The end of a second would end the first.
+    /// The processes that already have a fault in this outage, by host. Each gets only one, because repairing
+    /// a second fault would also repair the first.
     reserved: BTreeSet<(usize, Program)>,
 }
 
@@ -166,14 +169,15 @@ impl Plan {
         if self.random.one_in(2) { StateFile::Kept } else { StateFile::Lost }
     }
 
-    /// Returns whether these programs had no fault yet.
+    /// Reserves these processes for a fault. Returns false if any of them already has one.
     fn reserve(&mut self, host: usize, programs: &[Program]) -> bool {
         let are_free = programs.iter().all(|program| !self.reserved.contains(&(host, *program)));
         self.reserved.extend(programs.iter().filter(|_| are_free).map(|program| (host, *program)));
         are_free
     }
 
-    /// Returns nothing if the drawn fault is not possible now.
+    /// Generates a fault of a server, its host or its network. Returns an empty list if the chosen fault is
+    /// not possible now.
     fn server_fault(&mut self, from: i64, to: i64) -> Vec<TimedFault> {
         let (host, all) = (self.host(), [Program::Server, Program::Watcher, Program::Forwarder]);
         let (fault, programs, restarts) = match self.random.below(10) {
@@ -191,7 +195,8 @@ impl Plan {
         vec![fault.during(from, to)]
     }
 
-    /// Cuts a host off, once or several times. TCP may resume each connection at another time after the heal.
+    /// Partitions a host once or several times. Its links may recover at different times, as TCP connections
+    /// do.
     fn partition(&mut self, host: usize, mut from: i64, mut to: i64) -> Vec<TimedFault> {
         let (mut faults, hosts) = (Vec::new(), self.restarts.len());
         let (is_uneven, loses_receivers) = (self.random.one_in(2), self.random.one_in(2));
@@ -209,7 +214,8 @@ impl Plan {
         faults
     }
 
-    /// Draws a fault of a watcher, a forwarder or a receiver. Returns nothing if it is not possible now.
+    /// Generates a fault of a watcher, a forwarder or a receiver. Returns an empty list if the chosen fault
+    /// is not possible now.
     fn paging_fault(&mut self, from: i64, to: i64) -> Vec<TimedFault> {
         let (host, receiver) = (self.host(), Receiver::ALL[self.random.below(Receiver::ALL.len())]);
         let fault = match self.random.below(9) {

@@ -14,9 +14,10 @@ use crate::tools::forward::{ConnectionStatus, Forward, ForwardRules};
 
 /// The shortest time between two writes of the state file.
 const SAVES_EVERY: i64 = 1_000;
-/// After this long without a heartbeat, a forwarder has found a server that has some, if there is one.
+/// After this long without a heartbeat, a forwarder fails over to a server that receives heartbeats, if there
+/// is one.
 const FAILOVER_AFTER: i64 = 7_000;
-/// When TCP sends the packet that opens a connection.
+/// When TCP sends and retransmits its SYN, in milliseconds after the start of a connection attempt.
 const SYN_SENT_AFTER: [i64; 4] = [0, 1_000, 3_000, 7_000];
 const CONNECT_MAX: i64 = 9_000;
 
@@ -96,7 +97,7 @@ impl Site {
         self.forwarders[host].process = Some(process);
     }
 
-    /// Returns whether a post has ended.
+    /// Advances the in-flight posts. Returns whether any of them has completed.
     fn send_posts(&mut self, host: usize, process: &mut ForwarderProcess) -> bool {
         let (now, before) = (self.stamp(host), process.posts.len());
         process.posts.retain(|open| {
@@ -104,7 +105,7 @@ impl Site {
             let number = open.request.post.receiver;
             process.forward.handle_response(number, &answer, now);
             if let Answer::Status { .. } = answer {
-                // The header `Date` has whole seconds.
+                // The `Date` header has a resolution of one second.
                 let clock_ns = stamp(self.story.now, 0).wall_ns();
                 process.forward.set_clock(number, clock_ns - clock_ns % 1_000_000_000, now);
             }
@@ -113,7 +114,7 @@ impl Site {
         process.posts.len() < before
     }
 
-    /// Returns `None` while the post is on its way.
+    /// Returns the receiver's response, or `None` while the post is still in flight.
     fn answer(&mut self, OpenPost { request, began }: &OpenPost) -> Option<Answer> {
         let (host, receiver, waited) = (request.host, request.receiver(), self.story.now - began);
         let failed = |why: &str| Answer::None(why.to_owned());
@@ -127,7 +128,8 @@ impl Site {
             self.judge.record_failed_post(host, receiver);
             status.map_or_else(|| failed("closed"), |code| Answer::Status { code, retry_after: None })
         } else if receiver == Receiver::PagerDuty && !self.receivers.is_within_rate_limit(self.story.now) {
-            // The forwarders have caused this themselves, so the judge grants no more time.
+            // Exceeding the rate limit is the forwarders' own fault, so the deadline for paging is not
+            // extended.
             Answer::Status { code: 429, retry_after: None }
         } else {
             self.judge.record_accepted_post(receiver, began - TICK);
@@ -141,7 +143,7 @@ impl Site {
         Some(answer)
     }
 
-    /// Passes on what the connection delivers. Returns whether there was anything.
+    /// Passes connection changes and received messages to the forwarder. Returns whether there were any.
     fn feed(&self, host: usize, process: &mut ForwarderProcess) -> bool {
         let (view, now) = (self.view(host), self.stamp(host));
         let is_heartbeat_overdue = self.story.now >= process.last_heartbeat_at + FAILOVER_AFTER;
@@ -159,7 +161,7 @@ impl Site {
             None => {}
         }
         let mut envelopes = process.connection.receive(&view);
-        // The shell reads all alerts that wait before any heartbeat.
+        // Like `shell::forward`, read all pending alerts before any heartbeat.
         envelopes.sort_by_key(|envelope| matches!(*envelope.message, Message::Heartbeat(..)));
         for envelope in &envelopes {
             match &*envelope.message {
@@ -184,14 +186,14 @@ impl Site {
             && self.server_of_watcher(watcher).is_some_and(|own| self.servers.responds(server, own))
     }
 
-    /// Returns another server that hears an active watcher, if that of the connection does not.
+    /// Returns a server that reaches an active watcher, if the currently connected server does not.
     fn server_with_heartbeats(&self, view: &HostView<'_>, connection: &Connection) -> Option<usize> {
         let active = self.story.active();
         let has_some = |server: &usize| active.iter().any(|watcher| self.reaches_watcher(*server, *watcher));
         view.reachable().find(has_some).filter(|_| !connection.working(view).as_ref().is_some_and(has_some))
     }
 
-    /// Any watcher that answers requests may get this one.
+    /// Sends a history query to one of the reachable watchers that serve requests, and handles its reply.
     fn query_history(&self, host: usize, process: &mut ForwarderProcess) {
         let (query, now) = (process.forward.query(self.stamp(host)), self.stamp(host));
         let Some(own) = process.connection.working(&self.view(host)) else { return };

@@ -1,4 +1,5 @@
-//! Outages in which a page is dropped, waits for something that never comes, or is no longer true.
+//! Outages from which the forwarder must recover by itself: a page is discarded, waits for something that
+//! never happens, or is outdated.
 
 use super::cases::assert_promises_kept_in;
 use super::complications::return_without_jetstream;
@@ -48,7 +49,7 @@ fn permissions_revoked_while_leaf_cluster_is_lost() {
     assert_promises_kept_in(Setup { leaves: 1, ..SITE }, blind.chain(faults));
 }
 
-/// While that page is open, the next silence wakes nobody.
+/// If `MetawatchQuiet` stayed open, the next loss of heartbeats would page nobody.
 #[test]
 fn quiet_alert_resolves_despite_unreachable_leaf() {
     let stops = on_all_hosts(|host| Fault::WatcherDies(host, StateFile::Kept), 40_000, 60_000);
@@ -71,6 +72,7 @@ fn replaced_host_pages_resolve_despite_unreachable_leaf() {
     );
 }
 
+/// The page must open about a minute after the window ends, at the latest.
 #[test]
 #[ignore = "slow: tests/run runs it"]
 fn quorum_lost_in_maintenance_window() {
@@ -80,6 +82,7 @@ fn quorum_lost_in_maintenance_window() {
     );
 }
 
+/// The page must open about a minute after the window ends, at the latest.
 #[test]
 fn server_crash_in_maintenance_window() {
     let faults = [Fault::ServerCrashes(2).during(0, NEVER), Fault::MaintenanceWindow.during(0, 20_000)];
@@ -147,7 +150,7 @@ fn starting_forwarder_ignores_recovered_quorum() {
 #[test]
 fn starting_forwarder_does_not_reopen_resolved_page() {
     for lasts in crate::support::one_in(4, [14_000, 14_500, 15_000, 15_500]) {
-        // Its first post arrives some seconds late.
+        // Delay the restarted forwarder's first post by a few seconds.
         let slow = Fault::PartitionFromReceivers(2).during(lasts, lasts + 4_500);
         assert_promises_kept_in(SITE, [Fault::HostDies(2, StateFile::Kept).during(0, lasts), slow]);
     }

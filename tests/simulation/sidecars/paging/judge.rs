@@ -1,19 +1,23 @@
-//! Compares the open pages with the truth.
+//! The test oracle, which compares the open pages with the faults that really exist. It checks three
+//! promises:
 //!
-//! 1. While a server is out, the quorum is lost, a leaf cluster is lost or no watcher sees the servers, a page about
-//!    that is open at every receiver that a running forwarder reaches. It may take 15 s from the time at which that
-//!    forwarder both reaches the receiver and should know.
+//! 1. While a server is offline, the quorum is lost, a leaf cluster is lost or no watcher sees the servers, a
+//!    page about that is open at every receiver that a running forwarder reaches. The deadline is 15 s after
+//!    that forwarder both reaches the receiver and should know of the fault.
 //!    - A leaf cluster is lost once the watchers could have seen it unreachable for 30 s without a break.
-//!    - It should know after 20 s, whatever the watchers say. Up to a minute in which it hears only blind watchers
-//!      does not count. It knows sooner if a watcher calls the fault critical, or if it hears none for 10 s.
-//!    - The page about a lost quorum and that about missing heartbeats count for every server. While the watchers
+//!    - A forwarder should know after 20 s, whatever the watchers report. Up to a minute in which all
+//!      heartbeats are blind does not count. It knows sooner if a watcher reports the fault as critical, or
+//!      if no heartbeat arrives for 10 s.
+//!    - The pages about a lost quorum and about missing heartbeats count for every server. While the watchers
 //!      are blind, any page does.
-//!    - If PagerDuty has forgotten a page, it may take a minute more.
-//!    - A page that has named the fault must not end, unless its end was on the way before any forwarder could know
-//!      of the fault. Nobody can call a post back, so the next page is then due within the same 15 s. This is counted.
-//! 2. No page is open 60 s after the last repair, unless it is about a fault that lasts.
-//! 3. A forwarder that starts and hears a watcher opens no page for a fault that is over. Each fault pages once, and a
-//!    cut once more from its other side, and once for a leaf cluster that it hides. Further pages are counted.
+//!    - If PagerDuty has discarded a page, the deadline is a minute later.
+//!    - A page that has named the fault must stay open, unless its resolution was in flight before any
+//!      forwarder could know of the fault. A post can't be cancelled, so the next page is then due within the
+//!      same 15 s. These cases are counted.
+//! 2. No page is open 60 s after the last repair, unless its fault still exists.
+//! 3. A starting forwarder that receives heartbeats opens no page for a fault that is over. Each fault pages
+//!    once. A partition may page once more from its other side, and once for a leaf cluster that it hides.
+//!    Further pages are counted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,25 +32,28 @@ use crate::base::code;
 
 const OPENS_WITHIN: i64 = 15_000;
 pub(super) const PAGE_CLOSES_WITHIN: i64 = 60_000;
-/// After this long without a heartbeat, nobody is watching.
+/// After this long without a heartbeat, a forwarder should know that monitoring is down.
 const QUIET_AFTER: i64 = 10_000;
-/// A heartbeat this early in a fault may still list the alert of the one before, which is about to end.
+/// For this long after a fault begins, a heartbeat may still list the previous fault's alert, which is about
+/// to resolve.
 const LISTED_AFTER: i64 = 3_000;
-/// The watchers have this long to call a fault critical. They may have to move and to elect another one first.
+/// The watchers have this long to report a fault as critical. They may first have to fail over and elect a
+/// new active watcher.
 const DETECTED_WITHIN: i64 = 20_000;
 /// The watchers have this long to see that a fault is over.
 const RESOLVED_WITHIN: i64 = 10_000;
 /// A leaf cluster that is unreachable for less than this may only be reconnecting.
 const LEAF_LOST_AFTER: i64 = 30_000;
-/// A heartbeat is current for two intervals.
+/// A heartbeat counts as fresh for two poll intervals.
 const HEARTBEAT_CURRENT_FOR: i64 = 4_000;
-/// Blind watchers page after this long.
+/// The forwarder pages after receiving only blind heartbeats for this long.
 const BLIND_FOR: i64 = 60_000;
-/// The time between two triggers of a page.
+/// How often an open page is re-triggered at PagerDuty.
 const REPEATED_EVERY: i64 = 60_000;
-/// A forwarder counts as starting until it has waited for late news, and has posted them.
+/// How long a forwarder counts as starting, which is enough to hold its late notifications and then post
+/// them.
 const STARTS_FOR: i64 = 20_000;
-/// After this long, every fault must have a page, unless PagerDuty has forgotten it.
+/// After this long, every fault must have a page, unless PagerDuty has discarded it.
 pub(super) const PAGED_WITHIN: i64 = BLIND_FOR + DETECTED_WITHIN + OPENS_WITHIN;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,7 +69,8 @@ enum Subject {
 impl Subject {
     fn is_named_by(&self, check: &str, peer: &str) -> bool {
         match self {
-            // After a restart, neither the servers nor a watcher without its state know the name of an absent peer.
+            // After a restart, neither the servers nor a watcher without its state know the name of an absent
+            // peer.
             Self::Server(name) => name == peer || PeerId::of_server(name).as_str() == peer,
             Self::Quorum => check == code::META_006,
             Self::Leaf => check == code::META_101,
@@ -79,15 +87,15 @@ fn covers_all_faults(page: &Page) -> bool {
     [code::META_006, QUIET].contains(&page.check.as_str())
 }
 
-/// What a running forwarder has heard.
+/// The heartbeats that a running forwarder has received.
 struct Listener {
-    /// When it has started or thawed.
+    /// When the forwarder started, or resumed after a freeze.
     started: i64,
     /// The check and the name of each critical alert in the last heartbeat.
     listed: Vec<(String, String)>,
-    /// When the last heartbeat came.
     last_heartbeat_at: Option<i64>,
-    /// The last time in which all heartbeats came from blind watchers. Its end is `None` while it lasts.
+    /// The start and end of the latest period in which all heartbeats came from blind watchers. The end is
+    /// `None` while it lasts.
     blind: Option<(i64, Option<i64>)>,
 }
 
@@ -96,7 +104,8 @@ impl Listener {
         self.blind.is_some_and(|(_, end)| end.is_none())
     }
 
-    /// Returns when it should know of a fault that began at `since`, if no watcher tells it.
+    /// Returns when this forwarder should know of a fault that began at `since`, even if no watcher reports
+    /// it.
     fn should_know_at(&self, since: i64) -> i64 {
         let since = since.max(self.started);
         let by_heartbeats = match self.blind {
@@ -109,43 +118,44 @@ impl Listener {
     }
 }
 
-/// Something that is wrong now.
+/// A fault that exists now, and requires a page.
 #[derive(Default)]
 struct OngoingFault {
     since: i64,
-    /// Since when the forwarder of each host could know.
+    /// Since when each host's forwarder could have known of the fault.
     known: BTreeMap<usize, i64>,
-    /// The receivers at which a page has named it. There, no further 15 s are granted.
+    /// The receivers at which a page has named this fault. There, a page must stay open without interruption.
     paged: BTreeSet<Receiver>,
 }
 
 #[derive(Default)]
 pub(super) struct Judge {
     faults: BTreeMap<Subject, OngoingFault>,
-    /// When a page about each subject was last true, on any side of a cut.
+    /// When a page about each subject was last justified, from either side of a partition.
     true_at: BTreeMap<Subject, i64>,
     /// Since when the watchers could have seen that the leaf cluster is unreachable.
     leaf_unreachable_since: Option<i64>,
     /// Since when a partition has kept a running server from the leaf cluster.
     leaf_hidden_since: Option<i64>,
-    /// When a page about a subject has last ended at a receiver.
+    /// When a page about each subject was last resolved at each receiver.
     resolved_at: BTreeMap<(Subject, Receiver), i64>,
-    /// When the process of each forwarder has started. One that thaws does not start.
+    /// When each forwarder's process started. Resuming after a freeze doesn't count.
     pub(super) started_at: BTreeMap<usize, i64>,
     /// The running forwarders, by host.
     listeners: BTreeMap<usize, Listener>,
-    /// Since when the forwarder of a host has reached a receiver.
+    /// Since when each host's forwarder has been able to reach each receiver.
     reaches: BTreeMap<(usize, Receiver), i64>,
     /// How many pages the faults so far justify at each receiver.
     pub(super) justified: usize,
-    /// When the posts were sent that the receivers have taken in this step.
+    /// The posts that were accepted in this tick, as the receiver and the time of sending.
     accepted: Vec<(Receiver, i64)>,
-    /// Whether an end that was sent before a fault was known has closed its page.
+    /// Whether a fault's page was closed by a resolution that had been sent before the fault was known.
     pub(super) has_racing_resolution: bool,
 }
 
 impl Judge {
-    /// Takes in a message that is published now, and that nothing keeps from this forwarder.
+    /// Records a message that has just been published, and that this host's forwarder can receive without
+    /// delay.
     pub(super) fn record_message(&mut self, host: usize, message: &Message, is_blind: bool, now: i64) {
         let Some(listener) = self.listeners.get_mut(&host) else { return };
         let pages =
@@ -154,7 +164,8 @@ impl Judge {
             let critical = heartbeat.active.iter().filter(|it| pages(it.state, it.severity));
             listener.listed = critical.map(|it| (it.check.clone(), it.name.clone())).collect();
             let silence = now - listener.last_heartbeat_at.replace(now).unwrap_or(listener.started);
-            // This silence was too short to owe a page, and the minute of a blind watcher follows it.
+            // The gap in the heartbeats was too short to require a page, and blind heartbeats are now allowed
+            // their own minute.
             if is_blind && (QUIET_AFTER..QUIET_AFTER + OPENS_WITHIN).contains(&silence) {
                 for fault in self.faults.values_mut() {
                     fault.known.retain(|who, at| *who != host || *at <= now - silence);
@@ -185,12 +196,12 @@ impl Judge {
         }
     }
 
-    /// A receiver that refuses a post is away for that moment.
+    /// Treats a receiver that fails a post as briefly unreachable, which restarts the deadline for paging.
     pub(super) fn record_failed_post(&mut self, host: usize, receiver: Receiver) {
         self.reaches.remove(&(host, receiver));
     }
 
-    /// The time for the next trigger begins now.
+    /// Restarts the deadline for paging at PagerDuty, which has just discarded its pages.
     pub(super) fn pagerduty_forgets(&mut self) {
         self.reaches.retain(|(_, receiver), _| *receiver != Receiver::PagerDuty);
     }
@@ -199,7 +210,7 @@ impl Judge {
         self.accepted.push((receiver, sent_at));
     }
 
-    /// Takes in which receivers a forwarder reaches; `None` if it does not run.
+    /// Records which receivers a forwarder can reach. `reached` is `None` if the forwarder isn't running.
     pub(super) fn observe_forwarder(&mut self, host: usize, reached: Option<[bool; 3]>, now: i64) {
         for (receiver, is_reached) in Receiver::ALL.into_iter().zip(reached.unwrap_or_default()) {
             if is_reached {
@@ -244,13 +255,14 @@ impl Judge {
         wrong.extend((is_leaf_unreachable && is_leaf_lost).then_some((Subject::Leaf, 1)));
         self.true_at.extend(is_leaf_unreachable.then_some((Subject::Leaf, now)));
         self.true_at.extend(wrong.keys().map(|subject| (subject.clone(), now)));
-        // Before 2.14, a leader that cannot write still takes part. A page about it is true, but is not owed.
+        // Before 2.14, a leader that cannot write still takes part in Raft. A page about it is allowed, but
+        // not required.
         let unwritable = servers.system.servers.iter().filter(|server| server.write_failed);
         self.true_at.extend(unwritable.map(|server| (Subject::Server(server.name.clone()), now)));
         if !servers.agree_on_a_leader() || servers.all().any(|who| servers.is_partitioned(who)) {
             self.true_at.insert(Subject::Quorum, now);
         }
-        // A shorter gap, such as a move to another server, justifies no page.
+        // A gap in monitoring that is shorter than `QUIET_AFTER`, such as a failover, justifies no page.
         let unwatched = self.faults.get(&Subject::Watchers);
         self.justified += usize::from(unwatched.is_some_and(|it| now == it.since + QUIET_AFTER));
         self.faults.retain(|subject, _| wrong.contains_key(subject));
@@ -268,7 +280,7 @@ impl Judge {
         self.justified += usize::from(self.leaf_hidden_since == Some(now - LEAF_LOST_AFTER));
     }
 
-    /// Judges the first promise.
+    /// Checks promise 1: every ongoing fault has an open page by its deadline.
     pub(super) fn pages_are_open(&mut self, receivers: &Receivers, now: i64) -> Result<(), String> {
         let accepted = std::mem::take(&mut self.accepted);
         let is_blind = self.listeners.values().any(Listener::has_only_blind_watchers);
@@ -314,7 +326,7 @@ impl Judge {
         Ok(())
     }
 
-    /// Whether a page that PagerDuty has forgotten is the only one about a fault that lasts.
+    /// Whether an ongoing fault has no page at PagerDuty because PagerDuty discarded it.
     pub(super) fn awaits_a_repetition(&self, receivers: &Receivers) -> bool {
         let open = || receivers.open.iter().filter(|((at, _), _)| *at == Receiver::PagerDuty);
         self.faults.keys().any(|subject| {
@@ -323,8 +335,8 @@ impl Judge {
         })
     }
 
-    /// Returns when a page last had a reason to be open. Without a quorum or a watcher every page has, because nobody
-    /// knows that its fault is over.
+    /// Returns when a page was last justified. Without a quorum or a watcher, every page is justified,
+    /// because nobody can know that its fault is over.
     pub(super) fn last_true(&self, page: &Page) -> i64 {
         let reasons = self.true_at.iter().filter(|(subject, _)| match subject {
             Subject::Server(_) | Subject::Leaf => subject.is_named_by(&page.check, &page.peer),
@@ -333,7 +345,7 @@ impl Judge {
         reasons.map(|(_, at)| *at).max().unwrap_or(0)
     }
 
-    /// Judges the pages that starting forwarders have opened.
+    /// Checks promise 3: a starting forwarder opens no page for a fault that is over.
     pub(super) fn pages_are_current(&mut self, changes: &[PageChange], now: i64) -> Result<(), String> {
         for PageChange { host, receiver, page, opens } in changes {
             let named = self.true_at.keys().find(|it| it.is_named_by(&page.check, &page.peer));

@@ -1,8 +1,8 @@
-//! Leaf clusters, each with its own domain and meta group. They are well, or do not answer at all.
+//! Leaf clusters, each with its own domain and meta group. Each is either healthy or completely unreachable.
 
 use crate::simulation::model::{Group, server};
 
-/// A server of a leaf cluster, with its replies. They never change.
+/// A server of a leaf cluster, with its fixed JSZ and STATSZ replies.
 pub(super) struct LeafServer {
     pub(super) leaf: usize,
     pub(super) name: String,

@@ -14,9 +14,9 @@ use super::site::Site;
 use crate::publish::event::heartbeat::ListDetails;
 use crate::simulation::virtual_system::system::Process;
 
-/// A client gives up a server that has answered no ping for this long.
+/// A client disconnects from a server that hasn't responded to its pings for this long.
 const PINGS_FAIL: i64 = 5_000;
-/// The time from the loss of a connection to the next one.
+/// The delay before a client reconnects.
 const DIALS_AFTER: i64 = 200;
 
 pub(super) enum Message {
@@ -24,13 +24,13 @@ pub(super) enum Message {
     Event(Box<AlertEvent>, String),
     Heartbeat(Box<Heartbeat>, ListDetails),
     Peer(Box<PeerMessage>),
-    /// The subject and the payload of what a server announces.
+    /// The subject and payload of a server's system event.
     Announcement(String, String),
 }
 
 /// A message on its way to one client.
 pub(super) struct Envelope {
-    /// The server on which it was published.
+    /// The server on which the message was published.
     via: usize,
     pub(super) message: Rc<Message>,
 }
@@ -38,16 +38,15 @@ pub(super) struct Envelope {
 #[derive(Default)]
 pub(super) struct Connection {
     pub(super) server: Option<usize>,
-    /// The run of that server.
+    /// The server's run number when the connection was made. A restart changes it.
     run: u32,
-    /// When the server last answered, or when the connection was lost.
+    /// When the server last responded, or when the connection was lost.
     responded_at: i64,
     /// The server to try first.
     preferred: Option<usize>,
     inbox: Vec<Envelope>,
 }
 
-/// A change of a connection.
 pub(super) enum ConnectionChange {
     Lost,
     Made,
@@ -70,7 +69,7 @@ impl HostView<'_> {
         self.servers.system.runs(server) && !self.is_partitioned_from(server)
     }
 
-    /// Returns the servers that it reaches, its own first.
+    /// Returns the servers that this host can reach, starting with its own.
     pub(super) fn reachable(&self) -> impl Iterator<Item = usize> {
         let count = self.servers.all().len();
         self.servers.all().map(move |step| (self.host + step) % count).filter(|server| self.reaches(*server))
@@ -78,14 +77,14 @@ impl HostView<'_> {
 }
 
 impl Connection {
-    /// Returns the server, if messages pass now.
+    /// Returns the connected server, if the connection currently delivers messages.
     pub(super) fn working(&self, view: &HostView<'_>) -> Option<usize> {
         self.server
             .filter(|server| view.reaches(*server) && view.servers.system.servers[*server].run == self.run)
     }
 
-    /// Notices a server that has closed the connection or fails its pings, and dials again. A client that wants to be
-    /// at a `better` server leaves its own.
+    /// Detects a closed connection or a ping timeout, and reconnects. If `better` is given, the client fails
+    /// over to that server.
     pub(super) fn maintain(
         &mut self,
         view: &HostView<'_>,
@@ -130,7 +129,8 @@ impl Connection {
 }
 
 impl Site {
-    /// Returns the leaf servers that answer a request through `via`. They are connected to the first server that runs.
+    /// Returns the leaf servers that respond to a request through `via`. They are connected to the first
+    /// server that runs.
     pub(super) fn leaf_servers(&self, via: usize) -> impl Iterator<Item = &LeafServer> {
         let hub = self.servers.all().find(|who| self.servers.system.runs(*who));
         let is_linked = hub.is_some_and(|hub| self.servers.responds(via, hub));

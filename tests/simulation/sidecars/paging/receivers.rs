@@ -1,4 +1,5 @@
-//! Models of the receivers. Each reads the bodies that the real one would get, and knows which pages are open.
+//! Models of the receivers. Each reads the bodies that the real one would get, and knows which pages are
+//! open.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -17,7 +18,7 @@ const EVENTS_IN_A_MINUTE: usize = 120;
 pub(super) enum Receiver {
     PagerDuty,
     Alertmanager,
-    /// It drops a post whose `Idempotency-Key` it knows.
+    /// A webhook that deduplicates by `Idempotency-Key`.
     Webhook,
 }
 
@@ -55,12 +56,12 @@ impl Request {
 #[derive(Clone, Debug)]
 pub(super) struct Page {
     pub(super) check: String,
-    /// The name of its peer. Without one, it is empty or the name of the group.
+    /// The name of the affected peer. If there is none, this is empty or the name of the group.
     pub(super) peer: String,
     pub(super) summary: String,
-    /// When an Alertmanager ends it by itself, in nanoseconds since 1970.
+    /// When Alertmanager expires the alert (`endsAt`), in nanoseconds since 1970.
     ends_ns: i64,
-    /// The hosts that have posted it, and have not lost their state since.
+    /// The hosts that have posted this page, and have not lost their state since.
     pub(super) known_to: BTreeSet<usize>,
 }
 
@@ -73,23 +74,24 @@ impl Page {
 
 #[derive(Default)]
 pub(super) struct Receivers {
-    /// By receiver, and by what identifies a page there.
+    /// The open pages, by receiver and deduplication key.
     pub(super) open: BTreeMap<(Receiver, String), Page>,
-    /// How many pages each has opened.
+    /// How many pages each receiver has opened.
     pub(super) opened: BTreeMap<Receiver, usize>,
-    /// The pages that have opened or ended in this step.
+    /// The pages that were opened or resolved in this tick.
     pub(super) changes: Vec<PageChange>,
-    /// The pages that PagerDuty has accepted and does not show, by key.
+    /// The pages that PagerDuty accepted but then discarded, through a maintenance window or a manual
+    /// resolution, by key.
     pub(super) forgotten: BTreeMap<String, Page>,
     pub(super) is_in_maintenance: bool,
     pub(super) was_over_rate_limit: bool,
-    /// When PagerDuty has accepted the events of the last minute.
+    /// The times of the events that PagerDuty accepted in the last minute, for its rate limit.
     accepted_at: VecDeque<i64>,
     webhook_keys: BTreeSet<String>,
 }
 
 pub(super) struct PageChange {
-    /// The host whose forwarder has posted it.
+    /// The host whose forwarder posted the change.
     pub(super) host: usize,
     pub(super) receiver: Receiver,
     pub(super) page: Page,
@@ -101,7 +103,7 @@ fn text(value: &Value) -> &str {
 }
 
 impl Receivers {
-    /// Takes a post, and returns lines about what it has done.
+    /// Handles a post, and returns log lines about the pages that it opened or resolved.
     pub(super) fn handle(&mut self, request: &Request, now: i64) -> Vec<String> {
         let Request { post, is_over, .. } = request;
         match request.receiver() {
@@ -129,7 +131,7 @@ impl Receivers {
         is_within
     }
 
-    /// A page that returns after this is not one too many.
+    /// Resolves all pages at PagerDuty, as a person might. Reopening them doesn't count as duplicate pages.
     pub(super) fn resolve_all_at_pagerduty(&mut self) {
         let opened = self.opened.entry(Receiver::PagerDuty).or_default();
         for ((at, key), page) in std::mem::take(&mut self.open) {
@@ -159,7 +161,7 @@ impl Receivers {
         }
     }
 
-    /// Only alerts that match the shipped route page.
+    /// An alert pages only if it matches the route in `examples/deploy/alertmanager.yml`.
     fn handle_at_alertmanager(&mut self, request: &Request, alert: &Value, now: i64) -> Option<String> {
         let labels = &alert["labels"];
         let name = text(&labels["alertname"]);
@@ -175,7 +177,8 @@ impl Receivers {
         self.fire(request, &key, Page { ends_ns, ..page })
     }
 
-    /// Does what the manual asks of a webhook.
+    /// Models a webhook that follows the manual: it ignores duplicates, events that are already over, and
+    /// alerts that are part of a lost quorum.
     fn handle_at_webhook(&mut self, request: &Request, body: &Value) -> Option<String> {
         let is_quiet = body["type"] == "io.metawatch.forward.v1.quiet";
         let key = if is_quiet {
@@ -204,7 +207,7 @@ impl Receivers {
         self.fire(request, &key, Page::new(check, peer, &body["summary"]))
     }
 
-    /// Returns a line if the page is new.
+    /// Opens or refreshes a page. Returns a log line if the page is new.
     fn fire(&mut self, request: &Request, key: &str, mut page: Page) -> Option<String> {
         let receiver = request.receiver();
         if let Some(open) = self.open.get_mut(&(receiver, key.to_owned())) {
@@ -220,7 +223,7 @@ impl Receivers {
         Some(line)
     }
 
-    /// Returns a line if the page was open.
+    /// Resolves a page. Returns a log line if the page was open.
     fn resolve(&mut self, request: &Request, key: &str) -> Option<String> {
         let receiver = request.receiver();
         let page = self.open.remove(&(receiver, key.to_owned()))?;
@@ -228,7 +231,7 @@ impl Receivers {
         Some(format!("ENDS {key}"))
     }
 
-    /// Ends the alerts whose `endsAt` has passed, and returns their labels.
+    /// Resolves the alerts whose `endsAt` has passed, and returns their labels.
     pub(super) fn expire(&mut self, now: i64) -> Vec<String> {
         let now_ns = stamp(now, 0).wall_ns();
         let mut expired = Vec::new();
@@ -239,7 +242,8 @@ impl Receivers {
         expired
     }
 
-    /// An Alertmanager keeps its alerts in memory. Its log of notifications survives, so they do not page again.
+    /// A restart loses Alertmanager's alerts. Its notification log survives, so re-sending them doesn't page
+    /// again.
     pub(super) fn restart_alertmanager(&mut self) {
         let before = self.open.len();
         self.open.retain(|(receiver, _), _| *receiver != Receiver::Alertmanager);

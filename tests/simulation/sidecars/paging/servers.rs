@@ -1,4 +1,4 @@
-//! The servers with their streams, and what is truly wrong with them.
+//! The simulated servers and their streams, and the ground truth about their faults.
 
 use serde_json::{Value, json};
 
@@ -8,10 +8,11 @@ use crate::observe::asset_snapshot::{AssetListReply, TargetServer};
 use crate::simulation::virtual_system::replies::Replies;
 use crate::simulation::virtual_system::system::System;
 
-/// How many messages a replica that is behind copies while one is published.
+/// How many messages a lagging replica copies for each new message that is published.
 const CATCH_UP_SPEED: u64 = 5;
 
-/// One stream has a replica on every server and follows the meta leader. The last server has another of its own.
+/// The simulated cluster. One stream has a replica on every server, and is led by the meta leader. The last
+/// server also has an R1 stream.
 pub(super) struct Servers {
     pub(super) system: System,
     pub(super) replies: Replies,
@@ -48,7 +49,7 @@ impl Servers {
         }
     }
 
-    /// Whether a request through the server `via` reaches another, and is answered.
+    /// Whether the server `who` responds to a request that is sent through the server `via`.
     pub(super) fn responds(&self, via: usize, who: usize) -> bool {
         self.system.runs(via) && self.system.runs(who) && self.system.is_open(via, who)
     }
@@ -61,7 +62,8 @@ impl Servers {
         count * 2 > self.stored.len()
     }
 
-    /// Whether a server takes no part in Raft, or is cut off from the leader and from the majority of the hosts.
+    /// Whether a server takes no part in Raft, or is partitioned from the leader and from the majority of the
+    /// hosts.
     pub(super) fn is_offline(&self, who: usize) -> bool {
         let linked = self.all().filter(|other| self.system.is_open(who, *other));
         let has_leader = self.system.leader().is_some_and(|leader| self.system.is_open(who, leader));
@@ -74,13 +76,14 @@ impl Servers {
         !members().any(|who| self.is_majority(members().filter(|it| self.system.is_open(who, *it)).count()))
     }
 
-    /// Whether all servers that are not out follow one leader.
+    /// Whether all online servers follow the same leader.
     pub(super) fn agree_on_a_leader(&self) -> bool {
         let leader = self.system.leader();
         leader.is_some() && self.all().all(|who| self.is_offline(who) || self.system.leader_of(who) == leader)
     }
 
-    /// Whether a server is out although it takes part. Its side of the cut has lost the quorum.
+    /// Whether a server is offline although its Raft node works, because it is on the minority side of a
+    /// partition.
     pub(super) fn is_partitioned(&self, who: usize) -> bool {
         self.is_offline(who) && self.system.takes_part(who)
     }
@@ -91,7 +94,7 @@ impl Servers {
 
     pub(super) fn jsz(&mut self, who: usize) -> Vec<u8> {
         let mut reply = self.replies.jsz(&mut self.system, who);
-        // The last two bytes close `data` and the reply.
+        // Remove the two closing braces, so that fields can be appended to `data`.
         reply.truncate(reply.len() - 2);
         let streams = 1 + u8::from(self.has_own_stream(who));
         reply.extend(format!(r#","streams":{streams},"consumers":0}}}}"#).bytes());

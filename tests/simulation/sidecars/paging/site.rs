@@ -1,4 +1,4 @@
-//! The hosts, the receivers and the judge, and the course of one outage.
+//! A simulated deployment with its hosts and receivers, and the loop that runs and checks one outage.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,13 +23,13 @@ use crate::simulation::virtual_system::trial::{Block, Change, FaultKind};
 
 /// One step of the simulated time, in milliseconds.
 pub(super) const TICK: i64 = system::TICK as i64;
-/// The watchers have elected one of them and listed the streams after this long.
+/// The time that the watchers need to elect an active watcher and list the streams.
 const WARM_UP: i64 = 8_000;
-/// An outage is over when all is well and no page has been open for this long. A page that comes even later falls
-/// into the next outage.
+/// An outage is over when the system has been healthy, with no open page, for this long. A later page counts
+/// towards the next outage.
 const SETTLED_AFTER: i64 = 12_000;
 
-/// What a site consists of. Times are in milliseconds.
+/// The parameters of a simulated deployment. Times are in milliseconds.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Setup {
     pub(super) seed: u64,
@@ -49,7 +49,7 @@ impl Setup {
         Self { seed, hosts, minor, leaves: 0, remind: 900_000, keep: 3_600_000 }
     }
 
-    /// These reminders are still too rare to stand in for the triggers that come once a minute.
+    /// Sends reminders every two minutes, which is still too rare to mask a missing once-a-minute re-trigger.
     pub(super) fn with_quick_reminders(self) -> Self {
         Self { remind: 120_000, ..self }
     }
@@ -57,25 +57,26 @@ impl Setup {
 
 pub(super) struct Site {
     pub(super) setup: Setup,
-    /// The watchers with their files, and the time.
+    /// The simulated watchers, their files and the clock.
     pub(super) story: Story,
     pub(super) servers: Servers,
     pub(super) watchers: Vec<Watcher>,
     pub(super) forwarders: Vec<Forwarder>,
     pub(super) receivers: Receivers,
-    /// The faults that last now.
+    /// The faults that are currently in effect.
     pub(super) faults: Vec<Fault>,
-    /// How a receiver fails the next post from a host.
+    /// The posts that will fail next, by host and receiver: with an HTTP status, or with a closed connection
+    /// for `None`.
     pub(super) pending_failures: BTreeMap<(usize, Receiver), Option<u16>>,
     pub(super) judge: Judge,
-    /// How many servers have crashed while they led.
+    /// How many times the current leader has crashed.
     leader_crashes: usize,
-    /// The faults, the events and the posts.
+    /// A log of the faults, events and posts, which is printed on failure.
     log: Vec<String>,
 }
 
 impl Site {
-    /// Returns a calm system.
+    /// Returns a healthy system that has finished starting up.
     pub(super) fn new(setup: Setup) -> Self {
         let Setup { seed, hosts, remind, .. } = setup;
         let (interval, flap_window) = (Duration::from_secs(2), Duration::from_secs(120));
@@ -138,7 +139,8 @@ impl Site {
         format!("seed {seed}, {now} ms: {broken}\n{}\n{}\n", self.log.join("\n"), self.story.roles())
     }
 
-    /// Plays these faults, and goes on until their pages have ended. Returns the report of a broken promise.
+    /// Injects these faults, and runs until their pages have resolved. Returns a report if a promise is
+    /// broken.
     pub(super) fn outage(&mut self, faults: &[TimedFault], counts: &mut Counts) -> Result<(), String> {
         counts.outages += 1;
         (self.judge.justified, self.receivers.opened) = (0, BTreeMap::new());
@@ -193,15 +195,16 @@ impl Site {
         Ok(())
     }
 
-    /// Whether a page should have ended. Three crashes of leaders are a crash loop, and the system is well only when
-    /// that is over.
+    /// Whether a page should have resolved by now. Three leader crashes are a crash loop, whose page may stay
+    /// open for another `LOOP_WINDOW`.
     fn is_overdue(&self, page: &Page, unhealthy_at: i64) -> bool {
         let is_crash_loop = self.leader_crashes >= 3 && page.check == code::META_103;
         let lasts = if is_crash_loop { LOOP_WINDOW.as_millis() as i64 } else { 0 };
         self.story.now > self.judge.last_true(page).max(unhealthy_at + lasts) + PAGE_CLOSES_WITHIN
     }
 
-    /// Judges the second promise. Nobody can end a page at the webhook whose key is lost, so a person does.
+    /// Checks promise 2: every page is resolved. A webhook page whose key no running forwarder knows is only
+    /// counted, and is closed as a person would close it.
     fn judge_open_pages(&mut self, unhealthy_at: i64, counts: &mut Counts) -> Result<(), String> {
         let overdue = self.receivers.open.iter().filter(|(_, page)| self.is_overdue(page, unhealthy_at));
         let (orphans, endless): (Vec<_>, Vec<_>) = overdue.partition(|((receiver, _), page)| {
@@ -287,7 +290,7 @@ impl Site {
             Fault::WatcherDies(host, state_file) => self.switch_watcher(host, state_file, change),
             Fault::ForwarderDies(host, state_file) => self.switch_forwarder(host, state_file, change),
             Fault::Partition(one, other) => {
-                // Cuts may overlap, and the link works again after the last.
+                // Partitions may overlap, and the link works again only when the last one has healed.
                 let cuts = [Fault::Partition(one, other), Fault::Partition(other, one)];
                 if self.faults.iter().filter(|it| cuts.contains(it)).count() == usize::from(begins) {
                     system.apply(&FaultKind::LinkLost(one, other, Block::Stalled), change);

@@ -1,4 +1,5 @@
-//! Carries out those effects of the watchers that need a server. [`super::super::story::Story`] does the rest.
+//! Carries out those effects of the watchers that need a server. [`super::super::story::Story`] does the
+//! rest.
 
 use metawatch::daemon::{AlertLink, DeliveryReport, EpochEnd, LinkNews, Wake};
 use metawatch::diagnosis::{self, Question};
@@ -18,32 +19,33 @@ use crate::publish::event::heartbeat::ListDetails;
 use crate::simulation::virtual_system::replies::Replies;
 use crate::watcher::daemon::Input;
 
-/// An epoch shows that a watcher should move, and a search finds the better server.
+/// The time that a watcher needs to fail over: one epoch to notice the problem, and a search for a better
+/// server.
 const FAILOVER_AFTER: i64 = 3_000;
 const MAX_PAYLOAD: usize = 1 << 20;
 
-/// The shell of one watcher.
+/// The simulated I/O layer of one watcher.
 #[derive(Default)]
 pub(super) struct Watcher {
     pub(super) connection: Connection,
-    /// Whether its process has started, and waits for its first connection.
+    /// Whether the watcher has started, and is waiting for its first connection.
     pub(super) is_starting: bool,
-    /// Since when another server would be better.
+    /// Since when a better server has been available to fail over to.
     misplaced_since: Option<i64>,
     epoch: Option<OpenEpoch>,
     last_replies: LastReplies,
-    /// What it has sent into a connection that stalls.
+    /// Outgoing messages that are buffered while the connection stalls.
     unsent: Vec<Pending>,
-    /// What its last heartbeat listed.
+    /// A summary of the watcher's last heartbeat, so that only changes are logged.
     listing: String,
 }
 
 struct OpenEpoch {
     epoch: Epoch,
     number: u64,
-    /// The servers that have yet to answer, each with whether it was asked for `STATSZ`.
+    /// The servers that have yet to respond, each with whether `STATSZ` was requested from it.
     asked: Vec<(usize, bool)>,
-    /// Whether the leaf servers were asked for `STATSZ`; `None` when they have answered.
+    /// Whether `STATSZ` was requested from the leaf servers; `None` once they have responded.
     asked_leaves: Option<bool>,
 }
 
@@ -92,17 +94,18 @@ impl Site {
         }
     }
 
-    /// Returns the server of a watcher, if messages pass now.
+    /// Returns the server that a watcher is connected to, if the connection currently delivers messages.
     pub(super) fn server_of_watcher(&self, host: usize) -> Option<usize> {
         self.watchers[host].connection.working(&self.view(host))
     }
 
-    /// Returns the server of a watcher, if that passes on its requests to `$SYS.>`.
+    /// Returns the server that a watcher is connected to, if the watcher can send `$SYS.>` requests through
+    /// it.
     fn server_for_requests(&self, host: usize) -> Option<usize> {
         self.server_of_watcher(host).filter(|_| !self.faults.contains(&Fault::WatcherDenied(host)))
     }
 
-    /// Whether a watcher runs, and a member of the hosts' meta group would answer it.
+    /// Whether a watcher is running, and at least one peer of the hub's meta group would respond to it.
     pub(super) fn watcher_sees(&self, host: usize) -> bool {
         let servers = &self.servers;
         let reaches_a_peer = |via| {
@@ -111,7 +114,8 @@ impl Site {
         self.story.nodes[host].is_responsive() && self.server_for_requests(host).is_some_and(reaches_a_peer)
     }
 
-    /// Follows `shell::nats::failover`: a watcher leaves a server that hears too little, and returns to its own.
+    /// Models `shell::nats::failover`: a watcher leaves a server that reaches too few others, and returns to
+    /// its local server when it can.
     fn better_server(&self, host: usize) -> Option<usize> {
         let (view, servers) = (self.view(host), &self.servers);
         let own = self.watchers[host].connection.server?;
@@ -179,7 +183,8 @@ impl Site {
         }
     }
 
-    /// Sends what waits, unless the connection stalls. Without a connection, it is lost.
+    /// Sends a watcher's buffered messages, unless its connection is stalled. Without a connection, they are
+    /// lost.
     fn flush(&mut self, host: usize) {
         let via = self.server_of_watcher(host);
         if via.is_none() && self.watchers[host].connection.server.is_some() {
@@ -219,7 +224,7 @@ impl Site {
         }
     }
 
-    /// Logs what a heartbeat lists, if that differs from the last one of its watcher.
+    /// Logs the contents of a heartbeat if they differ from the same watcher's previous heartbeat.
     fn note_listing(&mut self, host: usize, heartbeat: &Heartbeat, details: &ListDetails) {
         let mut listing =
             format!("{:?}", Vec::from_iter(heartbeat.groups.iter().map(|group| group.answering)));
@@ -256,7 +261,7 @@ impl Site {
         self.poll(host);
     }
 
-    /// Lets the servers answer the open epoch, and closes it when it has ended.
+    /// Delivers the servers' replies to the open epoch, and closes the epoch when it has ended.
     fn poll(&mut self, host: usize) {
         let Some(OpenEpoch { mut epoch, number, mut asked, mut asked_leaves }) =
             self.watchers[host].epoch.take()
