@@ -1,6 +1,8 @@
-//! Crashes that repeat, silences and restarts, judged behind real Alertmanagers beside a real Prometheus.
+//! Checks the pages for repeated crashes, silences and restarts, with real Alertmanagers and a real
+//! Prometheus.
 //!
-//! No time is shortened. So the stories run side by side, and in each of them several servers crash independently.
+//! All timers have their shipped values. To save time, the stories run in parallel, and several servers crash
+//! independently in each.
 
 mod judge;
 mod site;
@@ -18,7 +20,8 @@ use judge::Tally;
 use site::{SETUPS, Site};
 use stories::STORIES;
 
-/// Plays the stories whose name holds `only`, with the files in `deploy`. Prints a table, and fails if a page is wrong.
+/// Plays the stories whose name contains `only`, with the files in `deploy`. Prints a table, and fails if a
+/// page is wrong.
 pub(crate) async fn run(deploy: &Path, only: &str, seed: u64) -> io::Result<()> {
     let mut random = Random::new(seed);
     let mut plays = Vec::new();

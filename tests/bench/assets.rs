@@ -1,4 +1,4 @@
-//! A cluster with streams and sidecars, and whether the impact is what an application finds.
+//! Helpers for the benchmarks that need a cluster with streams and watchers.
 
 use std::io;
 use std::path::Path;
@@ -19,14 +19,14 @@ use crate::tools;
 
 pub(crate) const VERSIONS: [&str; 2] = ["2.10.25", "2.15.1"];
 
-/// Starts servers with room for a million messages, whose lame duck mode is brisk.
+/// Starts servers with room for a million messages and a short lame duck grace period.
 pub(crate) async fn start(size: usize, version: &str) -> io::Result<Cluster> {
     let extra = "lame_duck_grace_period: 1s\n".to_owned();
     let layout = Layout { extra, roomy: true, advertised: true, ..Layout::cluster(size) };
     Cluster::start(layout.version(Some(version))).await
 }
 
-/// Returns a client that stays with one server.
+/// Returns a client that never fails over to another server.
 pub(crate) async fn client_of(cluster: &Cluster, server: &str, user: &str) -> io::Result<Client> {
     let options =
         ConnectOptions::with_user_and_password(user.into(), user.into()).ignore_discovered_servers();
@@ -39,7 +39,7 @@ pub(crate) async fn run_json(servers: &str, words: &str) -> io::Result<Value> {
     run_program_json(&tools::metawatch()?, servers, words).await
 }
 
-/// Does the same with this build of metawatch.
+/// Runs a command with the given metawatch binary, and returns its JSON.
 pub(crate) async fn run_program_json(program: &Path, servers: &str, words: &str) -> io::Result<Value> {
     let words =
         format!("{words} --server {servers} --user admin --password admin --no-context --format json");
@@ -48,7 +48,7 @@ pub(crate) async fn run_program_json(program: &Path, servers: &str, words: &str)
     serde_json::from_slice(&output.stdout).map_err(|_| io::Error::other(format!("{output:?}")))
 }
 
-/// Waits until a server may stop.
+/// Waits until `ok-to-stop` allows stopping the server.
 pub(crate) async fn gate(cluster: &Cluster, server: &str) -> io::Result<()> {
     let result = run_json(&cluster.urls(), &format!("ok-to-stop {server} --wait 2m")).await?;
     let closed = || io::Error::other(format!("{} {}", result["summary"], result["blocking"][0]));
@@ -66,7 +66,8 @@ pub(crate) async fn until<T>(what: &str, mut found: impl FnMut() -> Option<T>) -
     Err(io::Error::other(format!("waited in vain for {what}")))
 }
 
-/// Starts a watcher beside each server, and waits until each has the inventory. That of s1 is active.
+/// Starts a watcher for each server, and waits until each has saved the inventory. The watcher of s1 is
+/// active.
 pub(crate) async fn sidecars(cluster: &Cluster, record: Option<&Path>) -> io::Result<Vec<Sidecar>> {
     let mut sidecars = Vec::new();
     for name in cluster.names() {
@@ -80,14 +81,14 @@ pub(crate) async fn sidecars(cluster: &Cluster, record: Option<&Path>) -> io::Re
     Ok(sidecars)
 }
 
-/// The events that arrive at any server, each once.
+/// Collects events through a subscription on every server, without duplicates.
 pub(crate) struct Events {
     received: Arc<Mutex<Vec<(Instant, Value)>>>,
     _tasks: JoinSet<()>,
 }
 
 impl Events {
-    /// Hears those of META_001.
+    /// Subscribes to META_001 events.
     pub(crate) async fn subscribe(cluster: &Cluster) -> io::Result<Self> {
         Self::subscribe_to(cluster, "metawatch.alert.META_001.>").await
     }

@@ -19,7 +19,7 @@ use crate::tools;
 
 /// How often the progress is reported.
 const PROGRESS_EVERY: Duration = Duration::from_secs(300);
-/// How long it takes at most until all is well after the stress ends.
+/// How long the status may take to become OK after the stress ends.
 const CALM: Duration = Duration::from_secs(90);
 
 /// The command line arguments.
@@ -29,7 +29,7 @@ pub(crate) struct Churn {
     pub(crate) seed: u64,
     /// How many streams exist throughout.
     pub(crate) streams: usize,
-    /// How many watchers run, each beside another server.
+    /// How many watchers run. Each prefers a different server.
     pub(crate) sidecars: usize,
     /// The file to which every epoch is recorded.
     pub(crate) record: Option<PathBuf>,
@@ -65,7 +65,7 @@ pub(crate) async fn run(churn: &Churn) -> io::Result<()> {
             progress(&format!("  {:.0} minutes: {}", begun.elapsed().as_secs_f64() / 60.0, tally.summary()));
         }
     }
-    // What was counted is worth printing even if the cluster has broken down.
+    // The counts are worth printing even if the cluster does not recover.
     if let Err(error) = scene.end().await {
         progress(&error.to_string());
     }
@@ -100,7 +100,7 @@ pub(crate) async fn run(churn: &Churn) -> io::Result<()> {
     Ok(())
 }
 
-/// Creates streams on files, every tenth with three replicas.
+/// Creates streams with file storage. Every tenth is R3, and the rest are R1.
 async fn create_streams(scene: &Scene, count: usize) -> io::Result<()> {
     let app = scene.cluster.client("app").await?;
     for number in 0..count {
@@ -116,7 +116,7 @@ async fn create_streams(scene: &Scene, count: usize) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns how often the end of an alert followed its end.
+/// Returns how often an alert was resolved twice in a row.
 fn resolved_twice(seen: &[Seen]) -> usize {
     let mut last = BTreeMap::new();
     let repeats = seen.iter().filter(|seen| {
@@ -173,7 +173,7 @@ impl Tally {
             false_alerts: Vec::new(),
         };
         for seen in seen {
-            // An incident that is over may fire again.
+            // A resolved incident can fire again, so count each flap separately.
             let key = (&seen.event.incident, seen.event.flaps);
             if fires(seen) && known.insert(key) {
                 tally.critical += 1;

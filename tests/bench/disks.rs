@@ -1,4 +1,5 @@
-//! From a fault that leaves a server answering to the receiver behind a real Alertmanager, with default flags.
+//! Measures the time to a notification for faults in which the server keeps responding, such as a broken
+//! disk. It uses default flags and a real Alertmanager.
 
 use std::io::{self, Write};
 use std::process::Command;
@@ -28,7 +29,8 @@ enum Fault {
     ReadOnly,
     WriteError,
     Full,
-    /// What the server sends to one other server is lost: to the leader, or to a follower if it leads itself.
+    /// The server's messages to the leader are lost, or its messages to one follower if it is the leader
+    /// itself.
     OneWay,
 }
 
@@ -39,7 +41,7 @@ const FAULTS: [(Fault, &str); 4] = [
     (Fault::OneWay, "one-way cut"),
 ];
 
-/// Measures the faults whose name holds `only`.
+/// Measures the faults whose name contains `only`.
 pub(crate) async fn run(version: Option<&str>, only: &str) -> io::Result<()> {
     print_line("| fault | nats-server | server | seconds | critical pages |\n|---|---|---|---|---|")?;
     for (fault, name) in FAULTS.into_iter().filter(|(_, name)| name.contains(only)) {
@@ -54,8 +56,8 @@ pub(crate) async fn run(version: Option<&str>, only: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns the seconds to the first page and the text of all pages, as two cells of a table. The text calls the
-/// faulty server X, and the one that a one-way cut keeps from hearing it Y.
+/// Returns the seconds to the first page and the text of all pages, as two cells of a table. The text calls
+/// the faulty server X, and the other end of a one-way partition Y.
 async fn measure(fault: Fault, version: &str, leads: bool) -> io::Result<String> {
     // The disk must outlive the server that uses it.
     let dir = tempfile::tempdir()?;

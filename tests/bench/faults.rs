@@ -17,16 +17,17 @@ use crate::tools;
 
 /// How often the nats CLI runs its check.
 const POLL: Duration = Duration::from_millis(500);
-/// A server that was frozen answers late at first. For some epochs, metawatch then waits longer for every
-/// server.
+/// The pause between rounds after a freeze. A resumed server sends late replies, which make metawatch wait
+/// longer for every server for some epochs.
 const CALM_AFTER_FREEZE: Duration = Duration::from_secs(10);
 /// The default of `--interval`.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// Later versions switch JetStream off only sometimes or never.
+/// The version for the full-disk fault. Later versions don't reliably disable JetStream when the disk is
+/// full.
 const FILLED_VERSION: &str = "2.10.25";
 
-/// The ending of the name of every renamed server.
+/// The suffix that a renamed server gets.
 const RENAMED: &str = "renamed";
 
 /// What is done to one server or to all of them.
@@ -86,7 +87,7 @@ impl Fault {
                 "140–240"
             }
             Self::SwitchOff | Self::FillDisk => "never: the server answers",
-            // There is no longer a leader whose list would count.
+            // No leader is left that could flag the peers.
             Self::RenameAll => "—",
         }
     }
@@ -226,7 +227,6 @@ struct Row {
     nats_output: String,
 }
 
-/// An output of the nats CLI.
 struct CliOutput {
     at: Instant,
     line: String,
@@ -283,7 +283,7 @@ pub(crate) async fn run(rounds: usize, only: &str, nats: Option<&Path>) -> io::R
 
 async fn measure(fault: Fault, rounds: usize, nats: Option<&Path>) -> io::Result<Row> {
     progress(&format!("faults: {}: starting three servers …", fault.label()));
-    // The nats CLI would have to ask a server that is renamed by this fault.
+    // The nats CLI would have to query a server that is renamed by this fault.
     let nats = nats.filter(|_| fault != Fault::RenameAll);
     let mut cluster = Cluster::start(fault.layout()).await?;
     // All tools observe through one server, which never fails, unless that is the fault.
@@ -392,7 +392,8 @@ impl Row {
 async fn victim(fault: Fault, cluster: &Cluster, stays: &str) -> io::Result<String> {
     match fault {
         Fault::KillLeader | Fault::FreezeLeader => led_by_another(cluster, stays).await,
-        // The server with the small disk. It must not be the leader, or only the stream stops storing.
+        // Only s3 has the small disk. It must not be the leader, or only the stream would stop storing
+        // messages.
         Fault::FillDisk => led_by_another(cluster, "s3").await.map(|_| "s3".to_owned()),
         Fault::FreezeOwn => {
             let own = cluster.server_of("metawatch").await?;
@@ -408,7 +409,7 @@ async fn victim(fault: Fault, cluster: &Cluster, stays: &str) -> io::Result<Stri
     }
 }
 
-/// Returns the leader, as soon as it is a different server than this one.
+/// Makes `server` step down if it is the leader, and returns the leader.
 async fn led_by_another(cluster: &Cluster, server: &str) -> io::Result<String> {
     let deadline = Instant::now() + LONG;
     while Instant::now() < deadline {
@@ -421,7 +422,7 @@ async fn led_by_another(cluster: &Cluster, server: &str) -> io::Result<String> {
     Err(io::Error::other(format!("{server} does not stop leading")))
 }
 
-/// Returns when the nats CLI first ended with this code, and its output.
+/// Polls the nats CLI until it exits with this code, and returns the time and its output.
 async fn wait_for_nats_code(
     nats: &Path,
     cluster: &Cluster,

@@ -51,7 +51,7 @@ pub(crate) fn print_line(text: &str) -> io::Result<()> {
     out.flush()
 }
 
-/// Prints the progress.
+/// Prints a progress message to stderr.
 pub(crate) fn progress(text: &str) {
     // It does not matter if the output is closed.
     writeln!(io::stderr(), "{text}").ok();

@@ -4,7 +4,7 @@ use std::io;
 use std::process::Command;
 use std::time::Duration;
 
-/// Fuzzes the target with this name, or each one for `all`, and prints a line for it.
+/// Fuzzes the named target, or every target for `all`, and prints one line for each.
 pub(crate) fn run(name: &str, length: Duration, seed: u64) -> io::Result<()> {
     let status = Command::new(env!("CARGO"))
         .args(["test", "--quiet", "--lib", "every_parser_withstands_mutations", "--", "--include-ignored"])

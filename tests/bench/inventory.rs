@@ -23,7 +23,8 @@ use crate::tools;
 const EVERY: f64 = 300.0;
 /// CPU is sampled in slices of one interval, so that the median leaves out the servers' garbage collections.
 const SLICE: Duration = Duration::from_secs(2);
-/// For how long three sidecars are measured: six health checks, and one of the garbage collections that Go forces.
+/// How long the load of three watchers is measured. This covers six health checks and one of Go's forced
+/// garbage collections.
 const WATCHED: Duration = Duration::from_secs(120);
 /// How often each of two programs runs a command.
 const TURNS: u32 = 30;
@@ -54,7 +55,7 @@ pub(crate) async fn compare(versions: &[&str], percent: usize, other: &Path) -> 
     for version in versions {
         progress(&format!("inventory: {version} …"));
         let (mut cluster, _) = loaded(version, percent).await?;
-        // Traffic makes the gate ask for further lists of the whole account.
+        // Traffic makes `ok-to-stop` list the whole account several times.
         let _busy = clients::start(&Application(client_of(&cluster, "s1", "app").await?), "app").await?;
         let idle = load(&mut cluster).await?;
         let gate = "ok-to-stop s2";
@@ -89,7 +90,8 @@ pub(crate) async fn compare(versions: &[&str], percent: usize, other: &Path) -> 
     Ok(())
 }
 
-/// Returns the CPU time that a command costs a server beyond its `idle` share, and how long the command takes.
+/// Returns the CPU time that a command costs a server beyond its `idle` share, and how long the command
+/// takes.
 async fn cost(
     cluster: &mut Cluster,
     program: &Path,
@@ -105,7 +107,8 @@ async fn cost(
     Ok((cpu(cluster)?.saturating_sub(before).saturating_sub(took.mul_f64(idle)), took))
 }
 
-/// Returns the mean share of a core that a server uses under three sidecars that have their inventory.
+/// Returns a server's mean CPU use as a share of a core, while three watchers that already have the inventory
+/// poll it.
 async fn watched_by(cluster: &mut Cluster, program: &Path, number: usize) -> io::Result<f64> {
     let mut sidecars = Vec::new();
     for server in SERVERS {
@@ -119,10 +122,10 @@ async fn watched_by(cluster: &mut Cluster, program: &Path, number: usize) -> io:
     Ok(cpu(cluster)?.saturating_sub(before).div_duration_f64(begun.elapsed()))
 }
 
-/// Returns three servers, and the number of their assets.
+/// Starts three servers with many streams and consumers. Returns the cluster and the number of assets.
 async fn loaded(version: &str, percent: usize) -> io::Result<(Cluster, usize)> {
     let cluster = start(3, version).await?;
-    // The heartbeats of many Raft groups would drown what is measured.
+    // Nearly all assets are R1, because the heartbeats of many Raft groups would dominate the measurement.
     let all = assets(&[(1, 4_985 * percent / 100), (3, 10)]);
     Application(client_of(&cluster, "s1", "app").await?).create(&all, "memory").await?;
     gate(&cluster, "s1").await?;
@@ -214,9 +217,10 @@ fn replies(name: &str, streams: usize) -> io::Result<(String, Vec<u8>)> {
     Ok((short, packed))
 }
 
-/// Answers for three servers in an ordinary account of one real server.
+/// Measures three simulated servers, which respond from an ordinary account on one real server.
 async fn simulated(count: usize) -> io::Result<String> {
-    // The simulated servers seem to be behind a leaf link, so they are asked only if their lists fit `max_payload`.
+    // The simulated servers appear to be behind a leaf node connection, so their lists are only requested if
+    // they fit `max_payload`.
     let mut layout = Layout { extra: "max_payload: 32MB\n".to_owned(), ..Layout::cluster(1) };
     layout.nodes[0].jetstream = false;
     let (cluster, mut servers) = (Cluster::start(layout).await?, tokio::task::JoinSet::new());

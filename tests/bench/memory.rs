@@ -10,7 +10,7 @@ use crate::tools::{self, Tool};
 /// After this time the first epochs are over.
 const START: Duration = Duration::from_secs(3);
 const LASTS: Duration = Duration::from_secs(30);
-/// The memory that a process uses now, in `/proc`.
+/// The line in `/proc/<pid>/status` that shows resident memory.
 const RESIDENT: &str = "VmRSS:";
 
 pub(crate) async fn run() -> io::Result<()> {

@@ -1,7 +1,8 @@
 //! Outages on a network that drops packets, judged at the receivers.
 //!
-//! Each host is a network namespace with a server and a sidecar, and two hosts also run `forward`. Dropped packets
-//! stall a connection, which later delivers what it held. A relay that closes connections does not show that.
+//! Each host is a network namespace with a server and a sidecar, and two hosts also run `forward`. Dropped
+//! packets stall a connection, which later delivers what it held. A relay that closes connections does not
+//! show that.
 
 mod client;
 mod hosts;
@@ -23,18 +24,19 @@ use hosts::{OUTSIDE, Rule};
 use receivers::{PAGERS, Page};
 use site::{FORWARDERS, Site, TRIES};
 
-/// How long a cut lasts: at least the first, and at most both together.
+/// The minimum duration of a partition, and the maximum random time that is added to it.
 const LASTS: [Duration; 2] = [Duration::from_secs(18), Duration::from_secs(10)];
-/// How long a cut between two hosts lasts. The servers would close their route after a minute.
+/// How long a partition between two hosts lasts. The servers would close their route after a minute.
 const PAIR_LASTS: Duration = Duration::from_secs(40);
 /// A page must be open this long after its receiver has returned.
 const OPENS_WITHIN: Duration = Duration::from_secs(15);
-/// How long a host is back between two cuts.
+/// How long a host is back between two partitions.
 const BACK_FOR: Duration = Duration::from_secs(3);
-/// The pause after a trial. Each is timed on its own, so the watchers' flap window must have passed, and the
-/// Alertmanager must have dropped its groups. `bench alertmanagers` measures faults that return sooner.
+/// The pause after a trial. Each trial is timed on its own, so the watchers' flap window must have passed,
+/// and the Alertmanager must have dropped its groups. `bench alertmanagers` measures faults that return
+/// sooner.
 const REST: Duration = Duration::from_secs(120);
-/// The most pages for one outage: the true one, and one from the other side.
+/// The maximum number of pages for one outage: one from each side of the partition.
 const PAGES_MAX: usize = 2;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -78,7 +80,8 @@ enum Expected {
     QuorumLost,
     /// A warning about the route.
     RouteMissing,
-    /// The servers may elect another leader or lose one of these two hosts, so a page is neither wrong nor needed.
+    /// The servers may elect another leader or lose one of these two hosts, so a page is neither wrong nor
+    /// needed.
     EitherOf([usize; 2]),
     Nothing,
 }
@@ -88,10 +91,10 @@ pub(crate) struct Plan<'a> {
     pub(crate) sizes: &'a [usize],
     pub(crate) rounds: usize,
     pub(crate) seed: u64,
-    /// Only faults whose name holds one of these texts, which commas separate.
+    /// Only faults whose name contains one of these comma-separated texts.
     pub(crate) fault: &'a str,
     pub(crate) version: Option<&'a str>,
-    /// A folder for the logs and for all that the receivers got.
+    /// A directory for the logs and for every request to the receivers.
     pub(crate) record: Option<&'a Path>,
 }
 
@@ -104,7 +107,8 @@ struct Tally {
     missed: usize,
     too_many: usize,
     wrong: usize,
-    /// This is no failure: no page may be lost to spare one that ends by itself.
+    /// Trials that paged after the partition healed. This is not a failure, because suppressing such a page
+    /// could lose a real one.
     after_heal: usize,
     left_open: usize,
 }
@@ -115,7 +119,7 @@ impl Tally {
     }
 }
 
-/// Makes the faults in a random order, prints a table, and fails if any was reported wrongly.
+/// Injects the faults in a random order, prints a table, and fails if any was reported wrongly.
 pub(crate) async fn run(plan: &Plan<'_>) -> io::Result<()> {
     let server = metawatch::shell::demo::binary::nats_server(plan.version)?;
     if !hosts::is_isolated()? {
@@ -168,7 +172,7 @@ pub(crate) async fn run(plan: &Plan<'_>) -> io::Result<()> {
 fn choose(fault: Fault, size: usize, leader: usize, random: &mut Random) -> (Vec<Rule>, Expected) {
     let mut followers: Vec<usize> = (1..=size).filter(|host| *host != leader).collect();
     random.shuffle(&mut followers);
-    // The side that is cut off can page only if it has a forwarder.
+    // The isolated host can page only if it has a forwarder.
     let has_forwarder = matches!(
         fault,
         Fault::Partitioned
@@ -234,7 +238,7 @@ async fn trial(
     site.hosts.drop_packets(&rules).await?;
     let mut began = Instant::now();
     dead.into_iter().for_each(|host| site.kill(host));
-    // Our own requests come from where the pagers are.
+    // The benchmark's requests come from the receivers' network, so skip them while that is unreachable.
     match lost.filter(|_| fault != Fault::DeadWhilePagersAreAway) {
         Some(host) => site.send_requests_for(lasts, host % site.size() + 1).await?,
         None => sleep(lasts).await,
@@ -267,7 +271,8 @@ async fn trial(
     Ok(())
 }
 
-/// Compares what each pager got with what has happened. `is_paged` says that each had an open page at the heal.
+/// Compares each receiver's pages with the fault. `is_paged` is whether all receivers had an open page when
+/// the partition healed.
 fn judge(
     site: &Site,
     expected: &Expected,
@@ -287,7 +292,7 @@ fn judge(
     };
     let (needed_at, allowed) = match expected {
         Expected::Offline(_) => (&PAGERS[..], PAGES_MAX),
-        // An outage pages once from each side, and in a full split each host is one.
+        // Each side of a partition pages once, and in a full partition every host is a side.
         Expected::QuorumLost => (&PAGERS[..], site.size()),
         // Of these receivers, only the webhook gets warnings.
         Expected::RouteMissing => (&["webhook"][..], 0),
@@ -307,7 +312,7 @@ fn judge(
     let has_ended_early = needed_at == PAGERS && !is_paged;
     tally.missed += usize::from(has_ended_early || needed_at.iter().any(|pager| first(pager).is_none()));
     tally.wrong += usize::from(critical().any(|page| page.check == "META_001" && !is_true(&page)));
-    // A blip is over before anything can be said about it, and its pages count as too many.
+    // If a fault allows no page at all, a late page is already counted in `too_many`.
     tally.after_heal += usize::from(allowed > 0 && critical().any(|page| page.at >= healed));
     tally.left_open += usize::from(!left_open.is_empty());
     let is_wrong = tally.failures() > failures;

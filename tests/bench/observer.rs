@@ -1,5 +1,5 @@
-//! Records what really happened to the servers. Each one is asked four times a second, by its own directly
-//! connected client.
+//! An independent observer that records what really happened to the servers. It polls each server four times
+//! a second over a direct connection.
 
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -10,28 +10,28 @@ use tokio::task::JoinSet;
 
 use crate::cluster::Cluster;
 
-/// How often a server is asked.
 const POLL_EVERY: Duration = Duration::from_millis(250);
-/// The timeout of an answer, after which the server is asked again.
+/// The timeout of a request, after which the server is polled again.
 const WAIT_LIMIT: Duration = Duration::from_secs(1);
-/// A server that has not answered for this long was away, whatever the reason. Shorter pauses cause no page.
+/// A server that has not responded for this long counts as down, whatever the reason. Shorter pauses must not
+/// page.
 pub(crate) const AWAY: Duration = Duration::from_millis(3_500);
 /// After this long without a leader, the reason is no longer an ordinary election.
 const LEADERLESS: Duration = Duration::from_secs(9);
 /// An alert that arrives this long after the end of an outage may have been decided during it.
 const SLACK: Duration = Duration::from_secs(2);
-/// How often this process checks whether it is running at all.
+/// How often this process checks whether it has been stalled.
 const TICK: Duration = Duration::from_millis(20);
-/// If the check is late by this much, the process was not running.
+/// A tick that is this late counts as a stall of this process.
 const LATE: Duration = Duration::from_millis(250);
 
-/// A period in which a server was away, from its last sign of life to the next one.
+/// A period in which a server was down or did not respond.
 #[derive(Clone, Debug)]
 pub(crate) struct Away {
     pub(crate) name: String,
     pub(crate) from: Instant,
     pub(crate) until: Instant,
-    /// Whether it was stopped in an orderly way.
+    /// Whether the server was shut down cleanly.
     pub(crate) announced: bool,
 }
 
@@ -45,7 +45,7 @@ pub(crate) struct Truth {
     longest_leaderless: Duration,
     led: Instant,
     led_stalled: Duration,
-    /// How long this process did not run although it had something to do.
+    /// The total time for which this process was stalled.
     stalled: Duration,
 }
 
@@ -62,13 +62,14 @@ impl Truth {
         }
     }
 
-    /// Adds what was done to the servers on purpose.
+    /// Adds the outages that the benchmark caused deliberately.
     pub(crate) fn with(mut self, away: &[Away]) -> Self {
         self.away.extend(away.iter().cloned());
         self
     }
 
-    /// Whether something happened that explains an alert about this server, or about all of them.
+    /// Whether an outage justifies an alert at this time about the server, or about the group if `about` is
+    /// `None`.
     pub(crate) fn explains(&self, about: Option<&str>, at: Instant) -> bool {
         let covers = |from: Instant, until: Instant| from <= at && at <= until + SLACK;
         let mut away = self.away.iter().filter(|away| covers(away.from, away.until));
@@ -109,7 +110,7 @@ impl Truth {
     }
 }
 
-/// Asks the servers continuously.
+/// Polls the servers until it is dropped.
 pub(crate) struct Observer {
     truth: Arc<Mutex<Truth>>,
     _tasks: JoinSet<()>,
@@ -133,14 +134,13 @@ impl Observer {
         Ok(Self { truth, _tasks: tasks })
     }
 
-    /// Returns what is known so far.
     pub(crate) fn truth(&self) -> Truth {
         self.truth.lock().expect("nobody panics here").clone()
     }
 }
 
-/// Records stalls of this process. If it lacks CPU time, it receives answers late, although the servers were
-/// not silent.
+/// Records stalls of this process. If it is starved of CPU, replies seem late although the servers were not
+/// silent.
 async fn record_stalls(truth: Arc<Mutex<Truth>>) {
     loop {
         let before = Instant::now();

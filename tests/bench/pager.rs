@@ -24,7 +24,7 @@ const SHIPPED_RECEIVER: &str = "127.0.0.1:5001";
 pub(crate) struct Page {
     pub(crate) at: Instant,
     pub(crate) is_firing: bool,
-    /// The key of its group, which a pager shows as one incident.
+    /// The key of the alert's Alertmanager group, which a pager shows as one incident.
     pub(crate) group: String,
     pub(crate) is_group_firing: bool,
     pub(crate) labels: Value,
@@ -50,23 +50,24 @@ impl Alertmanager {
     }
 }
 
-/// The Alertmanagers and the receiver end when this value is dropped.
+/// The Alertmanagers and the receiver stop when this value is dropped.
 pub(crate) struct Pager {
     /// `host:port` of each Alertmanager.
     pub(crate) addresses: Vec<String>,
     pages: watch::Receiver<Vec<Page>>,
-    /// The one that has run longest comes first.
+    /// Ordered by start time, oldest first.
     alertmanagers: Vec<Alertmanager>,
     _receiver: JoinSet<()>,
 }
 
 impl Pager {
-    /// Starts one Alertmanager and the receiver, with their files in this folder.
+    /// Starts one Alertmanager and the receiver, with their files in this directory.
     pub(crate) async fn start(dir: &Path) -> io::Result<Self> {
         Self::start_cluster(dir, 1, CONFIGURATION).await
     }
 
-    /// Does the same for a cluster. Its members notify only after their gossip has settled.
+    /// Starts a cluster of Alertmanagers and the receiver. The instances only notify once their gossip has
+    /// settled.
     pub(crate) async fn start_cluster(dir: &Path, instances: usize, configuration: &str) -> io::Result<Self> {
         let program = on_path("prometheus-alertmanager").or_else(|| on_path("alertmanager"));
         let program = program.ok_or_else(|| io::Error::other("there is no Alertmanager on PATH"))?;
@@ -121,7 +122,7 @@ impl Pager {
         self.paged_with("peer", peer, since).await
     }
 
-    /// Does the same for a page with this label.
+    /// Waits for a page with this label value. Returns how long after `since` it came.
     pub(crate) async fn paged_with(
         &mut self,
         label: &str,

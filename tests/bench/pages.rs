@@ -1,5 +1,6 @@
-//! From kill -9 to the receiver behind a real Alertmanager. One `run` and one `forward` get a single address,
-//! the shipped user, and the variables of the shipped units.
+//! Measures the time from `kill -9` to a notification through a real Alertmanager. One watcher and one
+//! forwarder run with a single server address, the shipped user, and the variables of the shipped systemd
+//! units.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -29,9 +30,10 @@ enum Situation {
     LateJoiner,
     Balancer,
     Second,
-    /// A majority of this many servers. The watcher's own is not among them, so only a poll shows it.
+    /// A majority of a cluster of this size crashes. The watcher's own server survives, so only a poll
+    /// reveals the crash.
     Majority(usize),
-    /// Each of three servers has a sidecar.
+    /// A host freezes, including its watcher. Each of the three servers has a watcher.
     FrozenHost,
 }
 
@@ -47,7 +49,7 @@ const SITUATIONS: [(Situation, &str); 9] = [
     (Situation::FrozenHost, "none, but a host freezes after a rolling restart"),
 ];
 
-/// Measures the situations whose name holds `only`. In every other round the victim leads the meta group.
+/// Measures the situations whose name contains `only`. In every other round the victim leads the meta group.
 pub(crate) async fn run(rounds: usize, only: &str) -> io::Result<()> {
     print_line("| kill -9 of | median | longest | rounds |\n|---|---|---|---|")?;
     for (situation, name) in SITUATIONS.into_iter().filter(|(_, name)| name.contains(only)) {
@@ -94,7 +96,7 @@ async fn measure(situation: Situation, leads: bool) -> io::Result<Duration> {
         | Situation::FrozenHost => std::slice::from_ref(&own),
     };
     let mut watch = cluster.observe(Watching::default()).await?;
-    // The first victim of two is s3, which must not lead.
+    // When two servers crash in turn, s3 goes first, and it must not be the leader.
     let fits = |leader: String| {
         victims.contains(&leader) == leads && (situation != Situation::Second || leader != "s3")
     };
@@ -112,7 +114,7 @@ async fn measure(situation: Situation, leads: bool) -> io::Result<Duration> {
     let killed = Instant::now();
     victims.iter().try_for_each(|victim| cluster.kill(victim))?;
     let took = match victims {
-        // The second crash is part of the lost quorum, which pages for it.
+        // A second crash loses the quorum, so it pages as META_006 rather than for the peer.
         [victim] if situation != Situation::Second => pager.paged(victim, killed).await,
         _ => pager.paged_with("alertname", "META_006", killed).await,
     };
@@ -122,8 +124,8 @@ async fn measure(situation: Situation, leads: bool) -> io::Result<Duration> {
     took
 }
 
-/// Restarts each server under its sidecar. Then freezes the server to which the active watcher is connected,
-/// together with the sidecar of that host.
+/// Restarts each server while its sidecar keeps running. Then freezes the server to which the active watcher
+/// is connected, together with the sidecar of that host.
 async fn freeze_host(leads: bool) -> io::Result<Duration> {
     let mut site = Site::prepare(Situation::FrozenHost).await?;
     let mut pager = Pager::start(&site.cluster.dir()).await?;
@@ -166,12 +168,12 @@ async fn freeze_host(leads: bool) -> io::Result<Duration> {
     took
 }
 
-/// The servers, and the way to them.
+/// The cluster, and the flags and load balancer through which metawatch connects to it.
 struct Site {
     cluster: Cluster,
     flags: Vec<String>,
     _balancer: JoinSet<()>,
-    /// Advertised addresses at which every attempt hangs.
+    /// Advertised addresses at which every connection attempt hangs.
     _unreachable: Vec<TcpListener>,
 }
 
@@ -191,7 +193,7 @@ impl Site {
             let [cert, key] = ["cert.pem", "key.pem"].map(|name| cluster.dir().join(name));
             fs::write(&cert, named.cert.pem())?;
             fs::write(&key, named.signing_key.serialize_pem())?;
-            // Only the harness goes without TLS.
+            // `allow_non_tls` is only for the harness's own clients.
             own = format!("tls {{ cert_file: {cert:?}, key_file: {key:?} }}\nallow_non_tls: true\n");
             url = url.replace("nats://127.0.0.1", "tls://localhost");
             flags.push(format!("--tlsca={}", cert.display()));
@@ -237,7 +239,7 @@ impl Site {
     }
 }
 
-/// Hands connections to the servers in turn, to dead ones too.
+/// A round-robin load balancer without health checks, which also picks dead servers.
 async fn balance(listener: TcpListener, servers: String) {
     for server in servers.split(',').cycle() {
         let Ok((mut client, _)) = listener.accept().await else { return };

@@ -8,12 +8,12 @@ use tokio::process::Child;
 
 use crate::tools::{Tool, on_path};
 
-/// Who pages for a server.
+/// Which components page for an offline server.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Sources {
-    /// The configuration is unchanged.
+    /// The shipped configuration, which drops the Prometheus alerts that duplicate the forwarders' alerts.
     Forwarders,
-    /// It lacks the line that drops the rules' alerts about servers, like that of a user who has not copied it.
+    /// The configuration of a user who has not copied the relabel rule that drops the duplicates.
     ForwardersAndRules,
 }
 
@@ -24,7 +24,7 @@ pub(crate) struct Prometheus {
 }
 
 impl Prometheus {
-    /// Starts it in `dir`, with the files in `deploy`.
+    /// Starts Prometheus in `dir`, with the files in `deploy`.
     pub(crate) fn start(
         dir: &Path,
         deploy: &Path,

@@ -1,6 +1,7 @@
-//! Stops behind `ok-to-stop --keep-messages` after random faults, with an application as the judge.
+//! Injects random faults, stops servers whenever `ok-to-stop --keep-messages` allows it, and checks what an
+//! application loses.
 //!
-//! A seed fixes the choices of the benchmark, but not those of the servers, such as where a replica goes.
+//! A seed fixes the benchmark's choices but not the servers', such as where a replica is placed.
 
 mod ack_log;
 pub(crate) mod busy;
@@ -28,7 +29,7 @@ use system::System;
 use workload::Kind;
 
 pub(crate) const VERSIONS: [&str; 4] = ["2.10.25", "2.12.8", "2.14.6", "2.15.1"];
-/// The stops with each version.
+/// How many stops are made with each server version.
 const STOPS: usize = 50;
 /// How often a cluster that does not recover is replaced before the benchmark gives up.
 const CLUSTERS_MAX: usize = 8;
@@ -37,14 +38,14 @@ const CLUSTERS_MAX: usize = 8;
 enum Finding {
     /// Messages are gone after an allowed stop.
     Lost,
-    /// A stream of three or more replicas took no messages while the server was down.
+    /// A stream of three or more replicas accepted no messages while the server was down.
     NoQuorum,
-    /// It took them again, but too late.
+    /// A stream accepted messages again while the server was down, but only after more than `GAP_MAX`.
     Slow,
-    /// The gate stayed closed on a healthy system.
+    /// `ok-to-stop` kept refusing on a healthy system.
     Closed,
     Impact,
-    /// Messages are gone that no stop can have taken.
+    /// Messages were lost because of the injected fault, not because of a stop.
     LostByFault,
     /// Streams did not recover although all servers ran.
     Replaced,
@@ -52,15 +53,14 @@ enum Finding {
     Abandoned,
 }
 
-/// What is to be run.
 pub(crate) struct Plan<'a> {
     pub(crate) seed: u64,
     pub(crate) percent: usize,
-    /// How often the busy system is rolled.
+    /// How many rolling restarts `--busy` makes.
     pub(crate) rolls: usize,
-    /// Only faults whose name holds this are made.
+    /// Only faults whose name contains this text are injected.
     pub(crate) fault: &'a str,
-    /// The folder for the evidence of each finding.
+    /// The directory for the evidence of each finding.
     pub(crate) record: Option<&'a Path>,
 }
 
@@ -76,7 +76,7 @@ struct Tally {
     impacts: usize,
     gaps: Samples,
     opened: Samples,
-    /// The kinds, storages and numbers of replicas that met a stop.
+    /// The combinations of stream kind, storage and replica count that a stop has affected.
     covered: BTreeSet<(Kind, bool, usize)>,
     messages: BTreeMap<Finding, usize>,
     findings: Vec<(Finding, String)>,

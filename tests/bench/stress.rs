@@ -17,14 +17,13 @@ use crate::observer::{AWAY, Away};
 const BUSY: usize = 16;
 /// The longest pause of a server and the longest hang of a disk, in milliseconds.
 const PAUSE_MAX: u64 = 2_900;
-/// The longest time for which new routes are refused, in milliseconds. Servers try again after a second.
+/// The longest time for which new routes are rejected, in milliseconds. Servers try again after a second.
 const FLAP_MAX: u64 = 500;
 /// After this time the servers have decided which routes they keep.
 const SETTLED: Duration = Duration::from_secs(10);
-/// A request without an answer is dropped after this time. The next round asks again.
+/// The timeout of a step-down request. A later round tries again.
 const WAIT_LIMIT: Duration = Duration::from_secs(10);
 
-/// The kind of stress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stress {
     /// Restarts, crashes with an immediate restart, elections, new streams.
@@ -32,7 +31,7 @@ pub(crate) enum Stress {
     /// Servers are frozen for up to 2.9 s: sometimes one, sometimes two at once, sometimes one while the
     /// leader changes.
     Pauses,
-    /// All routes of a server are reset, and refused for up to 0.5 s.
+    /// All routes of a server are reset, and rejected for up to 0.5 s.
     Flaps,
     /// 16 busy processes next to the servers, elections, new streams.
     Load,
@@ -78,14 +77,14 @@ pub(crate) struct Scene {
     durations: RandomDurations,
     round: usize,
     counts: Counts,
-    /// Which servers were away, and when.
+    /// Which servers were down, and when.
     pub(crate) away: Vec<Away>,
     app: async_nats::Client,
-    /// The numbers of the existing streams: from the first one up to the second.
+    /// The range of numbers in the names of the existing streams.
     streams: (usize, usize),
     pub(crate) cluster: Cluster,
     busy: Busy,
-    // Declared after the cluster, because the servers must end before their disks.
+    // Declared after the cluster, so that the servers stop before their disks are unmounted.
     disks: Vec<(String, Option<Disk>)>,
     _dir: TempDir,
 }
@@ -147,8 +146,8 @@ impl Scene {
         Ok(version.unwrap_or("?").to_owned())
     }
 
-    /// Starts everything that lasts during the whole test. The servers must have connected before, because
-    /// servers that connect over slow routes close them as duplicates of each other (seen on 2.12.8).
+    /// Starts the continuous part of the stress. The servers must have connected before, because servers that
+    /// connect over slow routes close them as duplicates of each other (seen on 2.12.8).
     pub(crate) async fn begin(&mut self) -> io::Result<()> {
         match self.stress {
             Stress::Load => self.busy = Busy::start(BUSY)?,
@@ -180,7 +179,7 @@ impl Scene {
         Ok(())
     }
 
-    /// Ends the stress and waits until all is well.
+    /// Ends the stress and waits until the cluster is healthy.
     pub(crate) async fn end(&mut self) -> io::Result<()> {
         self.busy = Busy::default();
         if self.stress == Stress::Wan {
@@ -230,7 +229,7 @@ impl Scene {
         Ok(())
     }
 
-    /// Freezes one server, or two, or one while the leader hands over and takes the lead again.
+    /// Freezes one or two servers, sometimes during a leader election.
     async fn pause(&mut self) -> io::Result<()> {
         let names = self.cluster.names();
         let mut one = || self.durations.between(0, names.len() as u64).as_millis() as usize;
@@ -292,7 +291,7 @@ impl Scene {
         if done { Ok(()) } else { Err(io::Error::other("the disk cannot be frozen")) }
     }
 
-    /// A pause that took longer than intended is an outage.
+    /// Counts a pause, and records it as an outage if it took longer than intended.
     fn note(&mut self, names: &[String], from: Instant) {
         self.counts.pauses += names.len();
         if from.elapsed() >= AWAY {
@@ -304,7 +303,7 @@ impl Scene {
 
     async fn elect(&mut self) {
         let limit = match self.stress {
-            // The pause continues in the meantime and must end in time.
+            // A server is frozen during this request, and must be resumed on time.
             Stress::Pauses => Duration::from_millis(500),
             Stress::None | Stress::Flaps | Stress::Load | Stress::Wan | Stress::Disk => WAIT_LIMIT,
         };
@@ -331,7 +330,7 @@ impl Scene {
             }
             self.app.flush().await.ok()
         };
-        // What is not sent at once is sent when the server resumes.
+        // If the server is frozen, the client sends the remaining requests when it resumes.
         tokio::time::timeout(Duration::from_millis(500), asked).await.ok();
         self.streams = (new.start, new.end);
         self.counts.streams += streams;

@@ -19,15 +19,15 @@ pub(crate) fn metawatch() -> io::Result<PathBuf> {
     std::path::absolute(named.unwrap_or_else(|| env!("CARGO_BIN_EXE_metawatch").into()))
 }
 
-/// Returns the flags with which a watcher reports each fault by itself. Otherwise it would take a benchmark's
-/// rounds for a crash loop or for flapping, and hold the alert open.
+/// Returns the flags with which a watcher reports each fault by itself. Otherwise it would mistake a
+/// benchmark's rounds for a crash loop or for flapping, and hold the alert open.
 pub(crate) fn flags_for_repeated_faults() -> [String; 2] {
     let checks = CHECKS.iter().filter(|check| check.usual && check.code != "META_103");
     let codes: Vec<&str> = checks.map(|check| check.code).collect();
     [format!("--checks={}", codes.join(",")), "--flap-window=0s".to_owned()]
 }
 
-/// Returns the folder of the shipped files.
+/// Returns the directory of the shipped files.
 pub(crate) fn deploy() -> &'static Path {
     Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/examples/deploy"))
 }
@@ -61,7 +61,7 @@ impl Tool {
     }
 }
 
-/// Prepares a command: no output, an empty environment, and ended together with this process.
+/// Gives a command no input or output and a minimal environment, and kills its process on drop.
 pub(crate) fn prepare(command: &mut Command, home: &Path) {
     command.env_clear().env("HOME", home).env("PATH", std::env::var_os("PATH").unwrap_or_default());
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true);

@@ -1,7 +1,8 @@
-//! Cases that operators reported, and similar ones: the expected answer, next to what metawatch says.
+//! Compares metawatch's output with the expected result, for outages that operators reported and similar
+//! ones.
 //!
-//! `tests/data/cases/README.md` explains the files. `CASE=name cargo test --test metawatch cases` runs only the
-//! cases whose names contain `name`, and shows their events.
+//! `tests/data/cases/README.md` explains the files. `CASE=name cargo test --test metawatch cases` runs only
+//! the cases whose names contain `name`, and prints their events.
 
 mod expectations;
 
@@ -37,13 +38,13 @@ impl Case {
     }
 }
 
-/// Returns the cases, each played once for all tests. `cargo test` takes one in ten.
+/// Returns the cases, which are played once and shared by all tests. `cargo test` uses one case in ten.
 pub(crate) fn all() -> &'static [Case] {
     static ALL: LazyLock<Vec<Case>> = LazyLock::new(play_all);
     &ALL
 }
 
-/// Returns the recordings with the answers of the table, and the scenarios with their own answers.
+/// Plays the recordings listed in `answers.txt`, and the scenarios, whose expectations are in their headers.
 fn play_all() -> Vec<Case> {
     let table = std::fs::read_to_string(path("cases/answers.txt")).expect("the table of answers");
     let only = std::env::var("CASE").unwrap_or_default();
@@ -55,7 +56,7 @@ fn play_all() -> Vec<Case> {
     of_recordings.chain(one_in(step, scenarios).map(|file| scenario(file))).collect()
 }
 
-/// Returns the case of a recording, or of replies without a recording.
+/// Loads a case from a gzipped recording or from a file of raw replies.
 fn recorded(name: String, expectation: Expectation) -> Case {
     let file = path(&format!("cases/{name}"));
     let input = if name.ends_with(".gz") {
@@ -67,7 +68,7 @@ fn recorded(name: String, expectation: Expectation) -> Case {
     Case { name, expectation, input, reported, observation: OnceLock::new() }
 }
 
-/// Returns the events that `replay` publishes for a recording. Replies without a recording have none.
+/// Returns the events that `replay` prints for this input.
 fn reported(input: &str) -> Vec<ReportedEvent> {
     let mut first = None;
     let events = run(&["replay", "-", "--format", "json"], input);

@@ -1,4 +1,4 @@
-//! Every command that an alert suggests is one that its program accepts.
+//! Checks that metawatch and the nats CLI accept every command that an alert suggests.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -12,8 +12,8 @@ use super::metawatch;
 use crate::core::scenarios;
 use crate::support::skipped;
 
-/// Returns the commands in the events of all scenarios, those that the source of the advice names, and those with
-/// arguments.
+/// Collects the suggested commands from the scenarios' events, from the string literals in `decide/advice`,
+/// and from two pieces of advice that build their arguments at run time.
 fn suggested() -> BTreeSet<String> {
     let events = scenarios::all().iter().flat_map(|(_, played)| &played.events);
     let explained = events.filter_map(|it| json!(it.document())["explain"].as_str().map(str::to_owned));
@@ -44,7 +44,7 @@ fn suggested() -> BTreeSet<String> {
     commands
 }
 
-/// Returns the address of a port that takes no connection.
+/// Returns a local address that nothing listens on.
 fn closed_port() -> String {
     crate::fixtures::http::free_address().to_string()
 }

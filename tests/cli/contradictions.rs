@@ -1,5 +1,6 @@
-//! Searches all output for statements that cannot both be true: events and reports of `check` and `view`, for
-//! all scenarios, recordings and cases.
+//! Searches all output for statements that cannot both be true, such as "s3 is offline" next to "3 of 3 peers
+//! online". It covers the events and the reports of `check` and `view`, for all scenarios, recordings and
+//! cases.
 
 mod everywhere;
 mod rules;
@@ -14,24 +15,24 @@ use serde_json::Value;
 
 use statement::Statement;
 
-/// The true state in the epoch that an answer is about, taken from the replies themselves. Answers can also
-/// be checked without it, but then fewer contradictions are found.
+/// The true state in one epoch, read directly from the replies. Statements can also be checked without it,
+/// but fewer contradictions are then found.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Truth {
-    /// The enabled members that answered, by domain and name.
+    /// The peers that responded with JetStream enabled, by domain and name.
     responded: BTreeSet<(String, String)>,
-    /// The cluster of each server that has answered so far.
+    /// The cluster of each server that has responded so far.
     clusters: BTreeMap<(String, String), String>,
-    /// Periods (from, to) of more than 3 intervals in which no server answered.
+    /// Periods (from, to) of more than 3 intervals in which no server responded.
     blind: Vec<(i64, i64)>,
 }
 
-/// Returns how an event contradicts itself or the truth; empty if it does not.
+/// Returns the ways in which an event contradicts itself or the true state.
 pub(crate) fn contradictions(event: &AlertEvent, truth: Option<&Truth>) -> Vec<String> {
     rules::all(&Statement::of_event(event), truth)
 }
 
-/// Does the same for a report of `check --format json`, for each finding and for all of them together.
+/// Returns the contradictions in a report of `check --format json`, within each finding and between them.
 pub(crate) fn contradictions_of_report(report: &Value, truth: Option<&Truth>) -> Vec<String> {
     let statements = Statement::of_report(report);
     let mut found: Vec<String> =
@@ -40,7 +41,7 @@ pub(crate) fn contradictions_of_report(report: &Value, truth: Option<&Truth>) ->
     found
 }
 
-/// Returns the truth of each epoch of a recording, with the time at which the epoch opened.
+/// Returns the opening time and the true state of each epoch in a recording.
 fn truths(recording: &str) -> Vec<(i64, Truth)> {
     let mut truth = Truth::default();
     let mut last_heard: Option<i64> = None;
@@ -54,7 +55,7 @@ fn truths(recording: &str) -> Vec<(i64, Truth)> {
         for reply in &replies {
             let text = |key: &str| reply["server"][key].as_str().unwrap_or_default().to_owned();
             let key = (text("domain"), text("name"));
-            // A server outside the groups may have the same name as a member.
+            // A server that is in no meta group may have the same name as a peer.
             if reply["data"]["meta_cluster"].is_object() {
                 truth.responded.insert(key.clone());
                 truth.clusters.insert(key, text("cluster"));
@@ -85,7 +86,7 @@ fn interval_ns(epochs: &[Value]) -> i64 {
     spacings.get(spacings.len() / 2).copied().unwrap_or(0).max(1_000_000_000)
 }
 
-/// Returns the truth of the epoch in which an event was published.
+/// Returns the true state in the epoch in which an event was published.
 fn truth_at<'a>(truths: &'a [(i64, Truth)], event: &AlertEvent) -> Option<&'a Truth> {
     let at = parse_wall_ns(&event.timestamp)?;
     truths.iter().rfind(|(opened, _)| *opened <= at).map(|(_, truth)| truth)

@@ -1,4 +1,4 @@
-//! The files for running metawatch in production: they use only what exists, and agree with each other.
+//! Checks that the shipped deployment files are valid and consistent with each other and with the binary.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -20,7 +20,7 @@ fn shipped(name: &str) -> String {
     fs::read_to_string(&file).unwrap_or_else(|error| panic!("{}: {error}", file.display()))
 }
 
-/// Returns the output of a command. If the program is not installed, says what is skipped.
+/// Runs a command. If the program is not installed, reports the check as skipped and returns `None`.
 fn output(command: &mut Command, what: &str) -> Option<Output> {
     let output = command.output().ok();
     if output.is_none() {
@@ -35,7 +35,7 @@ fn metawatch(arguments: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// Returns all files in a folder and its subfolders.
+/// Returns all files below a directory, recursively.
 fn files(dir: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir).unwrap() {
@@ -222,8 +222,9 @@ fn alertmanager_routes_to_right_receiver() {
     }
 }
 
-/// A member of a cluster notifies of the alerts as they were before its wait. If the first member has sent an end
-/// meanwhile, that is a new page. `bench alertmanagers` counts the pages of a real cluster.
+/// Each Alertmanager in a cluster waits for those before it, and then sends the alerts as they were before
+/// the wait. If the first instance has sent a resolution in the meantime, that pages again.
+/// `bench alertmanagers` counts the pages of a real cluster.
 #[test]
 fn group_interval_exceeds_alertmanager_peer_wait() {
     let mut alertmanager = Command::new("prometheus-alertmanager");
@@ -238,7 +239,8 @@ fn group_interval_exceeds_alertmanager_peer_wait() {
     assert!(shortest > wait, "the third member waits {wait:?}, but a group only {shortest:?}");
 }
 
-/// In the group of its first page, it would wait for `group_interval`, and ignore `group_wait`.
+/// A recurring fault needs a new Alertmanager group. In its old group, the page would wait for
+/// `group_interval` instead of `group_wait`.
 #[test]
 fn alertmanager_groups_by_flap_count() {
     let route = shipped("alertmanager.yml");
@@ -247,7 +249,8 @@ fn alertmanager_groups_by_flap_count() {
     assert!(!groups.is_empty() && groups.iter().all(|labels| labels.contains("flaps")), "{groups:?}");
 }
 
-/// Prometheus repeats an end for 15 minutes. In the same group, a forwarder's next page would wait behind it.
+/// Prometheus repeats a resolution for 15 minutes, which would delay a forwarder's next page if they shared
+/// an Alertmanager group.
 #[test]
 fn alertmanager_groups_by_alertname() {
     let route = shipped("alertmanager.yml");
@@ -256,7 +259,7 @@ fn alertmanager_groups_by_alertname() {
     assert!(!groups.is_empty() && groups.iter().all(|labels| labels.contains("alertname")), "{groups:?}");
 }
 
-/// After a silenced end, the next crash pages only with the repetition.
+/// If a silence has suppressed a resolution, the next crash only pages after `repeat_interval`.
 #[test]
 fn repeat_interval_matches_manual() {
     let route = shipped("alertmanager.yml");
@@ -288,7 +291,7 @@ fn relabel_drops_only_forwarded_alerts() {
     }
 }
 
-/// A name that works unchanged would be shared by all systems, and each would end the pages of the others.
+/// If the files had a working default name, all systems would share it and resolve each other's alerts.
 #[test]
 fn kubernetes_files_require_system_name() {
     let variable = Regex::new(r#"METAWATCH_SYSTEM(?:, value)?: "(.*)""#).unwrap();

@@ -1,4 +1,4 @@
-//! Recordings, captures and bare replies, from files and from stdin.
+//! Reading recordings, captures and raw replies from files and from stdin.
 
 #[cfg(unix)]
 mod limits;
@@ -86,13 +86,13 @@ fn unreadable_lines_reported_and_skipped() {
         &["line 1", "error: stdin contains no readable poll", "hint: "],
     );
     check(&["view", "--from", "-"], "nonsense\n", 1, &[], &["line 1", "error: ", "hint: "]);
-    // It is not clear when a reply among epochs was sent.
+    // A raw reply between recorded epochs is skipped, because it is unclear which epoch it belongs to.
     let mixed = timeline() + &lines(&healthy()[..1]);
     let words = ["line 16: a server reply outside a recorded poll", "15 polls, 1 unreadable line, 2 events"];
     check(&["replay", "-"], &mixed, 0, &[], &words);
 }
 
-/// Runs a command with input that need not be text.
+/// Runs a command with arbitrary bytes on stdin.
 fn feed(arguments: &[&str], input: &[u8]) -> super::CommandOutput {
     let home = tempfile::tempdir().expect("a directory");
     let path = home.path().join("input");
@@ -114,7 +114,7 @@ fn reads_gzip_input() {
     let path = home.path().join("recording.ndjson.gz");
     let timeline_text = timeline();
     let (first, second) = timeline_text.split_at(timeline_text.find('\n').expect("a line") + 1);
-    // Two parts, one after the other, as `gzip -c >>` produces them.
+    // Two concatenated gzip streams, as `gzip -c >>` produces them.
     let packed = [gzip(first), gzip(second)].concat();
     std::fs::write(&path, &packed).expect("a file");
     let path = path.to_str().expect("UTF-8");
@@ -198,12 +198,12 @@ fn raw_replies_form_one_epoch() {
     for input in [lines(&healthy()), format!("{pretty}{concatenated}"), format!("{concatenated}\n\n{pretty}")]
     {
         let output = check(&["view", "--from", "-"], &input, 0, &["3 of 3 servers responded"], &[]);
-        // The replies' own times give the time of the epoch.
+        // The epoch's time is derived from the timestamps in the replies.
         assert!(output.out.contains("at 2026-11-22T20:43:42.300Z"), "{output:?}");
     }
 }
 
-/// Returns a text as PowerShell saves the output of a program.
+/// Encodes text as PowerShell does when it redirects output: UTF-16 with a BOM and CRLF.
 fn utf16(text: &str) -> Vec<u8> {
     let text = format!("\u{feff}{}", text.replace('\n', "\r\n"));
     text.encode_utf16().flat_map(u16::to_le_bytes).collect()
@@ -296,8 +296,8 @@ fn directory_as_output_path_is_rejected() {
 
 #[test]
 fn replay_reads_or_infers_interval() {
-    // One epoch every 10 s. With the default interval of 2 s, each gap would be too long, and all time
-    // measurements would start again.
+    // One epoch every 10 s. If replay assumed the default interval of 2 s, every pause would look like an
+    // interruption and reset the timers.
     let silent = |second: u64| epoch(second, &healthy()[..2]);
     let slow: String =
         (0..6).map(|n| if n < 2 { epoch(n * 10, &healthy()) } else { silent(n * 10) }).collect();

@@ -1,4 +1,5 @@
-//! `--group` shows what is about the selected groups, and the released functions agree with the commands.
+//! Checks that `--group` shows only what concerns the selected groups, and that the library's report
+//! functions agree with the commands.
 
 use std::time::Duration;
 
@@ -45,14 +46,14 @@ fn listing_itself() -> Vec<Value> {
     replies
 }
 
-/// A second server answers as `s2`.
+/// Returns healthy replies, plus one from a second server that is also named `s2`.
 fn with_duplicate_name() -> Vec<Value> {
     let mut namesake = peer_reply("s2", Some("s1"), 3, &[]);
     namesake["server"]["id"] = json!("Nother");
     [healthy(), vec![namesake]].concat()
 }
 
-/// Returns one recording for each kind of remark about `b`, and some words of the remark.
+/// Returns one recording for each kind of remark about group `b`, with part of the remark's text.
 fn remarks_about_b() -> Vec<(String, &'static str)> {
     let changed = |change: fn(&mut Vec<Value>)| {
         let mut replies = healthy();
@@ -94,7 +95,7 @@ fn remarks_scoped_despite_same_server_names() {
 
 #[test]
 fn warning_affects_only_own_group() {
-    // Both groups have a run with this id, so not even the id in the warning tells them apart.
+    // Both groups have a server with this ID, so not even the ID in the warning identifies the group.
     let mut replies = [in_domain("a", healthy()), in_domain("b", with_duplicate_name())].concat();
     replies[1]["server"]["id"] = json!("Ns2b");
     let output = run(&["view", "--from", "-", "--format", "json", "--problems"], &recording(&replies, &[]));
@@ -151,7 +152,7 @@ fn library_output_matches_cli() {
             assert_eq!(nagios::page(&brief), output("check", "nagios"));
             assert_eq!(text::page(&brief, plain), output("check", "text"));
             assert_eq!(table::report(&step, Shown::All, plain), output("view", "table"));
-            // Only the command has the series of streams and consumers.
+            // The command adds metrics for streams and consumers, which the library function omits.
             let (page, printed) = (prometheus::page(&whole), output("check", "prometheus"));
             let rest = printed.strip_prefix(&page).expect("the same beginning");
             assert!(rest.starts_with("# HELP metawatch_streams_unavailable "), "{rest}");

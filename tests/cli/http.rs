@@ -1,4 +1,4 @@
-//! The HTTP side, with clients that behave and clients that do not.
+//! The HTTP server, with both normal and misbehaving clients.
 
 #![allow(clippy::disallowed_methods, reason = "how long a client is borne is real time")]
 
@@ -175,7 +175,8 @@ async fn concurrent_scrapes_are_complete() {
         server.publish(None, Some(numbers.clone()));
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    // The scrapers share this thread. Parsing a page would keep the others waiting until the server gives up on them.
+    // Parse only afterwards. The scrapers share this thread, so parsing would stall them until the server
+    // timed them out.
     for scraper in scrapers {
         for response in scraper.await.unwrap() {
             let (head, page) = response.split_once("\r\n\r\n").unwrap();
@@ -265,7 +266,7 @@ async fn rejects_oversized_or_malformed_requests() {
         let response = send_raw(address, bytes).await;
         assert!(response.is_empty() || response.starts_with("HTTP/1.1 400"), "{response}");
     }
-    // The server does not read a body: it answers and closes the connection.
+    // The server does not wait for a request body: it responds and closes the connection.
     let body = get(address, "GET /status.json", "Content-Length: 10000000000\r\n").await;
     assert_response(&body, 200, &["null"]);
     let chunked = get(address, "GET /status.json", "Transfer-Encoding: chunked\r\n").await;
@@ -306,7 +307,7 @@ async fn connection_flood_is_limited() {
     let before = resident();
     let mut open = Vec::new();
     for _ in 0..1_000 {
-        // These are more connections than fit into the queue, so they are made one after the other.
+        // Connect sequentially, because this many connections would overflow the listen backlog.
         if let Ok(Ok(stream)) = timeout(Duration::from_secs(2), TcpStream::connect(server.address())).await {
             open.push(stream);
         }
@@ -323,7 +324,7 @@ async fn connection_flood_is_limited() {
             Ok(Ok(_)) if &part == b"HTTP/1.1 200" => accepted += 1,
             Ok(Ok(_)) if &part == b"HTTP/1.1 503" => rejected += 1,
             Ok(Ok(_)) => panic!("{}", String::from_utf8_lossy(&part)),
-            // Closed without an answer.
+            // The server closed the connection without a response.
             Ok(Err(_)) => rejected += 1,
             Err(_) => panic!("no answer and no end"),
         }
@@ -353,7 +354,8 @@ async fn slow_clients_do_not_block_probes() {
     }
 }
 
-/// Runs a test in a process of its own, whose memory no other test shares. Returns `false` in that process.
+/// Reruns a test in a child process, so that other tests don't affect its memory use. Returns `false` in the
+/// child.
 fn has_passed_in_another_process(test: &str) -> bool {
     const IS_ALONE: &str = "METAWATCH_TEST_IS_ALONE";
     if std::env::var_os(IS_ALONE).is_some() {
@@ -382,7 +384,7 @@ async fn event_stream_sends_every_epoch() {
     let mut part = [0; 65_536];
     let mut test_watcher = test_watcher(1);
     for number in 0..5 {
-        // Before the first epoch there is no status, and the page is told so.
+        // Before the first epoch, the server sends `null` as the status.
         let mut words = "event: status\ndata: null".to_owned();
         if number > 0 {
             server.publish(Some(test_watcher.status()), None);
@@ -412,7 +414,7 @@ async fn stalled_event_stream_is_dropped() {
     let mut stuck = TcpStream::connect(server.address()).await.unwrap();
     stuck.write_all(b"GET /events HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
     let began = Instant::now();
-    // This client reads nothing. What it is sent fills its buffers and then waits.
+    // The client never reads, so its socket buffers fill up and the server's writes block.
     let mut published = 0;
     while began.elapsed() < Duration::from_secs(18) {
         server.publish(Some(status.clone()), None);
@@ -421,7 +423,7 @@ async fn stalled_event_stream_is_dropped() {
     }
     assert!(published > 300, "publishing waits for nobody: {published}");
     assert_response(&get(server.address(), "GET /status.json", "").await, 200, &[r#""status":"OK""#]);
-    // What was already sent arrives, and then the connection ends.
+    // The buffered data arrives, and then the connection must be closed.
     read_to_end(&mut stuck).await;
 }
 

@@ -1,4 +1,4 @@
-//! The pages of the manual, and the runbook as the program prints it.
+//! Checks the manual's links, and the runbook as `metawatch explain` prints it.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -17,12 +17,12 @@ fn documents() -> Vec<PathBuf> {
     ["", ".github", "docs", "docs/internals", "examples"].map(documents_in).concat()
 }
 
-/// Returns the page without its code blocks.
+/// Returns a document's text without its code blocks.
 fn prose(document: &Path) -> String {
     fs::read_to_string(document).unwrap().split("```").step_by(2).collect()
 }
 
-/// Returns the anchors that GitHub gives to the headings of a page.
+/// Returns the anchors that GitHub gives to the headings of a document.
 fn anchors(document: &Path) -> Vec<String> {
     let anchor = |heading: &str| {
         let kept = heading.chars().filter(|c| c.is_alphanumeric() || " -_".contains(*c));
@@ -97,7 +97,7 @@ fn explain_prints_entry_or_cause() {
     let words = ["metawatch ok-to-stop", "Cause: crashed,", "systemctl status nats-server", "dmesg -T"];
     let one = check(&["explain", "META_001", "crashed"], "", 0, &words, &[]);
     assert_eq!(one.out.matches("Cause:").count(), 1, "{}", one.out);
-    // A page may name the cause of any alert.
+    // A notification may suggest `explain` with a cause for any check, not only META_001.
     check(&["explain", "META_006", "too_few_members"], "", 0, &["nats server cluster rescue"], &[]);
 }
 
@@ -120,7 +120,8 @@ fn explain_keeps_released_procedures() {
     }
 }
 
-/// The gate says OK although replicas differ, so its exit code alone does not protect the fullest copy.
+/// `ok-to-stop` can succeed although replicas differ, so its exit code alone does not protect the replica
+/// with the most messages.
 #[test]
 fn procedures_warn_of_differing_replicas() {
     for entry in ["evacuate", "rebuild", "remove", "scale-down", "stale-voters"] {

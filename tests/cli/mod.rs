@@ -20,7 +20,8 @@ use serde_json::{Value, json};
 
 use crate::fixtures::program::{CommandOutput, finish, metawatch, run};
 
-/// Runs `metawatch` and checks the exit code and the words on both output streams.
+/// Runs `metawatch`, and asserts its exit code and that stdout and stderr contain the given texts and no
+/// control characters.
 fn check(arguments: &[&str], input: &str, code: i32, out: &[&str], err: &[&str]) -> CommandOutput {
     let output = run(arguments, input);
     assert_eq!(output.code, Some(code), "{arguments:?}: {output:?}");
@@ -36,7 +37,7 @@ fn check(arguments: &[&str], input: &str, code: i32, out: &[&str], err: &[&str])
     output
 }
 
-/// Returns a row of a leader's list.
+/// Returns a healthy entry of a leader's peer list, with the fields in `more` overridden.
 fn row(name: &str, more: Value) -> Value {
     let mut row = json!({"name": name, "peer": PeerId::of_server(name).as_str(), "current": true, "active": 500_000_000});
     for (key, value) in more.as_object().into_iter().flatten() {
@@ -45,13 +46,13 @@ fn row(name: &str, more: Value) -> Value {
     row
 }
 
-/// Returns what the server with this name reports about itself.
+/// Returns the `server` object with which a server identifies itself in a reply.
 fn server(name: &str) -> Value {
     json!({"name": name, "host": "127.0.0.1", "id": format!("N{name}"), "cluster": "c1", "ver": "2.14.6",
         "jetstream": true, "flags": 7, "seq": 9, "time": "2026-11-22T20:43:42.300Z"})
 }
 
-/// Returns the reply of a member that follows `leader`.
+/// Returns the JSZ reply of a peer that reports `leader` as the meta leader.
 fn peer_reply(name: &str, leader: Option<&str>, size: usize, rows: &[Value]) -> Value {
     let mut meta = json!({"name": "c1", "cluster_size": size});
     if let Some(leader) = leader {
@@ -64,7 +65,7 @@ fn peer_reply(name: &str, leader: Option<&str>, size: usize, rows: &[Value]) -> 
     json!({"server": server(name), "data": {"server_id": format!("N{name}"), "config": {}, "meta_cluster": meta}})
 }
 
-/// Returns replies as lines.
+/// Formats replies as newline-delimited JSON.
 fn lines(replies: &[Value]) -> String {
     replies.iter().map(|reply| format!("{reply}\n")).collect()
 }
@@ -75,7 +76,7 @@ fn epoch(second: u64, replies: &[Value]) -> String {
     format!("{}\n", json!({"v": 1, "epoch": second, "opened": opened, "elapsed_ms": 4, "replies": replies}))
 }
 
-/// Returns the replies of three healthy members.
+/// Returns the replies of three healthy peers.
 fn healthy() -> Vec<Value> {
     vec![
         peer_reply("s1", Some("s1"), 3, &[row("s2", json!({})), row("s3", json!({}))]),
@@ -84,7 +85,7 @@ fn healthy() -> Vec<Value> {
     ]
 }
 
-/// Returns the replies of three members. The third has this name, is flagged offline and does not answer.
+/// Returns the replies of a group of three, whose third peer `name` is flagged offline and does not respond.
 fn one_offline(name: &str) -> Vec<Value> {
     let offline = row(name, json!({"offline": true, "active": 600_000_000_000_u64}));
     vec![
@@ -93,8 +94,7 @@ fn one_offline(name: &str) -> Vec<Value> {
     ]
 }
 
-/// Returns a recording: healthy for five seconds, then the third member is flagged offline for five, then
-/// healthy for five.
+/// Returns a 15-second recording in which s3 is flagged offline for the middle five seconds.
 fn timeline() -> String {
     (0..15)
         .map(|second| epoch(second, &if (5..10).contains(&second) { one_offline("s3") } else { healthy() }))

@@ -1,5 +1,5 @@
-//! Inputs that show an outage, with random damage. Whatever is lost, doubled, swapped or of a wrong type:
-//! nothing panics, and a critical state never turns into health.
+//! Randomly corrupts inputs that show an outage. Whatever is lost, duplicated, reordered or of the wrong
+//! type, nothing may panic and the status must not become OK.
 //!
 //! `MUTATION=seed cargo test --test metawatch mutations` repeats one of the random histories.
 
@@ -19,13 +19,13 @@ use crate::core::recordings::{Line, lines};
 use crate::support::{Random, files, pipeline};
 use damage::{Damage, every_field};
 
-/// How many random histories `tests/run` plays. Each is a case with a few damages.
+/// How many random histories `tests/run` plays. Each is a case with a few mutations.
 const HISTORIES: u64 = 800;
 /// Inputs with more epochs are skipped here. Other tests play them once.
 const EPOCHS_MAX: usize = 40;
-/// On each capture, at most this many damages of one field are tried.
+/// The maximum number of single-field mutations to try on each capture.
 const DAMAGES_MAX: usize = 150;
-/// One of this many captures is used.
+/// Only one capture in this many is used.
 const CAPTURES_STEP: usize = 9;
 
 /// An input with a critical result.
@@ -33,7 +33,7 @@ struct Input {
     name: String,
     lines: Vec<Line>,
     interval: Duration,
-    /// The ids of all peers that it ever listed or showed.
+    /// The IDs of all peers that appear anywhere in the input.
     all_peers: BTreeSet<String>,
 }
 
@@ -48,7 +48,7 @@ impl Input {
     }
 }
 
-/// Returns the verdict on the last of these epochs.
+/// Plays the epochs, and returns the `check` report for the last one.
 fn final_report(lines: &[Line], interval: Duration) -> CheckReport {
     let mut pipeline = pipeline(interval);
     let steps = lines.iter().zip(1..).map(|(line, number)| line.play(&mut pipeline, number));
@@ -56,7 +56,7 @@ fn final_report(lines: &[Line], interval: Duration) -> CheckReport {
     CheckReport::new(&step, lines.len() as u64, pipeline.alert_table())
 }
 
-/// Turns replies without a recording into one epoch.
+/// Wraps raw replies in a single epoch.
 fn one_epoch(replies: Vec<Vec<u8>>) -> Vec<Line> {
     let opened_ns = crate::core::scenarios::BEGIN_NS;
     let elapsed = Duration::from_millis(5);
@@ -98,12 +98,12 @@ fn play_damaged(input: &Input, damaged: &[Line], done: &str) -> CheckReport {
     played.unwrap_or_else(|_| panic!("{}: a panic after {done}", input.name))
 }
 
-/// Returns the first errors.
+/// Formats the first 20 failures.
 fn first(wrong: &[String]) -> String {
     wrong.iter().take(20).map(String::as_str).collect::<Vec<_>>().join("\n")
 }
 
-/// One damaged field of one reply can hide a fault, but can never turn it into health.
+/// One corrupt field in one reply can make a fault uncertain, but must never make the status OK.
 #[test]
 #[ignore = "slow: tests/run runs it"]
 fn corrupt_field_never_turns_outage_ok() {
@@ -131,9 +131,8 @@ fn corrupt_field_never_turns_outage_ok() {
     assert!(wrong.is_empty(), "{} of {tried} damages:\n{}", wrong.len(), first(&wrong));
 }
 
-/// Several damages anywhere in a history. The result may only be health if the replies of the last epoch
-/// prove it by themselves: with a complete list of a leader that contains every peer ever listed, and an
-/// answer of each.
+/// Applies several mutations anywhere in a history. The status may only be OK if the last epoch proves it: a
+/// leader's complete list contains every peer that was ever listed, and each of them responds.
 #[test]
 #[ignore = "slow: tests/run runs it"]
 fn corrupt_recording_never_turns_outage_ok() {
@@ -163,7 +162,7 @@ fn corrupt_recording_never_turns_outage_ok() {
     assert!(wrong.is_empty(), "{} histories:\n{}", wrong.len(), first(&wrong));
 }
 
-/// Returns what is reported about each peer, in order.
+/// Returns the check, group, peer and verdict of each finding, sorted.
 fn verdicts(report: &CheckReport) -> Vec<String> {
     let finding = |finding: &metawatch::report::FindingReport| {
         let peer = finding.peer.as_ref().map_or("_", |peer| &peer.id);
@@ -174,7 +173,6 @@ fn verdicts(report: &CheckReport) -> Vec<String> {
     verdicts
 }
 
-/// The order of rows and replies has no meaning, and neither has a repeated reply.
 #[test]
 #[ignore = "slow: tests/run runs it"]
 fn reordered_or_duplicate_replies_keep_verdicts() {

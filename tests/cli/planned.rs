@@ -1,4 +1,4 @@
-//! `--planned-grace`, on scripts in the language of the scenarios and on recordings of real servers.
+//! Tests of `--planned-grace`, on scenario scripts and on recordings of real servers.
 
 use std::path::Path;
 
@@ -90,7 +90,7 @@ fn lame_duck_server_keeps_grace_period() {
     }
     let killed = path("cases/lame-duck-killed.2.15.3.ndjson.gz");
     assert_eq!(firing(&killed, "5m", "critical"), [] as [Value; 0]);
-    // A watcher that starts in the middle of it has heard no announcement.
+    // A watcher that starts during lame duck mode has missed the announcement.
     let recording = String::from_utf8(crate::core::recordings::read(&killed)).unwrap();
     let later: Vec<&str> = recording.lines().skip_while(|line| !line.contains("LAMEDUCK")).skip(1).collect();
     let file = tempfile::NamedTempFile::new().unwrap();
@@ -99,6 +99,7 @@ fn lame_duck_server_keeps_grace_period() {
     assert_eq!(firing(file.path(), "5m", "critical"), [] as [Value; 0]);
 }
 
+/// A server's third stop in a row pages, unless it is part of an upgrade or a rolling restart.
 #[test]
 #[ignore = "slow: tests/run runs it"]
 fn repeated_stops_page_unless_rollout() {

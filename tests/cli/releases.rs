@@ -1,5 +1,5 @@
-//! The two promises, checked against what the releases left in `tests/data/releases`: programs written
-//! against them keep working, and what they stored opens whole.
+//! Backward compatibility, checked against the files in `tests/data/releases`: programs written for an
+//! earlier release keep working, and its stored files load without loss.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -21,7 +21,7 @@ use crate::support::{is_json_superset, path, pipeline};
 pub(crate) const RELEASES: [&str; 9] =
     ["ae79cf5", "56180db", "7cbc2ad", "ceade69", "4849147", "61dccd4", "fa4bd9a", "294a590", "1b37eb2"];
 
-/// The names that other programs can depend on, one a line.
+/// The public interface that other programs can depend on, as a set of text lines.
 #[derive(Default)]
 pub(crate) struct Surface(pub(crate) BTreeSet<String>);
 
@@ -59,7 +59,7 @@ impl Surface {
         }
     }
 
-    /// Adds every flag with its letter, its variable, its default and its words.
+    /// Adds every flag with its short form, environment variable, default and possible values.
     fn flags(&mut self, command: &str, help: &str) {
         let flag = Regex::new(r"^  (-\w,|   ) (--[\w-]+)").unwrap();
         let detail = Regex::new(r"^ +(?:\[(env: \w+|default: \S+)\]$|- ([\w-]+):)").unwrap();
@@ -74,7 +74,7 @@ impl Surface {
         }
     }
 
-    /// Returns what the releases have in the list of this name, and this surface lacks.
+    /// Returns the lines that are in any release's file `list`, but not in this surface.
     pub(crate) fn missing(&self, list: &str) -> Vec<String> {
         let text = |release| std::fs::read_to_string(path(&format!("releases/{release}/{list}"))).unwrap();
         let all = RELEASES.map(text).concat();
@@ -84,7 +84,7 @@ impl Surface {
             .collect()
     }
 
-    /// Writes the list of the release that `RELEASE` names.
+    /// Writes this surface to the file `list` of the release that `$RELEASE` names.
     pub(crate) fn write(&self, list: &str) {
         let release = std::env::var("RELEASE").expect("RELEASE names a folder of tests/data/releases");
         let text: String = self.0.iter().map(|line| format!("{line}\n")).collect();
@@ -166,6 +166,7 @@ fn events_match_all_released_schemas() {
     }
 }
 
+/// Also checks that setting only `--lost-contact` is enough to tolerate the recorded 15-second pause.
 #[test]
 fn released_recordings_replay() {
     for input in RELEASES.map(pause) {
@@ -183,7 +184,7 @@ fn released_recordings_replay() {
     }
 }
 
-/// Opens a copy of a state file. Returns its state, and its JSON.
+/// Opens a copy of a state file, and returns both the parsed state and the raw JSON.
 fn open<T: Persistent>(file: &str) -> (T, Value) {
     let (dir, text) = (tempfile::tempdir().unwrap(), std::fs::read_to_string(path(file)).unwrap());
     let copy = dir.path().join("state");
@@ -230,7 +231,7 @@ fn released_forwarder_state_loads() {
         let again = serde_json::to_value(forward.save()).unwrap();
         assert!(is_json_superset(&again["standing"], &stored["standing"]), "{again}\n{stored}");
         assert!(is_json_superset(&again["waiting"][0][1], &stored["waiting"][0][1]), "{again}\n{stored}");
-        // A released program delivers them with these methods.
+        // A program written for an earlier release delivers the queued notifications with these methods.
         forward.wake(now);
         let post = forward.next(now).unwrap();
         assert!(queue.iter().any(|event| event["body"] == *post.body), "{post:?}");

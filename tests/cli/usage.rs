@@ -1,4 +1,4 @@
-//! The help, wrong usage, and commands that only print something.
+//! Help texts, usage errors, and the commands that only print something.
 
 use super::{check, metawatch};
 
@@ -46,6 +46,7 @@ fn listed_commands(help: &str) -> Vec<&str> {
         .collect()
 }
 
+/// Also checks that every flag in the short help exists in the long help.
 #[test]
 fn short_help_fits_one_screen() {
     let help = |words: &[&str]| {
@@ -54,7 +55,7 @@ fn short_help_fits_one_screen() {
         assert_eq!((output.code, output.err.as_str()), (Some(0), ""), "{words:?}");
         output.out
     };
-    // The prompt takes the last of 24 lines.
+    // The shell prompt needs the last of the terminal's 24 lines.
     let fits = |text: &str| text.lines().count() < 24 && text.lines().all(|line| line.chars().count() <= 80);
     let (short, long) = (help(&["-h"]), help(&["--help"]));
     assert!(fits(&short) && help(&[]) == short, "{short}");

@@ -48,7 +48,7 @@ fn inconsistent_reply_is_not_critical() {
     let with = |change: &dyn Fn(&mut serde_json::Value)| {
         let mut replies = healthy();
         change(&mut replies[0]["data"]["meta_cluster"]);
-        // Two epochs, 3 s apart, so that conditions that must last have lasted long enough.
+        // Two epochs 3 s apart, which is enough for conditions that need a minimum duration.
         format!("{}{}", epoch(0, &replies), epoch(3, &replies))
     };
     let everybody = "3 of 3 peers online";
@@ -90,7 +90,7 @@ fn inconsistent_reply_is_not_critical() {
     let impossible = with(&|meta| meta["quorum_needed"] = json!(99));
     let words = ["quorum 2", "inconsistent: the leader s1 reports an impossible quorum: 99 of 3 peers"];
     check(&["view", "--from", "-"], &impossible, 0, &words, &[]);
-    // One bad field loses only that field.
+    // An invalid field is ignored, and the rest of the reply is still used.
     let negative = with(&|meta| meta["replicas"][1]["lag"] = json!(-3));
     check(&FROM, &negative, 0, &["OK metawatch", everybody], &[]);
     let words = ["inconsistent: s1: data.meta_cluster.replicas[1].lag is out of range"];
@@ -123,14 +123,14 @@ fn last_known_state_kept_without_leader() {
     input.push_str(&epoch(9, &[peer_reply("s1", None, 3, &[]), peer_reply("s2", None, 3, &[])]));
     let words = ["CRITICAL metawatch last known state of s3: offline", "no leader"];
     check(&FROM, &input, 2, &words, &[]);
-    // An epoch in which no server answered is no evidence about any server.
+    // An epoch in which no server responded is no evidence about any server.
     input.push_str(&epoch(10, &[]));
     check(&FROM, &input, 3, &["UNKNOWN metawatch no server responded"], &[]);
 }
 
 #[test]
 fn basis_flag_controls_severity() {
-    // Silent for 20 s and without contact, but never flagged.
+    // s3 is silent and out of contact with the leader for 20 s, but is never flagged offline.
     let input: String = (0..25)
         .map(|second: u64| {
             let active = json!({"current": second < 14, "active": second.saturating_sub(5) * 1_000_000_000 + 500_000_000});
@@ -233,7 +233,7 @@ fn flag_overrides_conflicting_variable() {
         ("METAWATCH_WATCH=1 METAWATCH_ONCE=1", view.clone(), 0, ""),
         ("METAWATCH_FROM=x METAWATCH_ONCE=1", watch, 1, "--server contains no server"),
         ("METAWATCH_ONCE=1", listen, 1, "--server contains no server"),
-        // Only `listen` has both.
+        // These two variables conflict only for `listen`, the one command that has both flags.
         ("METAWATCH_ONCE=1 METAWATCH_COUNT=2", view, 0, ""),
         ("METAWATCH_ONCE=1 METAWATCH_COUNT=2", vec!["listen"], 1, "METAWATCH_ONCE and METAWATCH_COUNT"),
         ("METAWATCH_VERBOSE=1 METAWATCH_QUIET=1", with(&[]), 3, "METAWATCH_VERBOSE and METAWATCH_QUIET"),

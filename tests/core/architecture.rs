@@ -1,10 +1,10 @@
-//! The names in the map of the code exist.
+//! Checks that the items and files named in `docs/internals/architecture.md` exist.
 
 use std::path::Path;
 
 use regex::Regex;
 
-/// Returns the path and the code of each Rust file below a folder.
+/// Returns the path and the code of each Rust file below a directory.
 fn sources(dir: &Path) -> Vec<(String, String)> {
     let of_entry = |path: std::path::PathBuf| match path.extension() {
         None if path.is_dir() => sources(&path),
@@ -38,7 +38,7 @@ fn documented_items_and_files_exist() {
             return root.join(name).exists()
                 || sources.iter().any(|(path, _)| path.contains(&format!("/{name}")));
         }
-        // Modules are in the path of a file, and items in its code.
+        // Look for module names in the file's path, and for type names in its code.
         let (modules, item) = name.rsplit_once("::").unwrap_or(("src", name));
         sources.iter().any(|(path, code)| {
             let has =

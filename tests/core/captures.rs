@@ -1,5 +1,5 @@
-//! Captures of single moments of real clusters: what metawatch concludes from one epoch alone, in words that
-//! a person can check.
+//! Evaluates single-epoch captures of real clusters, and compares the result with human-readable golden
+//! files.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use crate::support::{files, golden, pipeline};
 
-/// What the person who made the capture knew.
+/// The true state of the cluster, as noted when the capture was made.
 #[derive(Deserialize)]
 struct Capture {
     expected: String,
@@ -126,8 +126,8 @@ fn describe_step(step: &Step) -> String {
     text
 }
 
-/// Checks that one epoch never clears a peer that is down, and never calls a peer offline that answers. The
-/// only exception is the first second after a restart, when the servers themselves still call it offline.
+/// Checks that a single epoch never clears a peer that is down, or reports a running peer as offline. One
+/// exception is the first second after a restart, when the servers themselves still flag the peer offline.
 #[track_caller]
 fn check_against_the_truth(file: &str, capture: &Capture, step: &Step) {
     for finding in step.findings.iter().filter(|finding| finding.check == "META_001") {

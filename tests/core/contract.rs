@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::support::{files, golden, path, updating};
 
-/// A JSON schema, of the draft 2020-12.
+/// A compiled JSON Schema (draft 2020-12).
 pub(crate) struct Schema(boon::Schemas, boon::SchemaIndex);
 
 impl Schema {
@@ -26,7 +26,7 @@ impl Schema {
         Self(schemas, index)
     }
 
-    /// Returns how a value goes against the schema.
+    /// Returns the validation error, if the value is invalid.
     pub(crate) fn violation(&self, value: &Value) -> Option<String> {
         self.0.validate(value, self.1).err().map(|error| format!("{error:#}"))
     }
@@ -35,11 +35,11 @@ impl Schema {
 static SCHEMA: LazyLock<Schema> =
     LazyLock::new(|| Schema::new(&serde_json::to_string(&AlertEvent::schema()).expect("a schema")));
 
-/// The readers of this release refuse an event with a word that its schema lacks.
+/// The schema of an early release, whose subscribers reject an event with an unknown enum value.
 static RELEASED: LazyLock<Schema> =
     LazyLock::new(|| Schema::new(include_str!("../data/releases/56180db/schema.json")));
 
-/// Checks what all events of a run must fulfil together.
+/// Checks each event, and that each incident's sequence numbers have no gaps.
 #[track_caller]
 pub(crate) fn check_events<'a>(events: impl IntoIterator<Item = &'a Outgoing>) {
     let mut last: BTreeMap<String, u64> = BTreeMap::new();
@@ -51,7 +51,7 @@ pub(crate) fn check_events<'a>(events: impl IntoIterator<Item = &'a Outgoing>) {
     }
 }
 
-/// Checks what each event must fulfil.
+/// Checks one event's schema, size, ID, subject and headers, and that it survives a JSON round trip.
 #[track_caller]
 pub(crate) fn check_event(outgoing: &Outgoing) {
     let event = &outgoing.event;
@@ -68,8 +68,8 @@ pub(crate) fn check_event(outgoing: &Outgoing) {
     assert_eq!(&back, event);
 }
 
-/// Checks that exactly the critical events are also published on a second subject, with a different id for
-/// streams.
+/// Checks that critical events, and no others, are copied to the `critical` subject. The copy needs its own
+/// `Nats-Msg-Id`, or a stream would drop it as a duplicate.
 #[track_caller]
 fn check_copy(outgoing: &Outgoing) {
     let Some(copy) = outgoing.critical_copy() else {
@@ -140,8 +140,8 @@ fn v1_events_round_trip() {
     }
 }
 
-/// Checks the events against the kept ones. Of each kind of event, one is kept as it was first published.
-/// `UPDATE=1` adds missing ones, and never rewrites an existing one.
+/// Checks that `events/v1` has a sample of each kind of event, stored as it was first published. `UPDATE=1`
+/// adds missing samples, but never rewrites an existing one.
 #[track_caller]
 pub(crate) fn check_stored_samples<'a>(events: impl IntoIterator<Item = &'a Outgoing>) {
     for outgoing in events {

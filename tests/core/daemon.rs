@@ -1,4 +1,4 @@
-//! Tests of a single watcher through its daemon, above all of what it does when something never answers.
+//! Tests of a single watcher's `Daemon`, mainly for when a disk, a connection or an epoch hangs.
 
 use std::time::Duration;
 
@@ -28,13 +28,13 @@ struct Harness {
     now: i64,
     /// The peer list of the leader: name and offline flag.
     list: Vec<(String, bool)>,
-    /// Whether the disk answers.
+    /// Whether writes of the state file complete.
     disk_responds: bool,
-    /// Whether states for other watchers are sent.
+    /// Whether sending the state to other watchers completes.
     replicates: bool,
-    /// How many events were decided when the state was last given to a disk or a line that does not answer.
+    /// How many events had been decided when the most recent hung write or send began.
     decided_at_pending_write: usize,
-    /// Whether epochs end.
+    /// Whether epochs complete. If not, they stay in `open_epoch`.
     epochs: bool,
     /// The last epoch that was not ended, and when it was opened.
     open_epoch: Option<(Plan, i64)>,
@@ -46,7 +46,7 @@ struct Harness {
     stopped: Option<i64>,
     /// All effects with their times, except log lines.
     trace: String,
-    /// The most events that one call has decided.
+    /// The largest number of events that one call of `Daemon::handle` has produced.
     most_at_once: usize,
 }
 
@@ -70,7 +70,7 @@ fn options(instance: &str, system: Option<SystemId>) -> Options {
     }
 }
 
-/// Returns what an effect asks for, without any wording.
+/// Describes an effect without any human-readable text, which may change between releases.
 fn outline(effect: &Effect) -> Option<String> {
     Some(match effect {
         Effect::OpenEpoch(plan) => format!("epoch {}", plan.number),
@@ -188,7 +188,7 @@ impl Harness {
         let (now, number, reply) = (stamp(self.now), plan.number, self.reply());
         let mut epoch = Epoch::open(plan, stamp(opened));
         epoch.receive(now, EpochInput::Jsz { epoch: number, payload: reply.as_bytes() });
-        // In a small system all servers answer, in a large one only the leader.
+        // In a small system all online servers respond, and in a large one only the leader.
         for (name, _) in self.list.iter().filter(|(_, offline)| !offline && self.list.len() < 10) {
             let (id, size) = (PeerId::of_server("s1"), self.list.len() + 1);
             let follower = format!(
@@ -206,7 +206,7 @@ impl Harness {
         self.wake(Wake::EpochEnded(Box::new(end)));
     }
 
-    /// Lets time pass. The watcher receives its own messages.
+    /// Advances the clock, and wakes the daemon whenever its timer is due.
     fn pass(&mut self, millis: i64) {
         let until = self.now + millis;
         while self.now < until {
@@ -218,7 +218,7 @@ impl Harness {
         }
     }
 
-    /// Lets time pass until the condition holds, at most up to the limit.
+    /// Advances the clock until the condition holds, and panics after `limit` milliseconds.
     #[track_caller]
     fn pass_until(&mut self, limit: i64, holds: impl Fn(&Self) -> bool) {
         let until = self.now + limit;
@@ -253,7 +253,7 @@ impl Harness {
     }
 }
 
-/// Release 0.2.0 has written the file, so `UPDATE` does not.
+/// The expected trace was written by release 0.2.0, so `UPDATE=1` does not rewrite it.
 #[test]
 fn effects_match_released_trace() {
     let mut harness = Harness::new(5);
@@ -272,6 +272,7 @@ fn effects_match_released_trace() {
     assert_eq!(harness.trace, include_str!("../data/releases/7cbc2ad/effects.txt"));
 }
 
+/// The first alert waits one second for the disk. Later events don't wait until the disk has recovered.
 #[test]
 fn hung_disk_delays_only_first_alert() {
     let mut harness = Harness::new(3);
@@ -298,7 +299,8 @@ fn hung_disk_delays_only_first_alert() {
     assert!(harness.heartbeats.last().is_some_and(|(_, beat)| !beat.unsaved));
 }
 
-/// Only the replies to a later epoch confirm an event, and the lease is lost before each of those.
+/// On a shared connection, only the replies to a later epoch confirm an event's delivery. Here the watcher's
+/// lease expires before each of those epochs.
 #[test]
 fn delivers_when_epochs_outlast_lease() {
     let mut harness = Harness::without_alert_connection(3);
@@ -311,7 +313,7 @@ fn delivers_when_epochs_outlast_lease() {
     while harness.now < 60_000 {
         harness.pass(1_000);
         let Some((plan, opened)) = harness.open_epoch.take() else { continue };
-        // Its request leaves before the events of the same moment.
+        // The epoch's request was sent just before the events of the same instant, so it cannot confirm them.
         harness.epoch(plan, opened - 1);
         harness.now += 2_000;
     }
@@ -323,7 +325,8 @@ fn delivers_when_epochs_outlast_lease() {
     );
 }
 
-/// In a mass failure, the state changes again before it is written or sent.
+/// In a mass failure, the state changes again before it is written or sent, so an alert must not wait until
+/// the state stops changing.
 #[test]
 fn alert_waits_only_for_first_state_write() {
     for disk_responds in [true, false] {
@@ -368,11 +371,11 @@ fn slow_replication_delays_alert_one_second() {
     assert_eq!(harness.arrived_about(State::Firing), 0, "the standby may still get the state");
     harness.pass(200);
     assert_eq!(harness.arrived_about(State::Firing), 1);
-    // The same state is still on its way.
+    // The first send is still pending, so the second alert does not wait.
     fail(&mut harness, 2);
     harness.pass(2 * STEP);
     assert_eq!(harness.arrived_about(State::Firing), 2, "at once");
-    // It could not be sent, and neither can the next one.
+    // That send fails, and so does the next one.
     for _ in 0..2 {
         harness.wake(Wake::SentToPeers(false));
         harness.pass(600);
@@ -380,7 +383,7 @@ fn slow_replication_delays_alert_one_second() {
     fail(&mut harness, 3);
     harness.pass(2 * STEP);
     assert_eq!(harness.arrived_about(State::Firing), 3, "at once");
-    // The line takes it at last, and now the next alert waits for the next state.
+    // Once a send succeeds, alerts wait for replication again.
     harness.replicates = true;
     harness.wake(Wake::SentToPeers(true));
     harness.replicates = false;
@@ -406,6 +409,7 @@ fn shutdown_is_prompt_despite_hung_io() {
     }
 }
 
+/// The watcher reports that it cannot see the servers, so that another watcher can take over.
 #[test]
 fn stuck_epoch_marks_watcher_blind() {
     let mut harness = Harness::new(3);
@@ -415,6 +419,7 @@ fn stuck_epoch_marks_watcher_blind() {
     assert!(!message.sees_servers, "others see that it sees nothing: {message:?}");
 }
 
+/// A watcher that has never been able to publish alerts lets another watcher take over.
 #[test]
 fn no_alert_connection_marks_watcher_blind() {
     let mut harness = Harness::without_alert_connection(3);
@@ -433,7 +438,7 @@ fn host_suspend_raises_no_alert() {
     let mut harness = Harness::new(3);
     harness.epochs = false;
     harness.pass(1_100);
-    // An epoch is open. It ends an hour later, and no server has answered.
+    // An epoch is open. It ends an hour later, and no server has responded.
     let plan =
         harness.daemon.pipeline().plan(harness.daemon.epochs(), stamp(harness.now), Duration::from_secs(5));
     let epoch = Epoch::open(plan, stamp(harness.now));
@@ -520,7 +525,7 @@ fn reserve_serves_no_stale_status() {
         (harness.daemon.status("", Limits::PAGE, now).is_some(), numbers.seen.is_some())
     };
     assert_eq!(shows(&harness), (true, true));
-    // Another watcher is active, and this one is none of its standbys.
+    // Another watcher becomes active, and does not choose this one as a standby.
     let own = harness.last_message.clone().expect("a message");
     let term = own.term + 1;
     harness.wake(Wake::Peers(vec![PeerMessage { instance: "other".into(), term, ..own }]));

@@ -169,7 +169,7 @@ fn random_bytes_do_not_panic() {
         epoch.receive(now, EpochInput::Event { at: now, subject: "$SYS.SERVER.N.SHUTDOWN", payload: &bytes });
         let ended = epoch.ended(now.plus(Duration::from_secs(60))).expect("an end");
         pipeline.step(&epoch.close(now, ended));
-        // A file with these bytes is read to its end.
+        // Reading these bytes as a file must terminate.
         assert!(items(&bytes, 1).count() <= bytes.len());
     }
 }
@@ -216,7 +216,7 @@ fn invented(count: usize, random: &mut Random) -> Vec<String> {
     (0..count).map(|index| one(index, random)).collect()
 }
 
-/// Returns the reply of a leader whose list is never complete and is different every time.
+/// Returns a leader's reply with random peer names, whose number never matches the cluster size.
 fn evil_leader(rows: usize, random: &mut Random) -> String {
     let rows: Vec<Value> =
         (0..rows).map(|_| json!({"name": format!("r{:x}", random.next()), "offline": true})).collect();
@@ -282,7 +282,7 @@ fn crash_reported_during_flood() {
     assert!(reported.iter().any(|summary| summary.contains(": s3 crashed. ")), "{}", reported.len());
 }
 
-/// Only the first bad replies are kept as examples, but the senders of the others are alive too.
+/// Only the first few unreadable replies are kept as examples, but every sender still counts as responding.
 #[test]
 fn unreadable_reply_in_flood_is_not_silence() {
     let mut script = crate::core::scenarios::Script::default();
@@ -297,7 +297,7 @@ fn unreadable_reply_in_flood_is_not_silence() {
         }
         replies.extend(script.world.jsz());
         let events = play(&mut pipeline, number, &replies, &[]).events;
-        // This ignores the events that result from the announcements which `play` adds to every epoch.
+        // Only look for alerts about silence, because `play` also adds shutdown announcements to every epoch.
         let reported: Vec<&String> = events.iter().map(|outgoing| &outgoing.event.summary).collect();
         for silent in ["not responding", "unreachable from metawatch"] {
             assert!(!reported.iter().any(|summary| summary.contains(silent)), "{reported:?}");

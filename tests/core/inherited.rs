@@ -1,5 +1,5 @@
-//! What one watcher remembers of the servers and another one continues with. It is written and read as a
-//! document that contains ages, not times.
+//! The server history that a watcher inherits when it takes over from another. The serialized history
+//! contains ages instead of timestamps, so the two hosts' clocks need not agree.
 
 use std::time::Duration;
 
@@ -20,8 +20,8 @@ fn at(millis: i64) -> Stamp {
     Stamp::new(millis * 1_000_000, 1_795_380_222_000_000_000 + millis * 1_000_000)
 }
 
-/// Returns the same moment on a host whose wall clock is an hour ahead and whose steady clock has a different
-/// zero.
+/// Returns the same moment on a host whose wall clock is an hour ahead and whose monotonic clock has a
+/// different zero.
 fn on_other_host(millis: i64) -> Stamp {
     Stamp::new((millis + 77_000) * 1_000_000, 1_795_383_822_000_000_000 + millis * 1_000_000)
 }
@@ -37,7 +37,7 @@ fn fleet(groups: usize) -> World {
     World { groups: (0..groups).map(group).collect(), ..World::default() }
 }
 
-/// Plays one epoch in which all live servers answer at once, and returns its events.
+/// Plays one epoch in which all live servers respond immediately, and returns its events.
 fn epoch(pipeline: &mut Pipeline, world: &World, number: u64, now: Stamp) -> Vec<AlertEvent> {
     let plan = pipeline.plan(number, now, Duration::from_secs(5));
     let ask_statsz = plan.ask_statsz;
@@ -61,8 +61,8 @@ fn received(text: &str) -> Option<SavedHistory> {
     serde_json::from_str::<ReplicatedState>(text).expect("a state").history
 }
 
-/// Returns the pipeline of a watcher that takes over this long after the last message of the other one, which
-/// had polled for a minute.
+/// Returns the pipeline and start time of a watcher that takes over `gap` milliseconds after its
+/// predecessor's last message. The predecessor had polled for a minute.
 fn successor(world: &World, gap: i64) -> (Pipeline, i64) {
     let mut first = pipeline(INTERVAL);
     for number in 0..60 {
@@ -93,7 +93,7 @@ fn successor_expects_same_servers() {
     assert_eq!(expected(&second, on_other_host(60_000)).len(), 27);
 }
 
-/// This takes as long as for a watcher that has polled all the time: two epochs and two seconds.
+/// The successor needs as long as a watcher that has polled throughout: two epochs and two seconds.
 #[test]
 fn crash_during_takeover_fires_promptly() {
     for gap in [500, 5_000, 60_000] {
@@ -114,7 +114,7 @@ fn crash_during_takeover_fires_promptly() {
     }
 }
 
-/// No watcher polled for a minute, and all servers are well.
+/// The time in which no watcher polled must not count as silence of the servers.
 #[test]
 fn takeover_pause_raises_no_alert() {
     for gap in [500, 60_000, 86_400_000] {
@@ -128,6 +128,7 @@ fn takeover_pause_raises_no_alert() {
     }
 }
 
+/// The history counts as changed when a peer goes silent, but not when the silence only grows longer.
 #[test]
 fn saved_history_records_silent_peer() {
     let mut world = fleet(1);
@@ -147,6 +148,7 @@ fn saved_history_records_silent_peer() {
     assert!(text.contains(r#""silent_ms":[1000,2]"#), "{text}");
 }
 
+/// The rest of the replicated state is still accepted.
 #[test]
 fn invalid_history_is_ignored() {
     let mut first = pipeline(INTERVAL);
@@ -165,7 +167,7 @@ fn invalid_history_is_ignored() {
         assert_ne!(bad, good, "{from}");
         assert!(received(&bad).is_none(), "{to}");
     }
-    // Impossibly high ages only mean a moment long ago.
+    // An absurdly large age is treated as a time long ago, and must not overflow.
     let aged =
         good.replacen(r#""peers":[{"#, r#""peers":[{"silent_ms":[18446744073709551615,4294967295],"#, 1);
     let mut second = pipeline(INTERVAL);
@@ -174,7 +176,7 @@ fn invalid_history_is_ignored() {
     epoch(&mut second, &fleet(1), 1, at(1_000));
 }
 
-/// Such a group needs two members to agree, and has one.
+/// On nats-server 2.10, a group of one has a quorum of two, which must not invalidate the saved history.
 #[test]
 fn single_peer_group_round_trips() {
     let mut world = fleet(2);

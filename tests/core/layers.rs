@@ -1,5 +1,5 @@
-//! The folders of `src` show the architecture: a layer imports only from those above it, and the modules of one
-//! folder do not import each other in a circle. A module may use its own parent.
+//! Enforces the architecture: a layer imports only from the layers before it in `LAYERS`, and sibling modules
+//! have no import cycles. A module may use its own parent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -15,13 +15,13 @@ type Module = Vec<String>;
 /// The modules of the library, without their tests.
 #[derive(Default)]
 struct Sources {
-    /// The paths that each module uses, as written. A re-export is no use.
+    /// The paths that each module uses, as written. Re-exports don't count.
     uses: BTreeMap<Module, Vec<Module>>,
-    /// The path behind each name that a module imports or re-exports.
+    /// The full path of each name that a module imports or re-exports.
     names: BTreeMap<(Module, String), Module>,
 }
 
-/// Returns the paths of `a::{b, c::{self, d as e}}`, each with the name that it gets.
+/// Expands a use tree such as `a::{b, c::{self, d as e}}` into its paths, each with its local name.
 fn expanded(tree: &str) -> Vec<(Module, String)> {
     let (mut paths, mut prefixes) = (Vec::new(), Vec::new());
     for part in tree.split_inclusive(['{', '}', ',']) {
@@ -92,7 +92,7 @@ impl Sources {
         Some(at)
     }
 
-    /// Returns which module uses which other one of the same folder, with an example.
+    /// Returns the dependencies between sibling modules, each with an example import.
     fn edges(&self) -> BTreeMap<(String, String), String> {
         let mut edges = BTreeMap::new();
         for (from, path) in
@@ -120,7 +120,7 @@ fn imports_run_in_one_direction() {
         }
         seen.contains(to)
     };
-    // What is no layer, such as the deprecated paths, may use all of them.
+    // A top-level module that is not a layer, such as the deprecated paths, may use every layer.
     let rank = |name: &String| LAYERS.iter().position(|layer| layer == name).unwrap_or(LAYERS.len());
     let is_wrong = |(from, to): &(String, String)| {
         if from.contains('/') { reaches(to, from) } else { rank(from) <= rank(to) }

@@ -1,5 +1,6 @@
-//! Many servers. Strangers can be invented by anyone who may answer, and no epoch may wait for them. And
-//! there can be so many real servers that not everything about them can be reported. Still, all of it counts.
+//! Systems with many servers. Anyone who may reply can invent servers, so epochs must not wait for unknown
+//! ones. With many real servers, the output has to be truncated, but the verdicts must still use all the
+//! evidence.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -39,7 +40,7 @@ impl Watch {
         Self { pipeline: pipeline(INTERVAL), now: Stamp::new(0, 1_795_380_222_000_000_000), number: 0 }
     }
 
-    /// Plays an epoch that also asked for routes, and returns its events.
+    /// Plays an epoch with both JSZ and STATSZ replies, and returns its events.
     fn epoch_with_routes(&mut self, jsz: &[String], statsz: &[String]) -> Vec<AlertEvent> {
         self.number += 1;
         let plan = self.pipeline.plan(self.number, self.now, Duration::from_secs(5));
@@ -110,7 +111,8 @@ fn transient_server_awaited_at_most_once() {
         let guests = once.iter().filter(|_| number == 10 || number == 1);
         let epoch = watch.epoch(guests.chain(&own).map(|reply| (reply, 3)));
         let waited = epoch.took > Duration::from_millis(20);
-        // The first epoch learns which servers exist, and the second waits for all that answered it.
+        // The first epoch learns which servers exist, and the second waits for all that responded to the
+        // first.
         assert!(!waited || number <= 2, "epoch {number} took {:?}", epoch.took);
     }
 }
@@ -127,7 +129,7 @@ fn fake_servers_do_not_prolong_epochs() {
         for number in 0..8 {
             let names = (0..many).map(|stranger| format!("x{number}-{stranger}"));
             let invented = if number < 2 { Vec::new() } else { unknown_servers(names, reply_mode) };
-            // Replies that arrive before the last known server has answered are taken in.
+            // Replies that arrive before the last known server's reply are recorded.
             let guests = invented.iter().map(|reply| (reply, millis));
             let mut replies: Vec<_> = guests.chain(own.iter().map(|reply| (reply, 3))).collect();
             replies.sort_by_key(|(_, millis)| *millis);
@@ -199,7 +201,8 @@ fn truncated_heartbeat_lists_quorum_first() {
     assert!(line.starts_with(start), "{line}");
     assert!(report.findings[1].summary.starts_with("s02 is offline"), "{line}");
 
-    // Without a leader, nobody reports on them any more. Every alert holds, in the heartbeat or not.
+    // Without a leader, there is no new evidence about the offline peers. All alerts stay open, including
+    // those that don't fit into the heartbeat.
     group.leader = None;
     let replies = World { groups: vec![group], ..World::default() }.jsz();
     let step = watch.epoch(replies.iter().map(|reply| (reply, 3))).step;

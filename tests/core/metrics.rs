@@ -1,4 +1,4 @@
-//! The metrics for Prometheus: their content while a system loses servers, and their number.
+//! The Prometheus metrics: their values while a system loses servers, and their cardinality.
 
 mod samples;
 
@@ -17,7 +17,7 @@ fn page(numbers: &Numbers, format: Format) -> String {
     metrics::whole(&metrics::page(Some(numbers), "0.1.0", format), true, format)
 }
 
-/// Returns the samples, after checking that both formats contain the same.
+/// Returns the samples, after checking that the Prometheus and OpenMetrics formats agree.
 fn samples(test_watcher: &TestWatcher) -> Samples {
     let numbers = test_watcher.numbers();
     let [plain, open] = [Format::Prometheus, Format::OpenMetrics].map(|format| page(&numbers, format));

@@ -19,7 +19,7 @@ use play::{Played, play_lines};
 
 const SECOND: i64 = 1_000_000_000;
 
-/// A recording, and what it leads to at an interval of 1 s.
+/// A recording, and the result of playing it at an interval of 1 s.
 pub(crate) struct Recording {
     pub(crate) name: String,
     pub(crate) text: String,
@@ -54,7 +54,8 @@ fn name_of(file: &Path) -> String {
     name.trim_end_matches(".ndjson.gz").to_owned()
 }
 
-/// Returns the outages of a recording that happened on the day of `day` (any moment of it).
+/// Returns a recording's outages from `truth.txt`. That file only has times of day, so the date is taken from
+/// the timestamp `day`.
 pub(crate) fn outages(recording: &str, day: &str) -> Vec<Outage> {
     let at = |time: &str| parse_wall_ns(&format!("{}T{time}Z", &day[..10]));
     let truth = std::fs::read_to_string(path("recordings/truth.txt")).expect("the truth");
@@ -133,7 +134,7 @@ fn first_published(played: &[Played], server: &str, from: i64, state: State) -> 
     reported.into_iter().find(|(at, reported)| *at >= from && *reported == state).map(|(at, _)| at)
 }
 
-/// Checks that no server is called offline while it was up.
+/// Checks that no server is reported offline while it was up.
 #[track_caller]
 fn check_no_false_offline(what: &str, played: &[Played], outages: &[Outage]) {
     for epoch in played {
@@ -153,7 +154,7 @@ fn check_no_false_offline(what: &str, played: &[Played], outages: &[Outage]) {
     }
 }
 
-/// Checks that no alert about a peer ends without a report of a leader.
+/// Checks that META_001 only resolves in an epoch that has a leader's peer list.
 #[track_caller]
 fn check_no_resolution_without_leader(what: &str, played: &[Played]) {
     for epoch in played {
@@ -205,7 +206,7 @@ fn check_soon_enough(recording: &str, played: &[Played], outages: &[Outage]) {
                 reported_by(outage.from + 5 * SECOND, &[State::Suspected, State::Firing]);
                 reported_by(outage.from + 7 * SECOND, &[State::Firing]);
             }
-            // Two servers at once, or a leader: a new leader must be elected and must lead for a while.
+            // If the leader or two servers fail, a new leader must first be elected and lead for a while.
             "crash" | "disabled" => {
                 reported_by(outage.from + 5 * SECOND, &[State::Suspected, State::Firing]);
                 let limit = if majority_left { 10 * SECOND } else { 16 * SECOND };
@@ -216,7 +217,7 @@ fn check_soon_enough(recording: &str, played: &[Played], outages: &[Outage]) {
     }
 }
 
-/// Checks that every server that is back is reported as back within a few epochs.
+/// Checks that the alert about a server resolves within five epochs of its return.
 #[track_caller]
 fn check_recovery_reported(recording: &str, played: &[Played], outages: &[Outage]) {
     for outage in outages.iter().filter(|outage| outage.how != "disabled") {

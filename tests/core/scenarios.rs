@@ -1,4 +1,4 @@
-//! Scripts for the life of an alert: what the servers say, epoch by epoch, and which events follow.
+//! Runs the scenario scripts, which list what the servers report in each epoch and which events must follow.
 //!
 //! `tests/data/scenarios/README.md` explains the language.
 
@@ -73,8 +73,8 @@ fn silent_model_server_sends_no_reply() {
     assert_eq!(script.world.jsz().len(), 2);
 }
 
-/// Plays one second of an idle system, in which s2 and s3 send each other a message every 10 s, out of step.
-/// Returns the step, and whether the servers were asked for their routes.
+/// Plays one second of an idle system, in which s2 and s3 send each other a message every 10 s, 5 s apart.
+/// Returns the step, and whether the epoch requested STATSZ.
 fn play_idle(script: &mut Script, pipeline: &mut Pipeline, second: u64) -> (Step, bool) {
     script.apply(&format!("s2 received {} from s3", second / 10)).expect("a clause");
     script.apply(&format!("s3 received {} from s2", (second + 5) / 10)).expect("a clause");
@@ -83,6 +83,7 @@ fn play_idle(script: &mut Script, pipeline: &mut Pipeline, second: u64) -> (Step
     (play(script, pipeline, second, now).0, asks)
 }
 
+/// After a rolling restart into a domain, the group gets that domain, and STATSZ requests become rare again.
 #[test]
 fn idle_group_adopts_new_domain() {
     let mut script = Script::default();

@@ -1,4 +1,4 @@
-//! What people look at: the document behind the web page, and the lines of the terminal.
+//! The status page and the terminal screen.
 
 mod test_watcher;
 
@@ -13,7 +13,7 @@ use crate::simulation::model::{Group, ReplyMode, World};
 use crate::support::{Random, golden, path};
 pub(crate) use test_watcher::{TestWatcher, group};
 
-/// Returns two groups and a leaf group, all without a fault.
+/// Returns two healthy meta groups, one of them in a leaf node domain.
 pub(crate) fn healthy() -> World {
     World {
         groups: vec![
@@ -24,7 +24,7 @@ pub(crate) fn healthy() -> World {
     }
 }
 
-/// Lets a server crash: it loses all its routes at once.
+/// Crashes a server in the first group, which loses all its routes at once.
 pub(crate) fn crash(world: &mut World, name: &str) {
     crash_in(&mut world.groups[0], name);
 }
@@ -45,7 +45,7 @@ fn outage() -> TestWatcher {
     test_watcher
 }
 
-/// Returns the lines, followed by the coloured parts.
+/// Renders the screen as plain text, followed by a list of its coloured spans.
 fn drawn(lines: &[Line]) -> String {
     let mut text: String = lines.iter().map(|line| format!("{}\n", line.text().trim_end())).collect();
     text.push_str("-- tones\n");
@@ -164,7 +164,7 @@ fn group_filter_shows_only_that_group() {
     assert_eq!((problems.groups.len(), problems.counts.groups), (1, 2), "the well one is counted");
     let unknown = choose(&test_watcher, "edgy").expect_err("no such group");
     assert!(unknown.there_are.contains("edge"), "{unknown:?}");
-    // No server answers for the group any more. The choice must still mean the same group.
+    // None of the selected group's servers responds any more, but the selection must still refer to it.
     test_watcher.watch(&World { groups: vec![group(&["s1", "s2", "s3"], "c1", "")], ..World::default() }, 20);
     edge.learn(test_watcher.last()).ok();
     let status = test_watcher.status_of(&edge);
@@ -255,7 +255,7 @@ fn status_page_escapes_html() {
         assert_eq!(page.matches(mark).count(), empty.matches(mark).count(), "{mark}");
     }
     assert!(!page.contains(['\u{1b}', '\u{2028}']));
-    // The data that the script reads equals the document.
+    // The JSON embedded in the HTML must equal `/status.json`.
     let (_, data) = page.split_once(r#"id="status">"#).expect("the data");
     let (data, _) = data.split_once("</script>").expect("its end");
     let read: serde_json::Value = serde_json::from_str(data).expect("JSON");
@@ -287,7 +287,6 @@ fn status_size_capped_for_10000_servers() {
         }
     }
     test_watcher.watch(&world, 2);
-    // `bench growth` measures how long this takes.
     let status = test_watcher.status();
     let document = page::document(Some(&status));
     assert!(document.len() < 256 << 10, "{} bytes", document.len());

@@ -1,4 +1,5 @@
-//! The module for subscribers reads all that is published, and its pager follows the three rules.
+//! Checks that the `subscriber` types can parse everything that any release publishes, and when `Pager` opens
+//! and resolves pages.
 
 use std::fs::read_to_string;
 use std::time::Duration;
@@ -106,7 +107,8 @@ fn enum_display_matches_json() {
     }
 }
 
-/// A doc test can use every dependency of the library, but a reader has only those that the page lists.
+/// A doc test can use all of the library's dependencies, but a reader only has the crates that the
+/// documentation lists.
 #[test]
 fn crate_docs_list_example_dependencies() {
     let read = |file| read_to_string(format!("{}/{file}", env!("CARGO_MANIFEST_DIR"))).unwrap();
@@ -124,7 +126,7 @@ fn crate_docs_list_example_dependencies() {
     }
 }
 
-/// Returns a heartbeat from words such as `quorum s2:folded s3:suspected`.
+/// Builds a heartbeat from a description such as `quorum s2:folded s3:suspected`.
 fn heartbeat(words: &str) -> Heartbeat {
     let mut beat = published_by("61dccd4", "metawatch.heartbeat");
     (beat["system"], beat["system_aliases"], beat["calm"]) = (json!("prod"), json!([]), json!(false));
@@ -156,7 +158,8 @@ fn heartbeat(words: &str) -> Heartbeat {
     serde_json::from_value(beat).unwrap()
 }
 
-/// Sends each heartbeat once a second until its time. Returns when each page began (`+`) and ended (`-`).
+/// Sends each heartbeat once a second until the second that it is paired with. Returns when each page opened
+/// (`+`) and resolved (`-`).
 fn pages(story: &[(&str, u64)]) -> String {
     let (mut pager, mut changes, mut second) = (Pager::default(), Vec::new(), 0);
     for (words, until) in story {

@@ -1,5 +1,5 @@
-//! The system id of a watcher: the same from all watchers of one system, after restarts and takeovers, and a
-//! different one from the watchers of every other system, however similar the two are.
+//! The system ID must be the same for all watchers of a system, across restarts and takeovers. It must differ
+//! between systems, even if their servers have the same names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,7 +18,7 @@ fn at(seconds: u64) -> Stamp {
     Stamp::new(0, 1_795_380_222_000_000_000).plus(Duration::from_secs(seconds))
 }
 
-/// Returns three servers with common names, in their `run`-th run.
+/// Returns the servers s1 to s3, whose server IDs depend on `run`.
 fn world(run: u32) -> World {
     let servers: Vec<_> = ["s1", "s2", "s3"].map(|name| server(name, "c1", "", 14)).into();
     let peers = servers.iter().map(|server| server.name.clone()).collect();
@@ -121,7 +121,7 @@ fn heartbeat_lists_system_aliases() {
     let new = || pipeline(Duration::from_secs(1));
     let mut first = new();
     let id = published_system_id(&mut first, &world(1), 0).expect("an id");
-    // The other two are those of the servers whose runs have the next ids.
+    // The two aliases are the IDs that would be generated from the other two servers.
     let before = aliases(&mut first, 1, 1);
     assert!(before.len() == 2 && !before.contains(&id), "{before:?}");
     // All servers have been restarted, so a watcher without saved state would generate another id.
@@ -134,12 +134,12 @@ fn heartbeat_lists_system_aliases() {
     named.adopt(state(&first), at(3));
     let both = BTreeSet::from([id.clone(), next.clone()]).into_iter().collect::<Vec<_>>();
     assert_eq!(aliases(&mut named, 2, 3), both);
-    // The next one knows that, too.
+    // A watcher that takes over inherits the aliases.
     let mut other = new();
     other.adopt(state(&named), at(4));
     assert_eq!(aliases(&mut other, 2, 4), both);
     assert_eq!(aliases(&mut other, 2, 4_000), [next], "after an hour, everybody knows");
-    // One without saved state names the old id as long as the same servers run.
+    // A watcher without saved state still lists the old ID as an alias, as long as the same servers run.
     let mut anew = new().of_system(SystemId::parse("prod").expect("a name"));
     assert_eq!(aliases(&mut anew, 1, 5), [id]);
 }

@@ -1,5 +1,5 @@
-//! What has not changed since the last epoch is not parsed again. The result must always equal that of parsing
-//! everything.
+//! Replies that have not changed since the last epoch are not parsed again. These tests check that this cache
+//! never changes the result.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -19,14 +19,14 @@ use crate::core::recordings::{self, Line, Recording};
 use crate::simulation::model::{Group, ReplyMode, World, announcement, server};
 use crate::support::{Random, pipeline_with};
 
-/// Two watchers of one system. One remembers earlier replies, the other parses everything again.
+/// Two pipelines that watch the same system, one with the reply cache and one without.
 struct PipelinePair {
     uncached: Pipeline,
     cached: Pipeline,
     last_replies: LastReplies,
     last: Option<Step>,
     number: u64,
-    /// How many replies were taken from the epoch before.
+    /// The number of cache hits.
     unchanged: usize,
 }
 
@@ -37,7 +37,7 @@ fn pipeline(interval: Duration) -> Pipeline {
     pipeline_with(Rules { interval, checks, ..Rules::default() }, AlertRules::default())
 }
 
-/// What an epoch receives.
+/// A function that feeds an epoch its inputs, given the epoch's number.
 type Feed<'a> = &'a dyn Fn(&mut Epoch, u64);
 
 impl PipelinePair {
@@ -97,7 +97,7 @@ fn gather(
     epoch.close_with_replies(closed, ended)
 }
 
-/// Returns an epoch without what it knows of the epoch before.
+/// Returns an epoch's data without the flags that compare it with the previous epoch.
 fn without_cache_flags(gathered: &EpochData) -> EpochData {
     let mut gathered = gathered.clone();
     gathered.respondents.iter_mut().for_each(|respondent| respondent.unchanged = false);
@@ -139,7 +139,8 @@ fn play(both: &mut PipelinePair, what: &str, line: &Line) {
 fn cache_does_not_change_recording_results() {
     let mut unchanged = 0;
     for Recording { name, lines, .. } in recordings::all() {
-        // Once unchanged, and once without asking for routes, so that quiet times are really quiet.
+        // Play the recording as it is, and again without STATSZ, so that healthy periods have no changing
+        // input.
         for asks in [true, false] {
             let mut both = PipelinePair::new(Duration::from_secs(1));
             for line in lines {
@@ -173,7 +174,7 @@ fn world(random: &mut Random) -> World {
     world
 }
 
-/// Changes something somewhere. Returns an announcement if there is one.
+/// Makes one random change. If it is an announcement, returns the subject and payload.
 fn change(world: &mut World, random: &mut Random) -> Option<(String, String)> {
     let count = world.groups.len();
     let other = random.below(count);
@@ -215,7 +216,7 @@ fn change(world: &mut World, random: &mut Random) -> Option<(String, String)> {
     None
 }
 
-/// Makes everything well again.
+/// Restores all groups to health.
 fn repair(world: &mut World) {
     for (number, group) in world.groups.iter_mut().enumerate().take(4) {
         group.listing.clear();
@@ -252,8 +253,8 @@ fn load(data: &mut Value, number: u64, random: &mut Random) {
     }
 }
 
-/// Returns the reply as a server formats it at this time: first the server, then the data, with a slightly
-/// different `active`.
+/// Serializes a reply in a real server's field order, and varies the values that change between polls, such
+/// as `seq`, `time` and `active`.
 fn wire_format(reply: &str, number: u64, random: &mut Random) -> String {
     let mut reply: Value = serde_json::from_str(reply).expect("JSON");
     reply["server"]["seq"] = (number * 10).into();
@@ -370,7 +371,7 @@ fn damage(group: &mut Group, kind: u64) {
     }
 }
 
-/// The reference is the model that wrote the replies: it knows each leader, and which group was damaged.
+/// The expected result comes from the model, which knows each leader and which group was damaged.
 #[test]
 #[expect(deprecated, reason = "it must keep working")]
 fn healthy_fast_path_excludes_faulty_groups() {

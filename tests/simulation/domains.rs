@@ -8,8 +8,8 @@ use metawatch::alert::{Reason, State};
 use crate::simulation::player::played;
 use crate::support::Random;
 
-/// Returns a scenario in which each server stops or crashes once and comes back with the new domain. At the end,
-/// a follower crashes.
+/// Returns a scenario in which each server stops or crashes once and comes back with the new domain. At the
+/// end, a follower crashes.
 fn roll(size: usize, old: &str, new: &str, random: &mut Random) -> String {
     let mut names: Vec<String> = (1..=size).map(|number| format!("s{number}")).collect();
     let version = ["2.10", "2.15"][random.below(2)];

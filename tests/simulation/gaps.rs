@@ -1,4 +1,5 @@
-//! The gate against the real messages of a queue of three replicas. It sees only the counts that follow from them.
+//! Tests gap detection on simulated R3 interest and work queue streams. The test knows exactly which messages
+//! each replica has, while `ok-to-stop` only sees the resulting counts.
 //!
 //! `SEEDS=10000 cargo test --lib simulation::gaps -- --nocapture` prints how often each outcome occurs.
 
@@ -13,11 +14,11 @@ use crate::decide::stop_gate::{GateDecision, GateRequest, Safety, StopRequest};
 use crate::observe::asset_snapshot::fixture::FakeCluster;
 use crate::support::{Random, print_line};
 
-/// The first tokens of the subjects. No filter names the last one.
+/// The first tokens of the subjects. No consumer filters on `debug`.
 const TOPICS: [&str; 3] = ["order", "mail", "debug"];
-/// The gate is asked about the first of the three servers.
+/// The index of the server that is to be stopped.
 const STOPPING: usize = 0;
-/// Limits that no queue here comes near, so they explain no missing message.
+/// Stream limits that are never reached here, so they cannot explain a missing message.
 const LIMITS: [(&str, u64); 3] = [
     ("/config/max_age", 604_800_000_000_000),
     ("/config/max_msgs", 1_000_000),
@@ -26,12 +27,13 @@ const LIMITS: [(&str, u64); 3] = [
 
 #[derive(Clone, Debug)]
 struct Consumer {
-    /// `None` if it has no filter.
+    /// The consumer's filter as an index into `TOPICS`, or `None` if it has no filter.
     topic: Option<usize>,
     leader: usize,
-    /// It has acknowledged all its messages up to this sequence.
+    /// The consumer has acknowledged all its messages up to this sequence.
     ack_floor: u64,
-    /// Whether it reads as fast as messages arrive, however far behind it is. Otherwise its backlog grows.
+    /// Whether the consumer reads as fast as messages arrive, however far behind it is. Otherwise its backlog
+    /// grows.
     keeps_up: bool,
 }
 
@@ -41,7 +43,7 @@ struct Queue {
     limit: Option<(&'static str, u64)>,
     /// Whether each message has a subject of its own, as `order.17`. The filters then have a wildcard.
     has_numbered_subjects: bool,
-    /// The topics of the messages, which repeat.
+    /// The repeating pattern of topics that the messages follow.
     topics: Vec<usize>,
     last: u64,
     /// How many messages are published each second.
@@ -51,7 +53,7 @@ struct Queue {
     consumers: Vec<Consumer>,
     /// The sequences that each replica has skipped.
     gaps: [BTreeSet<u64>; 3],
-    /// The sequences that each replica keeps although nobody waits for them.
+    /// The sequences that each replica keeps although no consumer needs them.
     leftovers: [BTreeSet<u64>; 3],
 }
 
@@ -61,13 +63,15 @@ enum Outcome {
     RefusedForGap,
     /// With `--strict`, the stopping replica has more messages than both others.
     FullestKept,
-    /// The manual states these four kinds of hole that pass. A consumer's leader lacks the messages too.
+    /// A consumer's leader is missing the same messages. This and the next three variants are the
+    /// undetectable gaps that the manual lists.
     GapOnLeader,
-    /// Messages that no consumer waits for make up for the hole.
+    /// The replica keeps messages that no consumer needs, which offset the gap in its count.
     GapOffsetByLeftovers,
-    /// No count includes the messages: they have no consumer yet, or its filter overlaps that of a larger backlog.
+    /// No counted backlog includes the missing messages, because they have no consumer yet, or their
+    /// consumer's filter overlaps that of a larger backlog.
     GapOutsideBacklogs,
-    /// The hole is smaller than the traffic between two replies.
+    /// The gap is smaller than the traffic between two replies.
     GapWithinTraffic,
     FalseOk,
     CompleteReplicaBlamed,
@@ -110,7 +114,8 @@ impl Queue {
         queue
     }
 
-    /// Picks a run of awaited or of unwanted messages for up to two replicas. They often get the same one.
+    /// Picks a range of messages for each of up to two replicas, often the same range for both. `is_awaited`
+    /// selects messages that a consumer still needs, or messages that none needs.
     fn damage(&self, is_awaited: bool, random: &mut Random) -> [BTreeSet<u64>; 3] {
         let (mut runs, mut run): ([BTreeSet<u64>; 3], _) = (Default::default(), BTreeSet::new());
         for replica in runs.iter_mut().take(random.below(3)) {
@@ -146,7 +151,7 @@ impl Queue {
         (1..=self.last).filter(is_kept).collect()
     }
 
-    /// Returns the queue after so many further messages.
+    /// Returns the queue after `published` more messages.
     fn after(&self, published: u64) -> Self {
         let mut later = Self { last: self.last + published, ..self.clone() };
         for consumer in later.consumers.iter_mut().filter(|consumer| consumer.keeps_up) {
@@ -160,7 +165,7 @@ impl Queue {
         later
     }
 
-    /// Lets a server report what it stores.
+    /// Sets a server's stream and consumer state in the fake cluster, from the messages that it stores.
     fn report(&self, server: usize, world: &mut FakeCluster) {
         let (stored, number) = (self.stored(server), server as u8 + 1);
         let subjects: BTreeSet<_> =
@@ -187,7 +192,8 @@ impl Queue {
             let filter = consumer.topic.map(|topic| format!("{}{wildcard}", TOPICS[topic]));
             let pending =
                 stored.iter().filter(|seq| **seq > consumer.ack_floor && self.matches(consumer, **seq));
-            // Only the leader counts, and a floor stays at the consumer's own last message.
+            // Only a consumer's leader reports pending messages. The ack floor is the last acknowledged
+            // message that matches the filter.
             let pending = if consumer.leader == server { pending.count() } else { 0 };
             let floor = (1..=consumer.ack_floor).rfind(|seq| self.matches(consumer, *seq)).unwrap_or(0);
             let others: Value = (0..3).filter(|other| *other != server).map(row).collect();
@@ -229,7 +235,7 @@ impl Queue {
         evidence.decision(&stop)
     }
 
-    /// Returns the stated reason why the hole of a replica can pass.
+    /// Returns the documented reason why a replica's gap can go undetected, or `FalseOk` if none applies.
     fn undetected_gap(&self, server: usize) -> Outcome {
         let gap = &self.gaps[server];
         let backlog = |consumer: &Consumer| {
@@ -244,7 +250,7 @@ impl Queue {
         let are_apart = self.consumers.iter().any(|consumer| consumer.topic == Some(1));
         let counted = if are_apart { sizes.sum() } else { sizes.max().unwrap_or(0) };
         let uncounted = (1..=self.last).filter(|seq| self.is_awaited(*seq)).count() - counted;
-        // Each reason hides so many messages, and together they must cover the hole.
+        // Each reason can hide a number of messages, and together they must cover the gap.
         let reasons = [
             (self.consumers.iter().map(on_leader).sum(), Outcome::GapOnLeader),
             (self.leftovers[server].len(), Outcome::GapOffsetByLeftovers),
@@ -257,15 +263,17 @@ impl Queue {
         reasons.into_iter().max().filter(|_| is_hidden).map_or(Outcome::FalseOk, |(_, reason)| reason)
     }
 
-    /// An OK passes a hole if a replica that stays lacks an awaited message which the stopping one has. That is stricter
-    /// than asking for one copy, because either replica that stays can be elected.
+    /// Classifies a decision. An OK has missed a gap if any remaining replica is missing a needed message
+    /// that the stopping replica has. One complete copy is not enough, because either remaining replica can
+    /// be elected.
     fn judge(&self, strict: bool, decision: &GateDecision) -> Outcome {
-        // What the backlogs leave out changes with each message, so this looks at the first samples and the last.
+        // The messages outside the backlogs change over time, so consider both the first and the last sample.
         let sampled = [1_200, 1_500].map(|ms| self.after(self.rate * ms / 1_000));
         let undetected_gap =
             |server| sampled[0].undetected_gap(server).min(sampled[1].undetected_gap(server));
         let is_complete = |server: usize| self.gaps[server].is_empty();
-        // Consumers advance during the call, so a refusal may rest on any moment, but an OK only on what lasts.
+        // Consumers advance during the call. A difference at any moment justifies a refusal, but only a
+        // lasting difference makes an OK wrong.
         let fewer_at = |server: usize| {
             [self, &sampled[0], &sampled[1]]
                 .map(|it| it.stored(STOPPING).len().saturating_sub(it.stored(server).len()))
@@ -285,7 +293,7 @@ impl Queue {
             Safety::Unknown if strict && (1..3).all(was_short) => Outcome::FullestKept,
             Safety::Unsafe | Safety::Unknown => Outcome::NotAllowedWithoutReason,
             Safety::Safe if strict && (1..3).all(stays_short) => Outcome::FalseOk,
-            // A replica with a hole may stop if a whole one stays.
+            // A replica with a gap may stop if a complete replica remains.
             Safety::Safe if !is_complete(STOPPING) && (1..3).any(is_complete) => Outcome::Allowed,
             Safety::Safe if decision.diverged.is_empty() && (1..3).any(stays_short) => {
                 Outcome::DifferenceNotNamed
@@ -295,6 +303,7 @@ impl Queue {
     }
 }
 
+/// Also checks that a complete replica is never reported as missing messages.
 #[test]
 fn only_documented_gaps_go_undetected() {
     let mut wrong = Vec::new();
@@ -314,7 +323,7 @@ fn only_documented_gaps_go_undetected() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// Returns an interest stream whose one consumer of `order.*` is away.
+/// Returns an interest stream with one consumer, which filters on `order.*` and reads nothing.
 fn orders(topics: &[usize], last: u64, rate: u64, leader: usize) -> Queue {
     Queue {
         is_work_queue: false,

@@ -1,4 +1,4 @@
-//! The gate, with the true state of a simulated system as its judge. `--nocapture` shows the figures.
+//! Checks `ok-to-stop` against the true state of a simulated system. `--nocapture` shows the statistics.
 
 mod cases;
 mod driver;
@@ -33,7 +33,7 @@ impl Dice {
         some
     }
 
-    /// Returns a time long before the question, just before it, or while the gate asks.
+    /// Returns a time long before the call of `ok-to-stop`, just before it, or during it.
     fn time(&mut self) -> u64 {
         let (from, span) = self.pick(&[
             (CALLED_AT - 60_000, 50_000),
@@ -60,7 +60,7 @@ fn healthy_domain(dice: &mut Dice) -> Domain {
         });
     }
     if dice.below(4) == 0 {
-        // Two a second, each for 4 s.
+        // Add short-lived streams: two are created each second, and each exists for 4 s.
         let first = CALLED_AT - 4_000 - dice.below(500) as u64;
         streams.extend((0..30).map(|number| Stream {
             name: format!("TMP{number}"),
@@ -116,7 +116,7 @@ fn add_fault(system: &mut System, dice: &mut Dice) {
     }
 }
 
-/// Returns a question, and each set of servers that an OK would allow to stop.
+/// Returns a random request, and each set of servers that may be stopped if the result is OK.
 fn random_request(dice: &mut Dice, most: usize) -> (StopRequest, Vec<Vec<usize>>) {
     let group = (dice.below(4) == 0).then(|| "d0".to_owned());
     if dice.below(3) == 0 {
@@ -137,7 +137,7 @@ fn entry<'a>(result: &'a Value, list: &str, topic: &str) -> Option<&'a Value> {
     result[list].as_array()?.iter().find(|entry| entry["what"] == topic)
 }
 
-/// Holds an answer to what it says about its own evidence.
+/// Extracts what the result admits that it did not check, so that it is not judged on that.
 fn stated_limits(result: &Value, now: u64) -> StatedLimits {
     let age = entry(result, "checked", "routes").and_then(|entry| entry["age_ms"].as_u64()).unwrap_or(0);
     let is_unchecked = |topic| entry(result, "not_checked", topic).is_some();
@@ -147,7 +147,7 @@ fn stated_limits(result: &Value, now: u64) -> StatedLimits {
 
 #[test]
 fn random_faults_never_get_false_ok() {
-    // For each kind of fault, how often it made a stop unsafe, and how often the answer was OK all the same.
+    // For each kind of fault, how often it made a stop unsafe, and how often the result was OK anyway.
     let mut kinds = BTreeMap::<&str, [u64; 2]>::new();
     let (mut codes, mut wrong) = (BTreeMap::<u64, u64>::new(), Vec::new());
     for seed in seeds(60, 2_000) {
@@ -186,16 +186,18 @@ fn random_faults_never_get_false_ok() {
     );
 }
 
-/// Each of these faults is cured by a restart of one server, as the runbook says.
+/// The runbook's fix for each of these faults is to restart the server, so `ok-to-stop` must allow that.
 #[test]
 fn faulty_server_may_be_restarted() {
     for seed in seeds(28, 350) {
         let dice = &mut Dice(Random::new(seed));
         let mut system = System { watcher: Watcher::Responds, ..healthy(seed, dice) };
         let domain = &mut system.domains[0];
-        // Such a stream has no quorum after the fault, so nothing shows that the copy which stays is whole.
+        // An R2 memory stream has no quorum after the fault, so the remaining replica cannot be shown to be
+        // complete.
         domain.streams.retain(|stream| !stream.in_memory || stream.peers.len() != 2);
-        // The last member leads. The followers of a leader that is behind them count as lagging.
+        // The last replica is the leader. It must not be the one that is behind, or its followers would count
+        // as lagging.
         let faulty = dice.pick(&domain.streams[0].peers[..if seed % 7 == 5 { 2 } else { 3 }]);
         let (server, stream) = (&mut domain.servers[faulty], &mut domain.streams[0]);
         match seed % 7 {

@@ -1,6 +1,7 @@
-//! Grey failures as scenarios with random sizes, versions, victims and timing, each with a harmless twin.
+//! Grey (partial) failures with random sizes, versions, victims and timing. Each has a similar control
+//! scenario that must get a different result.
 //!
-//! What the servers say follows the recordings in `tests/data/cases` that each scenario names. `SEEDS=200` tries
+//! The replies are modelled on the recording in `tests/data/cases` that each test names. `SEEDS=200` tries
 //! more systems.
 
 use std::ops::RangeInclusive;
@@ -12,7 +13,7 @@ use metawatch::event::AlertEvent;
 use crate::simulation::player::{describe_event, played};
 use crate::support::{Random, texts};
 
-/// One for each size.
+/// One seed for each group size from 3 to 9.
 const SEEDS: u64 = 7;
 const VERSIONS: &[&str] = &["2.10", "2.15", "2.12", "2.14"];
 /// On 2.10, an emptied or deleted store does not stop an election.
@@ -20,10 +21,10 @@ const SINCE_2_12: &[&str] = &["2.12", "2.15", "2.14"];
 const FILLED: &str = "@ has streams 3; @ has storage 9MB";
 const EMPTY: &str = "@ has streams 0; @ has storage 0";
 
-/// A scenario while it is written. It begins with a healthy group that has streams.
+/// A builder for a scenario script, which starts with a healthy group that has streams.
 #[derive(Clone)]
 struct Story {
-    /// The members in random order. metawatch is connected to the first one.
+    /// The peers in random order. metawatch is connected to the first one.
     names: Vec<&'static str>,
     leader: &'static str,
     seed: u64,
@@ -62,7 +63,7 @@ impl Story {
         self.script += &format!("+1s×{seconds} {clauses}\n");
     }
 
-    /// Returns the clauses for a group without a leader. On 2.15, each member then lists itself as current.
+    /// Returns the clauses for a group without a leader. On 2.15, each peer then lists itself as current.
     fn leaderless(&self) -> String {
         format!("nobody leads; {}", each(&self.names, "@ says @ current 400ms"))
     }
@@ -119,7 +120,7 @@ fn each(names: &[&str], clauses: &str) -> String {
     names.iter().map(|name| clauses.replace('@', name)).collect::<Vec<_>>().join("; ")
 }
 
-/// Goes on after a failure, because the seeds that fail show which sizes and versions it needs.
+/// Runs all seeds even after a failure, because the failing seeds show which sizes and versions are affected.
 fn for_each_seed(versions: &[&str], trial: fn(Story)) {
     let seeds = super::seeds(2, SEEDS).map(|seed| seed as usize);
     let fails = |seed: &usize| {
@@ -129,7 +130,7 @@ fn for_each_seed(versions: &[&str], trial: fn(Story)) {
     assert!(failed.is_empty(), "these seeds fail: {failed:?}");
 }
 
-/// Follows `grey-02-restarted-without-routes`. In the twin, the routes only take a moment.
+/// Modelled on `grey-02-restarted-without-routes`. In the control, the routes come up after a moment.
 #[test]
 fn isolated_server_does_not_blame_peers() {
     for_each_seed(VERSIONS, |mut story| {
@@ -157,7 +158,7 @@ fn isolated_server_does_not_blame_peers() {
     });
 }
 
-/// Follows `emptied-all-volumes`. In the twin, the servers keep their stores.
+/// Modelled on `emptied-all-volumes`. In the control, the servers keep their stores.
 #[test]
 fn emptied_volumes_raise_one_warning() {
     fn restart_all(mut story: Story, store: &str) -> Outcome {
@@ -181,7 +182,7 @@ fn emptied_volumes_raise_one_warning() {
     });
 }
 
-/// Follows `grey-06-overloaded-leader`. In the twin, the leader sends as much and answers again after a moment.
+/// Modelled on `grey-06-overloaded-leader`. In the control, the leader sends as much but soon responds again.
 #[test]
 fn overloaded_leader_is_diagnosed() {
     fn flood(mut story: Story, silent_for: usize) -> Outcome {
@@ -210,12 +211,13 @@ fn overloaded_leader_is_diagnosed() {
     });
 }
 
-/// Follows `emptied-while-another-is-down`. In the twin, the servers keep their stores and elect a leader.
+/// Modelled on `emptied-while-another-is-down`. In the control, the servers keep their stores and elect a
+/// leader.
 #[test]
 fn stuck_election_names_missing_server() {
     for_each_seed(SINCE_2_12, |mut story| {
         let names = story.names.clone();
-        // Those that keep running are one short of a quorum.
+        // The servers that keep running are one short of a quorum.
         let (running, stopped) = names.split_at(names.len() / 2);
         let (missing, returning) = (stopped[0], &stopped[1..]);
         let flags = each(running, &format!("@ says {missing} offline; @ says {missing} never"));
@@ -237,7 +239,7 @@ fn stuck_election_names_missing_server() {
     });
 }
 
-/// Follows `store-deleted`. The twin is an ordinary election.
+/// Modelled on `store-deleted`. The control is an ordinary election.
 #[test]
 fn deleted_stores_advise_checking_disks() {
     for_each_seed(SINCE_2_12, |mut story| {
@@ -259,7 +261,8 @@ fn deleted_stores_advise_checking_disks() {
     });
 }
 
-/// Follows `grey-catch-up`. Here the delay is what is harmless; in the twin, the server never answers again.
+/// Modelled on `grey-catch-up`. In the control, the server never responds again, so its alert must keep
+/// firing.
 #[test]
 fn late_replies_in_catch_up_raise_no_alert() {
     for_each_seed(VERSIONS, |mut story| {

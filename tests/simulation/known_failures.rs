@@ -1,18 +1,19 @@
-//! Seeds that meet a stated exception. With them listed, a wide range of seeds can pass, and so can show a regression.
+//! Seeds that fail because of a documented limitation. Listing them lets a wide range of seeds pass, so that
+//! any new failure stands out as a regression.
 
-/// The pages that state the exceptions.
+/// The documents that describe the limitations.
 const DOCUMENTS: [&str; 2] = ["docs/internals/forward.md", "docs/limits.md"];
 
 /// Seeds that fail for the same reason.
 pub(super) struct KnownFailure {
     pub(super) seeds: &'static [u64],
-    /// A part of the first line of their reports.
+    /// Text that the first line of each seed's failure report must contain.
     pub(super) report: &'static str,
-    /// The words with which one of [`DOCUMENTS`] states the exception.
+    /// A quotation from one of the [`DOCUMENTS`] that describes the limitation.
     pub(super) exception: &'static str,
 }
 
-/// Returns all listed seeds, after it has checked that their exceptions are still stated.
+/// Returns all listed seeds, after checking that their limitations are still documented.
 pub(super) fn listed_seeds(known: &[KnownFailure]) -> impl Iterator<Item = u64> {
     let read =
         |document| std::fs::read_to_string(format!("{}/{document}", env!("CARGO_MANIFEST_DIR"))).unwrap();

@@ -1,5 +1,5 @@
-//! Seeded random histories of servers and watchers, in virtual time. They are unit tests of the library, so that
-//! they reach its private inputs and outputs: `cargo test --lib simulation::`.
+//! Seeded random histories of servers and watchers, in virtual time. They are unit tests of the library, so
+//! that they can use its private inputs and outputs: `cargo test --lib simulation::`.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -19,8 +19,8 @@ mod virtual_system;
 
 use std::ops::Range;
 
-/// Returns the random seeds of a test: `few` of them, or `all` with `ALL_SEEDS=1`. `SEEDS` sets another number, and
-/// `FIRST_SEED` the first one.
+/// Returns the random seeds of a test: `few` of them, or `all` with `ALL_SEEDS=1`. `SEEDS` sets another
+/// number, and `FIRST_SEED` the first one.
 fn seeds(few: u64, all: u64) -> Range<u64> {
     let usual = crate::support::tries(few, all);
     let first = number("FIRST_SEED").unwrap_or(0);

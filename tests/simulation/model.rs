@@ -1,4 +1,4 @@
-//! A small model of a NATS system that answers like nats-server 2.9 to 2.15.
+//! A small model of a NATS system that responds like nats-server 2.9 to 2.15.
 //!
 //! It knows which server lists which peers in which version, and how each version formats its replies.
 //! Nothing in it ages by itself: a script or a simulation sets what each leader reports.
@@ -8,22 +8,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use metawatch::name::PeerId;
 use serde_json::{Value, json};
 
-/// How a server answers.
+/// How a server responds to requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ReplyMode {
     Peer,
     Silent,
-    /// Only to `STATSZ`. Its replies to `JSZ` are lost on the way.
+    /// The server responds to `STATSZ`, but its `JSZ` replies are lost.
     OnlyStatsz,
     Disabled,
     Standalone,
-    /// With a reply of a wrong type.
+    /// The `JSZ` reply has a field of the wrong type.
     Unreadable,
-    /// With an error 500.
+    /// The `JSZ` reply is an error with code 500.
     Error,
 }
 
-/// One server.
 #[derive(Clone, Debug)]
 pub(crate) struct Server {
     pub(crate) name: String,
@@ -33,33 +32,35 @@ pub(crate) struct Server {
     pub(crate) minor: u32,
     pub(crate) run: u32,
     pub(crate) reply_mode: ReplyMode,
-    /// Whether all routes to and from it are lost.
+    /// Whether the server has lost all its routes.
     pub(crate) isolated: bool,
-    /// The servers that receive something from it in every epoch; `None` if no server reports it.
+    /// The servers whose route counters for this server grow in every epoch. With `None`, the counters are
+    /// omitted.
     pub(crate) heard_by: Option<BTreeSet<String>>,
-    /// How many messages it has received over its route to each server, if a script sets them one by one.
+    /// How many messages this server has received over its route to each server, if a script sets them one by
+    /// one.
     pub(crate) received: BTreeMap<String, u64>,
-    /// The servers to which it has no route.
+    /// The servers to which this server has no route.
     pub(crate) without_route_to: BTreeSet<String>,
-    /// The clusters to which it has no gateway connection.
+    /// The clusters to which this server has no gateway connection.
     pub(crate) without_gateway_to: BTreeSet<String>,
-    /// The leader that it names, if that is not the leader of the group.
+    /// Overrides the leader that this server reports. `Some(None)` means that it reports no leader.
     pub(crate) follows: Option<Option<String>>,
     pub(crate) size: Option<i64>,
     pub(crate) no_list: bool,
-    /// Whether someone else also answers in its name and reports that its JetStream is off.
+    /// Whether a second, forged reply in this server's name reports that JetStream is disabled.
     pub(crate) forged: bool,
-    /// Additional peers in its list, which may include itself or a member again.
+    /// Extra names in this server's peer list, which may be duplicates or its own name.
     pub(crate) also_lists: Vec<String>,
-    /// Additional rows in its list, sent unchanged.
+    /// Extra raw JSON rows in this server's peer list.
     pub(crate) lists_rows: Vec<Value>,
-    /// The load that it reports, by field name; empty for a server that reports none.
+    /// The load that the server reports, by field name; empty for a server that reports none.
     pub(crate) load: BTreeMap<String, Value>,
-    /// Its version, if that is not `2.<minor>.1`.
+    /// Overrides the default version string, `2.<minor>.1`.
     pub(crate) version: Option<String>,
 }
 
-/// What a reporter says about a peer.
+/// One row of a server's peer list.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct PeerRow {
     pub(crate) offline: bool,
@@ -73,7 +74,7 @@ pub(crate) struct PeerRow {
 impl PeerRow {
     pub(crate) const HEALTHY: Self =
         Self { offline: false, current: true, active_ms: 400, lag: 0, forgot_name: false, omitted: false };
-    /// What a follower of 2.15 says about another follower.
+    /// How a follower on 2.15 lists another follower.
     pub(crate) const FROM_FOLLOWER: Self = Self { current: false, active_ms: 0, ..Self::HEALTHY };
 }
 
@@ -98,7 +99,7 @@ impl Group {
         self.servers.iter_mut().find(|server| server.cluster == cluster && server.name == name)
     }
 
-    /// Changes what `reporter` says about `peer`.
+    /// Changes the row for `peer` in the peer list of `reporter`.
     pub(crate) fn edit_row(&mut self, reporter: &str, peer: &str, change: impl FnOnce(&mut PeerRow)) {
         let leads = self.leader.as_deref() == Some(reporter);
         let usual = if leads { PeerRow::HEALTHY } else { PeerRow::FROM_FOLLOWER };
@@ -155,7 +156,7 @@ impl Group {
                 meta["leader"] = json!(leader);
                 meta["peer"] = json!(PeerId::of_server(leader).as_str());
             }
-            // The hash of the empty name, which is not a peer.
+            // Without a leader, older servers report the hash of the empty name as the leader's ID.
             None if server.minor < 15 => meta["peer"] = json!("fqA4S4SK"),
             None => {}
         }
@@ -225,8 +226,8 @@ impl Group {
     }
 }
 
-/// Returns one connection of a route. It contains the number of received messages if the script sets which
-/// servers hear the peer.
+/// Returns the `STATSZ` row for one connection of a route. It only has a message count if the script sets
+/// one.
 fn route(reporter: &Server, peer: &Server, epoch: u64) -> Value {
     let mut route = json!({"name": peer.name});
     if let Some(heard_by) = &peer.heard_by {
@@ -270,7 +271,7 @@ pub(crate) fn raftz_with_write_error(server: &Server) -> String {
     json!({"server": envelope(server), "data": {"SYS": {"_meta_": group}}}).to_string()
 }
 
-/// Returns the beginning of all replies of a server.
+/// Returns the `server` object that is part of every reply.
 fn envelope(server: &Server) -> Value {
     let mut envelope = json!({
         "name": server.name, "host": "127.0.0.1", "id": run_id(server),
@@ -282,7 +283,7 @@ fn envelope(server: &Server) -> Value {
     envelope
 }
 
-/// Returns what someone else sends in the name of a server.
+/// Returns a forged reply which claims that the server has JetStream disabled.
 fn forged(server: &Server) -> String {
     json!({"server": envelope(server), "data": {"disabled": true, "config": {}}}).to_string()
 }

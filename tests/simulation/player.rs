@@ -26,7 +26,7 @@ pub(crate) use script::Script;
 pub(crate) const BEGIN_NS: i64 = 1_795_380_222_000_000_000;
 const ELAPSED: Duration = Duration::from_millis(5);
 
-/// Returns an event in the language of the scripts.
+/// Formats an event in scenario notation, such as `META_001 s3 firing observed (crashed)`.
 pub(crate) fn describe_event(event: &AlertEvent) -> String {
     let reason = serde_json::to_value(event.reason).expect("a reason");
     let reason = reason.as_str().unwrap_or_default().to_owned();
@@ -34,7 +34,8 @@ pub(crate) fn describe_event(event: &AlertEvent) -> String {
     if let Some(cause) = event.cause.as_ref().filter(|_| event.peer.is_some()) {
         words.push_str(&format!(" ({})", cause.kind));
     }
-    // META_001 and the checks that belong to it have a fixed severity.
+    // Only show the severity for checks with a measured value. META_001 and its related checks have a fixed
+    // one.
     if event.measure.is_some() && event.severity == Severity::Critical {
         words.push_str(" critical");
     }
@@ -44,8 +45,8 @@ pub(crate) fn describe_event(event: &AlertEvent) -> String {
     words
 }
 
-/// Returns an event as a script shows it. Those named `rule_…` also show the rule and the witnesses, and those named
-/// `supercluster_…` the summary of a firing alert.
+/// Formats an event for a script's expected output. Scripts named `rule_…` also show the rule and the
+/// evidence, and scripts named `supercluster_…` show the summary of a firing alert.
 fn written(file: &Path, outgoing: &Outgoing) -> String {
     let words = describe_event(&outgoing.event);
     let name = file.file_name().unwrap_or_default().to_string_lossy();
@@ -67,7 +68,7 @@ pub(crate) fn play(script: &Script, pipeline: &mut Pipeline, number: u64, opened
     (pipeline.step(&gathered), recorded)
 }
 
-/// Returns what a pipeline gathers in one epoch of a script, and the same in the format of a recording.
+/// Returns the data of one epoch of a script, both as pipeline input and as a line of a recording.
 pub(crate) fn gather(
     script: &Script,
     pipeline: &Pipeline,
@@ -94,7 +95,7 @@ pub(crate) fn gather(
     }
     let jsz = if answered { script.world.jsz() } else { Vec::new() };
     let statsz = if answered && asked { script.world.statsz() } else { Vec::new() };
-    // A watcher that knows no servers yet asks the server that it is connected to.
+    // A watcher that knows no servers yet requests STATSZ from the server that it is connected to.
     let own = if learning && script.world.gateways { script.world.statsz() } else { Vec::new() };
     for reply in own.iter().take(1) {
         epoch.receive(closed, EpochInput::Statsz { epoch: number, payload: reply.as_bytes() });
@@ -162,8 +163,8 @@ fn checks(words: &str) -> BTreeSet<&'static str> {
     CHECKS.iter().filter(|check| named(check.code, check.usual)).map(|check| check.code).collect()
 }
 
-/// Returns the events that would follow if each server that is asked after the alerts of an epoch gave a long
-/// answer.
+/// Returns the diagnosis events that would follow an epoch if every follow-up request got a very long error
+/// as its response.
 fn diagnosed(pipeline: &Pipeline, step: &Step, now: Stamp) -> Vec<Outgoing> {
     let mut pipeline = pipeline.clone();
     let Some(follow_up) = pipeline.follow_ups(step) else { return Vec::new() };
@@ -188,15 +189,13 @@ fn diagnosed(pipeline: &Pipeline, step: &Step, now: Stamp) -> Vec<Outgoing> {
 pub(crate) struct Played {
     /// The script, with the events next to its lines.
     pub(crate) written: String,
-    /// The events.
     pub(crate) events: Vec<Outgoing>,
-    /// Further events that could have been published.
+    /// The events that would have been added if follow-up requests had returned errors.
     pub(crate) diagnosis_events: Vec<Outgoing>,
-    /// Its epochs as a recording. Recordings do not contain lost messages and restarts of metawatch.
+    /// The script's epochs as a recording, which cannot express dropped messages or watcher restarts.
     pub(crate) recording: String,
 }
 
-/// Plays a script.
 pub(crate) fn played(file: &Path, text: &str) -> Played {
     let mut script = Script::default();
     let mut pipeline: Option<Pipeline> = None;

@@ -1,4 +1,5 @@
-//! A watcher restarts, and a group that it knew shows in no reply.
+//! A watcher restarts, and a meta group from its saved state appears in no reply. After a power cut, for
+//! example, a site that stays down must page although the restarted watcher has never seen it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,7 +31,8 @@ fn pages(script: &mut Script, watcher: &mut Pipeline, from: u64) -> bool {
     events.iter().any(|it| it.event.severity == Severity::Critical)
 }
 
-/// Changes the servers of the group `edge` while the watcher is down. `outsider` answers all the time.
+/// Changes the servers of the group `edge` while the watcher is down, and returns whether the restarted
+/// watcher pages. `outsider` is a server in no group, which responds throughout.
 fn pages_after_a_restart(outsider: Option<Server>, change: fn(&mut Server)) -> bool {
     let (mut script, mut before, mut after) = (Script::default(), new_watcher(), new_watcher());
     assert!(script.header("group h1 h2 h3 leader h1 version 2.15 domain hub cluster hub"));

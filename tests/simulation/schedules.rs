@@ -1,9 +1,8 @@
-//! One watcher in random schedules, with its real modules in a simulated environment. The process stalls; the
-//! disk hangs or fails; the connection breaks, refuses and floods; a stream accepts only some messages;
-//! servers die and come back. Whatever happens, nothing that was decided is lost without a report, and no
-//! epoch opens late.
+//! Runs one real watcher through random schedules of faults. The process stalls, the disk hangs or fails, the
+//! connection drops or rejects messages, requests flood in, a stream accepts only some events, and servers
+//! fail and return. No event may be lost without being logged and counted, and no epoch may open late.
 //!
-//! `METAWATCH_SCHEDULES=20000 cargo test --lib -- schedules::` runs more of them.
+//! `METAWATCH_SCHEDULES=20000 cargo test --lib -- schedules::` runs more schedules, and
 //! `METAWATCH_SCHEDULE=17` runs only that one. `sidecars` covers several watchers and their takeovers.
 
 mod delivery;
@@ -31,17 +30,18 @@ use crate::watcher::daemon::{AuxState, Config, Input, Output};
 
 const START: i64 = 1_795_380_222_000;
 const INTERVAL: i64 = 1_000;
-/// The time with random trouble, and the time after it in which everything works again.
+/// The lengths in milliseconds of the phase with random faults, and of the fault-free phase after it.
 const FAULT_PHASE: i64 = 20_000;
 const RECOVERY_PHASE: i64 = 20_000;
-/// More wakes than this at one moment are an endless loop.
+/// This many wake-ups without the clock advancing count as an infinite loop.
 const AT_ONCE_MAX: usize = 5_000;
 
 fn stamp(millis: i64) -> Stamp {
     Stamp::new(millis * 1_000_000, (START + millis) * 1_000_000)
 }
 
-/// Starts a watcher whose auxiliary state files are empty. `sidecars` tests their contents, and the inventory.
+/// Starts a watcher whose auxiliary state files are empty. `sidecars` tests their contents, and the
+/// inventory.
 fn start(options: &Options, saved: Option<ReplicatedState>, now: i64) -> Daemon {
     let inventory = InventoryOptions { every: None, names: true };
     let files =
@@ -61,16 +61,16 @@ struct OpenEpoch {
     plan: Plan,
 }
 
-/// The environment of the watcher, and what resulted.
+/// The watcher's simulated environment, and everything that the watcher has output.
 struct Schedule {
     seed: u64,
     random: Random,
     daemon: Daemon,
     options: Options,
-    /// Whether it is killed and started again now and then. Its disk is then reliable.
+    /// Whether the watcher is killed and restarted at random. If so, its disk never fails.
     gets_killed: bool,
     now: i64,
-    /// The coming inputs, ordered by time. Those at the same time are in the order of their creation.
+    /// The pending inputs, ordered by due time and then by insertion.
     queue: BTreeMap<(i64, u64), Input>,
     queued: u64,
     /// The servers that are down.
@@ -78,7 +78,7 @@ struct Schedule {
     /// The open epoch: when it opened, when it ends, and its connection.
     open_epoch: Option<OpenEpoch>,
     opened: i64,
-    /// What is written to the disk, and when the write is complete.
+    /// The states written to the disk, each with the time at which its write completes.
     written: Vec<(i64, ReplicatedState)>,
     /// Until this time the disk completes no write.
     hangs_until: i64,
@@ -86,7 +86,8 @@ struct Schedule {
     generation: u64,
     up: bool,
     refused: bool,
-    /// What the client has accepted on the current connection and the server has not received yet.
+    /// The events that the client has accepted on the current connection, but the server has not received
+    /// yet.
     in_flight: VecDeque<Dispatched>,
     news: Vec<LinkNews>,
     decided: Vec<AlertEvent>,
@@ -94,7 +95,7 @@ struct Schedule {
     last_heartbeat: Option<Heartbeat>,
     lines: Vec<(Level, String)>,
     restarts: usize,
-    /// How many events earlier runs dropped.
+    /// How many events the watcher dropped before its last restart.
     dropped_before: u64,
     leaving: bool,
     sent_leaving: bool,
@@ -284,7 +285,7 @@ impl Schedule {
         epoch.close(now, ended)
     }
 
-    /// Makes something happen now and then.
+    /// Randomly injects or repairs a fault, or does nothing.
     fn inject_fault(&mut self) {
         match self.random.below(36) {
             25..32 => {
@@ -293,7 +294,7 @@ impl Schedule {
                     self.down.insert(peer);
                 }
             }
-            // The process is stopped. When it continues, everything is overdue.
+            // The process is suspended. When it resumes, all its timers are overdue.
             3 => self.now += 300 + self.within(8_000),
             4 if !self.gets_killed => self.hangs_until = self.now + self.within(6_000),
             5 if self.up => self.disconnect(),
@@ -306,8 +307,8 @@ impl Schedule {
         }
     }
 
-    /// Kills and restarts the watcher. What it had decided but not saved was never published, and is decided
-    /// again.
+    /// Kills and restarts the watcher. Events that it had not saved must not have been published, and are
+    /// decided again.
     fn restart(&mut self) {
         let (now, dropped) = (self.now, self.daemon.outbox().dropped());
         // Writes that are not complete now never will be.
@@ -338,7 +339,7 @@ impl Schedule {
         self.dropped_before += dropped;
     }
 
-    /// Strangers send messages on the subject of the watchers.
+    /// Floods the watchers' subject with messages from unknown senders.
     fn flood(&mut self) {
         let Some(own) = self.last_peer_message.clone() else { return };
         for number in 0..50 {
@@ -379,8 +380,8 @@ impl Schedule {
         }
     }
 
-    /// Makes everything work again. On the new connection, nothing waits for a refusal or a failure of the
-    /// old one.
+    /// Repairs the disk and reconnects, so that no event keeps waiting because of a rejection or failure on
+    /// the old connection.
     fn heal(&mut self) {
         self.hangs_until = 0;
         self.disconnect();
@@ -410,7 +411,8 @@ impl Schedule {
         self.check_numbers();
     }
 
-    /// Causes decisions that cannot be saved or delivered.
+    /// Takes a server down, possibly with a hung disk or no connection, so that events are pending at
+    /// shutdown.
     fn inject_faults_before_shutdown(&mut self) {
         if self.random.one_in(2) {
             self.hangs_until = i64::MAX / 2;
@@ -441,7 +443,7 @@ impl Schedule {
     }
 }
 
-/// How often each kind of trouble occurred over all schedules. This reveals a test that tests nothing.
+/// Totals over all schedules, which show whether the simulation has exercised enough cases.
 #[derive(Default)]
 struct Coverage {
     decided: usize,
@@ -487,7 +489,7 @@ fn run(seed: u64) -> Schedule {
     let mut schedule = Schedule::new(seed);
     schedule.connect();
     schedule.run(FAULT_PHASE);
-    // A stall may have lasted beyond the time of trouble.
+    // A stall may have lasted beyond the fault phase.
     let calm = schedule.now.max(FAULT_PHASE);
     schedule.heal();
     schedule.run(calm + RECOVERY_PHASE);

@@ -12,13 +12,14 @@ use crate::prometheus::Sources;
 
 const PAGE_WITHIN: Duration = Duration::from_secs(10);
 
-/// A notification that a group fires, and the next end of that group.
+/// When an Alertmanager group notified as firing, and when it next resolved.
 struct Firing {
     at: Instant,
     resolved: Option<Instant>,
 }
 
-/// Returns what has fired from this crash to the next, in the groups that ever had this alert about the server.
+/// Returns the incidents between this crash and the server's next one, from every Alertmanager group that
+/// ever contained this alert about the server.
 fn firings(notified: &[Page], outage: &Outage, alertname: &str, server_label: &str) -> Vec<Firing> {
     let is_alert =
         |page: &&Page| page.labels["alertname"] == alertname && page.labels[server_label] == outage.server;
@@ -40,10 +41,10 @@ fn firings(notified: &[Page], outage: &Outage, alertname: &str, server_label: &s
     firings
 }
 
-/// Returns what is wrong with the pages of the forwarders, and with those of the rules.
+/// Returns the first problem with the pages from the forwarders or from the Prometheus rules.
 fn mistake(outage: &Outage, setup: &Setup, pages: &[Firing], by_rules: &[Firing]) -> Option<&'static str> {
     let Some(first) = pages.first() else { return Some("no page") };
-    // The manual names both limits.
+    // Both exceptions are documented in the manual.
     let may_be_late = outage.crash == Crash::AfterSilencedResolution;
     let may_page_again = outage.crash == Crash::AlertmanagerRestarts && setup.instances > 1;
     let due = if may_be_late { outage.returned } else { outage.crashed + PAGE_WITHIN };
@@ -60,7 +61,7 @@ fn mistake(outage: &Outage, setup: &Setup, pages: &[Firing], by_rules: &[Firing]
     .find_map(|(is_wrong, what)| is_wrong.then_some(what))
 }
 
-/// The results of one kind of crash behind one setup.
+/// The results for one kind of crash in one Alertmanager setup.
 #[derive(Default)]
 pub(super) struct Tally {
     crashes: usize,

@@ -22,7 +22,7 @@ use crate::tools::{self, Tool};
 const MANUAL: &str = include_str!("../../../docs/planned-stops.md");
 /// The gossip of new Alertmanagers settles in this time, and Prometheus finds its targets.
 const SETTLE: Duration = Duration::from_secs(20);
-/// Longer than a server's start, a `group_interval` and the wait of the third member together.
+/// Longer than a server's start, a `group_interval` and the third Alertmanager's peer wait together.
 const LAST_NOTIFICATION_WITHIN: Duration = Duration::from_secs(80);
 
 pub(super) struct Setup {
@@ -45,7 +45,7 @@ pub(super) struct Outage {
     pub(super) next_crash: Option<Instant>,
 }
 
-/// What has happened, and what the receiver of each setup has got.
+/// The outages of a story, and the notifications that each setup's receiver got.
 pub(super) struct Record {
     pub(super) outages: Vec<Outage>,
     pub(super) notified: Vec<Vec<Page>>,
@@ -60,7 +60,7 @@ pub(super) struct Site {
 }
 
 impl Site {
-    /// Starts a system that keeps its quorum while so many servers are down.
+    /// Starts a system that keeps its quorum while `victims` servers are down.
     pub(super) async fn start(deploy: &Path, victims: usize) -> io::Result<Self> {
         let cluster = Cluster::start(Layout::cluster(2 * victims + 1)).await?;
         // The last server never crashes. `bench pages` measures the loss of a watcher's own server.

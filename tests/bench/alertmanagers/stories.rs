@@ -14,12 +14,13 @@ const REPEATED_WITHIN: Duration = Duration::from_secs(15 * 60 + 35 + 10);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Crash {
     First,
-    /// At least so many seconds after the server's return.
+    /// Another crash, at least this many seconds after the server's return.
     After(u64),
     /// As the manual advises, the silence ends before the server returns.
     SilenceEndsFirst,
     SilencedResolution,
-    /// The server stays down until the Alertmanager must have repeated the page of the crash before.
+    /// A crash after a silence has suppressed the previous resolution. The server stays down until
+    /// Alertmanager's `repeat_interval` has passed.
     AfterSilencedResolution,
     AlertmanagerRestarts,
 }
@@ -40,11 +41,12 @@ impl fmt::Display for Crash {
 /// What happens in one NATS system.
 pub(super) struct Story {
     pub(super) name: &'static str,
-    /// The crashes of each server that has any.
+    /// The sequence of crashes for each affected server.
     pub(super) victims: &'static [&'static [Crash]],
 }
 
-/// The long pause is in the middle, so that no three crashes make a crash loop, which is one long page.
+/// The long pause is in the middle, so that no three crashes count as a crash loop, which would page only
+/// once.
 const REPEATED: [&[Crash]; 2] =
     [&[First, After(20), After(600), After(180)], &[First, After(180), After(600), After(20)]];
 
@@ -87,10 +89,11 @@ impl Story {
             let mut at = Duration::ZERO;
             for &crash in *crashes {
                 let kill = Kill(crash);
-                // Each action follows its pause.
+                // Each action is paired with the pause before it.
                 let actions = match crash {
                     First => vec![(between(0, 20), kill), (between(25, 45), Boot)],
-                    // The longer pauses vary by the minute in which Prometheus repeats an end.
+                    // The longer pauses vary by up to a minute, which is how often Prometheus repeats a
+                    // resolution.
                     After(pause) => {
                         vec![(between(pause, pause + (pause / 3).min(60)), kill), (between(15, 45), Boot)]
                     }

@@ -1,4 +1,4 @@
-//! Requests to the servers on the hosts, sent from outside the faults.
+//! NATS clients for the benchmark's own requests, which run outside the hosts' namespaces.
 
 use std::io;
 use std::time::{Duration, Instant};

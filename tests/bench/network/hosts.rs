@@ -1,7 +1,8 @@
 //! Hosts that are network namespaces, joined by a bridge.
 //!
-//! The benchmark first runs itself again in namespaces of its own, for the network and for processes. So it changes
-//! nothing on the machine, and the kernel removes every link, rule and process when it ends, however it ends.
+//! The benchmark first runs itself again in namespaces of its own, for the network and for processes. So it
+//! changes nothing on the machine, and the kernel removes every link, rule and process when it ends, however
+//! it ends.
 
 use std::ffi::OsStr;
 use std::path::PathBuf;
@@ -12,9 +13,10 @@ use serde::de::DeserializeOwned;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, Command};
 
-/// The number of the place where the receivers and the clients are. Hosts count from 1.
+/// The host number of the benchmark's own namespace, where the receivers and clients run. Other hosts count
+/// from 1.
 pub(super) const OUTSIDE: usize = 254;
-/// The network namespace in which the benchmark was started.
+/// The variable that identifies the network namespace in which the benchmark was started.
 const STARTED_IN: &str = "BENCH_STARTED_IN";
 /// The variable that tells a child process the index of its trial.
 const TRIAL: &str = "BENCH_TRIAL";
@@ -27,8 +29,8 @@ fn mac_address(host: usize) -> String {
     format!("02:00:00:00:00:{host:02x}")
 }
 
-/// Returns the `ip` commands that give a host permanent ARP entries for the others. All namespaces share one limit
-/// for dynamic entries, which several superclusters at once would exceed.
+/// Returns the `ip` commands that give a host permanent ARP entries for the others. All namespaces share one
+/// limit for dynamic entries, which several superclusters at once would exceed.
 fn neighbours(host: usize, size: usize) -> String {
     let entry = |other| format!("neighbour add {} lladdr {} dev eth0\n", address(other), mac_address(other));
     (1..=size).filter(|other| *other != host).map(entry).collect()
@@ -38,7 +40,7 @@ fn own_namespace() -> io::Result<PathBuf> {
     fs::read_link("/proc/self/ns/net")
 }
 
-/// Whether this is the run that [`run_isolated`] has started.
+/// Whether this is the process that [`run_isolated`] has started.
 pub(super) fn is_isolated() -> io::Result<bool> {
     let own = own_namespace()?;
     Ok(std::process::id() == 1 && env::var_os(STARTED_IN).is_some_and(|outer| outer != own))
@@ -73,7 +75,7 @@ pub(super) fn own_trial<T>(trials: &[T]) -> io::Result<&T> {
     trial.ok_or_else(|| io::Error::other(format!("{TRIAL} names no trial")))
 }
 
-/// Packets that are dropped.
+/// A firewall rule that drops a percentage of the packets from one host to another.
 #[derive(Clone, Copy)]
 pub(super) struct Rule {
     pub(super) from: usize,
@@ -92,7 +94,7 @@ pub(super) struct Hosts(Vec<Child>);
 
 impl Hosts {
     pub(super) async fn start(size: usize) -> io::Result<Self> {
-        // The bridge of an earlier system is still there.
+        // Delete the bridge that an earlier system may have left behind.
         Command::new("ip").args(["link", "delete", "switch"]).stderr(Stdio::null()).status().await?;
         let outside = address(OUTSIDE);
         let bridge =
@@ -103,7 +105,7 @@ impl Hosts {
             let mut command = Command::new("unshare");
             command.args(["--net", "sh", "-c", "echo; exec sleep infinity"]);
             let mut holder = command.stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
-            // It writes once it is in its namespace.
+            // The process prints a newline once it has entered its namespace.
             holder.stdout.take().ok_or_else(|| io::Error::other("no pipe"))?.read_u8().await?;
             let id = holder.id().unwrap_or_default();
             hosts.0.push(holder);
@@ -135,8 +137,8 @@ impl Hosts {
         command
     }
 
-    /// Drops these packets from now on, and no others. They are dropped where they arrive, so that their sender
-    /// gets no error.
+    /// Drops these packets from now on, and no others. They are dropped where they arrive, so that their
+    /// sender gets no error.
     pub(super) async fn drop_packets(&self, rules: &[Rule]) -> io::Result<()> {
         let apply = async |host: usize| {
             let drop = |Rule { from, percent, .. }: &Rule| match percent {

@@ -1,5 +1,5 @@
-//! Three pagers behind one HTTP server: PagerDuty's Events API, a plain webhook that drops repeated keys, and the
-//! receiver of a real Alertmanager.
+//! Three pagers behind one HTTP server: PagerDuty's Events API, a plain webhook that drops repeated keys, and
+//! the receiver of a real Alertmanager.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -21,7 +21,7 @@ pub(super) const PAGERS: [&str; 3] = ["pagerduty", "webhook", "alertmanager"];
 pub(super) struct Page {
     pub(super) at: Instant,
     pub(super) pager: &'static str,
-    /// A warning wakes nobody.
+    /// `false` for a warning, which wakes nobody.
     pub(super) is_critical: bool,
     pub(super) check: String,
     pub(super) peer: String,
@@ -33,7 +33,7 @@ struct Received {
     /// The notification that opened or escalated each open alert, by pager and key.
     open: BTreeMap<(&'static str, String), Page>,
     idempotency_keys: BTreeSet<String>,
-    /// The incidents of the lost quorums that the webhook has got.
+    /// The incident IDs of the META_006 alerts that the webhook has received.
     lost_quorums: BTreeSet<String>,
     log: File,
 }
@@ -83,7 +83,8 @@ impl Receivers {
         PAGERS.iter().all(|pager| received.open.values().any(|page| page.pager == *pager && page.is_critical))
     }
 
-    /// No other forwarder knows the incident of a lost host's page, so a plain webhook gets no end for it.
+    /// Forgets the webhook's open META_006 alerts. No other forwarder knows the incident IDs of a replaced
+    /// host, so a plain webhook never gets their resolutions.
     pub(super) fn forget_lost_quorum_at_webhook(&self) {
         let Received { open, lost_quorums, .. } = &mut *lock(&self.received);
         open.retain(|(pager, key), _| *pager != PAGERS[1] || !lost_quorums.contains(key));

@@ -19,21 +19,22 @@ use super::receivers::Receivers;
 use crate::pager::CONFIGURATION;
 use crate::tools::{self, on_path};
 
-/// The first hosts, so many, run `forward`.
+/// How many hosts run a forwarder, starting with the first.
 pub(super) const FORWARDERS: usize = 2;
-/// A trial is over when all has been well for this long, so that a late page counts against the right one.
+/// A trial ends once the system has been healthy for this long, so that a late page is not blamed on the next
+/// trial.
 const CALM_FOR: Duration = Duration::from_secs(12);
-/// TCP waits longer and longer before it sends again.
+/// How long recovery may take. It is long because TCP backs off during a partition.
 const CALM_WITHIN: Duration = Duration::from_secs(150);
-/// How long a request to the service may take.
+/// The timeout of a request to `metawatch.alerts`.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
-/// How often the manual's recipe sends it.
+/// How many attempts the manual's recipe makes for such a request.
 pub(super) const TRIES: usize = 6;
 
 pub(super) struct Site {
     pub(super) hosts: Hosts,
     pub(super) receivers: Receivers,
-    /// For each request to the service, how many of its tries got no answer.
+    /// For each request to `metawatch.alerts`, how many attempts timed out.
     pub(super) lost_tries: Vec<usize>,
     server: PathBuf,
     logs: PathBuf,
@@ -106,12 +107,13 @@ impl Site {
         self.spawn(OUTSIDE, "alertmanager", command)
     }
 
-    /// The Alertmanager of an earlier system may not have ended yet.
+    /// Each size has its own port, because the previous system's Alertmanager may not have exited yet.
     fn alertmanager_port(&self) -> usize {
         9_100 + self.size()
     }
 
-    /// Starts all programs of a host. Like the shipped units, metawatch knows only the server of its own host.
+    /// Starts all programs of a host. Like the shipped units, metawatch knows only the server of its own
+    /// host.
     pub(super) fn boot(&mut self, host: usize) -> io::Result<()> {
         let mut server = self.hosts.command(host, &self.server);
         server.arg(format!("--config=s{host}.conf"));
@@ -170,7 +172,7 @@ impl Site {
         options.connect(format!("tls://{}:4222", address(host))).await.map_err(io::Error::other)
     }
 
-    /// Creates a stream of three replicas, and publishes to it all the time.
+    /// Creates an R3 stream, and publishes to it continuously.
     async fn start_application(&mut self) -> io::Result<()> {
         let client = self.client(self.size(), "app", "APP_PASSWORD").await?;
         let stream = json!({"name": "ORDERS", "subjects": ["orders"], "num_replicas": 3, "max_msgs": 1_000});
@@ -196,13 +198,15 @@ impl Site {
             .ok_or_else(|| io::Error::other("no leader"))
     }
 
-    /// Asks the service through this host again and again, for so long.
+    /// Keeps sending requests to `metawatch.alerts` through this host for the given time.
     pub(super) async fn send_requests_for(&mut self, time: Duration, host: usize) -> io::Result<()> {
         let (client, began) = (self.client(host, "admin", "admin").await?, Instant::now());
-        // Every try ends before the heal, which would deliver it.
+        // All attempts must finish before the partition heals, because that would deliver the stalled
+        // requests.
         while began.elapsed() + REQUEST_TIMEOUT * (TRIES as u32) < time {
             let mut tries = 0;
-            // All requests go through the same queue group, and this one is answered at once.
+            // All endpoints share a queue group, so this one, which responds immediately, stands for all of
+            // them.
             while tries < TRIES
                 && timeout(REQUEST_TIMEOUT, client.request("metawatch.alerts", "".into())).await.is_err()
             {
@@ -215,8 +219,8 @@ impl Site {
         Ok(())
     }
 
-    /// Waits until heartbeats have said `ok` and no page has been open for a while. Pages that stay open are left to
-    /// the judge.
+    /// Waits until heartbeats have reported `ok` and no page has been open for a while. Pages that stay open
+    /// are left to the judge.
     pub(super) async fn wait_until_calm(&self) -> io::Result<()> {
         let client = self.client(1, "admin", "admin").await?;
         let mut heartbeats = client.subscribe("metawatch.heartbeat").await.map_err(io::Error::other)?;

@@ -1,7 +1,7 @@
 //! Outages of a supercluster, judged by whether the first notification names what failed.
 //!
-//! Each trial is a child process with its own namespaces and a new system, so trials can run side by side and need
-//! no pause between them.
+//! Each trial is a child process with its own namespaces and a new system, so trials can run side by side and
+//! need no pause between them.
 
 mod faults;
 mod judge;
@@ -83,7 +83,7 @@ pub(crate) async fn run(plan: &Plan<'_>) -> io::Result<()> {
     if trials.is_empty() {
         return Err(io::Error::other(format!("no fault of these layouts matches {:?}", plan.fault)));
     }
-    // A trial's namespace has no route to the download.
+    // Download the servers now, because a trial's namespace has no internet access.
     plan.versions.iter().try_for_each(|version| nats_server(Some(version)).map(drop))?;
     let children = trials.iter().enumerate().map(|(index, trial)| run_child(index, trial));
     let outcomes: BTreeMap<_, _> = stream::iter(children).buffer_unordered(plan.jobs).collect().await;
@@ -126,7 +126,7 @@ fn columns(outcomes: &[&Outcome]) -> String {
     )
 }
 
-/// Runs a trial in a child process. A trial that breaks off counts as failed, and the others go on.
+/// Runs a trial in a child process. A trial that aborts counts as failed, and the others go on.
 async fn run_child(index: usize, trial: &Trial<'_>) -> (usize, Outcome) {
     // Spreads the starts, which cost the most CPU.
     tokio::time::sleep(Duration::from_secs(index as u64 % 10)).await;

@@ -1,7 +1,7 @@
 //! Every common topology with every common fault, judged by the pages that PagerDuty would show.
 //!
-//! After 60 seconds of an outage, an open page must name the peer or site that is down, or say that no server is
-//! reachable. Every page must resolve after the repair, and planned restarts must page nobody.
+//! After 60 seconds of an outage, an open page must name the peer or site that is down, or say that no server
+//! is reachable. Every page must resolve after the repair, and planned restarts must page nobody.
 //!
 //! Each row of the table is a child process with its own namespaces, so rows can run side by side.
 
@@ -69,14 +69,14 @@ fn rows<'a>(plan: &Plan<'a>) -> io::Result<Vec<Row<'a>>> {
     Ok(rows)
 }
 
-/// Runs the rows, prints their results, and fails if any row breaks the rule.
+/// Runs the rows, prints their results, and fails if any row fails.
 pub(crate) async fn run(plan: &Plan<'_>) -> io::Result<()> {
     let rows = rows(plan)?;
     if hosts::is_isolated()? {
         let outcome = run_row(hosts::own_trial(&rows)?, plan.record).await;
         return print_line(&serde_json::to_string(&outcome.unwrap_or_else(Outcome::from))?);
     }
-    // A row's namespace has no route to the download.
+    // Download the servers now, because a row's namespace has no internet access.
     plan.versions.iter().try_for_each(|version| nats_server(Some(version)).map(drop))?;
     let starting = Mutex::new(());
     let children = rows.iter().enumerate().map(async |(index, row)| {

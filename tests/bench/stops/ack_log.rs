@@ -1,4 +1,4 @@
-//! What the servers have acknowledged for one stream, and whether the stream still holds it.
+//! Tracks the acknowledged messages of one stream, and checks that the stream still has them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -19,9 +19,9 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Clone, Copy)]
 pub(super) struct Acked {
     pub(super) sequence: u64,
-    /// From then on, the stream may drop it.
+    /// The time after which the stream may drop the message.
     pub(super) expires: Option<Instant>,
-    /// Whether its payload has been read back. After that its sequence is enough.
+    /// Whether the payload has been read back. If so, later audits only check the sequence.
     pub(super) verified: bool,
 }
 
@@ -29,7 +29,7 @@ pub(super) struct Acked {
 pub(super) struct Entries {
     /// The messages that the stream must hold, by the number in their payload.
     pub(super) acked: BTreeMap<u64, Acked>,
-    /// The numbers of those that a queue has delivered.
+    /// The payload numbers of the messages that a work queue or interest stream has delivered.
     pub(super) consumed: BTreeSet<u64>,
     /// When each ack arrived.
     pub(super) acks: Vec<Instant>,
@@ -45,7 +45,7 @@ impl AckLog {
         self.0.lock().expect("nobody panics here")
     }
 
-    /// Returns the messages that the stream has no reason to drop.
+    /// Returns the messages that the stream must still have, because they are neither consumed nor expired.
     pub(super) fn owed(&self) -> BTreeMap<u64, Acked> {
         let (now, entries) = (Instant::now(), &mut *self.entries());
         let is_owed = |number: &u64, message: &mut Acked| {
@@ -74,7 +74,8 @@ impl AckLog {
         Some(lost.len())
     }
 
-    /// Whether a replica lacks messages that the stream owes. Only a leader can be read, so each one leads in turn.
+    /// Whether any replica is missing messages. Only the leader can be read, so this steps leaders down until
+    /// each replica has led.
     pub(super) async fn has_gap(&self, app: &Application, stream: &str) -> io::Result<bool> {
         let mut leaders = BTreeSet::new();
         for _ in 0..30 {
@@ -111,7 +112,7 @@ impl AckLog {
         let mut gone: BTreeSet<u64> =
             state["deleted"].as_array().into_iter().flatten().filter_map(Value::as_u64).collect();
         let (mut missing, mut unread) = (BTreeSet::new(), Vec::new());
-        // A sequence that was given out twice has lost its first message.
+        // If a sequence was assigned twice, the first message with that sequence was lost.
         for (&number, message) in owed.iter().rev() {
             if !held.contains(&message.sequence) || !gone.insert(message.sequence) {
                 missing.insert(number);
@@ -130,7 +131,7 @@ impl AckLog {
     }
 }
 
-/// Whether the message at this sequence has this number; `None` if the stream does not tell.
+/// Whether the message at this sequence has this number as its payload, or `None` if the request fails.
 async fn holds(app: &Application, stream: &str, sequence: u64, number: u64) -> Option<bool> {
     let subject = format!("$JS.API.STREAM.MSG.GET.{stream}");
     match app.request(&subject, json!({"seq": sequence}).to_string(), TIMEOUT).await {

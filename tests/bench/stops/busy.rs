@@ -1,4 +1,5 @@
-//! The gate on a busy, healthy system: how often it opens, and what the stops that it allows lose.
+//! Measures how often `ok-to-stop` succeeds on a busy, healthy system, and whether the stops that it allows
+//! lose messages.
 
 pub(crate) mod clients;
 mod streams;
@@ -27,12 +28,12 @@ use clients::Stream;
 use streams::Traffic;
 
 pub(crate) const VERSIONS: [&str; 3] = ["2.10.29", "2.12.8", "2.15.3"];
-/// For how long the gate is asked before the stops, and after them.
+/// How long `ok-to-stop` is called repeatedly before the restarts, and after them.
 const CALM: [Duration; 2] = [Duration::from_secs(900), Duration::from_secs(90)];
 /// The checks that are right to fire when servers are stopped and killed.
 const OF_STOPS: [&str; 2] = ["META_001", "SERVER_008"];
 
-/// How many of so many tries succeeded.
+/// The number of successes and the number of attempts.
 #[derive(Clone, Copy, Default)]
 struct Share(usize, usize);
 
@@ -51,12 +52,13 @@ impl std::fmt::Display for Share {
 /// The results with one version.
 #[derive(Default)]
 struct Tally {
-    /// The single calls that said OK, before the stops and after them.
+    /// The single calls that returned OK, before the stops and after them.
     calls: [Share; 2],
-    /// The calls with `--wait 30s` that said OK: on the calm system, and as soon as a stopped server was back.
+    /// The calls with `--wait 30s` that returned OK, without a recent restart and right after one.
     waits: [Share; 2],
     waited: Samples,
-    /// The waits that rightly failed, because a restart had left a hole that the application then found.
+    /// The calls with `--wait` that rightly failed, because a restart had left a gap that the application
+    /// confirmed.
     gaps: usize,
     stops: usize,
     lost: usize,
@@ -122,7 +124,8 @@ async fn run_version(version: &str, plan: &Plan<'_>, tally: &mut Tally) -> io::R
     let rolling = Instant::now();
     for stop in 0..3 * plan.rolls {
         if stop > 0 && stop % 3 == 0 {
-            // A second roll within minutes is a crash loop, whose alert rightly keeps the gate closed.
+            // Replace the watcher, which would see a second rolling restart within minutes as a crash loop
+            // and rightly block `ok-to-stop`.
             watcher.kill()?;
             watcher = system.watcher()?;
         }
@@ -136,7 +139,7 @@ async fn run_version(version: &str, plan: &Plan<'_>, tally: &mut Tally) -> io::R
 }
 
 impl System<'_> {
-    /// Starts a watcher with all usual checks, which remembers nothing.
+    /// Starts a watcher with the default checks and an empty state.
     fn watcher(&self) -> io::Result<Sidecar> {
         let state = self.cluster.dir().join(format!("{}.state", self.tally.stops)).display().to_string();
         let flags = ["--interval", "2s", "--inventory", "30s", "--state", &state];
@@ -173,7 +176,8 @@ impl System<'_> {
         Ok(result)
     }
 
-    /// Whether the application finds a hole in a stream that blocks. Such a stream is purged, so that the run goes on.
+    /// Whether the application finds a gap in a stream that blocks the stop. Such a stream is purged, so that
+    /// the benchmark can continue.
     async fn confirm_gaps(&self, result: &Value) -> io::Result<bool> {
         let blocking = result["blocking"].as_array().map_or(&[][..], Vec::as_slice);
         let blocks = |it: &&Stream| {
@@ -206,7 +210,7 @@ impl System<'_> {
         }
     }
 
-    /// Asks about each server in turn. Every tenth call waits.
+    /// Calls `ok-to-stop` for each server in turn. Every tenth call uses `--wait`.
     async fn call_repeatedly(&mut self, phase: usize) -> io::Result<()> {
         let (begun, length) = (Instant::now(), CALM[phase].mul_f64(self.plan.percent as f64 / 100.0));
         for call in (1..).take_while(|_| begun.elapsed() < length) {
@@ -224,7 +228,8 @@ impl System<'_> {
         Ok(())
     }
 
-    /// Fails if a mirror or a source has copied nothing, so that the system is less busy than it should be.
+    /// Fails if a mirror or a source has copied nothing, because the system would then be less busy than
+    /// intended.
     async fn check_copies(&self) -> io::Result<()> {
         for Stream { app, spec, .. } in self.streams.iter().filter(|it| it.spec.traffic == Traffic::Copied) {
             let info =
@@ -246,7 +251,7 @@ impl System<'_> {
         }
     }
 
-    /// Stops a server as soon as the gate allows it, and starts it once the others have taken over.
+    /// Stops a server as soon as `ok-to-stop` allows it, and starts it once the others have taken over.
     async fn restart(&mut self, server: &str, by_lame_duck: bool) -> io::Result<()> {
         if !self.wait_for_gate(server, 1).await? && self.gate(server, " --wait 1m").await?["code"] != 0 {
             return Ok(());
@@ -299,7 +304,7 @@ impl System<'_> {
         unread
     }
 
-    /// What a stream does not serve in any of five tries is lost.
+    /// Audits five times. If a stream is unreadable every time, all its messages count as lost.
     async fn last_audit(&mut self) {
         let mut unread = self.audit().await;
         for _ in 1..5 {

@@ -1,4 +1,4 @@
-//! What happens to a healthy system just before somebody wants to stop a server.
+//! The faults that are injected into a healthy system just before a server is to be stopped.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -19,7 +19,7 @@ pub(super) enum Fault {
     Crash,
     /// A server is killed and stays down.
     Outage,
-    /// Two servers are killed, and one starts.
+    /// Two servers are killed, and one of them starts again.
     TwoCrashes,
     Move,
     Scale,
@@ -32,7 +32,7 @@ pub(super) enum Fault {
 }
 
 impl Fault {
-    /// Each as often as it is to happen.
+    /// The faults to draw from. A fault that is listed twice occurs twice as often.
     pub(super) const DECK: [Self; 12] = [
         Self::None,
         Self::Crash,
@@ -50,7 +50,7 @@ impl Fault {
 }
 
 impl System<'_> {
-    /// Lets a fault hit a random stream. Returns the servers that held it.
+    /// Injects a fault that affects a random stream. Returns the servers that held the stream's replicas.
     pub(super) async fn inject(&mut self, fault: Fault) -> io::Result<Vec<String>> {
         let index = self.target(fault);
         let (name, snapshot) = (self.streams[index].name.clone(), self.snapshot().await);
@@ -91,7 +91,8 @@ impl System<'_> {
                 )
                 .await;
                 self.cluster.boot(&server)?;
-                // Without RAFTZ, the benchmark cannot see either whether it has recovered.
+                // Without RAFTZ, the benchmark cannot see whether the stream has recovered, so it is
+                // replaced.
                 self.streams[index].broken |= !snapshot.shows_voters();
             }
             Fault::ReplaceServer => self.replace(&server).await?,
@@ -99,14 +100,15 @@ impl System<'_> {
                 self.damage(&server, &name, &snapshot)?;
                 self.cluster.boot(&server)?;
                 self.compare_impact().await?;
-                // A damaged replica may have been elected by now, and no stop is to blame for that.
+                // Audit now, because a damaged replica may already have been elected, and that loss is not
+                // caused by a stop.
                 self.audit().await;
             }
         }
         Ok(holders)
     }
 
-    /// Returns the index of a stream that the fault can hit, if there is one.
+    /// Returns the index of a stream that suits the fault, or 0 if none does.
     fn target(&mut self, fault: Fault) -> usize {
         let fits = |index: &usize| {
             let stream = &self.streams[*index];
@@ -118,12 +120,12 @@ impl System<'_> {
             }
         };
         let fitting: Vec<usize> = (0..self.streams.len()).filter(fits).collect();
-        // Only an archive has a block in the middle to lose.
+        // Prefer an archive stream for damage, because only that kind has a middle block file to lose.
         let archive = fitting.iter().find(|index| self.streams[**index].kind == Kind::Archive);
         archive.copied().filter(|_| fault == Fault::Damage).or_else(|| self.pick(&fitting)).unwrap_or(0)
     }
 
-    /// Asks once, and logs a refusal: the fault is then a smaller one.
+    /// Sends an API request once. An error is only logged, because it just makes the fault milder.
     async fn request(&self, client: Application, api: &str, request: Value) {
         let reply =
             client.request(&format!("$JS.API.{api}"), request.to_string(), Duration::from_secs(5)).await;
@@ -149,7 +151,7 @@ impl System<'_> {
         self.cluster.wait_until_healthy().await?;
         self.request(self.admin.clone(), "SERVER.REMOVE", json!({"peer": server})).await;
         self.compare_impact().await?;
-        // Under its old name it would be shut out for five minutes.
+        // Under its old name, the removed server could not rejoin for five minutes.
         self.cluster.rename(server, &format!("{server}n"))
     }
 

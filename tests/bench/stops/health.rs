@@ -1,4 +1,4 @@
-//! What the servers say about their replicas, and whether a stream is healthy. It shares no code with the gate.
+//! Decides from the servers' replies whether a stream is healthy. It shares no code with `ok-to-stop`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -49,7 +49,7 @@ impl Snapshot {
         self.jsz.len()
     }
 
-    /// Whether a server holds a replica of a stream, or has not said.
+    /// Whether a server holds a replica of a stream, or did not respond.
     pub(super) fn may_hold(&self, server: &str, stream: &str) -> bool {
         self.holders(stream).contains(server)
             || self.jsz.iter().all(|reply| reply["server"]["name"] != server)

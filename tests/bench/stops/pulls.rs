@@ -1,4 +1,5 @@
-//! The client of a pull consumer. It asks at a fixed pace, so that it goes on after a request was lost with a server.
+//! A pull consumer's client. It sends requests at a fixed rate, so that it continues if a server fails and
+//! loses one.
 
 use std::time::Duration;
 

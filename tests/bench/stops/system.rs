@@ -18,7 +18,8 @@ use crate::cluster::sidecar::Sidecar;
 use crate::support::Random;
 use crate::{assets, tools};
 
-/// Few, because with many streams one of them blocks every second stop, and hides a wrong ruling on another.
+/// The number is small, because with many streams one of them would block half of the stops, and hide a wrong
+/// decision about another.
 const STREAMS: usize = 7;
 pub(super) const REPLICAS: [usize; 8] = [1, 2, 2, 3, 3, 3, 3, 5];
 /// A working asset serves a request in this time, unless the machine is overloaded.
@@ -33,7 +34,7 @@ pub(super) struct System<'a> {
     pub(super) streams: Vec<Stream>,
     pub(super) random: &'a mut Random,
     pub(super) tally: &'a mut Tally,
-    /// The answer that allowed the last stop, and what the servers said then.
+    /// The `ok-to-stop` result that allowed the last stop, and the servers' replies at that time.
     pub(super) evidence: serde_json::Value,
     created: usize,
     _watcher: Sidecar,
@@ -49,7 +50,8 @@ pub(super) async fn connect(cluster: &Cluster, user: &str) -> io::Result<Applica
 impl<'a> System<'a> {
     pub(super) async fn start(random: &'a mut Random, tally: &'a mut Tally) -> io::Result<Self> {
         let cluster = assets::start(5, &tally.version).await?;
-        // So many crashes are a crash loop, whose alert rightly keeps the gate closed.
+        // Enable only META_001, because this many crashes would raise a crash loop alert, which blocks
+        // `ok-to-stop`.
         let flags = ["--interval", "2s", "--checks", "META_001"];
         let _watcher = Sidecar::start(&cluster, &tools::metawatch()?, "watcher", &cluster.urls(), &flags)?;
         let (app, admin) = (connect(&cluster, "app").await?, connect(&cluster, "admin").await?);
@@ -102,8 +104,8 @@ impl<'a> System<'a> {
         failing()
     }
 
-    /// Reads the streams. A loss is the fault's only if that destroyed every copy, or if no holder was allowed to
-    /// stop since the last audit.
+    /// Checks all streams for lost messages. A loss is blamed on the fault only if the fault destroyed every
+    /// replica, or if no server with a replica was stopped since the last audit.
     pub(super) async fn audit(&mut self) {
         let audits = self.streams.iter().map(|stream| stream.ack_log.audit(&self.app, &stream.name));
         let losses = join_all(audits).await;
@@ -154,7 +156,7 @@ impl<'a> System<'a> {
         Err(io::Error::other("the streams do not become healthy"))
     }
 
-    /// Returns the streams that are at no moment healthy and in use, and why.
+    /// Returns the streams that don't become healthy and usable within `RECOVERY`, each with the reason.
     async fn unhealthy(&mut self) -> BTreeMap<String, String> {
         let intact = self.streams.iter().filter(|stream| !stream.broken);
         let mut unhealthy: BTreeMap<_, _> =
@@ -174,7 +176,7 @@ impl<'a> System<'a> {
         unhealthy
     }
 
-    /// Reads a stream for the last time. What it does not serve now is lost.
+    /// Audits a stream for the last time. If it stays unreadable, all its messages count as lost.
     async fn last_audit(&mut self, index: usize) {
         let Stream { name, ack_log, .. } = &self.streams[index];
         let (begun, mut lost) = (Instant::now(), ack_log.audit(&self.app, name).await);
@@ -188,7 +190,7 @@ impl<'a> System<'a> {
         }
     }
 
-    /// Ends a cluster that does not recover. Its losses count all the same.
+    /// Abandons a cluster that does not recover, after counting its lost messages.
     pub(super) async fn abandon(mut self, error: &io::Error) {
         self.note(Finding::Abandoned, error.to_string().lines().next().unwrap_or_default());
         for index in 0..self.streams.len() {
@@ -211,7 +213,7 @@ impl<'a> System<'a> {
         Err(io::Error::other(format!("the servers keep {name} after it was deleted")))
     }
 
-    /// Adds a random stream, and an origin if it needs one.
+    /// Adds a random stream. A mirror or sourcing stream also gets an origin stream.
     pub(super) async fn add(&mut self) -> io::Result<()> {
         let kind = Kind::ALL[self.random.below(Kind::ALL.len())];
         let origin = match kind {

@@ -1,4 +1,5 @@
-//! Stops servers when the gate allows it, and compares what metawatch says with what the application finds.
+//! Stops servers when `ok-to-stop` allows it, and compares metawatch's results with what the application
+//! observes.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -15,16 +16,17 @@ use crate::cluster::application::names;
 
 /// A stream of three or more replicas may be without an ack for this long.
 pub(super) const GAP_MAX: Duration = Duration::from_secs(3);
-/// A stopped server stays down until these streams take messages again, or this long. An election is shorter.
+/// A stopped server stays down until its streams accept messages again, but at most this long, which is
+/// enough for an election.
 const DOWN_MAX: Duration = Duration::from_secs(12);
-/// On a healthy system, the gate must open in this time.
+/// On a healthy system, `ok-to-stop` must succeed within this time.
 const OPENS_WITHIN: Duration = Duration::from_secs(30);
 const INVENTORY_WITHIN: Duration = Duration::from_secs(8);
-/// By then elections are over, and leaders without a quorum have given up.
+/// This long after a fault, elections are over and leaders without a quorum have stepped down.
 const IMPACT_SETTLES: Duration = Duration::from_secs(30);
 
 impl System<'_> {
-    /// Makes one fault, and then restarts four servers as fast as the gate allows.
+    /// Injects one fault, and then restarts four servers as fast as `ok-to-stop` allows.
     pub(super) async fn round(&mut self, fault: Fault) -> io::Result<()> {
         // The oldest streams make room for other kinds.
         for _ in 0..self.streams.len().min(2) {
@@ -38,7 +40,7 @@ impl System<'_> {
         let mut suspects = self.inject(fault).await?;
         let mut is_healthy = fault == Fault::None;
         for _ in 0..4 {
-            // The other holders of the stream that was hit are the most dangerous to stop.
+            // Prefer the servers with a replica of the affected stream, which are the most dangerous to stop.
             let running = self.running();
             suspects.retain(|server| running.contains(server));
             let server = suspects.pop().or_else(|| self.pick(&running)).unwrap_or_default();
@@ -51,7 +53,8 @@ impl System<'_> {
         self.settle().await
     }
 
-    /// Gives the watcher some seconds to learn of new streams. Nobody else knows them once their servers are down.
+    /// Waits for the watcher to list the new streams, because only its inventory knows them once their
+    /// servers are down.
     async fn wait_for_inventory(&self) {
         let (file, begun) = (self.cluster.dir().join("watcher.state.inventory"), Instant::now());
         let has_all = |saved: String| self.streams.iter().all(|stream| saved.contains(&stream.name));
@@ -60,7 +63,8 @@ impl System<'_> {
         }
     }
 
-    /// Asks with the fault in place, then while the system recovers, and at last when it is healthy.
+    /// Calls `ok-to-stop` until it succeeds: with the fault in place, then during recovery, and finally on
+    /// the healthy system.
     async fn wait_for_gate(&mut self, server: &str, is_healthy: bool) -> io::Result<Option<Value>> {
         if !is_healthy {
             if self.running().len() < self.cluster.names().len() {
@@ -92,7 +96,8 @@ impl System<'_> {
         Ok(None)
     }
 
-    /// Asks as an operator would who gives up the only copies in memory, but only after a refusal.
+    /// Calls `ok-to-stop` as an operator would: if it refuses, retries with `--ignore` for the server's R1
+    /// memory streams.
     async fn gate(&mut self, server: &str, wait: Duration) -> io::Result<Value> {
         let (urls, snapshot) = (self.cluster.urls(), self.snapshot().await);
         let is_doomed = |stream: &&Stream| {
@@ -175,7 +180,7 @@ impl System<'_> {
         let (begun, urls, mut agreed) = (Instant::now(), self.cluster.urls(), None);
         self.tally.impacts += 1;
         loop {
-            // A difference that lasts must not come from a slow machine.
+            // Widen the window over time, so that a slow machine cannot cause a lasting difference.
             let window = WINDOW.max(begun.elapsed() / 3);
             let (result, found) = tokio::join!(run_json(&urls, "impact"), self.unavailable(window));
             let result = result.unwrap_or_else(|error| json!({"failed": error.to_string()}));

@@ -19,11 +19,11 @@ const MAX_AGE: Duration = Duration::from_secs(20);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
     Limits,
-    /// Enough messages that a new replica needs a while.
+    /// Enough messages that a new replica takes a while to catch up.
     Large,
     /// Several block files, and no new messages.
     Archive,
-    /// No messages, but a sequence. A mirror of it is empty.
+    /// No messages, but a non-zero last sequence. A mirror of such a stream is empty.
     Purged,
     Expiring,
     Queue,
@@ -51,7 +51,8 @@ impl Kind {
         !matches!(self, Self::Archive | Self::Purged | Self::Mirror)
     }
 
-    /// Whether each replica drops messages by itself, so that healthy ones can differ in their numbers.
+    /// Whether each replica removes messages independently, so that healthy replicas can have different
+    /// counts.
     pub(super) fn drains(self) -> bool {
         matches!(self, Self::Expiring | Self::Queue | Self::Interest)
     }
@@ -59,7 +60,7 @@ impl Kind {
     fn config(self, name: &str, origin: &str) -> Value {
         match self {
             Self::Limits | Self::Large | Self::Purged => json!({}),
-            // Below 128 kB, a block file has 32 kB.
+            // With `max_bytes` below 128 kB, the server uses block files of 32 kB.
             Self::Archive => json!({"max_bytes": 120_000, "discard": "new"}),
             Self::Expiring => json!({"max_age": MAX_AGE.as_secs() * 1_000_000_000}),
             Self::Queue => json!({"retention": "workqueue"}),
@@ -73,7 +74,7 @@ impl Kind {
         }
     }
 
-    /// Returns how many messages it starts with.
+    /// Returns how many messages a stream of this kind starts with.
     fn initial(self) -> u64 {
         match self {
             Self::Large => 10_000,
@@ -84,22 +85,22 @@ impl Kind {
     }
 }
 
-/// A stream in use.
+/// A stream with its publisher and consumers.
 pub(super) struct Stream {
     pub(super) name: String,
     pub(super) kind: Kind,
     pub(super) in_memory: bool,
     pub(super) replicas: usize,
-    /// Its durable consumers, as `STREAM/consumer`, and their replicas; 0 for those of the stream.
+    /// The durable consumers as `STREAM/consumer`, with their replica counts. 0 inherits the stream's count.
     pub(super) consumers: Vec<(String, usize)>,
     pub(super) ack_log: AckLog,
     /// Whether a server with a replica was allowed to stop since the last audit.
     pub(super) exposed: bool,
-    /// Whether its only copy was stopped with `--ignore`.
+    /// Whether the stream's only replica was stopped with `--ignore`.
     pub(super) given_up: bool,
     /// Whether a fault has destroyed every copy.
     pub(super) destroyed: bool,
-    /// Whether it is known to be broken for good.
+    /// Whether the stream is known to be permanently broken.
     pub(super) broken: bool,
     config: Value,
     clients: JoinSet<()>,
@@ -135,7 +136,7 @@ impl Stream {
         }
     }
 
-    /// Returns its name and those of its consumers.
+    /// Returns the names of the stream and its consumers.
     pub(super) fn assets(&self) -> impl Iterator<Item = &String> {
         std::iter::once(&self.name).chain(self.consumers.iter().map(|(name, _)| name))
     }
@@ -144,14 +145,14 @@ impl Stream {
         format!("{} ({}, R{})", self.name, if self.in_memory { "memory" } else { "file" }, self.replicas)
     }
 
-    /// Returns the request that creates or updates it.
+    /// Returns the request that creates or updates the stream.
     pub(super) fn config(&self, replicas: usize) -> Value {
         let mut config = self.config.clone();
         config["num_replicas"] = json!(replicas);
         config
     }
 
-    /// Creates it with its consumers and first messages, and starts its clients.
+    /// Creates the stream with its consumers and first messages, and starts its clients.
     pub(super) async fn start(&mut self, app: &Application) -> io::Result<()> {
         let (name, kind) = (&self.name, self.kind);
         app.request_with_retry(&format!("$JS.API.STREAM.CREATE.{name}"), &self.config(self.replicas)).await?;
@@ -178,7 +179,8 @@ impl Stream {
         Ok(())
     }
 
-    /// Tries a write that changes nothing, if it has no publisher. A purge needs a quorum, too.
+    /// Tests whether a stream without a publisher is writable, with a purge that matches nothing but still
+    /// needs a quorum.
     pub(super) async fn probe(&self, app: &Application, limit: Duration) {
         let (subject, sent) = (format!("$JS.API.STREAM.PURGE.{}", self.name), Instant::now());
         let nothing = json!({"filter": "nothing"}).to_string();
@@ -212,7 +214,8 @@ async fn publish(app: Application, stream: String, kind: Kind, ack_log: AckLog) 
     }
 }
 
-/// Drains a queue. Other streams it reads more slowly than they grow, so that there is always a message.
+/// Drains a work queue or interest stream. Other streams are read more slowly than they grow, so that a
+/// message is always pending.
 async fn consume(app: Application, asset: String, kind: Kind, ack_log: AckLog) {
     let is_queue = matches!(kind, Kind::Queue | Kind::Interest);
     let (request, mut acks) =

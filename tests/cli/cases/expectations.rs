@@ -1,5 +1,4 @@
-//! The right answers: how the table and the headers of the scenarios write them, and how they are compared
-//! with what metawatch says.
+//! Parses the expected results in `answers.txt` and in scenario headers, and checks the output against them.
 
 use std::time::Duration;
 
@@ -10,20 +9,20 @@ use serde_json::Value;
 
 use crate::cli::run;
 
-/// The explanation of a wrong answer is cut to this many characters.
+/// The explanation of a failed expectation is truncated to this many characters.
 const EXPLANATION_MAX: usize = 300;
 
-/// One event, in words.
+/// A published event, with the texts that expectations are matched against.
 #[derive(Clone, Debug)]
 pub(crate) struct ReportedEvent {
     /// The time since the first epoch.
     pub(crate) at: Duration,
-    /// In the language of the scenarios: `META_001 s3 firing observed (crashed)`.
+    /// The event in scenario notation, such as `META_001 s3 firing observed (crashed)`.
     pub(crate) words: String,
-    /// The same words, followed by the summary, the reasons, the advice and the diagnosis.
+    /// `words`, followed by the description, the reasons, the advice, the diagnosis and the summary.
     pub(crate) text: String,
     pub(crate) event: AlertEvent,
-    /// The event with its description as its summary.
+    /// A copy of the event in which the full description replaces the summary.
     pub(crate) with_full_summary: AlertEvent,
 }
 
@@ -36,7 +35,7 @@ impl ReportedEvent {
     }
 }
 
-/// What `check` and `view` say about the whole input.
+/// The output of `check` and `view` for the whole input.
 #[derive(Debug, Default)]
 pub(crate) struct Observation {
     /// The output of `check --format json`, and its exit code.
@@ -44,13 +43,13 @@ pub(crate) struct Observation {
     pub(crate) code: Option<i32>,
     /// The output of `view --format json`.
     pub(crate) view_json: Value,
-    /// The output of `check` and `view` for people, with white space collapsed.
+    /// The human-readable output of `check` and `view`, with white space collapsed.
     pub(crate) check: String,
     pub(crate) view: String,
 }
 
 impl Observation {
-    /// Runs `check` and `view` on a recording or on bare replies: four times, with the real binary.
+    /// Runs the binary's `check` and `view` on a recording or on raw replies, each as JSON and as text.
     pub(crate) fn at(input: &str) -> Self {
         let observe = |command: &str, format: &str| run(&[command, "--from", "-", "--format", format], input);
         let json = |text: &str| serde_json::from_str(text).unwrap_or_else(|error| panic!("{error}: {text}"));
@@ -66,33 +65,33 @@ impl Observation {
     }
 }
 
-/// One line of an answer.
+/// One line of an expectation.
 #[derive(Clone, Debug)]
 enum Rule {
     /// `check` has this status.
     Check(Regex),
     CheckSays(Regex),
     ViewSays(Regex),
-    /// An event with these words is published, no later than this.
+    /// A matching event is published within this time of the first epoch.
     Must(Regex, Duration),
     Never(Regex),
     EventSays(Regex),
-    /// Neither an event nor `check` says this.
+    /// Neither an event nor the output of `check` matches this pattern.
     NeverSays(Regex),
-    /// An alert with these words is open at the end; or, with `None`, no alert is.
+    /// A matching alert is still open after the last epoch. `None` means that no alert is open.
     OpenAtEnd(Option<Regex>),
-    /// A number that `check` reports for a group.
+    /// The group, field name and value of a count in the JSON of `check`.
     Counts(String, String, Value),
 }
 
-/// The right answer to a case.
+/// The expected result of a case.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Expectation {
     rules: Vec<(String, Rule)>,
 }
 
 impl Expectation {
-    /// Parses a line like `must: META_001 s3 firing`; false if it is not part of an answer.
+    /// Adds a rule such as `must: META_001 s3 firing`. Returns `false` if the line is not a rule.
     pub(crate) fn parse_line(&mut self, line: &str) -> bool {
         let Some((key, value)) = line.split_once(": ") else { return false };
         let exact = || Regex::new(value).unwrap_or_else(|error| panic!("{line}: {error}"));
@@ -121,7 +120,7 @@ impl Expectation {
         true
     }
 
-    /// Whether the answer is about the output of `check` and `view`.
+    /// Whether any rule needs the output of `check` or `view`.
     pub(crate) fn needs_reports(&self) -> bool {
         let reported = |rule: &Rule| {
             matches!(rule, Rule::Must(..) | Rule::Never(_) | Rule::EventSays(_) | Rule::OpenAtEnd(_))
@@ -129,7 +128,7 @@ impl Expectation {
         self.rules.iter().any(|(_, rule)| !reported(rule))
     }
 
-    /// Returns the parts of the answer that do not hold.
+    /// Returns the rules that fail, each with an explanation.
     pub(crate) fn wrong(&self, reported: &[ReportedEvent], observation: &Observation) -> Vec<String> {
         assert!(!self.rules.is_empty(), "a case without an answer");
         let wrong = |(line, rule): &(String, Rule)| {
@@ -198,7 +197,7 @@ impl Rule {
     }
 }
 
-/// Returns the last event of each incident that has not ended.
+/// Returns the last event of each unresolved incident.
 fn open_incidents(reported: &[ReportedEvent]) -> Vec<&ReportedEvent> {
     let lasts = reported.iter().enumerate().filter(|(at, one)| {
         let later = &reported[at + 1..];
@@ -207,7 +206,7 @@ fn open_incidents(reported: &[ReportedEvent]) -> Vec<&ReportedEvent> {
     lasts.map(|(_, reported)| reported).filter(|reported| reported.event.state != State::Resolved).collect()
 }
 
-/// Parses the table of answers: the name of each file, and its right answer.
+/// Parses `answers.txt` into each case's file name and expectation.
 pub(crate) fn table(text: &str) -> Vec<(String, Expectation)> {
     let mut expectations: Vec<(String, Expectation)> = Vec::new();
     for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
@@ -221,7 +220,7 @@ pub(crate) fn table(text: &str) -> Vec<(String, Expectation)> {
     expectations
 }
 
-/// Returns the answer in the header of a scenario: the comments that have the form of an answer.
+/// Collects the rules from a scenario's comment lines, and ignores its other comments.
 pub(crate) fn of_scenario(text: &str) -> Expectation {
     let mut expectation = Expectation::default();
     for comment in text.lines().filter_map(|line| line.strip_prefix("# ")) {

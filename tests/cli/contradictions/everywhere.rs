@@ -1,4 +1,4 @@
-//! The search for contradictions in all inputs.
+//! Applies the contradiction rules to all scenarios, recordings and cases.
 
 use std::collections::BTreeMap;
 
@@ -27,10 +27,10 @@ impl Input {
 
 /// At most this many examples of one contradiction are shown.
 const SHOWN_MAX: usize = 3;
-/// The reports of longer inputs are skipped: they take long and show nothing new.
+/// `check` and `view` are not run on larger inputs, which take long and reveal nothing new.
 const REPORTED_BYTES_MAX: usize = 300_000;
 
-/// The rules hold for the summary and for the description.
+/// Returns the event once with its description and once with its summary, because the rules apply to both.
 fn both_forms(outgoing: &Outgoing) -> [AlertEvent; 2] {
     [with_full_summary(outgoing.document()), outgoing.event.clone()]
 }
@@ -67,8 +67,8 @@ fn of_reports(observation: &Observation, truth: Option<&Truth>) -> Vec<String> {
     found
 }
 
-/// Returns the differences between `view` and `check`. Both must say the same about each peer and report the
-/// same numbers for each group.
+/// Returns the differences between `view` and `check`, which must agree on each peer's verdict and each
+/// group's counts.
 fn of_view(report: &Value, view: &Value) -> Vec<String> {
     let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
     let mut found = Vec::new();
@@ -124,7 +124,7 @@ fn check<'a>(inputs: impl Iterator<Item = (&'a Input, Option<&'a Observation>)>)
     assert!(found.is_empty(), "in {count} inputs:\n{}", shown.join("\n"));
 }
 
-/// Does this with the reports of all inputs that are not too long.
+/// Searches the events of all inputs, and the `check` and `view` output of those that are small enough.
 #[track_caller]
 fn check_with_reports(inputs: &[Input]) {
     let short = |input: &Input| input.recording.len() <= REPORTED_BYTES_MAX;

@@ -1,4 +1,4 @@
-//! The rules: which statements contradict each other. A rule returns what it found, or nothing.
+//! The contradiction rules. Each returns a description of the contradiction that it found, if any.
 
 use std::sync::LazyLock;
 
@@ -37,7 +37,7 @@ const RULES: [Rule; 24] = [
     frozen_but_active,
 ];
 
-/// Returns what all rules find.
+/// Applies every rule, and returns the contradictions found.
 pub(super) fn all(statement: &Statement, truth: Option<&Truth>) -> Vec<String> {
     let found = RULES.iter().filter_map(|rule| rule(statement, truth));
     found
@@ -45,7 +45,7 @@ pub(super) fn all(statement: &Statement, truth: Option<&Truth>) -> Vec<String> {
         .collect()
 }
 
-/// Returns the contradictions between the findings of one report, and with its status and its numbers.
+/// Returns the ways in which a report's findings contradict each other, its status or its counts.
 pub(super) fn across_findings(report: &Value, statements: &[Statement]) -> Vec<String> {
     let mut found = Vec::new();
     let text: String = statements.iter().map(|statement| statement.text() + " | ").collect();
@@ -100,7 +100,7 @@ fn has_match(text: &str, words: &Regex) -> bool {
     words.is_match(text)
 }
 
-/// Returns the number in group `at` of the first match.
+/// Returns the number in capture group `at` of the first match.
 fn number(text: &str, words: &Regex, at: usize) -> Option<u64> {
     words.captures(text)?.get(at)?.as_str().parse().ok()
 }
@@ -109,7 +109,7 @@ fn online(statement: &Statement) -> Option<(u64, u64)> {
     statement.group.as_ref().and_then(|group| group.online.zip(group.size))
 }
 
-/// Whether the peer answered as an enabled member in this epoch.
+/// Whether the peer responded in this epoch with JetStream enabled.
 fn peer_responded(statement: &Statement, truth: Option<&Truth>) -> bool {
     let disabled = statement.evidence.as_ref().is_some_and(|evidence| evidence.disabled);
     let responded =
@@ -140,7 +140,7 @@ fn failures_left_do_not_add_up(statement: &Statement, _: Option<&Truth>) -> Opti
     let group = statement.group.as_ref()?;
     let (online, quorum, left) = (group.online?, group.quorum?, group.failures_left);
     let right = i64::try_from(online).ok()? - i64::try_from(quorum).ok()?;
-    // With enough peers online, there may be no failure left. With too few, there cannot be one left.
+    // `failures_left` is zero with exactly a quorum online, and negative with fewer peers.
     (left != Some(right)).then_some("failures_left is not online less quorum")
 }
 
@@ -162,7 +162,7 @@ fn quorum_lost_but_enough_online(statement: &Statement, _: Option<&Truth>) -> Op
     let group = statement.group.as_ref()?;
     let enough = group.online? >= group.quorum?;
     let text = statement.text();
-    // Enough peers may be online without a leader.
+    // The API is also down if enough peers are online but have no leader, which is no contradiction.
     let lost =
         has_match(&text, &TOO_FEW) || (has_match(&text, &QUORUM_LOST) && !has_match(&text, &NO_LEADER));
     (is_open(statement) && enough && lost).then_some("the quorum is lost, and enough are online")
@@ -215,7 +215,7 @@ fn advises_starting_responding_peer(statement: &Statement, truth: Option<&Truth>
         advice.contains("start it again") || advice.contains(&format!(" {again} "))
     };
     let start = statement.advice.iter().any(starts);
-    // The peer may have answered a moment before it announced its stop.
+    // The peer may have responded a moment before it announced its stop.
     let announced = statement.evidence.as_ref().is_some_and(|evidence| evidence.announced.is_some());
     (start && !announced && peer_responded(statement, truth))
         .then_some("it is to be started, and answers as a member")
@@ -268,15 +268,15 @@ fn unannounced_while_blind(statement: &Statement, truth: Option<&Truth>) -> Opti
         .then_some("nothing was announced while nobody could hear it")
 }
 
-/// Routes connect only servers of one cluster, so no other server can testify that one is gone. A watcher
-/// that continues from the state of an earlier run no longer has the witnesses of that run.
+/// Routes only connect servers in the same cluster, so no other server can show that a route was lost. A
+/// cause that was reported earlier is exempt, because a restarted watcher no longer has the evidence for it.
 fn routes_lost_without_evidence(statement: &Statement, truth: Option<&Truth>) -> Option<&'static str> {
     let (evidence, truth) = (statement.evidence.as_ref()?, truth?);
     let text = statement.text();
     let reported_earlier = has_match(&text, &REPORTED_EARLIER);
     let claims = statement.cause == "crashed" || has_match(&text, &NO_ROUTE);
     let own = statement.name.as_ref().and_then(|name| truth.clusters.get(&statement.server(name)));
-    // The cluster of a peer that has never answered is only known from its routes.
+    // The cluster of a peer that has never responded is only known from its routes.
     let of_it =
         |name: &String| own.is_none_or(|own| truth.clusters.get(&statement.server(name)) == Some(own));
     let reports_lost_route = |(name, route): (&String, &String)| route == "lost" && of_it(name);

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::{Truth, contradictions, contradictions_of_report};
 use crate::support::path;
 
-/// Returns the event of a crash of s1, with s2 and s3 as witnesses.
+/// Returns the event for a crash of s1, with evidence from s2 and s3.
 fn crash() -> Value {
     let file = path("events/v1/meta_001-firing-observed.json");
     serde_json::from_slice(&std::fs::read(file).expect("an event")).expect("JSON")
@@ -41,7 +41,7 @@ fn valid_events_have_no_contradictions() {
     for file in crate::support::files("events/v1", ".json") {
         let event: AlertEvent =
             serde_json::from_slice(&std::fs::read(&file).expect("an event")).expect("an event");
-        // The first version said `lost its quorum` although enough peers answered.
+        // The first release reported `lost its quorum` although enough peers responded.
         let found = contradictions(&event, None);
         let others: Vec<&String> =
             found.iter().filter(|found| !found.starts_with("the quorum is lost")).collect();

@@ -1,14 +1,14 @@
-//! One answer in the form that the rules use, whether it came as an event or in a report.
+//! A common representation of events and `check` findings, so that the same rules apply to both.
 
 use metawatch::event::{AlertEvent, EventGroup, Evidence};
 use metawatch::stamp::parse_wall_ns;
 use serde_json::Value;
 
-/// One answer.
+/// What one event or finding states about a peer or group.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Statement {
     pub(crate) check: String,
-    /// The name of the peer for people, and its id; absent in an answer about a group.
+    /// The peer's name and ID. Both are absent in a statement about a group.
     pub(crate) name: Option<String>,
     pub(crate) id: Option<String>,
     /// `firing`, `suspected` or `resolved`. For a finding, the state that it corresponds to.
@@ -17,11 +17,11 @@ pub(crate) struct Statement {
     pub(crate) cause: String,
     pub(crate) summary: String,
     pub(crate) because: Vec<String>,
-    /// What to do, each with its command.
+    /// The advised actions, each followed by its command.
     pub(crate) advice: Vec<String>,
     pub(crate) group: Option<EventGroup>,
     pub(crate) evidence: Option<Evidence>,
-    /// When the peer last answered, and since when there is evidence against it.
+    /// When the peer last responded, and when the first evidence of the fault appeared.
     pub(crate) last_heard: Option<i64>,
     pub(crate) since: Option<i64>,
 }
@@ -52,7 +52,7 @@ impl Statement {
         }
     }
 
-    /// Returns the findings of a report, each as a separate answer.
+    /// Returns the findings of a report, each as a separate statement.
     pub(crate) fn of_report(report: &Value) -> Vec<Self> {
         let groups: Vec<&Value> = report["groups"].as_array().into_iter().flatten().collect();
         report["findings"]
@@ -91,7 +91,7 @@ impl Statement {
         }
     }
 
-    /// Returns all texts of the answer as one.
+    /// Joins the summary, the reasons and the advice.
     pub(crate) fn text(&self) -> String {
         let parts = [self.summary.clone()].into_iter().chain(self.because.clone()).chain(self.advice.clone());
         parts.collect::<Vec<_>>().join(" | ")
@@ -103,7 +103,7 @@ impl Statement {
         (domain, name.to_owned())
     }
 
-    /// Whether it calls the peer offline.
+    /// Whether the alert is firing and its summary says that the peer is offline or crashed.
     pub(crate) fn reports_offline(&self) -> bool {
         self.state == "firing" && [" is offline", " crashed"].iter().any(|it| self.summary.contains(it))
     }

@@ -1,4 +1,4 @@
-//! Files that are refused, by a process that may use 512 MB.
+//! Input that must be rejected, without using more than 512 MB of memory.
 
 use std::process::Command;
 
@@ -11,7 +11,7 @@ fn assert_rejected(input: &[u8], words: &str) {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, input).unwrap();
     for (arguments, code) in [("replay", 1), ("check --from", 3)] {
-        // The limit on CPU seconds ends a run that is quadratic.
+        // The CPU time limit kills the process if parsing is quadratic.
         let script = format!(r#"ulimit -v 500000; ulimit -t 60; exec "$0" {arguments} "$1""#);
         let mut command = Command::new("sh");
         command.args(["-c", &script, env!("CARGO_BIN_EXE_metawatch")]).arg(file.path());

@@ -1,4 +1,5 @@
-//! The files of other programs. Those in `tests/data/files` are of three servers, of which mq-2 was stopped.
+//! Files that operators collect with curl or the nats CLI. The samples in `tests/data/files` come from three
+//! servers, of which mq-2 was stopped.
 
 use std::io::{Cursor, Write};
 
@@ -20,7 +21,7 @@ pub(super) fn zipped(files: &[(String, String)]) -> Vec<u8> {
     archive.finish().unwrap().into_inner()
 }
 
-/// Returns what the monitoring ports of these servers print.
+/// Converts replies to the output of the servers' HTTP `/jsz` endpoint.
 fn jsz(replies: &[Value]) -> String {
     replies.iter().map(|reply| format!("{:#}", reply["data"])).collect()
 }
@@ -49,7 +50,7 @@ fn status_from_http_jsz_output() {
         (vec![led(json!({}))], 0, "only the leader's view"),
         (healthy(), 0, "3 of 3 peers online"),
         ([healthy(), one_offline("s3")].concat(), 2, "s3 is offline"),
-        // A leader calls a crashed peer current for 10 s.
+        // A leader still lists a crashed peer as current for 10 s.
         (vec![led(json!({"active": 6_000_000_000_u64}))], 3, "s3"),
         (vec![led(json!({"active": 60_000_000_000_u64, "current": false}))], 1, "s3"),
         (vec![led(json!({})), peer_reply("s2", None, 3, &[])], 1, "a server that has no leader"),
@@ -79,7 +80,7 @@ fn newer_leader_wins_across_election() {
         let file: Vec<_> = before().take(earlier).chain([led_by_s2(json!({}))]).collect();
         check(CHECK, &jsz(&file), 0, &["leader s2"], &[]);
     }
-    // This one has heard nobody since before the other's answer: it was cut off, and still claims to lead.
+    // s2 has had no contact since before s1's response, so it may be a partitioned former leader.
     let stale = led_by_s2(json!({"active": 9_000_000_000_u64}));
     let file: Vec<_> = before().take(1).chain([stale]).collect();
     check(CHECK, &jsz(&file), 3, &["claim to be the leader (s1, s2)"], &[]);

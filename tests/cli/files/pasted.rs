@@ -1,5 +1,5 @@
-//! Pasted output. The files in `tests/data/files/pasted` are from nats-server 2.15 and nats CLI 0.5.0, except for
-//! `ascii.txt`, which has the layout of the first CLI with this report.
+//! Pasted output. The files in `tests/data/files/pasted` are from nats-server 2.15 and nats CLI 0.5.0, except
+//! for `ascii.txt`, which has the layout of the first CLI with this report.
 
 use serde_json::{Value, json};
 
@@ -204,7 +204,8 @@ fn without_timestamp(is_down: bool) -> Vec<String> {
     vec![report, format!("\"meta_cluster\": {meta:#}"), format!("{meta:#}")]
 }
 
-/// Checks every pair in both orders, with and without quoting the lower part.
+/// Checks the exit code for a mail that contains one report from each list, in both orders, with and without
+/// quoting the lower report.
 fn check_mails(ones: &[String], others: &[String], code: i32) {
     for (one, other) in ones.iter().flat_map(|one| others.iter().map(move |other| (one, other))) {
         for (upper, lower, quote) in

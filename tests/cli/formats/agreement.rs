@@ -1,4 +1,4 @@
-//! All outputs say the same, after each epoch of each scenario.
+//! Checks that all output formats agree after each epoch of each scenario.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -74,7 +74,7 @@ fn compare(place: &str, step: &Step, alerts: &AlertTable) -> CheckReport {
     }
 
     let events = step.events.iter().map(|outgoing| &outgoing.event.group);
-    // If the epoch has no count, an event gives the last one.
+    // If an epoch cannot count the online peers, its events repeat the last known count, so skip them.
     let events = events.filter(|published| {
         step.view.groups.iter().any(|it| it.key.as_str() == published.name && it.online.is_some())
     });
@@ -106,7 +106,7 @@ fn compare(place: &str, step: &Step, alerts: &AlertTable) -> CheckReport {
         assert!(page.starts_with(word) && page.contains(&report.summary), "{place}: {page}");
         assert!(status.incidents.iter().all(|incident| page.contains(&incident.summary)), "{place}: {page}");
     }
-    // The public table knows no alerts. The program's is compared below.
+    // The library's `table::report` has no access to alerts. `compare_commands` checks the binary's table.
     let (fresh, table) =
         (CheckReport::of_problems(step, 1, &AlertTable::default()), table::report(step, Shown::All, plain));
     assert!(table.starts_with(fresh.status.as_str()), "{place}: {table}");

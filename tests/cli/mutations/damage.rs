@@ -1,4 +1,4 @@
-//! Damage that can happen to replies on their way, or in the server that creates them.
+//! Mutations that simulate corruption of a reply, in transit or in the server.
 
 use std::fmt;
 
@@ -7,11 +7,11 @@ use serde_json::{Value, json};
 use crate::core::recordings::Line;
 use crate::support::Random;
 
-/// Marks a key that is to occur a second time: before all others of its object, or after them.
+/// Placeholders for a duplicate JSON key, which sort before and after all real keys.
 const FIRST: &str = "!again";
 const LAST: &str = "~again";
 
-/// One damage to one epoch.
+/// One mutation of one reply in an epoch.
 #[derive(Clone, Debug)]
 pub(super) struct Damage {
     epoch: usize,
@@ -25,7 +25,7 @@ enum Kind {
     Missing(String),
     /// The field has another value.
     Other(String, Value),
-    /// The field occurs twice. The additional value comes before or after its own.
+    /// The key occurs twice. The marker decides whether the extra value comes before or after the real one.
     Twice(String, Value, &'static str),
     RowsReversed,
     RowTwice(usize),
@@ -45,7 +45,7 @@ impl fmt::Display for Damage {
     }
 }
 
-/// Returns values that no field should have, and some that only some fields should have.
+/// Returns boundary values and values of every JSON type.
 fn odd_values() -> Vec<Value> {
     vec![
         Value::Null,
@@ -68,7 +68,7 @@ fn rows() -> &'static str {
     "/data/meta_cluster/replicas"
 }
 
-/// Collects the pointers to all fields below `value`.
+/// Collects the JSON pointers to all fields below `value`.
 fn pointers(value: &Value, at: &str, found: &mut Vec<String>) {
     let mut below = |key: &str, value: &Value| {
         let pointer = format!("{at}/{key}");
@@ -92,7 +92,7 @@ fn others(reply: &Value, pointer: &str, all: &[String]) -> Vec<Value> {
     odd_values().into_iter().chain(elsewhere.filter_map(|other| reply.pointer(other).cloned())).collect()
 }
 
-/// Returns every damage to every single field in the replies of an epoch.
+/// Returns all single-field mutations of an epoch's replies.
 pub(super) fn every_field(line: &Line) -> Vec<Damage> {
     let mut damages = Vec::new();
     for (index, reply) in line.replies.iter().enumerate() {
@@ -114,7 +114,7 @@ pub(super) fn every_field(line: &Line) -> Vec<Damage> {
 }
 
 impl Damage {
-    /// Returns a random damage to a random reply. Half of the damages affect the last epochs.
+    /// Returns a random mutation of a random reply. Half of the time it picks one of the last three epochs.
     pub(super) fn at_random(lines: &[Line], random: &mut Random) -> Self {
         let late = random.one_in(2);
         let epoch =
@@ -145,7 +145,7 @@ impl Damage {
         let reply: Value = serde_json::from_slice(bytes).ok()?;
         let mut all = Vec::new();
         pointers(&reply, "", &mut all);
-        // Half of the time this is a field of a row, if there is one.
+        // Half of the time, pick a field in the peer list, if the reply has one.
         let of_rows: Vec<&String> = all.iter().filter(|pointer| pointer.starts_with(rows())).collect();
         let pointer = if of_rows.is_empty() || random.one_in(2) {
             all.get(random.below(all.len()))?

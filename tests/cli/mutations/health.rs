@@ -1,4 +1,4 @@
-//! Decides without metawatch whether the replies of one epoch prove health by themselves.
+//! An independent oracle for whether one epoch's replies prove that all peers are healthy.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::core::recordings::Line;
 
-/// A contact is recent for this long.
+/// The maximum age of the leader's last contact with a healthy peer.
 const FRESH_NS: i64 = 10_000_000_000;
 
 fn replies(line: &Line) -> Vec<Value> {
@@ -22,7 +22,7 @@ fn rows(reply: &Value) -> impl Iterator<Item = &Value> {
     reply["data"]["meta_cluster"]["replicas"].as_array().into_iter().flatten()
 }
 
-/// Returns the ids of all peers that were ever in a list or answered as a member.
+/// Returns the IDs of all servers that were ever listed as a peer or responded as one.
 pub(super) fn all_peers(lines: &[Line]) -> BTreeSet<String> {
     let mut ids = BTreeSet::new();
     for reply in lines.iter().flat_map(replies) {
@@ -34,9 +34,8 @@ pub(super) fn all_peers(lines: &[Line]) -> BTreeSet<String> {
     ids
 }
 
-/// Whether the replies show that each of these peers is well. The peer must answer as an enabled member. It
-/// must also be the leader, or be in the list of a leader that is complete, not offline and with a recent
-/// contact.
+/// Whether the replies show that all these peers are healthy. Each must respond with JetStream enabled. It
+/// must also be a leader with a complete peer list, or appear in such a list as online with a recent contact.
 pub(super) fn proves_health(line: &Line, all_peers: &BTreeSet<String>) -> bool {
     let replies = replies(line);
     let responding: BTreeSet<String> =

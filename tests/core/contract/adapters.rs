@@ -1,4 +1,5 @@
-//! The released stages take bare findings. Put together by hand, they must say what the pipeline says.
+//! The public API exposes the pipeline's stages as separate functions that take plain findings. A program
+//! that chains them itself must get the same events as the pipeline.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use metawatch::rules::Rules;
 use crate::core::recordings::{lines, outages, read};
 use crate::support::{files, path, pipeline_with};
 
-/// Returns the events that the released stages make of the findings of a step.
+/// Passes a step's findings through the public alert and event stages.
 fn run_public_stages(table: &mut AlertTable, step: &Step, settings: &Settings) -> Vec<Outgoing> {
     let Step { view, findings, .. } = step;
     let shown = EpochCoverage { whole: view.epoch.informative, superseded: &view.superseded };
@@ -26,8 +27,9 @@ fn run_public_stages(table: &mut AlertTable, step: &Step, settings: &Settings) -
     transitions.iter().filter_map(|transition| event::alert_event(transition, &context)).collect()
 }
 
-/// Whether the advice points to another part of a supercluster. A bare finding cannot say which, so the released stages
-/// give the general advice for its cause, and send no update when only that attribution changes.
+/// Whether the advice points to another part of a supercluster. A plain finding does not identify that part,
+/// so the public stages give the general advice for its cause, and send no update when only that attribution
+/// changes.
 fn has_supercluster_advice(outgoing: &Outgoing) -> bool {
     outgoing.event.advice.iter().any(|advice| {
         let command = advice.command.as_deref().unwrap_or_default();
@@ -38,7 +40,7 @@ fn has_supercluster_advice(outgoing: &Outgoing) -> bool {
     })
 }
 
-/// Returns what must agree even then: when each incident fires and resolves, and why.
+/// Returns each incident's state changes and causes, which must agree even if the advice differs.
 fn state_changes(all: &[Outgoing]) -> Vec<(String, Reason, Option<Cause>)> {
     let events = all.iter().map(|outgoing| outgoing.event.clone());
     let changes = events.filter(|event| event.reason != Reason::Updated);
@@ -94,11 +96,12 @@ fn public_stages_match_pipeline_events() {
     assert!(causes.len() >= 12, "only {causes:?}");
 }
 
-/// The reference is what was done to the servers while they were recorded, as `recordings/truth.txt` notes it.
+/// The expected result comes from `recordings/truth.txt`, which lists what was done to the servers.
 #[test]
 fn stale_findings_do_not_affect_crash_verdict() {
     const NAME: &str = "R_crash-2.14.6";
-    /// Without a history, a crash is certain when the leader has not heard the peer for 4 s. A return is as quick.
+    /// The time allowed for detecting a crash or a recovery. Without a history, a crash is only certain once
+    /// the leader has not heard from the peer for 4 s.
     const DELAY_NS: i64 = 7_000_000_000;
     let rules = Rules { interval: Duration::from_secs(1), ..Rules::default() };
     let mut pipeline = pipeline_with(rules.clone(), AlertRules::default());

@@ -1,4 +1,5 @@
-//! What a later version may write is read, and a program written against ae79cf5 compiles.
+//! Checks that events and states from a future version can be read, and that a program written for release
+//! ae79cf5 still compiles.
 
 use std::time::Duration;
 

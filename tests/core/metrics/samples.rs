@@ -1,13 +1,13 @@
-//! A strict reader of pages of metrics.
+//! A strict parser for the Prometheus exposition format.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The samples of a page, by name and labels.
+/// The samples of a scrape, by name and labels.
 #[derive(Debug)]
 pub(crate) struct Samples(pub(super) BTreeMap<(String, BTreeMap<String, String>), String>);
 
 impl Samples {
-    /// Reads a page, and fails if it contains anything that Prometheus would reject.
+    /// Parses a scrape, and fails if it contains anything that Prometheus would reject.
     #[track_caller]
     pub(crate) fn read(page: &str) -> Self {
         let mut samples = BTreeMap::new();
@@ -31,7 +31,7 @@ impl Samples {
         Self(samples)
     }
 
-    /// Returns the value of the sample with these labels. It may have others.
+    /// Returns the value of the one sample that has at least these labels.
     #[track_caller]
     pub(crate) fn value(&self, name: &str, labels: &[(&str, &str)]) -> &str {
         let found = self.all(name, labels);

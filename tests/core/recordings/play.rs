@@ -1,4 +1,4 @@
-//! Plays a recording, unchanged or changed.
+//! Plays recordings through the pipeline, and lets tests modify them first.
 
 use std::collections::BTreeSet;
 use std::io::Read;
@@ -38,9 +38,9 @@ pub(crate) struct Played {
     pub(crate) opened_ns: i64,
     pub(crate) closed_ns: i64,
     pub(crate) asked_statsz: bool,
-    /// The enabled members that answered.
+    /// The peers that responded with JetStream enabled.
     pub(crate) responded: BTreeSet<String>,
-    /// Whether every group has a leader whose list counts.
+    /// Whether every group has a leader with an authoritative peer list.
     pub(crate) led: bool,
     pub(crate) events: Vec<Outgoing>,
 }
@@ -78,10 +78,10 @@ fn line(epoch: &RecordedEpoch<'_>) -> Line {
     }
 }
 
-/// Plays epochs with a nominal distance of `interval`.
+/// Plays the epochs through a pipeline that is configured with this poll interval.
 pub(crate) fn play_lines(lines: &[Line], interval: Duration) -> Vec<Played> {
-    // Each fault of a recording is timed on its own. Crash loops and flapping, which hold alerts open, are tested
-    // elsewhere.
+    // Each fault of a recording is timed on its own. Crash loops and flapping, which hold alerts open, are
+    // tested elsewhere.
     let checks =
         CHECKS.iter().filter(|check| check.usual && check.code != "META_103").map(|check| check.code);
     let rules = Rules { interval, checks: Some(checks.collect()), ..Rules::default() };
@@ -105,7 +105,6 @@ pub(crate) fn play_lines(lines: &[Line], interval: Duration) -> Vec<Played> {
 }
 
 impl Line {
-    /// Plays the epoch.
     pub(crate) fn play(&self, pipeline: &mut Pipeline, number: u64) -> Step {
         let opened = Stamp::new(self.opened_ns, self.opened_ns);
         let closed = opened.plus(self.elapsed);

@@ -1,4 +1,4 @@
-//! What the first notifications say in the recordings of superclusters.
+//! Checks the text of the first notifications in the recordings of superclusters.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::play::{lines, play_lines, read};
 use crate::support::path;
 
-/// Returns the firing events about a server.
+/// Plays a recording, and returns a function that looks up the firing events about a server.
 fn notifications(recording: &str) -> impl Fn(&str) -> Vec<Value> {
     let text = read(&path(&format!("recordings/{recording}.ndjson.gz")));
     let events = play_lines(&lines(&text), Duration::from_secs(2)).into_iter().flat_map(|epoch| epoch.events);

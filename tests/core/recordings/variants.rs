@@ -1,4 +1,4 @@
-//! The same recordings with a different order, noise, losses, or other intervals.
+//! Replays the recordings with reordered replies, added noise, skipped epochs or longer intervals.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ fn check_same(what: &str, plain: &[Played], changed: &[Played], only: Option<&st
     let one = |outgoing: &&Outgoing| {
         let mut event = outgoing.event.clone();
         if only.is_some() {
-            // The numbers of the epoch depend on how many other servers answer, and notes mention the noise.
+            // Ignore the epoch's counts and the notes, because the noise legitimately changes both.
             event.epoch = reported(plain)[0].event.epoch.clone();
             event.notes.clear();
         }

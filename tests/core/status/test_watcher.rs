@@ -1,4 +1,4 @@
-//! A watcher of a simulated system, with what it shows.
+//! A watcher of a simulated system, for testing the status page, the screen and the metrics.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,6 @@ use crate::support::pipeline;
 
 const START: i64 = 1_795_380_222_000_000_000;
 
-/// A watcher of a simulated system.
 pub(crate) struct TestWatcher {
     pipeline: Pipeline,
     recent: RecentEvents,
@@ -82,7 +81,7 @@ impl TestWatcher {
         self.with_context(|step, context| SystemStatus::of_groups(step, chosen, context))
     }
 
-    /// Returns the same as numbers.
+    /// Returns the current state as input for the metrics.
     pub(crate) fn numbers(&self) -> Numbers {
         let step = self.last();
         Numbers {

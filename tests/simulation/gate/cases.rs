@@ -1,4 +1,4 @@
-//! Single systems, and the words of their answers.
+//! Hand-written situations for `ok-to-stop`, with the expected exit codes and messages.
 
 use serde_json::json;
 
@@ -6,7 +6,7 @@ use super::driver::{evidence, ok_to_stop};
 use super::system::{CALLED_AT, Domain, Failure, Partition, Server, Stream, System, Watcher};
 use crate::decide::stop_gate::{Safety, StopRequest};
 
-/// Returns domains of three servers with an idle stream. s3 leads, and the gate connects to it.
+/// Returns domains of three servers with an idle stream. s3 leads, and `ok-to-stop` connects to it.
 fn system(domains: usize) -> System {
     let stream = Stream { name: "ORDERS".to_owned(), peers: vec![0, 1, 2], ..Stream::default() };
     let domain = Domain { servers: vec![Server::default(); 3], streams: vec![stream], ..Domain::default() };
@@ -29,6 +29,7 @@ fn stop(server: &str) -> StopRequest {
     StopRequest { servers: vec![server.to_owned()], ..StopRequest::default() }
 }
 
+/// If s1 and s2 cannot reach each other, either of them may stop, but s3 may not.
 #[test]
 fn partitioned_pair_blocks_third_server() {
     for (drops_packets, statsz_allowed, knows_addresses) in
@@ -102,6 +103,7 @@ fn hung_watcher_is_not_treated_as_absent() {
     }
 }
 
+/// The servers that cannot store messages may still be restarted, one at a time.
 #[test]
 fn unwritable_replicas_excluded_from_quorum() {
     let faults = [

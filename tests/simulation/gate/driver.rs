@@ -1,4 +1,4 @@
-//! Carries out the requests of the real gate in the simulated system.
+//! Runs the real `ok-to-stop` logic, and serves its requests from the simulated system.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use crate::decide::stop_gate::{
 use crate::observe::asset_snapshot::{AssetSnapshot, HealthCheck, Sample, TargetServer};
 use crate::tools::stop_report::StopReport;
 
-/// Returns the answer as `--format json` prints it.
+/// Returns the result as `--format json` prints it.
 pub(super) fn ok_to_stop(system: &mut System, stop: &StopRequest) -> Value {
     let decision = evidence(system, stop).map(|evidence| evidence.decision(stop).decided_at(system.stamp()));
     let decision = decision.unwrap_or_else(|| GateDecision::cannot_tell("no reply".to_owned()));
@@ -43,7 +43,8 @@ fn handle_request(system: &mut System, request: GateRequest<'_>) -> Option<()> {
                 system.now += system.list_time;
             }
         }
-        // The simulated Raft groups have no stale voters, and a missing replica blocks without a reason, too.
+        // These need no reply: the simulated groups have no stale voters, and a missing replica blocks the
+        // stop even without an explanation.
         GateRequest::Voters(..) | GateRequest::SystemGroups(..) | GateRequest::Explain(..) => system.now += 5,
         GateRequest::Health(snapshot, targets) => {
             targets.iter().for_each(|target| check_health(system, snapshot, target))

@@ -1,5 +1,5 @@
-//! A system of several domains whose true state is known at every moment, and the replies of its servers. Times
-//! are in milliseconds, and the gate is asked at [`CALLED_AT`].
+//! A system of several domains whose true state is known at every moment, and the replies of its servers.
+//! Times are in milliseconds, and `ok-to-stop` is called at [`CALLED_AT`].
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,36 +13,37 @@ use crate::observe::epoch::{Epoch, EpochData, EpochInput, Plan};
 use crate::support::Random;
 
 pub(super) const CALLED_AT: u64 = 1_000_000;
-/// Followers name a leader that has failed for this long. One in lame duck mode hands over sooner.
+/// How long followers keep reporting a failed leader. A leader in lame duck mode hands over sooner.
 const ELECTION: u64 = 5_000;
 const HANDOVER: u64 = 600;
-/// How long a server takes to restart, and its streams in memory to be copied again.
+/// How long a server takes to restart, and then to refill its memory streams.
 const RESTART: u64 = 300;
 const REFILL: u64 = 8_000;
-/// How many messages a stream has when the gate is asked.
+/// How many messages a long-lived stream starts with.
 const MESSAGES: u64 = 700;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Failure {
     Crash,
-    /// Its routes stay open.
+    /// The server stops responding, but its routes stay open.
     Freeze,
-    /// It goes on answering, and the leader flags it.
+    /// The server keeps responding, but the leader flags it offline.
     LameDuck,
     Restart,
-    /// It cannot write its meta log. It goes on answering, and names the leader of that time.
+    /// The server cannot write its meta log. It keeps responding, with the leader from the time of the
+    /// failure.
     BrokenDisk,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Server {
     pub(super) failure: Option<(Failure, u64)>,
-    /// Whether it is at its limit for files.
+    /// Whether the server has reached its file storage limit.
     pub(super) is_full: bool,
     pub(super) cannot_write: bool,
 }
 
-/// A cut between two servers. One that drops packets leaves the route listed.
+/// A partition between two servers. If it silently drops packets, both still list the route.
 #[derive(Clone, Debug)]
 pub(super) struct Partition {
     pub(super) ends: [usize; 2],
@@ -55,12 +56,12 @@ pub(super) struct Stream {
     pub(super) name: String,
     pub(super) peers: Vec<usize>,
     pub(super) in_memory: bool,
-    /// Messages a second. In a bucket they overwrite one key.
+    /// Messages per second. In a KV bucket, they all overwrite the same key.
     pub(super) rate: u64,
     pub(super) is_bucket: bool,
-    /// A member that lacks so many old messages.
+    /// A replica with a gap, and how many messages it is missing.
     pub(super) gap: Option<(usize, u64)>,
-    /// A member that has stored nothing for a while.
+    /// A replica that stopped storing messages 30 s before the call.
     pub(super) behind: Option<usize>,
     /// When a short-lived stream is created and deleted.
     pub(super) life: Option<[u64; 2]>,
@@ -71,7 +72,7 @@ pub(super) struct Domain {
     pub(super) servers: Vec<Server>,
     pub(super) partition: Option<Partition>,
     pub(super) streams: Vec<Stream>,
-    /// How many heartbeats a server has received from another at the gate's request.
+    /// How many of the heartbeats that `ok-to-stop` requested have arrived, by receiver and sender.
     pub(super) heartbeats: BTreeMap<[usize; 2], u64>,
 }
 
@@ -86,7 +87,7 @@ pub(super) enum Watcher {
 #[derive(Clone, Debug)]
 pub(super) struct System {
     pub(super) now: u64,
-    /// The gate connects to the first domain. All domains have servers of the same names.
+    /// `ok-to-stop` connects to the first domain. All domains use the same server names.
     pub(super) domains: Vec<Domain>,
     pub(super) entry: usize,
     pub(super) watcher: Watcher,
@@ -127,14 +128,14 @@ impl Server {
         self.responds(time) && !self.has(Failure::LameDuck, time) && !self.has(Failure::BrokenDisk, time)
     }
 
-    /// Whether its streams in memory are empty after a restart.
+    /// Whether the server's memory streams are still empty after a restart.
     pub(super) fn is_refilling(&self, time: u64) -> bool {
         self.has(Failure::Restart, time) && !self.has(Failure::Restart, time - REFILL)
     }
 }
 
 impl Domain {
-    /// Returns since when two servers have been cut from each other.
+    /// Returns when the partition between two servers began, if they are partitioned at `time`.
     fn partitioned_since(&self, one: usize, other: usize, time: u64) -> Option<u64> {
         let partition =
             self.partition.as_ref().filter(|partition| partition.ends == [one.min(other), one.max(other)]);
@@ -145,7 +146,7 @@ impl Domain {
         self.partitioned_since(one, other, time).is_none()
     }
 
-    /// Returns the leader that these members name: one that all of them hear, if there is one.
+    /// Returns the leader that these peers report: the best-connected running peer, if it reaches a majority.
     fn leader(&self, peers: &[usize], time: u64) -> Option<usize> {
         let then = time - ELECTION;
         let runs = |it: &Server| it.takes_part(then) && !it.has(Failure::LameDuck, time - HANDOVER);
@@ -172,7 +173,8 @@ impl Domain {
             "cluster_size": peers.len()})
     }
 
-    /// Returns the streams that a server has. Each server creates and deletes one a little later than the last.
+    /// Returns the streams on a server. Each server applies creations and deletions 10 ms after the previous
+    /// server.
     fn streams_of(&self, server: usize, time: u64) -> impl Iterator<Item = &Stream> {
         let time = time - 10 * server as u64;
         let exists = move |stream: &&Stream| stream.life.is_none_or(|[from, to]| (from..to).contains(&time));
@@ -206,7 +208,7 @@ impl Domain {
             let is_open = (peer.responds(time) || peer.has(Failure::Freeze, time))
                 && (partition.is_none()
                     || self.partition.as_ref().is_some_and(|partition| partition.drops_packets));
-            // Only the routes of the meta leader carry anything unasked.
+            // Only the meta leader's routes carry traffic unless `ok-to-stop` requests a heartbeat.
             let is_busy =
                 self.leader(&all, CALLED_AT).is_some_and(|leader| [server, other].contains(&leader));
             let until = partition.or(peer.failure.map(|(_, since)| since)).unwrap_or(time).min(time);
@@ -243,8 +245,8 @@ impl System {
         format!("N{domain}X{server}{}", if is_new { "R" } else { "" })
     }
 
-    /// Whether a request through a server of the first domain gets there. A leaf link ends at the first server of
-    /// its domain that runs.
+    /// Whether a request sent through a server in the first domain reaches the given server. Requests enter a
+    /// leaf domain through its first running server.
     pub(super) fn reaches(&self, through: usize, (domain, server): Place) -> bool {
         let (own, now) = (&self.domains[domain], self.now);
         let link = own.servers.iter().position(|it| it.responds(now));
@@ -254,7 +256,7 @@ impl System {
             && entry.is_some_and(|entry| own.connects(entry, server, now))
     }
 
-    /// Returns the server of a target, if its reply arrives.
+    /// Returns the target's domain and server index, unless it is unreachable or its reply is lost.
     pub(super) fn responder(&mut self, target: &TargetServer) -> Option<Place> {
         let place = self.places().into_iter().find(|place| self.run(*place) == target.run.as_str())?;
         (self.reaches(self.entry, place) && !self.is_lost()).then_some(place)
@@ -288,7 +290,7 @@ impl System {
         AssetListReply::read(self.jsz(place, true).to_string().as_bytes())
     }
 
-    /// Carries out an epoch; `None` if nobody answers.
+    /// Runs an epoch. Returns `None` if no server responds.
     pub(super) fn epoch(&mut self, plan: impl FnOnce(u64, Stamp, Duration) -> Plan) -> Option<EpochData> {
         let mut plan = plan(self.now, self.stamp(), Duration::from_secs(5));
         plan.ask_statsz &= self.statsz_allowed;
@@ -323,7 +325,8 @@ impl System {
             json!({"check": "META_103", "group": "d0", "name": "_", "state": "firing", "severity": "critical",
                 "since": "", "peers": [PeerId::of_server(&name(server))]})
         };
-        // A write of a stream has failed first. That alert names no server once this one is offline.
+        // A broken disk first raises META_107 for a failed stream write. That alert names no peer once the
+        // server is offline.
         let broken =
             self.domains[0].servers.iter().position(|it| it.has(Failure::BrokenDisk, self.now - ELECTION));
         let of_broken = broken.into_iter().flat_map(|server| {

@@ -1,16 +1,16 @@
-//! Whether a stop is safe, from the true state of the system. It shares no code with the gate.
+//! Decides from the system's true state whether a stop is safe. It shares no code with `ok-to-stop`.
 
 use std::collections::BTreeSet;
 
 use super::system::{CALLED_AT, Domain, Stream, System, Watcher};
 
-/// The gate need not know of a failure that is younger than this.
+/// `ok-to-stop` is allowed to miss a failure that is more recent than this.
 pub(super) const GRACE: u64 = 2_000;
 
-/// What an OK promises nothing about, by its own words.
+/// What a result says that it did not check.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct StatedLimits {
-    /// The time up to which it knows of cuts.
+    /// The result only covers partitions that began by this time.
     pub(super) routes_until: u64,
     pub(super) write_errors: bool,
 }
@@ -27,7 +27,8 @@ pub(super) fn dangers(
     let all: Vec<usize> = (0..case.domain.servers.len()).collect();
     dangers.extend(case.quorum_faults(&all, |_| None));
     for stream in case.domain.streams.iter().filter(|stream| stream.life.is_none()) {
-        // Of several replicas that cannot store messages, one must be the first to get its restart.
+        // If several replicas cannot store messages, restarting one of them must be allowed, or none could be
+        // repaired.
         let going = || stream.peers.iter().filter(|server| stopping.contains(server));
         let is_a_repair = going().count() > 0 && going().all(|it| case.cannot_store(stream, *it).is_some());
         let flaw =
@@ -84,7 +85,8 @@ impl Case<'_> {
         full.or(broken).filter(|_| !stream.in_memory)
     }
 
-    /// Returns why no majority of these members would stay that is sound, and in which all hear each other.
+    /// Returns the faults that would leave these peers without a healthy, fully connected majority after the
+    /// stop.
     fn quorum_faults(
         &self,
         peers: &[usize],
@@ -96,7 +98,7 @@ impl Case<'_> {
         let connects = |one: &usize| {
             healthy.iter().all(|other| self.domain.connects(*one, *other, self.stated_limits.routes_until))
         };
-        // A domain has one cut at most, which costs one of its ends.
+        // A domain has at most one partitioned pair, and only one of the two can count towards the majority.
         let is_partitioned = !healthy.iter().all(connects);
         if healthy.len() - usize::from(is_partitioned) > peers.len() / 2 {
             return Vec::new();

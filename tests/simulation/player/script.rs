@@ -1,4 +1,4 @@
-//! The language of the scenarios: see `README.md` in the same folder.
+//! The parser for scenario scripts. `tests/data/scenarios/README.md` explains the language.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use crate::simulation::model::{
     Group, PeerRow, ReplyMode, Server, World, healthz, raftz_with_write_error, run_id, server,
 };
 
-/// What happens to an epoch as a whole.
+/// A fault that affects a whole epoch rather than one server.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum EpochFault {
     #[default]
@@ -30,7 +30,7 @@ pub(crate) struct Script {
     pub(crate) settings: Vec<(String, String)>,
     pub(crate) epoch_fault: EpochFault,
     pub(crate) announced: Vec<(Server, String, bool)>,
-    /// The replies about their own health that servers have sent since the last epoch.
+    /// The `HEALTHZ` and `RAFTZ` replies that have arrived since the last epoch.
     pub(crate) health: Vec<(Question, String)>,
     pub(crate) statsz: bool,
     /// The server that metawatch is connected to; empty if the script does not say.
@@ -38,7 +38,8 @@ pub(crate) struct Script {
     /// Whether metawatch restarts before the epoch and keeps only its saved state.
     pub(crate) restarts: bool,
     pub(crate) keeps_history: bool,
-    /// Each reporter with a peer that it no longer hears, and the age of their last contact.
+    /// Each lost contact: the reporting server, the peer that it no longer hears from, and the time since it
+    /// did.
     lost_contacts: Vec<(String, String, Duration)>,
     step: Option<Duration>,
 }
@@ -81,7 +82,7 @@ impl Script {
         Ok((step, epochs))
     }
 
-    /// Ages the contacts that have ended. A leader calls a peer current for 10 s.
+    /// Ages the lost contacts. A leader lists a peer as current for 10 s after the last contact.
     pub(crate) fn pass_time(&mut self, step: Duration) {
         for (reporter, peer, age) in &mut self.lost_contacts {
             *age += step;
@@ -195,7 +196,7 @@ impl Script {
     }
 }
 
-/// Returns what a server replies about its own health, with the question.
+/// Parses a `replies …` clause into a health request and the server's reply.
 fn health_reply(server: &Server, words: &[&str]) -> Result<(Question, String), String> {
     let asked = Question::Health(Name::new(&run_id(server)));
     Ok(match words {
@@ -213,7 +214,7 @@ fn number(word: &str) -> Result<i64, String> {
     word.parse().map_err(|error| format!("{word}: {error}"))
 }
 
-/// Changes what a server does or in which state it is.
+/// Applies a clause that changes one server, such as `crashed` or `version 2.15`.
 fn change(server: &mut Server, words: &[&str]) -> Result<(), String> {
     match words {
         ["silent"] => server.reply_mode = ReplyMode::Silent,
@@ -288,7 +289,7 @@ fn set_load(server: &mut Server, field: &str, reported: &str) -> Result<(), Stri
     Ok(())
 }
 
-/// Changes what a reporter says about a peer.
+/// Applies a clause such as `s1 says s3 offline` to the reporter's peer list.
 fn apply_row_clause(group: &mut Group, reporter: &str, peer: &str, words: &[&str]) -> Result<(), String> {
     let millis = |word: &str| -> Result<i64, String> {
         let (sign, word) = word.strip_prefix('-').map_or((1, word), |word| (-1, word));

@@ -1,4 +1,5 @@
-//! The delivery path: a connection that breaks and refuses, and a stream that accepts only some events.
+//! The delivery path: a connection that drops or rejects messages, and a stream that accepts only some
+//! events.
 
 use metawatch::daemon::{AlertLink, DeliveryReport, LinkNews, Order, Published, Stored, Wake};
 use metawatch::outbox::Dispatched;
@@ -25,7 +26,7 @@ impl Schedule {
         self.link();
     }
 
-    /// The server receives what the client accepted before.
+    /// Delivers all in-flight events to the server.
     pub(super) fn flush_to_server(&mut self) {
         for Dispatched { outgoing, .. } in std::mem::take(&mut self.in_flight) {
             self.arrived.push(outgoing);
@@ -73,8 +74,8 @@ impl Schedule {
         }
     }
 
-    /// Refuses a subject. On the shared connection, the next epoch reports the refusal; on a separate one,
-    /// the connection itself does.
+    /// Rejects a publish. On the shared connection the next epoch reports the rejection, while a separate
+    /// alert connection reports it directly.
     fn reject(&mut self, subject: String) {
         if self.options.shared {
             self.news.push(LinkNews::Refused { subject, publish: true });
@@ -105,7 +106,7 @@ impl Schedule {
             (_, true) => not_yet("no stream has acknowledged it in time", false),
             _ => Stored::Done,
         };
-        // A lost acknowledgement says nothing about the event itself.
+        // The event may have been stored even though its acknowledgement is lost.
         if !refused && connected && (!silent || self.random.one_in(2)) {
             self.arrived.push(outgoing);
         }

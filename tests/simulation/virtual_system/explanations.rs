@@ -12,9 +12,9 @@ pub(super) struct Past {
     stopped: Ms,
     disconnected: Ms,
     switched_off: Ms,
-    /// Its process existed.
+    /// The server's process existed.
     alive: Ms,
-    /// It did not vote with a leader.
+    /// The server was not taking part in a group with a leader.
     out: Ms,
 }
 
@@ -32,7 +32,8 @@ impl Past {
         }
     }
 
-    /// Says why the cause of a fault cannot be right, if nothing of its kind has happened since `since`.
+    /// Returns why the event's cause is wrong, if nothing of that kind has happened to the server since
+    /// `since`.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the other causes claim nothing certain")]
     pub(super) fn wrong_cause(&self, event: &AlertEvent, since: Ms) -> Option<&'static str> {
         let (last, why) = match event.cause.as_ref()?.kind {
@@ -50,7 +51,7 @@ impl Past {
     }
 }
 
-/// Says why the advice is missing or would do harm. `since` is the oldest time that the epoch may show.
+/// Returns why the advice is missing or would do harm. `since` is the oldest time that the epoch may show.
 pub(super) fn wrong_advice(event: &AlertEvent, peer: Option<&Past>, since: Ms) -> Option<&'static str> {
     let commands = || event.advice.iter().filter_map(|advice| advice.command.as_deref());
     let advises = |word: &str| commands().any(|command| command.to_lowercase().contains(word));

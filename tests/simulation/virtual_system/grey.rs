@@ -1,11 +1,12 @@
-//! Grey failures in systems of random sizes, versions and intervals. The judge applies as in any trial.
+//! Grey (partial) failures in systems of random sizes, versions and intervals. The judge's usual rules apply
+//! too.
 
 use super::outages::first;
 use super::run;
 use super::trial::{BEGINS, Block, Fault, FaultKind, Trial};
 use crate::simulation::seeds;
 
-/// Returns the events of a trial in which only this happens.
+/// Runs a trial with only these faults, and returns its events as text.
 fn events(seed: u64, watched_from: usize, faults: Vec<Fault>) -> String {
     let trial = Trial { watched_from, faults, lossy: 0, statsz: true, events: true, ..Trial::new(seed) };
     let outcome = run(&trial, true);

@@ -1,4 +1,4 @@
-//! Knows what really happened, and compares the published events with it.
+//! The test oracle, which tracks the system's true state and compares the published events with it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,19 +14,21 @@ use super::system::{Ms, SERVERS_MAX, System, TICK};
 use super::trial::{Fault, FaultKind, Trial};
 use super::watcher::{EpochEvents, LATE_MAX};
 
-/// A leader hears from a returned peer within one heartbeat. Shorter returns do not count.
+/// A leader hears from a returning peer within one Raft heartbeat, so a shorter return does not end an
+/// absence.
 const RETURNS_AFTER: Ms = 1_100;
-/// What an epoch shows may be this old: a flag remains for up to 0.8 s after a return.
+/// How stale an epoch's data may be. The offline flag remains for up to 0.8 s after a peer returns.
 const OUTDATED_MAX: Ms = 1_500;
-/// A fault is a single one if nothing else has happened for this long.
+/// A fault counts as a single fault if no other has been active for this long.
 const CALM_MIN: Ms = 60_000;
-/// A cause may tell of what happened this long before the alert: a leader calls a peer current for 10 s.
+/// A cause may refer to something this long before the alert, because a leader lists a peer as current for
+/// 10 s.
 const CAUSE_AGE_MAX: Ms = 10_000;
-/// In a group that has had no leader for this long, a silence needs no second witness besides the missing
-/// quorum.
+/// Once a group has had no leader for this long, the lost quorum is enough evidence to confirm a silent peer
+/// as offline.
 const LEADERLESS_SUFFICES: Ms = 9_000;
 
-/// The promises of metawatch.
+/// The guarantees that the judge checks.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Rule {
     NoFalseCritical,
@@ -39,7 +41,6 @@ pub(super) enum Rule {
     AdviceDoesNoHarm,
 }
 
-/// A broken promise.
 #[derive(Clone, Debug)]
 pub(super) struct Violation {
     pub(super) rule: Rule,
@@ -72,7 +73,7 @@ impl Period {
         self.holds = holds;
     }
 
-    /// Returns how long the condition had held when it last did, if that was after `since`.
+    /// Returns the length of the latest period, unless it ended before `since`.
     fn duration(self, since: Ms) -> Option<Ms> {
         (self.until > 0 && self.until >= since).then(|| self.until + TICK - self.began)
     }
@@ -82,22 +83,26 @@ impl Period {
 #[derive(Clone, Copy, Default)]
 struct Truth {
     away: Period,
-    /// The shortest absence that may be reported, considering all causes of this one.
+    /// How long the current absence must last before it may be critical. With several causes, the shortest
+    /// limit applies.
     least: Ms,
-    /// The time in which it gives no answer as a member.
+    /// The period in which the server has not responded as a working peer.
     silent: Period,
-    /// Whether its answers have failed to reach the watcher while it took part, and none has since.
+    /// Whether the watcher has missed the server's responses while it was healthy, and has received none
+    /// since.
     unheard: bool,
-    /// How long the absence should have been reported.
+    /// How long the server has been absent while the watcher could see the same leader.
     due: Ms,
-    /// The same for a server that answers, but has stopped its Raft node or is cut off from the leader.
+    /// Like `due`, for a server that responds but has stopped its Raft node or is partitioned from the
+    /// leader.
     due_while_responding: Ms,
-    /// For how long it has taken no part while the watcher could see the group, and nothing was critical.
+    /// How long the server has been out of the group without a critical alert, while the watcher could see
+    /// the group.
     unpaged: Ms,
-    /// Whether its alert is critical.
+    /// Whether META_001 is firing for the server.
     is_critical: bool,
     past: Past,
-    /// When it was last seen without an open alert; `None` unless there is one now.
+    /// When the last epoch before the server's open alert began, or `None` if no alert is open.
     alerted_after: Option<Ms>,
 }
 
@@ -110,7 +115,7 @@ struct Alert {
 pub(super) struct Judge {
     interval: Ms,
     slowest: Ms,
-    /// Whether no answer is lost or slow, and no epoch is late.
+    /// Whether no response is lost or slow, and no epoch is late.
     is_prompt: bool,
     /// When the last epoch opened.
     polled_at: Ms,
@@ -121,10 +126,10 @@ pub(super) struct Judge {
     led_at: Ms,
     /// The last real leader, and until when it led.
     last_leader: (usize, Ms),
-    /// When the members last looked like those of a working group whose leader is hidden from the watcher.
+    /// When the reachable peers last looked like a working group whose leader the watcher cannot reach.
     misled_at: Ms,
     disagreement: Period,
-    /// The leader and the server that the watcher is connected to, while both stay the same.
+    /// The leader and the watcher's server at the previous tick, for detecting a change of either.
     stays: (Option<usize>, Option<usize>),
     quorum_due: Ms,
     quorum_is_critical: bool,
@@ -134,7 +139,7 @@ pub(super) struct Judge {
     pub(super) counts: Counts,
 }
 
-/// What occurred in a trial.
+/// How many epochs and alerts a trial had.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Counts {
     pub(super) epochs: u64,
@@ -179,7 +184,7 @@ impl Judge {
         }
     }
 
-    /// Learns whether an answer gets through. If it does not, the watcher misses the server until the next one.
+    /// Records whether a server's response reaches the watcher in time.
     pub(super) fn record_response(&mut self, who: usize, arrives: bool) {
         self.servers[who].unheard = !arrives;
     }
@@ -238,7 +243,7 @@ impl Judge {
         }
     }
 
-    /// Checks the promises about a member that takes no part, although it may answer.
+    /// Checks the time limits for alerting on a peer that takes no part in Raft, even if it still responds.
     fn check_absent_peer(
         &mut self,
         system: &System,
@@ -292,7 +297,7 @@ impl Judge {
         if reaches(self.last_leader.0) {
             self.led_at = self.last_leader.1;
         }
-        // If no member can be heard, no one can say that it has no leader. Then META_101 reports the group.
+        // If no peer is reachable, none can report the lost leader, so META_101 applies instead of META_006.
         let is_reachable_peer = |who: &usize| {
             system.committed_peers() & (1 << who) != 0 && system.takes_part(*who) && reaches(*who)
         };
@@ -302,8 +307,8 @@ impl Judge {
             return;
         }
         self.quorum_due += TICK;
-        // Members that still hear their leader cannot know that it does not hear them. When they no longer
-        // do, they name it until their election begins.
+        // Followers that still hear from their leader cannot know that it doesn't hear from them. Once its
+        // heartbeats stop, they keep reporting it until their election timeout.
         let misleads = |hidden: usize| {
             let follows =
                 |who: &usize| system.servers[*who].raft.leader == Some(hidden) && system.hears(*who, hidden);
@@ -323,7 +328,7 @@ impl Judge {
         }
     }
 
-    /// Compares the result of an epoch with the truth.
+    /// Checks an epoch's events against the true state.
     pub(super) fn receive(&mut self, system: &System, reported: &EpochEvents) -> Result<(), Violation> {
         self.counts.epochs += 1;
         for outgoing in &reported.events {
@@ -356,7 +361,7 @@ impl Judge {
         }
     }
 
-    /// Checks that incidents follow each other, and that the events of each are numbered without gaps.
+    /// Checks that an alert's incidents don't overlap, and that the events of each are numbered without gaps.
     fn in_order(&mut self, event: &AlertEvent) -> Option<(Rule, &'static str)> {
         let peer = event.peer.as_ref().map(|peer| peer.id.clone()).unwrap_or_default();
         let sequence = self.sequences.entry(event.incident.clone()).or_default();
@@ -395,17 +400,18 @@ impl Judge {
         match (event.check.as_str(), who) {
             ("META_001", Some(who)) if begins => {
                 let truth = &self.servers[who];
-                // A leader without contact to the peer may know more about it than we do.
+                // If the leader itself flags the peer offline, no minimum duration applies.
                 let least = if event.reason == Reason::Reported { 0 } else { truth.least };
-                // Answers that were on their way when it went are missed, too.
+                // Slow responses that were in flight when the server failed are missed too, which lengthens
+                // its silence.
                 let least = least.saturating_sub(slow);
                 let healthy = !duration(truth.away, least);
                 healthy.then_some((Rule::NoFalseCritical, "it takes part"))
             }
             ("META_006", _) if begins => {
-                // No election can help the only member of a group, so there is nothing to wait for.
+                // A group of one cannot recover through an election, so the alert need not wait for one.
                 let least = if system.committed_peers().count_ones() == 1 { 0 } else { LIMITS.no_quorum };
-                // The answer of a member that has just returned may still be on its way.
+                // The response of a peer that has just returned may still be in flight.
                 let least = least.saturating_sub(slow);
                 let led = !duration(self.leaderless, least);
                 led.then_some((Rule::NoFalseCritical, "somebody leads a majority"))
@@ -446,9 +452,8 @@ impl Judge {
         cause.map(|why| (Rule::CausesAreTrue, why)).or(advice.map(|why| (Rule::AdviceDoesNoHarm, why)))
     }
 
-    /// Checks the end of a trial: everything is well, so no alert may be open. The exception is a group that
-    /// has lost its majority for good because one of its last two members was removed. It has no leader any
-    /// more, and its alerts stay open.
+    /// Checks that no alert is open at the end of a trial, when all faults are repaired. The exception is a
+    /// group that has permanently lost its quorum because one of its last two peers was removed.
     pub(super) fn end(&self, system: &System, pipeline: &Pipeline) -> Result<(), Violation> {
         if self.quorum_is_critical && system.leader().is_none() {
             return Ok(());
@@ -466,7 +471,8 @@ impl Judge {
     }
 }
 
-/// Returns the longest time that this server, or any, takes to answer in these happenings.
+/// Returns the longest response delay that these faults cause for `server`, or for any server if it is
+/// `None`.
 fn slowest<'a>(faults: impl Iterator<Item = &'a Fault>, server: Option<usize>) -> Ms {
     let slow = faults.filter_map(|fault| {
         let FaultKind::SlowResponses(who, ms) = fault.what else { return None };
@@ -475,19 +481,20 @@ fn slowest<'a>(faults: impl Iterator<Item = &'a Fault>, server: Option<usize>) -
     slow.max().unwrap_or(0)
 }
 
-/// Returns the server that an event is about. After restarts, nobody may know its name.
+/// Returns the server that an event is about. It matches by ID, because the name may be unknown after
+/// restarts.
 fn subject(system: &System, event: &AlertEvent) -> Option<usize> {
     let id = &event.peer.as_ref()?.id;
     system.servers.iter().position(|server| server.id == *id)
 }
 
-/// Whether no server that the watcher can hear has a route to this server.
+/// Whether no server that the watcher can reach has a route to this server.
 fn is_disconnected(system: &System, who: usize, from: Option<usize>) -> bool {
     let is_heard = |other| system.runs(other) && from.is_none_or(|from| system.is_open(from, other));
     !(0..system.servers.len()).any(|other| other != who && is_heard(other) && system.holds_route(other, who))
 }
 
-/// Whether running members name different leaders.
+/// Whether the running peers report different leaders.
 fn disagree(system: &System) -> bool {
     let taking_part =
         (0..system.servers.len()).filter(|who| system.runs(*who) && system.servers[*who].jetstream);

@@ -1,15 +1,15 @@
-//! A NATS system in virtual time: servers that crash, freeze, stop, split and come back, monitored by the
-//! real core.
+//! Runs the real core against a NATS system in virtual time, whose servers crash, freeze, stop, get
+//! partitioned and return.
 //!
-//! Whatever happens: no server that takes part is called offline, every lasting fault is critical within its
-//! time limit, no member takes no part for a minute without a page, nothing ends without evidence, everything ends when all is well, events are in order,
-//! causes are true, and advice does no harm.
+//! In every trial, no working server may be reported offline, every lasting fault must be critical within its
+//! time limit, and no peer may be out of the group for a minute without a page. Alerts must resolve after a
+//! recovery and never without evidence, events must be in order, causes must be true, and advice must be
+//! safe.
 //!
-//! A trial that breaks a promise is shortened as far as possible, and reported with a scenario of what the
-//! watcher heard.
+//! A failing trial is shrunk as far as possible, and printed as a scenario of what the watcher received.
 //!
-//! `SEEDS=100000 cargo test --release --lib virtual_system::` runs this many trials.
-//! `FIRST_SEED=17` sets the first seed. `WHOLE=1` reports broken trials at once and without shortening them.
+//! `SEEDS=100000 cargo test --release --lib virtual_system::` runs this many trials. `FIRST_SEED=17` sets the
+//! first seed. `WHOLE=1` prints failing trials without shrinking them.
 
 mod explanations;
 mod grey;
@@ -43,7 +43,7 @@ const WATCHED_FROM: Ms = 10_000;
 const SEEDS: u64 = 24;
 /// How many times a long run reports its progress.
 const PARTS: u64 = 20;
-/// At most this many broken trials are reported in full.
+/// At most this many failing trials are reported in full.
 const REPORTED_MAX: usize = 3;
 
 /// The result of a trial.
@@ -52,7 +52,7 @@ struct Outcome {
     broken: Option<Violation>,
     /// The published events with their times.
     reported: String,
-    /// What the watcher heard, as a scenario.
+    /// What the watcher received, as a scenario.
     scenario: String,
     /// All servers that existed at some time.
     servers: Vec<String>,
@@ -93,7 +93,7 @@ struct Sum {
     trials: u64,
     hours: f64,
     counts: Counts,
-    /// How often each kind of event happened.
+    /// How often each kind of fault was injected.
     happened: BTreeMap<&'static str, u64>,
     broken: Vec<(Trial, Violation)>,
 }
@@ -160,6 +160,7 @@ fn assert_no_violation(trial: &Trial) {
     }
 }
 
+/// The removal must not be reported as a lost quorum.
 #[test]
 fn peer_removal_during_watcher_pause() {
     assert_no_violation(&Trial::new(35_696));

@@ -1,4 +1,5 @@
-//! How soon the worst outages are critical at the default interval, and that their causes last.
+//! Checks how soon the worst outages become critical at the default interval, and that their causes stay
+//! stable.
 
 use super::limits::LIMITS;
 use super::run;
@@ -7,7 +8,7 @@ use super::trial::{BEGINS, Block, Fault, FaultKind, Trial};
 
 const INTERVAL: Ms = 2_000;
 
-/// Returns the events, with their times, of a system in which only this happens. s1 leads at first.
+/// Runs a trial with only these faults, and returns its events with their times. s1 is the initial leader.
 fn events(size: usize, watched_from: usize, at: Ms, lasts: Ms, all: Vec<FaultKind>) -> String {
     let faults = all.into_iter().map(|what| Fault { at, lasts, what }).collect();
     let calm =
@@ -18,13 +19,13 @@ fn events(size: usize, watched_from: usize, at: Ms, lasts: Ms, all: Vec<FaultKin
     outcome.reported
 }
 
-/// Returns the time of the first event with these words.
+/// Returns the time of the first event that contains this text.
 pub(super) fn first(events: &str, words: &str) -> Option<Ms> {
     let (seconds, _) = events.lines().find(|line| line.contains(words))?.split_once('s')?;
     Some((seconds.trim().parse::<f64>().ok()? * 1_000.0).round() as Ms)
 }
 
-/// Returns moments that are spread over one interval.
+/// Returns start times for a fault that are spread over one poll interval.
 fn moments() -> impl Iterator<Item = Ms> {
     (BEGINS + 100..BEGINS + INTERVAL).step_by(500)
 }

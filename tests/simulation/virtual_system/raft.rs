@@ -15,21 +15,21 @@ const QUORUM_LOST_AFTER: Ms = 10_000;
 pub(super) struct Raft {
     term: u64,
     pub(super) leads: bool,
-    /// The leader that it follows; itself if it leads.
+    /// The leader that this server follows, which is the server itself if it leads.
     pub(super) leader: Option<usize>,
-    /// When it starts an election, unless it hears from a leader first.
+    /// When this server starts an election, unless it hears from a leader first.
     pub(super) election_at: Ms,
     log: u64,
     pub(super) peers: u32,
-    /// The number of agreed membership changes.
+    /// The number of committed membership changes.
     config: u64,
     /// Removals that are stored, but not committed.
     proposed: u32,
-    /// When it last heard from each server, in any term.
+    /// When this server last heard from each peer, in any term.
     contact: [Option<Ms>; SERVERS_MAX],
-    /// The servers from which it has heard in this term.
+    /// The peers that this server has heard from in the current term.
     heard: u32,
-    /// When it last heard from its leader.
+    /// When this server last heard from its leader.
     leader_heard: Ms,
     beats_at: Ms,
     quorum_check_at: Ms,
@@ -77,8 +77,8 @@ impl Raft {
         self.listed().count_ones() / 2 + 1
     }
 
-    /// Returns the peers that it lists and counts. A removal counts before it is committed (measured, 2.10.25,
-    /// 2.14.6 and 2.15.1).
+    /// Returns the peers that this server lists and counts towards the quorum. A removal takes effect before
+    /// it is committed (measured on 2.10.25, 2.14.6 and 2.15.1).
     pub(super) fn listed(&self) -> u32 {
         self.peers & !self.proposed
     }
@@ -92,8 +92,8 @@ impl Raft {
         (self.contact[peer].map(|at| now.saturating_sub(at)), self.heard & (1 << peer) != 0)
     }
 
-    /// Returns how long ago it last saw a peer, as reported by `RAFTZ`: a follower reports this only for its
-    /// leader.
+    /// Returns how long ago this server last saw a peer, as reported by `RAFTZ`: a follower reports this only
+    /// for its leader.
     pub(super) fn last_seen(&self, peer: usize, now: Ms) -> Option<Ms> {
         match (self.leads, self.leader == Some(peer)) {
             (true, _) => self.contact_of(peer, now).0,
@@ -102,7 +102,7 @@ impl Raft {
         }
     }
 
-    /// Returns from how many members it has heard within this time, including itself.
+    /// Returns how many peers the leader `who` has heard from within this time, including itself.
     fn hears(&self, who: usize, within: Ms, now: Ms) -> u32 {
         let lately = |other: &usize| {
             let (ago, in_term) = self.contact_of(*other, now);
@@ -157,13 +157,14 @@ impl System {
         }
     }
 
-    /// Sends a heartbeat and handles the answer.
+    /// Sends a heartbeat and handles the response.
     fn beat(&mut self, leader: usize, other: usize) {
         let (timeout, responds) = (self.election_timeout(), self.hears(leader, other));
         self.servers[other].received[leader] += 1;
         self.servers[leader].received[other] += u64::from(responds);
         let Raft { term, log, peers, config, proposed, .. } = self.servers[leader].raft;
-        // From 2.12.12 and 2.14.3 on, followers apply a removal when they store it. Trials run the first patch.
+        // From 2.12.12 and 2.14.3 on, followers apply a removal when they store it. Trials simulate patch
+        // release 1, so only 2.15 does.
         let stored = if self.servers[other].minor >= 15 { proposed & !(1 << other) } else { 0 };
         let follower = &mut self.servers[other].raft;
         if follower.term > term {
@@ -188,8 +189,8 @@ impl System {
         }
     }
 
-    /// Applies changes that a majority agrees to: removals, and the joining of servers that follow without
-    /// being members.
+    /// Commits membership changes if the leader has a quorum: proposed removals, and the addition of servers
+    /// that follow the leader but are not peers yet.
     fn change_membership(&mut self, who: usize) {
         let now = self.now;
         let writes = self.busy && self.random.one_in(3);
@@ -219,7 +220,7 @@ impl System {
         }
     }
 
-    /// A server that is removed while it runs answers that its JetStream is off (measured).
+    /// A server that is removed while it runs reports that its JetStream is off (measured).
     fn switch_off_removed(&mut self, who: usize) {
         self.servers[who].jetstream = false;
         self.servers[who].raft.lose_leader();
@@ -244,8 +245,8 @@ impl System {
         let minor = self.servers[who].minor;
         let raft = &mut self.servers[who].raft;
         raft.election_at = self.now + timeout;
-        // A server that is not a member yet does not start elections. In 2.14.3 to 2.14.5 it continues to
-        // name a leader that is gone.
+        // A server that is not a peer yet does not start elections. In 2.14.3 to 2.14.5 it continues to name
+        // a leader that is gone.
         if !raft.is_peer(who) {
             raft.leader = raft.leader.filter(|_| minor == 14);
             return;
@@ -294,7 +295,7 @@ impl System {
         self.announce_leader(who);
     }
 
-    /// The leader hands over to another member, which starts an election within 0.25 to 0.6 s (measured).
+    /// The leader hands over to another peer, which starts an election within 0.25 to 0.6 s (measured).
     pub(super) fn hand_over(&mut self) {
         let leads = |who: &usize| self.takes_part(*who) && self.servers[*who].raft.leads;
         if let Some(leader) = (0..self.servers.len()).find(leads) {
@@ -326,24 +327,24 @@ impl System {
         raft.election_at = self.now + timeout;
     }
 
-    /// Returns the members after the last change that a majority agreed to.
+    /// Returns the peers after the last committed membership change.
     pub(super) fn committed_peers(&self) -> u32 {
         let rafts = self.servers.iter().map(|server| &server.raft);
         rafts.max_by_key(|raft| raft.config).map_or(0, |raft| raft.peers)
     }
 
-    /// Returns the leader that a server names.
+    /// Returns the leader that a server reports.
     pub(crate) fn leader_of(&self, who: usize) -> Option<usize> {
         self.servers[who].raft.leader
     }
 
-    /// Returns the real leader: the one that a majority hears.
+    /// Returns the real leader, which is the one that is connected to a majority.
     pub(crate) fn leader(&self) -> Option<usize> {
         let leads = |who: &usize| {
             let raft = &self.servers[*who].raft;
             let follows =
                 |other: &usize| raft.counts(*other) && self.takes_part(*other) && self.is_open(*who, *other);
-            // Before 2.12.4, the only member of a group decides nothing (measured, 2.10.25 and 2.11.11).
+            // Before 2.12.4, a group of one cannot commit anything (measured on 2.10.25 and 2.11.11).
             raft.leads
                 && (raft.quorum() > 1 || self.servers[*who].minor > 12)
                 && self.takes_part(*who)

@@ -1,5 +1,5 @@
-//! The answers of the servers. They say the same as those of [`crate::simulation::model`], which scenarios use, but are
-//! written directly: building them as JSON values would take most of the time of a trial.
+//! The servers' replies. They equal those of [`crate::simulation::model`], which scenarios use, but are
+//! written directly as text, because building JSON values would dominate a trial's run time.
 
 use serde_json::{Value, json};
 
@@ -9,7 +9,7 @@ use crate::simulation::model::{Group, PeerRow, ReplyMode, server};
 /// After this long without contact, the leader reports a peer as not current.
 const CURRENT_FOR: Ms = 10_000;
 
-/// The lag of a peer that the leader does not hear.
+/// The lag of a peer that the leader does not hear from.
 const LAG_WITHOUT_CONTACT: i64 = 4;
 
 /// A reply that is being written.
@@ -76,17 +76,16 @@ impl Text {
         self.add(r#","peer":""#).add(id).add(r#""}"#);
     }
 
-    /// Makes sure that a scenario would give the same reply.
+    /// Asserts that the scenario model produces the same reply.
     fn assert_same(&self, of_model: Option<String>) {
         let value = |bytes: &[u8]| serde_json::from_slice::<Value>(bytes).expect("JSON");
         assert_eq!(value(&self.0), value(of_model.expect("a server that runs answers").as_bytes()));
     }
 }
 
-/// Writes the replies.
 #[derive(Default)]
 pub(crate) struct Replies {
-    /// The servers as they last answered. They are kept only if a scenario is written.
+    /// Each server's state at its last response. This is only tracked while a scenario is being written.
     pub(super) group: Option<Group>,
     /// The servers in the order of their names, as in a list of peers.
     by_name: Vec<usize>,
@@ -115,7 +114,7 @@ impl Replies {
         if let Some(leader) = real.raft.leader.map(|leader| &system.servers[leader]) {
             text.add(r#","leader":""#).add(&leader.name).add(r#"","peer":""#).add(&leader.id).add("\"");
         } else if real.minor < 15 {
-            // This is the hash of the empty name, which is not a peer.
+            // Without a leader, older servers report the hash of the empty name as the leader's ID.
             text.add(r#","peer":"fqA4S4SK""#);
         }
         let others = self.by_name.iter().copied().filter(|peer| *peer != who);
@@ -211,7 +210,7 @@ impl Replies {
         text.0
     }
 
-    /// Returns what a server says about each peer now.
+    /// Returns a server's current peer list, indexed by peer.
     fn rows(&mut self, system: &mut System, who: usize) -> [PeerRow; SERVERS_MAX] {
         let count = system.servers.len();
         if self.by_name.len() < count {
@@ -235,7 +234,7 @@ impl Replies {
     }
 }
 
-/// Notes for the scenario how a server has answered.
+/// Copies a server's state and peer list into the model from which the scenario is written.
 fn record_in_model(group: &mut Group, system: &System, who: usize, rows: &[PeerRow]) {
     while let Some(new) = system.servers.get(group.servers.len()) {
         group.servers.push(server(&new.name, "c1", "", new.minor));
@@ -252,7 +251,7 @@ fn record_in_model(group: &mut Group, system: &System, who: usize, rows: &[PeerR
     }
 }
 
-/// Returns what a server says about a peer.
+/// Returns the row for `peer` in the peer list of server `who`.
 fn listing(system: &mut System, who: usize, peer: usize, listed: bool) -> PeerRow {
     let lags = system.busy && system.random.one_in(3);
     let lag = 1 + system.random.below(8) as i64;

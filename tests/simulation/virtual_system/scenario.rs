@@ -1,4 +1,4 @@
-//! Writes what a watcher heard in the language of `tests/data/scenarios`, so that it can be kept there.
+//! Writes what a watcher received in the language of `tests/data/scenarios`, so that it can be kept there.
 //!
 //! A scenario has no delays, and a server has routes to all others or to none. So its result may differ, and
 //! must be checked by a person.
@@ -20,13 +20,13 @@ const LONG_OVER: i64 = 12_000;
 #[derive(Default)]
 pub(super) struct EpochInputs {
     pub(super) opened: Ms,
-    /// The server that the questions went through, and whether there still was a connection at the end.
+    /// The server that the requests went through, and whether there still was a connection at the end.
     pub(super) connected_to: Option<usize>,
     pub(super) connected: bool,
-    /// The servers that answered each question in time.
+    /// The servers that responded in time to JSZ and to STATSZ.
     pub(super) jsz: BTreeSet<usize>,
     pub(super) statsz: BTreeSet<usize>,
-    /// What servers announced, as clauses.
+    /// The servers' announcements, as scenario clauses.
     pub(super) reported: Vec<String>,
 }
 
@@ -57,7 +57,7 @@ impl Writer {
         let quiet = |(step, clauses): &(Ms, String), with: Ms| *step == with && clauses.is_empty();
         let mut rest = self.epochs.as_slice();
         while let Some(((step, clauses), others)) = rest.split_first() {
-            // The following epochs have the same distance and no changes.
+            // Merge consecutive epochs with the same spacing and no changes into one line.
             let same = others.iter().take_while(|epoch| clauses.is_empty() && quiet(epoch, *step)).count();
             let times = if same > 0 { format!("×{}", same + 1) } else { String::new() };
             self.text.push_str(&format!("+{step}ms{times} {clauses}\n"));
@@ -105,7 +105,7 @@ impl Writer {
         clauses.push(clause);
     }
 
-    /// Writes the leader that most of the answering servers name.
+    /// Writes the leader that most of the responding servers report.
     fn leader(&mut self, inputs: &EpochInputs, group: &Group, clauses: &mut Vec<String>) {
         let named = |who: &usize| group.servers[*who].follows.clone().flatten();
         let all: Vec<Option<String>> = inputs.jsz.iter().map(named).collect();
@@ -169,7 +169,7 @@ impl Writer {
         }
     }
 
-    /// Writes what a server says about a peer if it differs from what the script would produce.
+    /// Writes the clauses for one row of a peer list, if it differs from what the script would produce.
     fn row(&mut self, name: &str, peer: &str, group: &Group, usual: PeerRow, clauses: &mut Vec<String>) {
         let key = (name.to_owned(), peer.to_owned());
         let is_listed = group.listing.get(&key).is_some_and(|listing| !listing.omitted);
@@ -183,7 +183,7 @@ impl Writer {
             listing
         };
         let before = self.script.world.groups[0].listing.get(&key).copied();
-        // A very old contact keeps the age that was written first.
+        // The exact age of a very old contact doesn't matter, so it is not updated in every epoch.
         let as_before = before.is_some_and(|before| {
             let old = before.active_ms > LONG_OVER && wanted.active_ms >= before.active_ms;
             old && PeerRow { active_ms: before.active_ms, ..wanted } == before

@@ -1,4 +1,4 @@
-//! Makes a trial that breaks a promise as short as possible while it still breaks the same one.
+//! Shrinks a failing trial as far as possible while it still violates the same rule.
 
 use super::judge::{Rule, Violation};
 use super::run;
@@ -7,10 +7,10 @@ use super::trial::{BEGINS, Trial};
 
 /// Leaving something out changes all random choices after it, so this many other seeds are tried.
 const CHANCES: u64 = 6;
-/// The shorter trial must break the promise at most this much later.
+/// The shrunk trial must fail at most this much later than the previous one.
 const LATER_MAX: Ms = 5_000;
 
-/// Returns the shortest trial found, and the promise that it breaks.
+/// Returns the shortest failing trial found, and its violation.
 pub(super) fn shrink(trial: &Trial, broken: Violation) -> (Trial, Violation) {
     let (mut shortest, mut broken) = (trial.clone(), broken);
     if broken.rule != Rule::AllAlertsResolve {
@@ -63,7 +63,7 @@ fn simpler(trial: &Trial) -> Vec<Trial> {
             trial.versions.pop();
         }
     });
-    // Waiting times are left out too.
+    // Also remove the idle time before the first fault.
     plain(&|trial| {
         let early = trial.faults.first().map_or(0, |first| first.at.saturating_sub(BEGINS));
         trial.faults.iter_mut().for_each(|fault| fault.at -= early);

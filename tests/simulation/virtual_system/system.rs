@@ -1,8 +1,9 @@
 //! The servers of a NATS system: their processes, the routes between them, and what each knows about the
 //! others.
 //!
-//! The times were measured on nats-server 2.10 to 2.15 or come from its source. A flag follows an
-//! announcement, or a sweep every 90 s after 150 s of silence (`server/events.go`).
+//! The times were measured on nats-server 2.10 to 2.15 or come from its source. A peer is flagged offline
+//! when it announces its stop, or by a sweep that runs every 90 s and looks for 150 s of silence
+//! (`server/events.go`).
 
 use metawatch::name::PeerId;
 
@@ -19,13 +20,13 @@ pub(super) const SERVERS_MAX: usize = 10;
 /// The time between two steps of the servers.
 pub(crate) const TICK: Ms = 100;
 
-/// A server sets the offline flag of another one after more than this time without its STATSZ, ...
+/// A sweep flags a server offline if no STATSZ has arrived from it for this long.
 const SWEPT_AFTER: Ms = 150_000;
-/// ... in its next sweep. This is the time between two sweeps.
+/// The time between two sweeps for silent servers.
 const SWEEP_EVERY: Ms = 90_000;
 /// A route that transmits nothing is closed after this long.
 const ROUTE_PINGS_FAIL: Ms = 60_000;
-/// A server answers this long after its start.
+/// The minimum time from a server's start until it responds.
 const STARTS_WITHIN: Ms = 300;
 /// A removed peer cannot take part again for this long.
 const SHUT_OUT: Ms = 300_000;
@@ -34,7 +35,7 @@ const SHUT_OUT: Ms = 300_000;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Process {
     Runs,
-    /// It keeps running for a while and answers nothing.
+    /// The process is still running, but no longer responds.
     LameDuck,
     Frozen,
     Gone,
@@ -43,37 +44,37 @@ pub(crate) enum Process {
 /// What one server knows about another.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Known {
-    /// Whether it has learned the other's name since its own start.
+    /// Whether this server has learned the other's name since its own start.
     pub(super) named: bool,
     pub(super) offline: bool,
-    /// When it last received the other's STATSZ.
+    /// When this server last received the other's STATSZ.
     heard: Ms,
-    /// Whether they have communicated since their route was last established.
+    /// Whether the two servers have communicated since their route was last established.
     registered: bool,
 }
 
-/// One server.
 pub(crate) struct Server {
     pub(crate) name: String,
-    /// Its peer id.
+    /// The Raft peer ID.
     pub(crate) id: String,
     pub(super) minor: u32,
     pub(crate) run: u32,
     pub(crate) process: Process,
     pub(crate) jetstream: bool,
-    /// Whether a write to its meta log has failed in this run.
+    /// Whether a write to the server's meta log has failed in this run.
     pub(crate) write_failed: bool,
-    /// When it starts to answer.
+    /// When the server has finished starting and begins to respond.
     pub(super) ready_at: Ms,
     pub(super) raft: Raft,
     pub(super) knows: [Known; SERVERS_MAX],
-    /// How many messages it has received from each server.
+    /// How many messages this server has received from each other server.
     pub(super) received: [u64; SERVERS_MAX],
-    /// Whether it has announced since its start that it stops or that its disk is full.
+    /// Whether the server has announced a stop or a full disk since it started.
     pub(super) announced: bool,
-    /// Whether it is in lame duck mode and still answers and votes, as from 2.14.10 and 2.15.3 on.
+    /// Whether the server is in lame duck mode but still responds and votes, as it does from 2.14.10 and
+    /// 2.15.3 on.
     pub(super) lingers: bool,
-    /// Until when it may not return after its removal from the group.
+    /// When the server may rejoin after its removal from the group.
     pub(super) shut_out_until: Ms,
     frozen_at: Ms,
     sweeps_at: Ms,
@@ -102,16 +103,17 @@ impl Blocked {
     }
 }
 
-/// Who runs and who reaches whom, with sets of servers as bits. Every step needs it, few change it.
+/// Bit sets of which servers are running and can reach each other. They are cached, because every tick needs
+/// them but few ticks change them.
 #[derive(Default)]
 struct Reach {
     running: u32,
     hears: [u32; SERVERS_MAX],
     open: [u32; SERVERS_MAX],
     routes: [u32; SERVERS_MAX],
-    /// When it changes without a happening.
+    /// When the cache expires, because a server finishes starting or a route opens or times out.
     until: Ms,
-    /// Whether the servers have had a step to notice it.
+    /// Whether a tick has run since the last change, so that the servers have reacted to it.
     noticed: bool,
 }
 
@@ -120,11 +122,11 @@ pub(crate) struct Announced {
     pub(crate) from: usize,
     pub(crate) subject: String,
     pub(crate) payload: String,
-    /// The same as a clause of a scenario.
+    /// The announcement as a scenario clause.
     pub(super) clause: String,
 }
 
-/// The real state of everything.
+/// The true state of all servers and links.
 pub(crate) struct System {
     pub(super) now: Ms,
     pub(crate) servers: Vec<Server>,
@@ -162,12 +164,12 @@ impl System {
         system
     }
 
-    /// Whether the process answers and its JetStream can work.
+    /// Whether the server has finished starting and responds to requests.
     pub(crate) fn runs(&self, who: usize) -> bool {
         self.reach.running & (1 << who) != 0
     }
 
-    /// Whether it takes part in Raft, as far as that depends on the server itself.
+    /// Whether the server's Raft node is running, regardless of the network.
     pub(crate) fn takes_part(&self, who: usize) -> bool {
         self.runs(who) && self.servers[who].jetstream && !self.servers[who].has_stopped_raft()
     }
@@ -263,7 +265,7 @@ impl System {
                 self.servers[who].knows[other].registered = false;
             }
         }
-        // All servers have had the step in which it was due.
+        // Schedule the next STATSZ one tick late, so that every server has received this one.
         if self.now >= self.servers[who].statsz_at + TICK {
             self.servers[who].statsz_at += 10_000;
         }
@@ -279,12 +281,13 @@ impl System {
         }
     }
 
-    /// Applies the beginning or the end of a happening.
+    /// Injects or repairs a fault.
     pub(crate) fn apply(&mut self, what: &FaultKind, change: Change) {
         let begins = change == Change::Begins;
         match *what {
             FaultKind::Stops(who) if begins => self.stop(who, "SHUTDOWN", Process::Gone),
-            // Every other server has a recent patch release.
+            // Even-numbered servers behave like recent patch releases, which keep responding in lame duck
+            // mode.
             FaultKind::LameDuck(who) if begins && self.servers[who].minor >= 14 && who.is_multiple_of(2) => {
                 self.stop(who, "LAMEDUCK", Process::Runs);
             }
@@ -308,7 +311,7 @@ impl System {
                     self.servers[who].process = Process::Gone;
                     self.start(who);
                 }
-                // One that is frozen or stopped just now is repaired all the same.
+                // Repair the disk even if the server is currently frozen or stopped.
                 self.servers[who].write_failed = false;
             }
             FaultKind::JetStreamOff(who) | FaultKind::DiskFull(who) | FaultKind::Removed(who) => {
@@ -349,7 +352,7 @@ impl System {
     }
 
     /// Announces the stop of a server. It hands over the leadership, and all servers that receive the
-    /// announcement set its flag.
+    /// announcement flag it offline.
     fn stop(&mut self, who: usize, kind: &str, process: Process) {
         if !self.runs(who) {
             return;
@@ -380,7 +383,7 @@ impl System {
         server.raft.restart(ready_at + election);
         (server.sweeps_at, server.statsz_at) = (ready_at + SWEEP_EVERY, ready_at);
         server.received = [0; SERVERS_MAX];
-        // A server reports all others as offline from which it has not heard since its start (measured).
+        // A restarted server flags every other server offline until it hears from it (measured).
         server.knows = [Known { offline: true, ..Known::default() }; SERVERS_MAX];
         server.knows[who] = Known { named: true, ..Known::default() };
         for other in &mut self.servers {
@@ -395,7 +398,7 @@ impl System {
             return self.start(who);
         }
         let (name, minor) = (format!("t{}", &self.servers[who].name[1..]), self.servers[who].minor);
-        // It already has its new name.
+        // The server was already renamed by an earlier fault.
         if self.servers.iter().any(|server| server.name == name) {
             return;
         }
@@ -419,7 +422,8 @@ impl System {
             (Process::Runs, true) => (server.process, server.frozen_at) = (Process::Frozen, now),
             (Process::Frozen, false) => {
                 server.process = Process::Runs;
-                // Queued heartbeats may arrive before its own timer, or after it.
+                // When the server resumes, queued heartbeats may be handled before or after its election
+                // timer fires.
                 if queued {
                     server.raft.election_at = now + timeout;
                 }

@@ -4,15 +4,15 @@ use super::judge::Judge;
 use super::system::{Ms, System};
 use super::trial::{Change, FaultKind, Trial};
 
-/// After everything has calmed down, an operator checks this often whether a peer must be removed.
+/// After the last fault, a simulated operator checks this often for dead peers to remove.
 const CLEANUP_EVERY: Ms = 15_000;
 
 pub(super) struct Timeline {
     pub(super) system: System,
     pub(super) judge: Judge,
-    /// The remaining happenings, the last one first.
+    /// The remaining starts and ends of faults, in reverse order.
     agenda: Vec<(Ms, Change, FaultKind)>,
-    /// Which servers are slow to answer, and by how much.
+    /// Which servers are slow to respond, and by how much.
     slow: Vec<(Option<usize>, Ms)>,
     pub(super) watcher_blind: bool,
     pub(super) watcher_paused: bool,
@@ -55,7 +55,7 @@ impl Timeline {
         self.judge.tick(&self.system, watched_from);
     }
 
-    /// Returns the longest time that a server takes to answer.
+    /// Returns the longest time that a server takes to respond.
     pub(super) fn slowest(&self, who: usize) -> Ms {
         let of = |(slow, _): &&(Option<usize>, Ms)| slow.is_none_or(|slow| slow == who);
         self.slow.iter().filter(of).map(|(_, ms)| *ms).max().unwrap_or(0)
@@ -85,7 +85,7 @@ impl Timeline {
         }
     }
 
-    /// Removes the peers whose servers have another name now.
+    /// Removes the peers that renamed servers have left behind.
     fn remove_dead_peers(&mut self) {
         for who in 0..self.system.servers.len() {
             if self.system.servers[who].process == super::system::Process::Gone {

@@ -20,14 +20,14 @@ pub(crate) enum Block {
     OneWay,
 }
 
-/// Whether something begins or ends.
+/// Whether a fault begins or ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Change {
     Begins,
     Ends,
 }
 
-/// What can happen. Servers are numbered from 0.
+/// The faults that a trial can inject. Servers are numbered from 0.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum FaultKind {
     Stops(usize),
@@ -36,9 +36,10 @@ pub(crate) enum FaultKind {
     Freezes(usize),
     JetStreamOff(usize),
     DiskFull(usize),
-    /// A write to its meta log fails, which stops its Raft node. It runs on until it is restarted.
+    /// A write to the server's meta log fails, which stops its Raft node. The process keeps running until it
+    /// is restarted.
     WriteFails(usize),
-    /// These servers are separated from all others.
+    /// These servers are partitioned from all others.
     Partition(Vec<usize>, Block),
     LinkLost(usize, usize, Block),
     Removed(usize),
@@ -46,16 +47,16 @@ pub(crate) enum FaultKind {
     /// A new server of this minor version joins the group.
     Added(u32),
     StepsDown,
-    /// The answers of this server, or of all servers, take this long.
+    /// Responses from this server, or from all servers if it is `None`, take up to this long.
     SlowResponses(Option<usize>, Ms),
     /// The watcher loses its connection and finds no other.
     WatcherBlind,
-    /// The process of the watcher is stopped.
+    /// The watcher's process is suspended.
     WatcherPaused,
     WatcherRestarts,
 }
 
-/// Something that happens, with its time and its duration.
+/// A fault with its start time and duration.
 #[derive(Clone, Debug)]
 pub(super) struct Fault {
     pub(super) at: Ms,
@@ -72,19 +73,19 @@ pub(super) struct Trial {
     pub(super) interval: Ms,
     /// The server that the watcher connects to first.
     pub(super) watched_from: usize,
-    /// Answers take up to this long.
+    /// Responses take up to this long.
     pub(super) delay: Ms,
-    /// One in this many answers is lost, duplicated or late; 0 for none.
+    /// One in this many responses is lost, duplicated or late; 0 for none.
     pub(super) lossy: usize,
     /// Whether the meta layer is busy.
     pub(super) busy: bool,
-    /// Whether the watcher has the permission to ask for routes.
+    /// Whether the watcher has permission to request STATSZ, which lists the routes.
     pub(super) statsz: bool,
     /// Whether the watcher has the permission to receive announcements.
     pub(super) events: bool,
     /// The watcher opens its epochs up to this much late.
     pub(super) late: Ms,
-    /// When the trial stops, if that is before everything has ended.
+    /// Ends the trial early, at this time. Only shrinking sets it.
     pub(super) stops: Option<Ms>,
     pub(super) faults: Vec<Fault>,
 }
@@ -117,7 +118,7 @@ impl Trial {
             let what = what(count, random);
             let lasts = lasts(&what, random);
             trial.faults.push(Fault { at, lasts, what });
-            // Difficult situations often arise from happenings that are close together.
+            // Difficult situations often arise from faults that are close together.
             at += match random.below(4) {
                 0 => random.below(3_000) as Ms,
                 1 => random.below(15_000) as Ms,
@@ -125,7 +126,7 @@ impl Trial {
                 _ => lasts + 20_000 + random.below(30_000) as Ms,
             };
         }
-        // Drawn last, so that the other happenings of a seed do not depend on it.
+        // Write errors are drawn last, so that they don't change a seed's other faults.
         if seed % 3 == 1 {
             let what = FaultKind::WriteFails(random.below(count));
             let (at, lasts) = (BEGINS + random.below((at - BEGINS) as usize + 1) as Ms, lasts(&what, random));
@@ -135,18 +136,18 @@ impl Trial {
         trial
     }
 
-    /// Returns the time from which on nothing happens any more.
+    /// Returns when the last fault ends.
     pub(super) fn calm_from(&self) -> Ms {
         self.faults.iter().map(|fault| fault.at + fault.lasts).max().unwrap_or(BEGINS)
     }
 
-    /// Returns when the last alert must have ended: elections are over, and removed servers have returned.
+    /// Returns when the last alert must have resolved: elections are over, and removed servers have returned.
     pub(super) fn ends(&self) -> Ms {
         if let Some(stops) = self.stops {
             return stops;
         }
         let removal = self.faults.iter().any(|fault| matches!(fault.what, FaultKind::Removed(_)));
-        // The manual promises the end of a crash loop after five calm minutes.
+        // The manual promises that a crash loop alert resolves after five minutes without a crash.
         let crashes = self.faults.iter().filter(|fault| matches!(fault.what, FaultKind::Crashes(_)));
         let settles = if removal || crashes.count() >= 3 { 360_000 } else { 60_000 };
         self.calm_from() + settles + 10 * self.interval
@@ -154,7 +155,7 @@ impl Trial {
 }
 
 impl FaultKind {
-    /// Returns the name under which it is counted.
+    /// Returns the fault's label in the statistics.
     pub(super) fn kind(&self) -> &'static str {
         match self {
             Self::Stops(_) => "stop",
@@ -177,7 +178,7 @@ impl FaultKind {
         }
     }
 
-    /// Whether it affects this server.
+    /// Whether the fault affects this server.
     pub(super) fn concerns(&self, who: usize) -> bool {
         match self {
             Self::Stops(one)
@@ -233,7 +234,7 @@ fn lasts(what: &FaultKind, random: &mut Random) -> Ms {
     let short = 200 + random.below(3_300) as Ms;
     let medium = 3_000 + random.below(12_000) as Ms;
     let long = 15_000 + random.below(60_000) as Ms;
-    // This is longer than it takes until a sweep sets the flag.
+    // Often long enough for the servers' sweep to flag a silent peer offline.
     let swept = 150_000 + random.below(150_000) as Ms;
     match what {
         FaultKind::StepsDown | FaultKind::WatcherRestarts | FaultKind::Added(_) => 0,

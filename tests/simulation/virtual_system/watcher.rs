@@ -20,21 +20,20 @@ use crate::support::{Random, pipeline};
 
 /// The longest time that an epoch waits.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// If an epoch ends this much later than allowed, the process was stopped. The daemon then does not count
-/// silence.
+/// If an epoch overruns its timeout by this much, the process was suspended, so the daemon does not count
+/// missing replies as silence.
 const OVERSLEPT: Duration = Duration::from_secs(1);
 
-/// The longest delay of an answer that is held up on its way.
+/// The longest delay of a late response.
 pub(super) const LATE_MAX: Ms = 3_300;
 
-/// The question that something answers.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Request {
     Jsz,
     Statsz,
 }
 
-/// An answer on its way.
+/// A response in flight.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Response {
     arrives: Ms,
@@ -69,20 +68,20 @@ pub(super) struct Watcher {
     number: u64,
     last_replies: LastReplies,
     last: Option<Step>,
-    /// The server that it is connected to, and since when that server has been silent.
+    /// The server that the watcher is connected to, and since when that server has been silent.
     pub(super) server: Option<usize>,
     silent_since: Option<Ms>,
     connects_at: Ms,
     replies: Replies,
-    /// Questions to servers that cannot answer yet or cannot be reached.
+    /// Pending requests to servers that cannot respond yet or are unreachable.
     waiting: [VecDeque<(u64, Request)>; SERVERS_MAX],
     responses: BinaryHeap<Reverse<Response>>,
     events: Vec<Event>,
-    /// Whether an event has arrived since the last epoch. The next one then opens at once.
+    /// Whether an event has arrived since the last epoch. If so, the next epoch opens immediately.
     urgent: bool,
     random: Random,
     heard: scenario::EpochInputs,
-    /// Writes what is received, if requested.
+    /// If set, records everything that the watcher receives as a scenario.
     pub(super) writer: Option<Writer>,
 }
 
@@ -123,7 +122,7 @@ impl Watcher {
         }
     }
 
-    /// Writes a scenario from now on. It begins with the names of all servers, including later ones.
+    /// Starts writing a scenario. `servers` must include the servers that only join later.
     pub(super) fn write(&mut self, servers: Vec<String>) {
         self.writer = Some(Writer::new(self.interval, servers));
         self.replies.group = Some(Group::default());
@@ -159,7 +158,7 @@ impl Watcher {
         EpochEvents { opened, closed: self.now, events }
     }
 
-    /// Asks the questions that alerts leave open. The answers can change what the next epoch shows.
+    /// Sends the follow-up requests for open alerts. The responses can change the next epoch's result.
     fn follow_up(&mut self, timeline: &mut Timeline, step: &Step) -> Vec<Outgoing> {
         let Some(follow_up) = self.pipeline.next_requests(step) else { return Vec::new() };
         let mut replies = diagnosis::Replies::default();
@@ -173,7 +172,8 @@ impl Watcher {
                     diagnosis::Question::Raft if is_routed => self.replies.raftz(system, who),
                     diagnosis::Question::Raft => None,
                     diagnosis::Question::Health(id) => {
-                        // Only routes are cut here, so a server can always be asked at its own address.
+                        // Faults only affect routes here, so a running server is always reachable at its own
+                        // address.
                         let is_asked =
                             is_routed && id.as_str() == format!("N{}c1{}", server.name, server.run);
                         (is_asked || id.as_str() == server.id).then(|| Replies::healthz(system, who))
@@ -227,7 +227,7 @@ impl Watcher {
     fn pass(&mut self, timeline: &mut Timeline, until: Ms) {
         let next = until.min(timeline.system.now + TICK).max(self.now);
         self.now = next;
-        // A stopped process wakes up when the pause is over.
+        // While the watcher is suspended, the system keeps running until the pause is over.
         loop {
             while timeline.system.now + TICK <= self.now {
                 timeline.tick(self.server);
@@ -275,7 +275,7 @@ impl Watcher {
         self.respond_to_waiting(timeline);
     }
 
-    /// Lets the servers answer the waiting questions if they can.
+    /// Lets each server respond to its pending requests, if it can.
     fn respond_to_waiting(&mut self, timeline: &mut Timeline) {
         let Some(own) = self.server else { return self.waiting.iter_mut().for_each(VecDeque::clear) };
         if timeline.system.servers[own].process == Process::Frozen {
@@ -294,7 +294,7 @@ impl Watcher {
                     }
                 }
                 Process::Runs | Process::Frozen if reachable || system.holds_route(own, who) => {}
-                // Nothing waits on a closed route.
+                // Requests are lost if the route is closed or the server has stopped.
                 Process::Runs | Process::LameDuck | Process::Frozen | Process::Gone => {
                     self.waiting[who].clear()
                 }
@@ -333,7 +333,7 @@ impl Watcher {
         self.responses.push(Reverse(Response { arrives, from: who, epoch, request, payload }));
     }
 
-    /// Changes the connection if the server is gone, announces its stop, or has answered no ping for 2.5
+    /// Fails over if the watcher's server is gone, announces its stop, or has not responded to pings for 2.5
     /// intervals.
     fn connect(&mut self, timeline: &Timeline) {
         let (system, now) = (&timeline.system, timeline.system.now);

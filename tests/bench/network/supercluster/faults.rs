@@ -1,4 +1,4 @@
-//! The faults, and what the watcher must say about each.
+//! The faults, and what the watcher must report for each.
 
 use std::io;
 use std::time::Duration;
@@ -12,7 +12,8 @@ use crate::support::Random;
 
 /// Long enough for every page about a failed server.
 const SHORT: Duration = Duration::from_secs(25);
-/// Long enough for the servers to close a silent gateway connection, and for the alerts that follow from that.
+/// Long enough for the servers to close a silent gateway connection, and for the alerts that follow from
+/// that.
 const LONG: Duration = Duration::from_secs(85);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,7 +56,7 @@ pub(super) const FAULTS: [(Fault, &str); 16] = [
 ];
 
 impl Fault {
-    /// With two clusters, cutting their link is the same as partitioning one of them.
+    /// With two clusters, losing their link is the same as partitioning one of them.
     pub(super) fn applies_to(self, layout: &Layout) -> bool {
         layout.clusters() > 2 || ![Self::LinkOfLeader, Self::LinkOfFollowers].contains(&self)
     }
@@ -205,7 +206,8 @@ impl Injector<'_, '_> {
         self.system.power_off(&[host]).await?;
         sleep(LONG).await;
         let mut expected = Expected::servers(self.layout.names(&[host]));
-        // Neither the leader nor the watcher then reaches the host's neighbors, so its whole cluster looks lost.
+        // Neither the leader nor the watcher then reaches the host's neighbors, so its whole cluster looks
+        // lost.
         if senders.contains(&self.leader) && senders.contains(&watcher) {
             expected.causes.push(vec![CLUSTERS[self.layout.cluster_of(host)].to_owned()]);
         }
@@ -239,10 +241,12 @@ impl Injector<'_, '_> {
         Ok(Expected::servers(self.layout.names(&[first, second])))
     }
 
-    /// The server keeps its routes, so it looks as alive as a bystander does.
+    /// Partitions one server from the other clusters. It keeps its routes, so it looks just like a healthy
+    /// bystander.
     async fn partition_server(&mut self) -> io::Result<Expected> {
         let west = self.layout.hosts_in(WEST);
-        // If the leader sent through this server, west could elect a leader, which would hear it over a route.
+        // If the leader sent through this server, west could elect a leader, which would hear it over a
+        // route.
         let gateway = self.gateway_of_leader(WEST).await?;
         let host = self.pick(&west.iter().copied().filter(|host| *host != gateway).collect::<Vec<_>>());
         self.watch_except(&[host]).await?;

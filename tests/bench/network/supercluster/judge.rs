@@ -36,7 +36,7 @@ impl Expected {
         Self { causes, offline, are_to_blame: true, ..Self::default() }
     }
 
-    /// Whether both the summary and the first step name the fault.
+    /// Whether both the summary and the first advised action name the fault.
     fn is_named_by(&self, event: &Value) -> bool {
         let (summary, step) = (text(event, "/summary"), text(event, "/advice/0/do"));
         self.causes.iter().any(|names| {
@@ -62,7 +62,7 @@ pub(super) struct Outcome {
     pub(super) pages: usize,
     /// The pages that do not name the fault.
     pub(super) other_pages: usize,
-    /// The true pages that the other program sends sooner.
+    /// How many correct pages the `--against` binary sends sooner.
     pub(super) later_pages: usize,
     pub(super) failures: Vec<String>,
     pub(super) timeline: Vec<String>,
@@ -72,7 +72,8 @@ fn text<'a>(event: &'a Value, pointer: &str) -> &'a str {
     event.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
 }
 
-/// Alerts that belong to a lost quorum are covered by its page.
+/// Whether an event pages. Alerts that are part of a lost quorum don't, because the quorum's alert pages for
+/// them.
 fn is_page(event: &Value) -> bool {
     event["state"] == "firing" && event["severity"] == "critical" && event["quorum_incident"].is_null()
 }

@@ -199,7 +199,7 @@ impl<'a> System<'a> {
         self.servers.retain(|host, _| !hosts.contains(host));
     }
 
-    /// Stops hosts without a packet that tells the others.
+    /// Simulates a power failure, in which the hosts stop without closing their connections.
     pub(super) async fn power_off(&mut self, hosts: &[usize]) -> io::Result<()> {
         self.partition(hosts, &self.layout.hosts_except(hosts)).await?;
         self.kill(hosts);

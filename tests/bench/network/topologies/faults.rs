@@ -11,10 +11,11 @@ use super::topology::{Link, Site, Topology};
 
 /// How long most faults last.
 const OUTAGE: Duration = Duration::from_secs(65);
-/// Long enough for the servers to close a silent route or gateway, and for a restarted watcher to drop an alert.
+/// Long enough for the servers to close a silent route or gateway, and for a restarted watcher to drop an
+/// alert.
 const LONG_OUTAGE: Duration = Duration::from_secs(90);
 const SHORT_DROP: Duration = Duration::from_secs(15);
-/// By this time a dark site has paged, so the restarted watchers must keep that page open.
+/// By this time an unreachable site has paged, so the restarted watchers must keep that page open.
 const WATCHERS_RESTART_AFTER: Duration = Duration::from_secs(45);
 
 #[derive(Clone, Copy)]
@@ -31,7 +32,7 @@ pub(super) enum Fault {
     RollingRestart,
     /// All watchers restart at once while the site's peers are down.
     WatcherRestart(&'static Site),
-    /// Every host loses power, and the site stays dark, so no watcher has seen it fail.
+    /// Every host loses power, and the site stays down, so no watcher has seen it fail.
     PowerCut(&'static Site),
 }
 
@@ -97,8 +98,8 @@ impl Fault {
     }
 }
 
-/// Kills everything on these hosts of a site. If that would leave no forwarder, only the servers are killed, because
-/// nothing but a dead man's switch could page.
+/// Kills everything on these hosts of a site. If that would leave no forwarder, only the servers are killed,
+/// because nothing but a dead man's switch could page.
 async fn crash(system: &mut System<'_>, site: &'static Site, hosts: &[usize]) -> io::Result<Expected> {
     if system.topology.watchers() == hosts {
         system.kill(&[Program::Server], hosts).await?;
@@ -132,7 +133,8 @@ async fn freeze(system: &System<'_>) -> io::Result<Outage> {
     let began = Instant::now();
     let mut down =
         Vec::from_iter(topology.peers_in(topology.root()).contains(&host).then_some(Down::Peer(host)));
-    // A leaf domain is cut off until its servers give up on the frozen one, so ask whether they have.
+    // A leaf domain is unreachable until its servers fail over from the frozen server, so check whether they
+    // have.
     sleep(PAGE_WITHIN - Duration::from_secs(3)).await;
     let reachable = system.reachable_from(topology.hosts_except(&[host])[0]).await?;
     let domains = topology.sites_with_peers().filter(|site| site.link == Link::LeafDomain);

@@ -1,4 +1,5 @@
-//! The rule that every row must meet. It reads nothing from a page's summary but names.
+//! Checks that an outage is paged in time and resolves afterwards. Only the server and site names in a
+//! summary are matched, so its wording can change.
 
 use std::time::{Duration, Instant};
 use std::{fmt, io};
@@ -22,9 +23,9 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 pub(super) enum Down {
     /// The peer on this host.
     Peer(usize),
-    /// Naming each of the site's peers counts too.
+    /// A whole site. Pages that name each of its peers are accepted too.
     Site(&'static Site),
-    /// Every server that metawatch has an address of. Only then is the forwarder's own alert enough.
+    /// Every server whose address metawatch knows. Only in this case is `MetawatchQuiet` enough.
     AllKnownServers,
 }
 

@@ -40,7 +40,8 @@ impl Program {
         }
     }
 
-    /// Only a server's name contains its site, so that a page about a watcher can't pass for one about a peer.
+    /// Only a server's name contains its site, so that a page about a watcher can't pass for one about a
+    /// peer.
     fn name(self, topology: &Topology, host: usize) -> String {
         match self {
             Self::Server => topology.server_name(host),
@@ -219,8 +220,8 @@ impl<'a> System<'a> {
         self.wait_until_healthy().await
     }
 
-    /// Returns the host in the first site that has the most inbound gateway and leaf node connections, or else the
-    /// first host.
+    /// Returns the host in the first site that has the most inbound gateway and leaf node connections, or
+    /// else the first host.
     pub(super) async fn link_carrier(&self) -> io::Result<usize> {
         let (gateways, leaves) =
             (self.request_all(1, "GATEWAYZ").await?, self.request_all(1, "LEAFZ").await?);
@@ -263,7 +264,8 @@ impl<'a> System<'a> {
             .await
     }
 
-    /// Waits until every server replies, and a heartbeat shows every peer online and no alert about an offline one.
+    /// Waits until every server replies, and a heartbeat shows every peer online and no alert about an
+    /// offline one.
     async fn wait_until_healthy(&self) -> io::Result<()> {
         self.wait_for_servers().await?;
         let admin = connect(1, "admin", "admin").await?;

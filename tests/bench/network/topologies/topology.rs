@@ -46,8 +46,8 @@ pub(super) static TOPOLOGIES: [Topology; 8] = [
         name: "core-hub",
         sites: &[site("hub", Root, 3, 0), site("plant", LeafDomain, 3, 3), site("edge", LeafDomain, 3, 3)],
     },
-    // Both leaves run JetStream. If only one does, a starting hub counts it as a fourth peer (measured on 2.12.8 and
-    // 2.15.3), and may elect no leader.
+    // Both leaves run JetStream. If only one does, a starting hub counts it as a fourth peer (measured on
+    // 2.12.8 and 2.15.3), and may elect no leader.
     Topology {
         name: "single-leaves",
         sites: &[site("hub", Root, 3, 3), site("kiosk", LeafDomain, 1, 1), site("shop", LeafDomain, 1, 1)],

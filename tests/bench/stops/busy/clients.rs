@@ -1,4 +1,4 @@
-//! The application of the busy system: it creates the streams, publishes and works.
+//! The busy system's application, which creates the streams, publishes and consumes.
 
 use std::io;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::stops::pulls::Pulls;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A stream in use. Its clients end with it.
+/// A stream with its publisher and consumers, which stop when this value is dropped.
 pub(crate) struct Stream {
     pub(super) account: &'static str,
     pub(super) app: Application,
@@ -47,7 +47,7 @@ pub(crate) async fn start(app: &Application, account: &'static str) -> io::Resul
             }
         }
         if spec.traffic == Traffic::Sealed {
-            // A follower that learns of the seal before it has applied the last messages refuses them.
+            // A follower that learns of the seal before it has applied the last messages rejects them.
             sleep(Duration::from_secs(2)).await;
             let mut sealed = spec.config.clone();
             sealed["sealed"] = json!(true);
@@ -61,8 +61,8 @@ pub(crate) async fn start(app: &Application, account: &'static str) -> io::Resul
     Ok(started)
 }
 
-/// Raises and lowers the limit of a stream in turn, and counts the updates that succeed. The pauses let the stream
-/// reach the lower limit, and give META_107 time to fire under the higher one.
+/// Raises and lowers the limit of a stream in turn, and counts the updates that succeed. The pauses let the
+/// stream reach the lower limit, and give META_107 time to fire under the higher one.
 pub(super) fn change_limit(
     stream: &Stream,
     updates: Arc<AtomicUsize>,
@@ -115,7 +115,8 @@ async fn publish(app: Application, stream: &'static str, traffic: Traffic, rate:
     }
 }
 
-/// Returns the end of the subject of a message, and its headers; `None` for one that must be kept.
+/// Returns a message's subject suffix and headers. The headers are `None` if the stream must keep the
+/// message.
 fn message(traffic: Traffic, number: u64) -> (String, Option<Vec<(&'static str, &'static str)>>) {
     let (rollup, key) = (("Nats-Rollup", "sub"), format!("key.{}", number * 7 % 53));
     match (traffic, number) {
@@ -136,7 +137,8 @@ fn message(traffic: Traffic, number: u64) -> (String, Option<Vec<(&'static str, 
     }
 }
 
-/// Pulls from a consumer, given as `STREAM.name`. What a queue has delivered goes into its ledger.
+/// Pulls from a consumer, given as `STREAM.name`. For a work queue or interest stream, marks the delivered
+/// messages as consumed.
 async fn work(app: Application, consumer: String, worker: Worker, queue: Option<AckLog>) {
     let (request, mut deliveries) = (json!({"batch": 200, "expires": 2_000_000_000}), 0_u64);
     let Some(mut pulls) = Pulls::start(&app, &consumer, &request, Duration::from_millis(1_900)).await else {
@@ -156,8 +158,8 @@ async fn work(app: Application, consumer: String, worker: Worker, queue: Option<
     }
 }
 
-/// Creates a stream every 5 s, writes to it, and deletes it 4 s later. A client watches keys meanwhile, and
-/// readers come to two interest streams, read nothing and expire.
+/// Creates a stream every 5 s, writes to it, and deletes it 4 s later. Each round also creates a KV watcher,
+/// and idle ephemeral consumers on two interest streams.
 pub(super) async fn churn_streams(app: Application) {
     let api = async |api: String, request: Value| {
         app.request(&format!("$JS.API.{api}"), request.to_string(), TIMEOUT).await

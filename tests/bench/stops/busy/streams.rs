@@ -1,4 +1,4 @@
-//! The streams of the busy system: 42 in three accounts, which take about 220 messages a second.
+//! The streams of the busy system: 42 in three accounts, which receive about 220 messages a second.
 
 use serde_json::{Value, json};
 
@@ -44,7 +44,7 @@ pub(super) enum Traffic {
     Once,
     /// Like `Once`, and then the stream is sealed.
     Sealed,
-    /// None, but it copies another stream.
+    /// No publisher, because the stream mirrors or sources another stream.
     Copied,
     None,
 }
@@ -53,7 +53,7 @@ pub(super) enum Traffic {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Worker {
     Reliable,
-    /// It needs a second delivery for some messages, and never acknowledges one in 20.
+    /// The client needs a second delivery for some messages, and never acknowledges one in 20.
     Failing,
     Absent,
 }
@@ -77,7 +77,8 @@ impl Spec {
         Self { name, config, traffic, rate, consumers: Vec::new() }
     }
 
-    /// Returns its configuration with ten times its age, size or count limit; `None` if it has no such limit.
+    /// Returns the stream's configuration with ten times its age, size or count limit; `None` if it has no
+    /// such limit.
     pub(super) fn with_raised_limit(&self) -> Option<Value> {
         let limit = ["max_age", "max_bytes", "max_msgs"].into_iter().find(|it| self.config[it].is_u64())?;
         let mut config = self.config.clone();
@@ -105,8 +106,8 @@ fn bucket(history: u64) -> Value {
         "deny_delete": true})
 }
 
-/// Returns the streams of an account. Servers of 2.10 ignore times to live and pauses. No interest stream is in
-/// memory, because there a restart makes real holes.
+/// Returns the streams of an account. nats-server 2.10 ignores message TTLs and consumer pauses. No interest
+/// stream uses memory storage, because a restart would leave real gaps in it.
 pub(super) fn of(account: &str) -> Vec<Spec> {
     use Traffic::{Copied, Kept, Keys, Objects, Once, Passing, RareKept, Rollups, Sealed, Ttls};
     use Worker::{Absent, Failing, Reliable};
