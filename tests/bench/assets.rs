@@ -11,10 +11,8 @@ use serde_json::Value;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::cluster::application::{Application, assets, names};
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::{Cluster, LONG, Layout};
-use crate::figures::{print_line, progress};
 use crate::tools;
 
 pub(crate) const VERSIONS: [&str; 2] = ["2.10.25", "2.15.1"];
@@ -68,12 +66,10 @@ pub(crate) async fn until<T>(what: &str, mut found: impl FnMut() -> Option<T>) -
 
 /// Starts a watcher for each server, and waits until each has saved the inventory. The watcher of s1 is
 /// active.
-pub(crate) async fn sidecars(cluster: &Cluster, record: Option<&Path>) -> io::Result<Vec<Sidecar>> {
+pub(crate) async fn sidecars(cluster: &Cluster) -> io::Result<Vec<Sidecar>> {
     let mut sidecars = Vec::new();
     for name in cluster.names() {
-        let file = record.map(|stem| format!("{}-{name}.ndjson", stem.display()));
-        let mut flags = vec!["--interval", "2s"];
-        flags.extend(file.iter().flat_map(|file| ["--record", file.as_str()]));
+        let flags = ["--interval", "2s"];
         sidecars.push(Sidecar::start(cluster, &tools::metawatch()?, &name, &cluster.url(&name), &flags)?);
         let copy = cluster.dir().join(format!("{name}.state.inventory"));
         until("an inventory", || copy.exists().then_some(())).await?;
@@ -121,50 +117,10 @@ impl Events {
             .collect()
     }
 
-    /// Waits for an event about a server, and returns it with the seconds since `begun`.
-    pub(crate) async fn first(&self, server: &str, state: &str, begun: Instant) -> io::Result<(f64, Value)> {
+    /// Waits for an event about a server, and returns the seconds from `begun` to its arrival.
+    pub(crate) async fn first(&self, server: &str, state: &str, begun: Instant) -> io::Result<f64> {
         let fits = |(_, event): &(Instant, Value)| event["peer"]["name"] == server && event["state"] == state;
-        let (at, event) = until(state, || self.since(begun).into_iter().find(fits)).await?;
-        Ok(((at - begun).as_secs_f64(), event))
+        let (at, _) = until(state, || self.since(begun).into_iter().find(fits)).await?;
+        Ok((at - begun).as_secs_f64())
     }
-}
-
-/// Kills two of five servers with their sidecars: first that of the active watcher.
-pub(crate) async fn impact(versions: &[&str], percent: usize) -> io::Result<()> {
-    print_line(
-        "| server | assets | dead | critical after | unavailable in that event | listed by `impact` | found by the application | differences |",
-    )?;
-    print_line("|---|---|---|---|---|---|---|---|")?;
-    let all = assets(
-        &[(1, 250), (2, 20), (3, 60), (5, 10)].map(|(replicas, count)| (replicas, count * percent / 100)),
-    );
-    for version in versions {
-        progress(&format!("impact: {version} …"));
-        let mut cluster = start(5, version).await?;
-        let app = Application(client_of(&cluster, "s5", "app").await?);
-        app.create(&all, "file").await?;
-        app.fill(&all, 5).await?;
-        gate(&cluster, "s1").await?;
-        let (mut sidecars, events) = (sidecars(&cluster, None).await?, Events::subscribe(&cluster).await?);
-        for (index, name, dead) in [(0, "s1", "one, with the active watcher"), (3, "s4", "two")] {
-            let begun = Instant::now();
-            sidecars[index].kill()?;
-            cluster.kill(name)?;
-            let (after, event) = events.first(name, "firing", begun).await?;
-            let listed = names(&run_json(&cluster.url("s5"), "impact").await?["unavailable"]);
-            // By then elections are over, and leaders without a quorum have given up.
-            sleep(Duration::from_secs(23).saturating_sub(begun.elapsed())).await;
-            let found = app.unavailable(&all).await;
-            let [streams, consumers] =
-                ["streams", "consumers"].map(|kind| &event["impact"][kind]["unavailable"]);
-            print_line(&format!(
-                "| {version} | {} | {dead} | {after:.1} s | {streams} + {consumers} | {} | {} | {:?} |",
-                all.len(),
-                listed.len(),
-                found.len(),
-                &listed ^ &found
-            ))?;
-        }
-    }
-    Ok(())
 }

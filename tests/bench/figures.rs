@@ -28,12 +28,6 @@ impl Samples {
         }
     }
 
-    /// Returns the smallest sample that is not exceeded by this share of all samples.
-    pub(crate) fn quantile(&self, share: f64) -> f64 {
-        let rank = (self.0.len() as f64 * share).ceil() as usize;
-        self.0.get(rank.max(1) - 1).copied().unwrap_or(f64::NAN)
-    }
-
     pub(crate) fn max(&self) -> f64 {
         self.0.last().copied().unwrap_or(f64::NAN)
     }

@@ -173,7 +173,7 @@ async fn real(version: &str, percent: usize) -> io::Result<String> {
         gates.push(begun.elapsed());
     }
     let idle = load(&mut cluster).await?;
-    let (sidecars, events) = (sidecars(&cluster, None).await?, Events::subscribe(&cluster).await?);
+    let (sidecars, events) = (sidecars(&cluster).await?, Events::subscribe(&cluster).await?);
     let watched = load(&mut cluster).await?;
     let (before, begun) = (cpu(&mut cluster)?, Instant::now());
     for _ in 0..5 {
@@ -183,7 +183,7 @@ async fn real(version: &str, percent: usize) -> io::Result<String> {
     let inventory = (used - watched * begun.elapsed().as_secs_f64()) / 5.0;
     let (victim, begun) = (cluster.follower("s1").await?, Instant::now());
     cluster.kill(&victim)?;
-    let (critical, _) = events.first(&victim, "firing", begun).await?;
+    let critical = events.first(&victim, "firing", begun).await?;
     cluster.boot(&victim)?;
     events.first(&victim, "resolved", begun).await?;
     gate(&cluster, "s1").await?;

@@ -1,35 +1,22 @@
 //! Measures the figures of docs/internals/figures.md.
 //!
-//! `cargo bench --bench bench -- all`
+//! `cargo bench --bench bench -- --help` lists the benchmarks.
 //!
 //! Between edits, `--profile quick` or `--profile dev` builds much sooner.
 
 #![expect(clippy::disallowed_methods, reason = "a benchmark reads the clock")]
 
-mod alert;
 mod alertmanagers;
 mod assets;
-#[expect(dead_code, reason = "the simulated fleet uses the rest")]
-#[path = "../fleet/bare.rs"]
-mod bare;
-mod check;
 mod churn;
 #[expect(unreachable_pub, dead_code, reason = "the tests use the rest of the harness")]
 #[path = "../support/cluster/mod.rs"]
 mod cluster;
-mod core;
-mod delivery;
 mod disks;
-mod elections;
-mod epoch;
 mod faults;
+#[expect(dead_code, reason = "the fleet benchmark uses the rest")]
 mod figures;
-#[expect(dead_code, reason = "the tests use the rest of the simulation")]
-#[path = "../simulation/election/fleet.rs"]
-mod fleet;
 mod fuzz;
-mod growth;
-mod hardship;
 mod inventory;
 mod memory;
 mod network;
@@ -37,18 +24,12 @@ mod observer;
 mod pager;
 mod pages;
 mod prometheus;
-mod rolls;
 mod stops;
 mod stress;
-#[expect(dead_code, reason = "the simulation needs its random numbers alone")]
+#[expect(dead_code, reason = "the benchmarks only use its random numbers")]
 #[path = "../support/mod.rs"]
 mod support;
-#[expect(unreachable_pub, dead_code, reason = "the simulated fleet uses the rest")]
-#[path = "../fleet/system.rs"]
-mod system;
 mod tools;
-mod upgrade;
-mod watchers;
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -56,27 +37,13 @@ use std::time::Duration;
 
 const HELP: &str = "\
 Measures metawatch on real nats-servers, which it starts on loopback and ends again. Figures go to stdout, progress to
-stderr. Times depend on the machine; each command measures something to compare them with in the same run.
+stderr. Times depend on the machine.
 
 usage: bench COMMAND [OPTIONS]
 
 commands:
-  core     what a reply costs the core, with and without the checks of load, at 3 to 10,000 servers; needs no server
-  growth   how the time for a full outbox and for the status page grows from 1,000 to 10,000; needs no server
-  epoch    how soon after the last reply an epoch ends, and how soon after the request that reply comes (3 servers)
-  check    `metawatch check` as a whole process, next to a client that only asks, and to the nats CLI
-  alert    from a server's announcement that it stops to the critical alert
   memory   the memory of `metawatch run`, and the size of the program
   faults   from a fault to `suspected` and `critical`, and until the nats CLI says critical, as a table
-  all      everything so far, in this order; about 20 minutes
-  delivery kills watchers, the active one of three, and the server that stores the alerts: counts what is lost and what
-           is reported twice; about 20 minutes
-  watchers [N …] so many watchers of three servers [default: 3 30 80 150]: messages, requests and CPU that they cost, how
-           many of them are active, and the incidents of one kill -9; about 5 minutes
-  elections [N …] so many watchers in virtual time [default: 3 30 150 1000], --seeds of each: messages, takeovers,
-           partitions; needs no server; about 5 minutes
-  hardship stops the watcher for 3 s around a change, floods it, and lets the disk of its state file hang (as root):
-           counts what is lost; about 7 minutes
   pages    from kill -9 to the receiver behind a real Alertmanager, in nine situations; about 3 minutes a round
   alertmanagers second crashes, silences and restarts behind one Alertmanager and three, beside Prometheus; takes --seed,
            --fault, and another release's examples/deploy in --against; about 20 minutes
@@ -91,18 +58,12 @@ commands:
   topologies  fails peers, sites and links of eight topologies on nats-server 2.12 and 2.15, and checks that a page
            names each outage and resolves; needs root, ip and nft; takes --version, --jobs, a folder in --record, and
            rows in --fault, as in leaf-domain/crash-edge,freeze; about 2 minutes a row
-  impact   kills two of five servers with 740 streams and consumers, and compares the impact with what an application
-           finds; about 3 minutes
-  rolls    rolling restarts behind `ok-to-stop` with a backlog of a million messages: counts what is lost, and wrong
-           alerts; --rounds with each version; --record names a folder; about 8 minutes
   stops    50 stops behind `ok-to-stop --keep-messages` on each of 2.10, 2.12, 2.14 and 2.15, after random crashes, moves,
            scaling, removals and damaged stores: what an application loses, how long it waits, and whether `impact` is
            right; takes --seed, --fault, and a folder for the evidence in --record; about 20 minutes
   stops --busy  three servers with 42 busy streams and changing limits on each of 2.10, 2.12 and 2.15: how often the gate opens in
            15 minutes, false alerts, and what --rounds rolls by lame duck mode and SIGKILL lose; about 25 minutes
   inventory what it costs with 10,000 streams and consumers, and with 100,000 simulated ones; about 4 minutes
-  upgrade  five servers with sidecars, Prometheus and Alertmanager: the pages of a rolling upgrade, of a crash during a
-           stop and of an overdue server, the history, and the idle cost; about 4 minutes plus --grace
   churn    rolling restarts, crashes, elections and new streams for a while, or one hardship under which nobody is
            offline: counts false criticals
   fuzz TARGET mutates real samples for one parser, or for `all`, --for so long each and with --seed; needs no server
@@ -115,18 +76,16 @@ options:
   --streams N    how many streams exist throughout `churn` [default: 0]
   --sidecars N   how many watchers `churn` runs [default: 1]
   --record FILE  where `churn` lets every epoch be recorded
-  --percent N    the size of `impact`, `rolls`, `stops` and `inventory` [default: 100]
+  --percent N    the size of `stops` and `inventory` [default: 100]
   --version V    their nats-server [default: 2.10.25 and 2.15.1]
   --against PATH another build of metawatch, with which `inventory` and `network LAYOUT` compare this one
   --jobs N       how many trials `network LAYOUT` and `topologies` run at once [default: 4]
   --seed N       other random choices for `churn`, `network` and `stops` [default: 1]
-  --grace TIME   the --planned-grace of `upgrade`, 45s or more [default: the shipped one]
-  --seeds N      how many random runs `elections` makes [default: 10]
   --nats PATH    the nats CLI to compare with [default: the one on PATH; without one the comparison is left out]
   -h, --help     this text
 
 The commands measure the metawatch that cargo builds with this benchmark, in the same profile. BENCH_METAWATCH names
-another one, except for `core`, `growth`, `epoch`, `alert`, `elections` and `fuzz`, which call the library.
+another one, except for `fuzz`, which calls the library.
 ";
 
 /// The command line arguments.
@@ -140,10 +99,8 @@ struct Arguments {
     churn: churn::Churn,
     nats: Option<PathBuf>,
     against: Option<PathBuf>,
-    seeds: u64,
-    grace: Option<Duration>,
-    /// The numbers of watchers to measure.
-    watchers: Vec<usize>,
+    /// The numbers of hosts for `network`.
+    hosts: Vec<usize>,
     layouts: Vec<network::supercluster::Layout>,
     jobs: usize,
 }
@@ -154,11 +111,6 @@ fn main() -> io::Result<()> {
         return write!(io::stdout(), "{HELP}");
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    if let [command, url] = &words[..]
-        && command == "bare"
-    {
-        return runtime.block_on(bare::once(url, check::SERVERS, bare::DROP));
-    }
     if words.first().is_some_and(|command| command == "fuzz") {
         let Arguments { command, churn, .. } = parse(words[1..].to_vec()).map_err(io::Error::other)?;
         return fuzz::run(&command, churn.length, churn.seed);
@@ -190,9 +142,7 @@ fn parse(words: Vec<String>) -> Result<Arguments, String> {
         },
         nats: tools::on_path("nats"),
         against: None,
-        seeds: 10,
-        grace: None,
-        watchers: Vec::new(),
+        hosts: Vec::new(),
         layouts: Vec::new(),
         jobs: 4,
     };
@@ -218,19 +168,14 @@ fn parse(words: Vec<String>) -> Result<Arguments, String> {
                 let seed = value()?;
                 arguments.churn.seed = seed.parse().map_err(|_| format!("--seed {seed} is no number"))?;
             }
-            "--grace" => arguments.grace = Some(duration(&word, &value()?)?),
-            "--seeds" => {
-                let seeds = value()?;
-                arguments.seeds = seeds.parse().map_err(|_| format!("--seeds {seeds} is no count"))?;
-            }
             "--fault" => arguments.fault = value()?,
             "--against" => arguments.against = Some(PathBuf::from(value()?)),
             "--nats" => arguments.nats = Some(PathBuf::from(value()?)),
             layout if arguments.command == "network" && layout.contains('+') => {
                 arguments.layouts.push(layout.parse()?)
             }
-            number if takes_numbers(&arguments.command) && number.parse::<usize>().is_ok() => {
-                arguments.watchers.extend(number.parse::<usize>());
+            number if arguments.command == "network" && number.parse::<usize>().is_ok() => {
+                arguments.hosts.extend(number.parse::<usize>());
             }
             _ if arguments.command.is_empty() && !word.starts_with('-') => arguments.command = word,
             _ => return Err(format!("what is {word:?}?")),
@@ -247,11 +192,6 @@ fn count(option: &str, value: &str) -> Result<usize, String> {
     value.parse().ok().filter(|number| *number > 0).ok_or_else(|| format!("{option} {value} is no count"))
 }
 
-/// Whether the command accepts numbers of watchers or hosts.
-fn takes_numbers(command: &str) -> bool {
-    matches!(command, "watchers" | "elections" | "network")
-}
-
 async fn measure(arguments: &Arguments) -> io::Result<()> {
     let usual: &[&str] = match arguments.command.as_str() {
         "stops" if arguments.busy => &stops::busy::VERSIONS,
@@ -262,8 +202,6 @@ async fn measure(arguments: &Arguments) -> io::Result<()> {
     let versions = arguments.version.as_deref().map_or(usual.to_vec(), |version| vec![version]);
     let (percent, record) = (arguments.percent, arguments.churn.record.as_deref());
     match arguments.command.as_str() {
-        "impact" => assets::impact(&versions, percent).await,
-        "rolls" => rolls::run(&versions, arguments.rounds, percent, record).await,
         "stops" => {
             let plan = stops::Plan {
                 seed: arguments.churn.seed,
@@ -279,7 +217,7 @@ async fn measure(arguments: &Arguments) -> io::Result<()> {
             }
         }
         "network" if !arguments.layouts.is_empty() => {
-            if !arguments.watchers.is_empty() {
+            if !arguments.hosts.is_empty() {
                 return Err(io::Error::other("give `network` either numbers of hosts or layouts, not both"));
             }
             let Arguments { layouts, rounds, jobs, fault, against, churn, .. } = arguments;
@@ -297,8 +235,8 @@ async fn measure(arguments: &Arguments) -> io::Result<()> {
             network::supercluster::run(&plan).await
         }
         "network" => {
-            let Arguments { rounds, fault, watchers, churn, version, .. } = arguments;
-            let sizes = if watchers.is_empty() { &[3, 5] } else { &watchers[..] };
+            let Arguments { rounds, fault, hosts, churn, version, .. } = arguments;
+            let sizes = if hosts.is_empty() { &[3, 5] } else { &hosts[..] };
             let (rounds, seed, version) = (*rounds, churn.seed, version.as_deref());
             network::run(&network::Plan { sizes, rounds, seed, fault, version, record }).await
         }
@@ -316,65 +254,16 @@ async fn measure(arguments: &Arguments) -> io::Result<()> {
 }
 
 async fn measure_meta_group(arguments: &Arguments) -> io::Result<()> {
-    let nats = arguments.nats.as_deref();
-    let all = arguments.command == "all";
-    let mut known = all;
-    let mut wanted = |command: &str| {
-        let wanted = all || arguments.command == command;
-        known |= wanted;
-        wanted
-    };
-    if wanted("core") {
-        core::run(&mut io::stdout().lock())?;
+    match arguments.command.as_str() {
+        "memory" => memory::run().await,
+        "faults" => faults::run(arguments.rounds, &arguments.fault, arguments.nats.as_deref()).await,
+        "pages" => pages::run(arguments.rounds, &arguments.fault).await,
+        "alertmanagers" => {
+            let deploy = arguments.against.as_deref().unwrap_or(tools::deploy());
+            alertmanagers::run(deploy, &arguments.fault, arguments.churn.seed).await
+        }
+        "disks" => disks::run(arguments.version.as_deref(), &arguments.fault).await,
+        "churn" => churn::run(&arguments.churn).await,
+        other => Err(io::Error::other(format!("unknown benchmark {other:?}\n\n{HELP}"))),
     }
-    if wanted("growth") {
-        growth::run()?;
-    }
-    if wanted("epoch") {
-        epoch::run().await?;
-    }
-    if wanted("check") {
-        check::run(nats).await?;
-    }
-    if wanted("alert") {
-        alert::run().await?;
-    }
-    if wanted("memory") {
-        memory::run().await?;
-    }
-    if wanted("faults") {
-        faults::run(arguments.rounds, &arguments.fault, nats).await?;
-    }
-    if arguments.command == "pages" {
-        return pages::run(arguments.rounds, &arguments.fault).await;
-    }
-    if arguments.command == "alertmanagers" {
-        let deploy = arguments.against.as_deref().unwrap_or(tools::deploy());
-        return alertmanagers::run(deploy, &arguments.fault, arguments.churn.seed).await;
-    }
-    if arguments.command == "disks" {
-        return disks::run(arguments.version.as_deref(), &arguments.fault).await;
-    }
-    if arguments.command == "upgrade" {
-        return upgrade::run(arguments.grace).await;
-    }
-    if arguments.command == "churn" {
-        return churn::run(&arguments.churn).await;
-    }
-    if arguments.command == "hardship" {
-        return hardship::run().await;
-    }
-    if arguments.command == "delivery" {
-        return delivery::run().await;
-    }
-    if arguments.command == "elections" {
-        let given = &arguments.watchers[..];
-        return elections::run(if given.is_empty() { &[3, 30, 150, 1_000] } else { given }, arguments.seeds);
-    }
-    if arguments.command == "watchers" {
-        let usual = [3, 30, 80, 150];
-        let given = &arguments.watchers[..];
-        return watchers::run(if given.is_empty() { &usual } else { given }).await;
-    }
-    if known { Ok(()) } else { Err(io::Error::other(format!("what is {:?}?\n\n{HELP}", arguments.command))) }
 }

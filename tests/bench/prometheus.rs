@@ -19,7 +19,6 @@ pub(crate) enum Sources {
 
 /// The process ends when this value is dropped.
 pub(crate) struct Prometheus {
-    pub(crate) address: String,
     _process: Child,
 }
 
@@ -47,6 +46,6 @@ impl Prometheus {
         let arguments =
             ["--config.file=prometheus.yml", "--storage.tsdb.path=tsdb", "--web.listen-address", &address];
         let process = Tool::new("Prometheus", &program, &arguments).command(dir).current_dir(dir).spawn()?;
-        Ok(Self { address, _process: process })
+        Ok(Self { _process: process })
     }
 }

@@ -10,7 +10,6 @@ use tempfile::TempDir;
 
 use crate::cluster::disk::Disk;
 use crate::cluster::{Cluster, Layout, Mode};
-use crate::delivery::RandomDurations;
 use crate::observer::{AWAY, Away};
 
 /// The number of processes that use the CPU without pause.
@@ -71,6 +70,17 @@ impl Stress {
     }
 }
 
+/// Pseudo-random durations, which are the same in every run with the same seed.
+struct RandomDurations(u64);
+
+impl RandomDurations {
+    /// Returns a duration between two limits, which are in milliseconds.
+    fn between(&mut self, least: u64, most: u64) -> Duration {
+        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        Duration::from_millis(least + (self.0 >> 33) % (most - least))
+    }
+}
+
 /// A cluster under stress.
 pub(crate) struct Scene {
     stress: Stress,
@@ -127,7 +137,7 @@ impl Scene {
         let app = cluster.client("app").await?;
         Ok(Some(Self {
             stress,
-            durations: RandomDurations::new(seed),
+            durations: RandomDurations(seed),
             round: 0,
             counts: Counts::default(),
             away: Vec::new(),
