@@ -299,7 +299,7 @@ async fn unfinished_request_times_out() {
 
 #[tokio::test]
 async fn connection_flood_is_limited() {
-    if has_passed_in_another_process("a_thousand_connections") {
+    if has_passed_in_another_process("cli::http::connection_flood_is_limited") {
         return;
     }
     let server = serve(&[]);
