@@ -182,7 +182,11 @@ fn recording_is_private_and_rejects_symlinks() {
     let mut command = metawatch(&[&["run", "--record", &at("new")], &server[..]].concat());
     let mut child = command.stderr(Stdio::null()).spawn().expect("metawatch starts");
     let is_there = || std::fs::metadata(at("new")).ok();
-    while is_there().is_none() && child.try_wait().expect("a process").is_none() {
+    // Wait up to a minute for the recording.
+    for _ in 0..3_000 {
+        if is_there().is_some() || child.try_wait().expect("a process").is_some() {
+            break;
+        }
         std::thread::sleep(std::time::Duration::from_millis(20));
     }
     child.kill().expect("it ends");
