@@ -2,6 +2,7 @@
 
 use std::sync::LazyLock;
 
+use metawatch::check::CauseKind;
 use regex::Regex;
 use serde_json::Value;
 
@@ -29,7 +30,7 @@ const RULES: [Rule; 24] = [
     unannounced_while_blind,
     routes_lost_without_evidence,
     no_route_but_route_held,
-    never_heard_beside_a_contact,
+    never_seen_but_had_contact,
     silent_but_responded,
     none_answered_beside_an_announcement,
     summary_leader_differs_from_group,
@@ -290,11 +291,17 @@ fn no_route_but_route_held(statement: &Statement, _: Option<&Truth>) -> Option<&
     (held && has_match(&statement.text(), &NO_ROUTE)).then_some("a route is held, and none is")
 }
 
-fn never_heard_beside_a_contact(statement: &Statement, _: Option<&Truth>) -> Option<&'static str> {
+/// The cause `down_before_term` means that the peer has never responded. The leader's `contact_ns` does not
+/// contradict it, because that contact can be from an earlier term.
+fn never_seen_but_had_contact(statement: &Statement, _: Option<&Truth>) -> Option<&'static str> {
     let contact =
         statement.evidence.as_ref().is_some_and(|evidence| evidence.contact_ns.is_some_and(|ago| ago > 0));
-    let heard = statement.last_heard.is_some() || contact;
-    (heard && has_match(&statement.text(), &NEVER_HEARD)).then_some("it was heard, and never was")
+    let (text, responded) = (statement.text(), statement.last_heard.is_some());
+    let in_text = (responded || contact) && has_match(&text, &NEVER_HEARD);
+    let in_cause = responded
+        && statement.cause == CauseKind::DownBeforeTerm.to_string()
+        && !has_match(&text, &REPORTED_EARLIER);
+    (in_text || in_cause).then_some("it was heard, and never was")
 }
 
 fn silent_but_responded(statement: &Statement, truth: Option<&Truth>) -> Option<&'static str> {

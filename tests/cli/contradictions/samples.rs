@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use metawatch::check::CauseKind;
 use metawatch::event::AlertEvent;
 use serde_json::{Value, json};
 
@@ -59,6 +60,8 @@ fn detects_each_sample_contradiction() {
             changes.iter().map(|(key, value)| (key.as_str(), value.clone())).collect();
         assert_eq!(found(&changes, &truth()), [kind], "{changes:?}");
     }
+    let never_seen = [("/cause/kind", json!(CauseKind::DownBeforeTerm))];
+    assert_eq!(found(&never_seen, &truth()), ["it was heard, and never was"]);
 }
 
 #[test]
