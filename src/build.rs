@@ -1,4 +1,4 @@
-//! Gives the program its version: that of the package, and the commit it is built from where that is known.
+//! Sets the program's version string: the package version, and the commit if it is known.
 //!
 //! The commit comes from `METAWATCH_COMMIT`, else from the file that `cargo package` writes, else, in a
 //! release build, from the working tree. It is read again only when a source changes, so a commit alone
@@ -12,12 +12,12 @@ use std::path::{Path, PathBuf};
 
 /// How many digits of the commit are shown.
 const DIGITS: usize = 10;
-/// What the program is made from ...
+/// The source paths whose changes make a release build read the commit again.
 const SOURCES: [&str; 3] = ["src", "Cargo.toml", "Cargo.lock"];
-/// ... the folders of examples that it contains ...
+/// The directories in `examples` that are embedded in the binary.
 const SHIPPED: [&str; 2] = ["deploy", "consumers"];
-/// ... and the files in `docs` that `explain` prints, each with the variable that passes its path to the compiler.
-/// No other part of the manual triggers a rebuild.
+/// The files in `docs` that `explain` prints, each with the variable that passes its path to the compiler. No
+/// other part of the manual triggers a rebuild.
 const EXPLAINED: [(&str, &str); 2] =
     [("METAWATCH_RUNBOOK", "runbook.md"), ("METAWATCH_PROCEDURES", "procedures.md")];
 
@@ -55,7 +55,7 @@ fn checked_out(root: &Path) -> Option<String> {
     }
     let git = root.join(".git");
     let dir = if git.is_file() {
-        // An additional working tree of a repository.
+        // In a linked git worktree, `.git` is a file that points to the real directory.
         root.join(read(&git)?.strip_prefix("gitdir:")?.trim())
     } else {
         git

@@ -1,17 +1,17 @@
 //! Backward compatibility for the public Rust API.
 //!
-//! This module holds the released items that the program no longer uses itself: old paths and names, and adapters
-//! over the private types. Other modules only re-export them. Deprecated type aliases are at the end of the module
-//! that defines the type.
+//! This module holds the released items that the program no longer uses itself: old paths and names, and
+//! adapters over the private types. Other modules only re-export them. Deprecated type aliases are at the end
+//! of the module that defines the type.
 
-/// Declares modules of re-exports.
+/// Declares deprecated modules that re-export items under their old paths.
 macro_rules! moved {
     ($($old:ident, $note:literal { $($item:item)* })*) => {
         $(#[doc(hidden)] #[deprecated(note = $note)] pub mod $old { $($item)* })*
     };
 }
 
-/// Declares methods that call their successors.
+/// Declares deprecated methods that call their replacements.
 macro_rules! renamed {
     ($($of:ty, $note:literal: $method:item)*) => {
         $(impl $of { #[doc(hidden)] #[deprecated(note = $note)] $method })*

@@ -1,7 +1,7 @@
 //! Turns the replies of one poll (an *epoch* in the code) into the events to publish.
 //!
-//! Start reading at `Pipeline::run_epoch`, which calls each stage in order. It does no I/O, and takes the time from
-//! its input.
+//! Start reading at `Pipeline::run_epoch`, which calls each stage in order. It does no I/O, and takes the
+//! time from its input.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -36,8 +36,8 @@ use crate::publish::system::{KnownSystem, SystemId};
 
 /// One follow-up covers at most this many alerts.
 const FOLLOW_UP_ALERTS_MAX: usize = 16;
-/// How often members are asked whether they still see a leader that we cannot hear. A leader that has lost
-/// its majority gives up within 20 s (nats-server, `server/raft.go`).
+/// How often `RAFTZ` is requested to check whether the peers still see a leader that we cannot reach. A
+/// leader that has lost its majority steps down within 20 s (nats-server, `server/raft.go`).
 const HIDDEN_LEADER_REQUEST_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The fixed settings of a pipeline.
@@ -47,7 +47,7 @@ pub struct Settings {
     pub rules: Rules,
     /// When alerts resolve, reopen and repeat.
     pub life: AlertRules,
-    /// The watcher that publishes.
+    /// Identifies this watcher in events and heartbeats.
     pub monitor: Monitor,
     /// The prefix of all subjects.
     pub prefix: String,
@@ -64,33 +64,33 @@ pub struct Pipeline {
     system: KnownSystem,
     cadence: Cadence,
     keeper: InventoryKeeper,
-    /// The check results of the last epoch, for the answers that arrive after it.
+    /// The check results of the last epoch, for follow-up responses that arrive after it.
     check_results: Arc<CheckResults>,
-    /// Whether the followers were not asked, as in the answers of a monitoring port.
+    /// Whether only leaders were queried, as with input from an HTTP monitoring port.
     pub(crate) asks_only_leaders: bool,
     /// For how long an announced stop is only a warning.
     pub(crate) planned_grace: Option<Duration>,
     pub(crate) gate_reports: LastGateReports,
-    /// For commands: the alerts of a running watcher, whose causes the next epoch takes over.
+    /// For commands: the alerts of a running watcher, whose causes the next epoch adopts.
     pub(crate) watcher_alerts: Vec<OpenAlert>,
-    /// For `view --watch`, which keeps no inventory: those of its last look.
+    /// For `view --watch`, which doesn't use the inventory keeper: the inventories that it last collected.
     pub(crate) confirmed_inventories: Option<Inventories>,
     impact_updates: PublishedImpacts,
-    /// Whether the last answer may change what the next epoch shows.
+    /// Whether the last follow-up response may change the result of the next epoch.
     learned: bool,
-    /// Whether another watcher is active. This one then only follows the servers.
+    /// Whether another watcher is active. A standby tracks the servers but doesn't change any alert.
     standby: bool,
-    /// Whether recoveries wait, because another watcher may have published them.
+    /// Whether resolutions are held back, because another watcher may already have published them.
     pub(crate) holds_recoveries: bool,
     rejected_entries: u64,
-    /// When members were last asked again whether they still see a leader that we cannot hear.
+    /// When `RAFTZ` was last requested to check whether the peers still see a leader that we cannot reach.
     hidden_leader_requested_at: Option<Stamp>,
     health_requests: HealthRequests,
 }
 
 impl Pipeline {
-    /// Processes one poll: merges the replies into a view, evaluates the checks, updates the alerts, and builds the
-    /// events and the heartbeat. Every stage uses the end of the poll as the current time.
+    /// Processes one poll: merges the replies into a view, evaluates the checks, updates the alerts, and
+    /// builds the events and the heartbeat. Every stage uses the end of the poll as the current time.
     pub(crate) fn run_epoch(&mut self, gathered: &EpochData) -> EpochResult {
         let Settings { rules, .. } = &self.settings;
         let now = gathered.closed;
@@ -131,13 +131,13 @@ impl Pipeline {
         }
     }
 
-    /// Processes one poll: replies → view → findings → alerts → events. Every stage uses the end of the poll as the
-    /// current time.
+    /// Processes one poll: replies → view → findings → alerts → events. Every stage uses the end of the poll
+    /// as the current time.
     pub fn step(&mut self, gathered: &EpochData) -> Step {
         self.run_epoch(gathered).step
     }
 
-    /// Returns a pipeline that remembers nothing yet.
+    /// Creates a pipeline with no history and no alerts.
     pub fn new(settings: Settings) -> Self {
         Self {
             settings,
@@ -163,34 +163,35 @@ impl Pipeline {
         }
     }
 
-    /// Uses this id for the system, whatever other watchers call it.
+    /// Uses this ID for the system, whatever other watchers call it.
     #[must_use]
     pub fn of_system(self, name: SystemId) -> Self {
         Self { system: KnownSystem::given(name), ..self }
     }
 
-    /// Returns the id of the system, once it is known.
+    /// Returns the ID of the system, once it is known.
     pub fn system(&self) -> Option<&str> {
         self.system.id()
     }
 
-    /// Returns the id that another watcher uses for the system, if this one was given a different id. Each id
+    /// Returns the ID that another watcher uses for the system, if this one was given a different ID. Each ID
     /// is returned once.
     pub fn take_other_system(&mut self) -> Option<SystemId> {
         self.system.take_other()
     }
 
-    /// Sets whether this watcher is the active one. If it is not, it still follows the servers, but its
-    /// alerts stay as they are in the replicated state of the active watcher.
+    /// Sets whether this watcher is the active one. If it is not, it still tracks the servers, but its alerts
+    /// stay as they are in the replicated state of the active watcher.
     pub fn set_active(&mut self, active: bool) {
         if active && self.standby {
-            // The last active watcher may know of a write error that came after our last question.
+            // Reset the backoff, because the previous active watcher may know of a write error that occurred
+            // after our last health request.
             self.health_requests = HealthRequests::default();
         }
         self.standby = !active;
     }
 
-    /// Returns the current alerts and the waiting events, for the state file and the other watchers.
+    /// Returns the current alerts and the undelivered events, for the state file and the other watchers.
     pub fn replicated_state<'a>(
         &self,
         waiting: impl DoubleEndedIterator<Item = &'a Outgoing>,
@@ -205,12 +206,12 @@ impl Pipeline {
         }
     }
 
-    /// Returns what is remembered of the servers, for the other watchers.
+    /// Returns the tracked server history, to send to the other watchers.
     pub fn saved_history(&self, now: Stamp) -> SavedHistory {
         self.history.save(now)
     }
 
-    /// Continues with what another watcher remembered of the servers.
+    /// Restores the server history that another watcher saved.
     pub fn inherit(&mut self, history: SavedHistory, at: HistoryTimes) {
         self.history.restore(history, at);
     }
@@ -223,7 +224,7 @@ impl Pipeline {
         &mut self.history
     }
 
-    /// Continues from this state. Returns the events that still wait, and how many entries were rejected as
+    /// Continues from this state. Returns the undelivered events, and how many entries were rejected as
     /// invalid.
     pub fn adopt(&mut self, mut state: ReplicatedState, now: Stamp) -> (Vec<Outgoing>, usize) {
         self.unknown_alerts = SavedAlert::take_unknown(&mut state.alerts, now);
@@ -236,8 +237,8 @@ impl Pipeline {
         (restored.waiting, self.count_rejected(restored.refused + invalid))
     }
 
-    /// Learns the ids of the system from a state. Returns how many are invalid. If the state does not replace
-    /// ours, its id is only another one of the system.
+    /// Records the system IDs from a replicated state, and returns how many are invalid. Unless the state
+    /// `replaces` ours, its ID is only recorded as an alias.
     fn learn_system(&mut self, state: &ReplicatedState, replaces: bool, now: Stamp) -> usize {
         let system = &mut self.system;
         let former = state.former_systems.iter();
@@ -249,9 +250,9 @@ impl Pipeline {
         invalid + usize::from(learned.is_err())
     }
 
-    /// Merges the state of another watcher that was active at the same time because the two did not hear each
-    /// other. Returns its events that still wait, and how many entries were rejected as invalid. If the two
-    /// used different ids for the system, this watcher keeps its own.
+    /// Merges the state of another watcher that was active at the same time because the two could not reach
+    /// each other. Returns its undelivered events, and how many entries were rejected as invalid. If the two
+    /// used different IDs for the system, this watcher keeps its own.
     ///
     /// Two kinds of events are left out, because subscribers already know of them: an event whose number this
     /// watcher has already used in the same incident, and an event of an incident that continues as part of
@@ -286,14 +287,15 @@ impl Pipeline {
         self.rejected_entries
     }
 
-    /// Takes in the alerts of a running watcher. Call it before [`Self::plan`], which expects the peers that they name.
+    /// Records the alerts of a running watcher. Call it before [`Self::plan`], which expects the peers that
+    /// they name.
     #[cfg(any(feature = "shell", test))]
     pub(crate) fn record_watcher_alerts(&mut self, alerts: Vec<OpenAlert>) {
         crate::decide::watcher_explanations::add_missing_peers(&alerts, &mut self.history);
         self.watcher_alerts = alerts;
     }
 
-    /// Names the system and grants planned stops their grace as a running watcher does.
+    /// Adopts a running watcher's system name and its grace period for planned stops.
     #[cfg(feature = "shell")]
     pub(crate) fn follow_watcher(&mut self, system: Option<&str>, grace: Option<Duration>, now: Stamp) {
         self.planned_grace = grace;
@@ -302,21 +304,22 @@ impl Pipeline {
         }
     }
 
-    /// Returns what to ask in the next epoch, and which servers to wait for.
+    /// Returns what to request in the next epoch, and which servers to wait for.
     pub fn plan(&self, number: u64, now: Stamp, timeout: Duration) -> Plan {
-        // Only the routes themselves end an alert about one, whichever watcher opened it.
+        // Only route data can resolve a META_104 alert, so request it while one is open, even if another
+        // watcher opened it.
         let open =
             self.alert_table.active().filter(|alert| alert.identity.check == check::ROUTE_MISSING.code);
         self.history.plan_with_routes(number, now, timeout, open.map(|alert| &alert.domain).collect())
     }
 
-    /// Lets the next epoch ask all servers for their routes. Returns whether it will.
+    /// Makes the next epoch request the routes of all servers, if possible. Returns whether it will.
     #[cfg(feature = "shell")]
     pub(crate) fn check_routes_next(&mut self) -> bool {
         check::ROUTE_MISSING.is_chosen(&self.settings.rules) && self.history.check_routes_next()
     }
 
-    /// Whether the last answer may change what the next epoch shows.
+    /// Whether the last follow-up response may change the result of the next epoch.
     pub fn has_learned(&self) -> bool {
         self.learned
     }
@@ -326,7 +329,7 @@ impl Pipeline {
         &self.alert_table
     }
 
-    /// Returns what the last step means for streams and consumers.
+    /// Returns the impact on streams and consumers as of the last epoch.
     pub(crate) fn assets(&self) -> &AssetReports {
         self.keeper.reports()
     }
@@ -356,7 +359,7 @@ impl Pipeline {
         });
     }
 
-    /// Runs the checks on every group, and grants the grace of planned stops.
+    /// Runs the checks on every group, and applies the grace period to planned stops.
     fn judge(&self, view: &ClusterView) -> (Vec<Finding>, CheckResults) {
         let (mut findings, mut check_results) = (Vec::new(), CheckResults::default());
         self.with_context(view, |context| {
@@ -382,7 +385,8 @@ impl Pipeline {
         (findings, check_results)
     }
 
-    /// Lends the input of the checks. They need to know which alerts are open, and which causes were announced.
+    /// Calls `work` with the context for the checks, which includes the open alerts and their published
+    /// causes.
     fn with_context(&self, view: &ClusterView, work: impl FnOnce(&check::Context<'_>)) {
         let alerts = &self.alert_table;
         let announced = |finding: &Finding| alerts.announced_cause(&Identity::of(finding));
@@ -477,8 +481,8 @@ impl Pipeline {
         }
     }
 
-    /// Returns the questions that are worth asking about the published alerts of the last step; `None` if
-    /// there are none. Each question is asked once. Questions over the limit follow after the next step.
+    /// Returns the follow-up requests for the alerts of the last step; `None` if there are none. Each request
+    /// is sent once, and requests over the limit are returned after the next step.
     pub fn follow_ups(&mut self, step: &Step) -> Option<FollowUp> {
         if self.standby {
             return None;
@@ -507,8 +511,8 @@ impl Pipeline {
         (!follow_up.questions.is_empty()).then_some(follow_up)
     }
 
-    /// Returns the questions about the servers' own health that are due. A standby asks them too, so that it knows
-    /// of a write error when it takes over.
+    /// Returns the health requests that are due. A standby sends them too, so that it already knows of a
+    /// write error when it takes over.
     pub(crate) fn health_requests(&mut self, step: &Step) -> Option<FollowUp> {
         let questions = self.health_requests.due(&step.view, &step.findings);
         (!questions.is_empty()).then(|| {
@@ -518,12 +522,14 @@ impl Pipeline {
         })
     }
 
-    /// Returns what a watcher asks after a step: first about its alerts, otherwise about the servers' health.
+    /// Returns the requests to send after a step: follow-ups about alerts if there are any, or else health
+    /// requests.
     pub(crate) fn next_requests(&mut self, step: &Step) -> Option<FollowUp> {
         self.follow_ups(step).or_else(|| self.health_requests(step))
     }
 
-    /// Takes in what servers say about their own health. Returns whether that may change the next epoch.
+    /// Records what the servers report about their own health. Returns whether that may change the next
+    /// epoch.
     pub(crate) fn record_meta_health(&mut self, replies: &Replies) -> bool {
         let mut has_changed = false;
         for (server, report) in replies.meta_health() {
@@ -532,8 +538,8 @@ impl Pipeline {
         has_changed
     }
 
-    /// Asks the members of a group whose leader we cannot hear whether they still see it. They may lose it
-    /// later, and no other reply shows that.
+    /// Periodically requests `RAFTZ` while a group's leader is unreachable from metawatch. The followers may
+    /// lose that leader too, and no other reply shows it.
     fn ask_about_hidden_leaders(&mut self, step: &Step, follow_up: &mut FollowUp) {
         let is_hidden = |finding: &&Finding| {
             finding.peer.is_none()
@@ -547,7 +553,7 @@ impl Pipeline {
             return;
         }
         let now = step.view.epoch.closed;
-        // The first question goes out with the alert.
+        // The first request is the alert's own follow-up, so only start the timer here.
         let asked_at = *self.hidden_leader_requested_at.get_or_insert(now);
         if now.since(asked_at) >= HIDDEN_LEADER_REQUEST_INTERVAL {
             self.hidden_leader_requested_at = Some(now);
@@ -579,8 +585,8 @@ impl Pipeline {
         }
         let mut transitions = Vec::new();
         for (identity, since) in &follow_up.about {
-            // An alert that is about to end needs no diagnosis, and a subject that has left the view cannot
-            // have one.
+            // An alert that is about to resolve needs no diagnosis, and a peer or group that has left the
+            // view cannot have one.
             let of =
                 |finding: &Finding| Identity::of(finding) == *identity && finding.verdict != Verdict::Clear;
             let Some(index) = check::position(&step.findings, &identity.group, of) else { continue };
@@ -599,13 +605,13 @@ impl Pipeline {
 #[derive(Clone, Debug)]
 pub(crate) struct EpochResult {
     pub(crate) step: Step,
-    /// What the checks know beyond the findings of the step.
+    /// The private check results behind the findings in `step`.
     pub(crate) check_results: Arc<CheckResults>,
-    /// The remarks of the view, with what each is about.
+    /// The view's warnings and notes, each with its scope.
     pub(crate) remarks: Remarks,
-    /// What the epoch means for streams and consumers.
+    /// The impact on streams and consumers.
     pub(crate) assets: AssetReports,
-    /// The findings that a running watcher has explained to a command.
+    /// For commands: the explanations that were adopted from a running watcher.
     pub(crate) explanations: WatcherExplanations,
     /// The name that the user gave to the system.
     pub(crate) system_name: Option<String>,
@@ -620,7 +626,7 @@ impl EpochResult {
         self.remarks.list_in(&mut self.step.view);
     }
 
-    /// Takes over the causes that a running watcher has paged.
+    /// Adopts the causes from a running watcher's alerts.
     pub(crate) fn adopt_causes(&mut self, alerts: &[OpenAlert], rules: &Rules) {
         let Step { view, findings, .. } = &mut self.step;
         self.explanations = WatcherExplanations::adopt(
@@ -653,20 +659,21 @@ pub struct Step {
     pub unchanged_groups: usize,
 }
 
-/// Further questions to the servers, to be asked after the alerts are published.
+/// Follow-up requests to send to the servers after the alerts are published.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FollowUp {
-    /// The alerts that the questions are about, and when each of them began.
+    /// The alerts that the requests are about, and when each of them began.
     pub about: Vec<(Identity, Stamp)>,
-    /// The groups whose members are asked about the group as a whole.
+    /// The groups for which the `RAFTZ` replies are evaluated as a whole.
     pub groups: BTreeSet<Name>,
-    /// The questions.
+    /// The requests to send.
     pub questions: BTreeSet<Question>,
-    /// How many servers answered the last epoch. As many may answer a question to all servers.
+    /// How many servers responded in the last epoch, and so how many replies to expect to a broadcast
+    /// request.
     pub answering: usize,
 }
 
-/// Returns what the view says about the subject of an alert.
+/// Looks up the name, domain and group size for an alert in the view.
 fn about(view: &ClusterView, identity: &Identity) -> SubjectInfo {
     let group = view.group(&identity.group);
     let name = match identity.peer {
@@ -683,7 +690,8 @@ fn about(view: &ClusterView, identity: &Identity) -> SubjectInfo {
     }
 }
 
-/// Returns what saved alerts that are still open say about their groups.
+/// Returns the groups and peers that the open alerts refer to, so that the history knows them before they
+/// respond.
 fn alerted_groups(alerts: &[Alert]) -> Vec<AlertedGroup> {
     let open = alerts.iter().filter(|alert| alert.is_open());
     let reported = open.map(|alert| AlertedGroup {
@@ -695,7 +703,7 @@ fn alerted_groups(alerts: &[Alert]) -> Vec<AlertedGroup> {
     reported.collect()
 }
 
-// Names of release ae79cf5.
+// Deprecated names, kept for compatibility with release ae79cf5.
 #[doc(hidden)]
 #[deprecated(note = "use `FollowUp`")]
 pub type Inquiry = FollowUp;

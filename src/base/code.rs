@@ -1,4 +1,4 @@
-//! The codes of those checks that are named outside their own files.
+//! The check codes that are used outside the check's own module.
 
 pub(crate) const META_001: &str = "META_001";
 pub(crate) const META_002: &str = "META_002";

@@ -7,20 +7,20 @@ pub enum Level {
     Debug,
     /// Normal operation.
     Info,
-    /// Something was lost, or is worse than it should be.
+    /// Data was dropped, or something is degraded.
     Warn,
-    /// Something does not work.
+    /// An operation failed.
     Error,
 }
 
 /// A log line for the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Line {
-    /// Its severity.
+    /// The severity.
     pub level: Level,
     /// The message.
     pub text: String,
-    /// What to do about it; empty if there is nothing to do.
+    /// What the operator should do; empty if no action is needed.
     pub hint: String,
 }
 
@@ -29,27 +29,27 @@ impl Line {
         Self { level, text: text.into(), hint: String::new() }
     }
 
-    /// Creates a line with details for debugging.
+    /// Creates a debug line.
     pub fn debug(text: impl Into<String>) -> Self {
         Self::new(Level::Debug, text)
     }
 
-    /// Creates a line about normal operation.
+    /// Creates an info line.
     pub fn info(text: impl Into<String>) -> Self {
         Self::new(Level::Info, text)
     }
 
-    /// Creates a line about something that was lost, or is worse than it should be.
+    /// Creates a warning line.
     pub fn warn(text: impl Into<String>) -> Self {
         Self::new(Level::Warn, text)
     }
 
-    /// Creates a line about something that does not work.
+    /// Creates an error line.
     pub fn error(text: impl Into<String>) -> Self {
         Self::new(Level::Error, text)
     }
 
-    /// Adds what to do about it.
+    /// Adds a hint that says what the operator should do.
     #[must_use]
     pub fn hint(self, hint: impl Into<String>) -> Self {
         Self { hint: hint.into(), ..self }

@@ -1,7 +1,7 @@
-//! Names and peer ids that servers send, and how text from outside is written safely for people and in
-//! subjects.
+//! Server names and peer IDs, and functions that escape untrusted text for terminals and NATS subjects.
 //!
-//! Names are for people, peer ids are keys: a leader lists every peer by its id, but may not know its name.
+//! Peer IDs are the keys and names are only for display, because a leader lists every peer by its ID but may
+//! not know its name.
 
 mod shared_str;
 mod short;
@@ -19,14 +19,14 @@ pub(crate) use short::{ShortNames, elided};
 /// The longest name that is kept in full, in bytes. nats-server allows longer ones, but nobody reads them.
 pub const NAME_BYTES_MAX: usize = 128;
 
-/// The longest peer id that is kept, in bytes. A valid one has eight.
+/// The longest peer ID that is kept, in bytes. A valid one has eight.
 pub const PEER_ID_BYTES_MAX: usize = 16;
 
-/// The id of a peer in a Raft group: eight characters, computed from the server name.
+/// The ID of a peer in a Raft group: eight characters, computed from the server name.
 ///
-/// A damaged peer file can bring other ids into a group (measured on 2.10.25: `"kCGheKT`, with the quotation
-/// mark). Such a peer can be removed only by exactly that id. So ids are kept as they were sent, and
-/// [`Self::is_valid`] tells whether a server can have one.
+/// A corrupt peer file can introduce malformed IDs (measured on 2.10.25: `"kCGheKT`, including the quotation
+/// mark). Removing such a peer requires exactly that ID, so IDs are stored as they were sent, and
+/// [`Self::is_valid`] checks whether they are well-formed.
 ///
 /// Source: nats-server 2.9 to 2.15, `server/events.go` and `server/raft.go` (`getHash`, `idLen`).
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -35,10 +35,10 @@ pub struct PeerId([u8; PEER_ID_BYTES_MAX]);
 impl PeerId {
     /// The hash of the empty name.
     const NOBODY: Self = Self(*b"fqA4S4SK\0\0\0\0\0\0\0\0");
-    /// The length of the ids that servers compute.
+    /// The length of the IDs that servers compute.
     const VALID_BYTES: usize = 8;
 
-    /// Returns the id that a server with this name has in every Raft group.
+    /// Returns the ID that a server with this name has in every Raft group.
     pub fn of_server(name: &str) -> Self {
         let mut id = [0; PEER_ID_BYTES_MAX];
         let hash = Sha256::digest(name.as_bytes());
@@ -48,7 +48,7 @@ impl PeerId {
         Self(id)
     }
 
-    /// Keeps an id as it was sent; `None` if it is empty, longer than [`PEER_ID_BYTES_MAX`] or contains a
+    /// Stores an ID as it was sent; `None` if it is empty, longer than [`PEER_ID_BYTES_MAX`] or contains a
     /// NUL.
     ///
     /// The hash of the empty name gives `None` too: servers up to 2.14 send it if they know no leader.
@@ -59,22 +59,22 @@ impl PeerId {
         (!text.is_empty() && !text.contains('\0') && id != Self::NOBODY).then_some(id)
     }
 
-    /// Whether a server can have this id. Servers compute ids of eight ASCII letters and digits from their
+    /// Whether a server can have this ID. Servers compute IDs of eight ASCII letters and digits from their
     /// names.
     pub fn is_valid(&self) -> bool {
         let (id, rest) = self.0.split_at(Self::VALID_BYTES);
-        // Ids are random, so a branch for each letter would be mispredicted half of the time.
+        // IDs are random, so a branch for each letter would be mispredicted half of the time.
         rest[0] == 0 && id.iter().fold(true, |valid, byte| valid & byte.is_ascii_alphanumeric())
     }
 
-    /// Returns the id as it was sent, including unprintable characters. Use this for interfaces and hashes,
-    /// and `Display` for people.
+    /// Returns the ID as it was sent, including unprintable characters. Use this for interfaces and hashes,
+    /// and `Display` for human-readable output.
     pub fn as_str(&self) -> &str {
-        // Only valid text is ever stored.
+        // The bytes were copied from a `str`, so they are valid UTF-8.
         std::str::from_utf8(self.as_bytes()).unwrap_or_default()
     }
 
-    /// Returns the bytes of [`Self::as_str`], for less work.
+    /// Returns the bytes of [`Self::as_str`] without the cost of UTF-8 validation.
     #[inline]
     pub(crate) fn as_bytes(&self) -> &[u8] {
         let unused = u128::from_be_bytes(self.0).trailing_zeros() as usize / 8;
@@ -88,7 +88,7 @@ pub(crate) fn base62(hash: &[u8]) -> impl Iterator<Item = u8> {
     hash.iter().map(|byte| DIGITS[usize::from(*byte) % DIGITS.len()])
 }
 
-/// The same order as that of the text, but compared as one number for speed: ids are the keys of every map.
+/// Orders IDs like strings, but compares them as one integer for speed, because they are used as map keys.
 impl Ord for PeerId {
     fn cmp(&self, other: &Self) -> Ordering {
         u128::from_be_bytes(self.0).cmp(&u128::from_be_bytes(other.0))
@@ -101,7 +101,7 @@ impl PartialOrd for PeerId {
     }
 }
 
-/// Printed safely: see [`printable`].
+/// Escapes unprintable characters with [`printable`].
 impl fmt::Display for PeerId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(&printable(self.as_str()))
@@ -120,7 +120,7 @@ impl Serialize for PeerId {
     }
 }
 
-/// Fails for every text that [`PeerId::parse`] refuses.
+/// Fails for any string that [`PeerId::parse`] rejects.
 impl<'de> Deserialize<'de> for PeerId {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = Cow::<'de, str>::deserialize(deserializer)?;
@@ -128,15 +128,16 @@ impl<'de> Deserialize<'de> for PeerId {
     }
 }
 
-/// A name of a server, a cluster or a domain that was chosen by someone else, with a limited length.
+/// An untrusted server, cluster or domain name, limited to [`NAME_BYTES_MAX`] bytes.
 ///
-/// A longer name is cut and ends in the hash of the whole name, so that two different names stay different.
-/// Cloning allocates nothing: names of usual length are stored in the value itself, longer ones are shared.
+/// A longer name is truncated and ends in the hash of the whole name, so that two different names stay
+/// different. Cloning allocates nothing: names of usual length are stored in the value itself, longer ones
+/// are shared.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Name(SharedStr);
 
 impl Name {
-    /// Keeps `text`, cut to [`NAME_BYTES_MAX`] if it is longer.
+    /// Creates a name, truncating `text` if it is longer than [`NAME_BYTES_MAX`].
     #[inline]
     pub fn new(text: &str) -> Self {
         if text.len() <= NAME_BYTES_MAX { Self(SharedStr::new(text)) } else { Self::truncated(text) }
@@ -150,18 +151,18 @@ impl Name {
         Self(SharedStr::new(&format!("{}…{}", &text[..end], PeerId::of_server(text))))
     }
 
-    /// Returns the name as it is kept. Print it through [`printable`].
+    /// Returns the stored name without escaping it. Use [`printable`] to display it.
     pub fn as_str(&self) -> &str {
         self.0.as_str()
     }
 
-    /// Returns the bytes of [`Self::as_str`], for less work.
+    /// Returns the bytes of [`Self::as_str`] without the cost of UTF-8 validation.
     #[inline]
     pub(crate) fn as_bytes(&self) -> &[u8] {
         self.0.as_bytes()
     }
 
-    /// Whether it may be the cut form of a longer name, which no server would recognize.
+    /// Whether this name may have been truncated, in which case no server would recognize it.
     pub(crate) fn may_be_truncated(&self) -> bool {
         self.as_str().contains('…')
     }
@@ -172,7 +173,7 @@ impl Name {
     }
 }
 
-/// Printed safely: see [`printable`].
+/// Escapes unprintable characters with [`printable`].
 impl fmt::Display for Name {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(&printable(self.as_str()))
@@ -191,7 +192,7 @@ impl Serialize for Name {
     }
 }
 
-/// Names that are too long are cut as in [`Name::new`].
+/// Names that are too long are truncated as in [`Name::new`].
 impl<'de> Deserialize<'de> for Name {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         Ok(Self::new(&Cow::<'de, str>::deserialize(deserializer)?))
@@ -221,8 +222,8 @@ pub fn printable(text: &str) -> Cow<'_, str> {
     Cow::Owned(shown)
 }
 
-/// Whether a character does something other than show itself: control characters, line separators,
-/// directional and zero-width marks.
+/// Whether a character is unprintable: a control character, a line separator, or a directional or zero-width
+/// mark.
 fn is_hidden(character: char) -> bool {
     character.is_control()
         || matches!(character,
@@ -233,7 +234,7 @@ fn is_hidden(character: char) -> bool {
 /// At most this many names are listed in one sentence.
 pub(crate) const NAMES_LISTED_MAX: usize = 4;
 
-/// Returns the error of a parser as a short line. It may quote any part of the input.
+/// Formats a parser's error as one short, escaped line, because the error may quote any part of the input.
 pub(crate) fn parser_error(error: impl fmt::Display) -> String {
     printable(&shortened(&error.to_string(), 200)).into_owned()
 }
@@ -247,7 +248,7 @@ pub fn join_some(names: impl IntoIterator<Item = String>) -> String {
     if more > 0 { format!("{listed} and {more} more") } else { listed }
 }
 
-/// Formats a number for people: `10,001`.
+/// Formats a number with thousands separators: `10,001`.
 pub fn thousands(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::with_capacity(digits.len() * 4 / 3);
@@ -260,13 +261,13 @@ pub fn thousands(number: u64) -> String {
     text
 }
 
-/// Formats a number of bytes for people, in powers of 1,000: `1.5 GB`.
+/// Formats a byte count in decimal units: `1.5 GB`.
 pub fn bytes(amount: u64) -> String {
     let units = ["kB", "MB", "GB", "TB", "PB", "EB"];
     let mut scaled = amount as f64;
     let mut unit = "bytes";
     for next in units {
-        // Rounded to three digits, it would be 1,000.
+        // From 999.5 on, the value would be rounded to 1,000, so it needs the next unit.
         if scaled < 999.5 {
             break;
         }
@@ -287,14 +288,14 @@ pub fn shortened(text: &str, limit: usize) -> String {
     format!("{}…", &text[..end])
 }
 
-/// Whether `text` is a subject to which one can publish: without empty tokens, wildcards or blanks.
+/// Whether `text` is a valid subject to publish to: it has no empty tokens, wildcards or whitespace.
 pub fn is_subject(text: &str) -> bool {
     let is_odd = |c: char| c.is_whitespace() || c.is_control() || matches!(c, '*' | '>');
     text.split('.').all(|token| !token.is_empty() && !token.contains(is_odd))
 }
 
-/// Returns `text` as one token of a subject. In `.`, `*`, `>`, `%`, blanks and unprintable characters, each
-/// byte is replaced by `%` and two hexadecimal digits. The result is never empty.
+/// Escapes `text` as one subject token by percent-encoding `.`, `*`, `>`, `%`, whitespace and unprintable
+/// characters. The result is never empty.
 pub fn subject_token(text: &str) -> String {
     if text.is_empty() {
         return "_".to_owned();
@@ -314,7 +315,7 @@ pub fn subject_token(text: &str) -> String {
     token
 }
 
-// Names of release ae79cf5.
+// Deprecated names, kept for compatibility with release ae79cf5.
 #[doc(hidden)]
 #[deprecated(note = "use `join_some`")]
 pub use join_some as few;
@@ -399,6 +400,7 @@ mod tests {
         assert_eq!(listed(7), "s1, s2, s3, s4 and 3 more");
     }
 
+    /// A name can neither send control sequences to a terminal nor add tokens to a subject.
     #[test]
     fn hostile_names_are_escaped() {
         assert_eq!(printable("\u{1b}[31mred\n"), "\\u{1b}[31mred\\u{a}");

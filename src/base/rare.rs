@@ -1,4 +1,5 @@
-//! Values that are nearly always the default one, such as everything that is only known of a peer in trouble.
+//! Compact storage for values that are nearly always the default, such as the symptoms of a peer, which are
+//! empty while it is healthy.
 
 use std::fmt;
 use std::ops::Deref;
@@ -9,10 +10,10 @@ pub trait StaticDefault: Default + PartialEq + 'static {
     fn static_default() -> &'static Self;
 }
 
-/// A value that is nearly always the default one, and takes memory only while it is not.
+/// A value that is nearly always the default, and is allocated only while it differs from the default.
 ///
-/// It is not changed in place: it is taken out ([`Self::take`]), changed, and put back (`into`). So a value
-/// that has become the default one again gives its memory back.
+/// To modify the value, take it out with [`Self::take`] and put it back with `into`. That frees the
+/// allocation if the value has become the default again.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Rare<T>(Option<Box<T>>);
 

@@ -1,14 +1,15 @@
-//! Servers that answer but reject our credentials. Without this distinction, an expired JWT looks like an outage.
+//! Servers that respond but reject our credentials. Without this distinction, an expired JWT looks like an
+//! outage.
 
 use serde::{Deserialize, Serialize};
 
 /// Which servers reject the credentials, while none accepts them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Rejection {
-    /// Every server that is expected to answer.
+    /// Every server that is expected to respond rejects the credentials.
     #[serde(rename = "by_all")]
     ByAll,
-    /// Only some, and the others don't answer, so there may be an outage as well.
+    /// Some servers reject the credentials and the others don't respond, so there may be an outage as well.
     #[serde(rename = "by_some")]
     BySome,
 }
@@ -27,7 +28,8 @@ pub(crate) enum Attempt {
 impl Rejection {
     pub(crate) const ALL: [Self; 2] = [Self::ByAll, Self::BySome];
 
-    /// Judges one attempt at each known address.
+    /// Classifies one connection attempt per known address. Returns `None` if any was accepted or none was
+    /// rejected.
     pub(crate) fn of(attempts: &[Attempt]) -> Option<Self> {
         if attempts.contains(&Attempt::Accepted) || !attempts.contains(&Attempt::Rejected) {
             return None;
@@ -39,7 +41,7 @@ impl Rejection {
         })
     }
 
-    /// Returns its value in JSON.
+    /// Returns the name that is used in JSON.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::ByAll => "by_all",

@@ -7,39 +7,42 @@ use std::time::Duration;
 /// Which evidence is enough to call a peer offline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum Basis {
-    /// The server's own flag, or two independent witnesses that agree without it.
+    /// The servers' `offline` flag, or two independent pieces of evidence that agree.
     #[default]
     Observed,
-    /// Only the server's own flag: the literal definition of META_001. All other evidence gives a suspicion.
+    /// Only the servers' `offline` flag, which is the literal definition of META_001. Other evidence only
+    /// makes a peer suspected.
     Reported,
 }
 
 /// The thresholds of all checks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rules {
-    /// The nominal time between two epochs. After a gap of more than three intervals, everything that we
-    /// measure over time starts again.
+    /// The nominal time between two epochs (polls). After a gap of more than three intervals, all duration
+    /// measurements restart.
     pub interval: Duration,
-    /// How long the leader may be without contact to a peer before this is evidence. (The leader's own
-    /// `current` turns false after about 10 s: nats-server `server/raft.go`, `lostQuorumIntervalDefault`.)
+    /// How long the leader may be without contact with a peer before that counts as evidence against the
+    /// peer. (The leader's own `current` turns false after about 10 s: nats-server `server/raft.go`,
+    /// `lostQuorumIntervalDefault`.)
     pub lost_contact: Duration,
-    /// The same for a peer that is also silent, or that reports that its JetStream is off. Together this is a
-    /// fault. 4 s is the shortest election timeout of nats-server (`server/raft.go`,
-    /// `minElectionTimeoutDefault`). Under load, without enough CPU and over slow networks, the last contact
-    /// of a healthy peer stays below 1.7 s (measured, 2.10 to 2.15).
+    /// The lost-contact threshold for a peer that is also silent or reports JetStream as disabled. The two
+    /// signals together confirm a fault. The default of 4 s is the shortest election timeout of nats-server
+    /// (`server/raft.go`, `minElectionTimeoutDefault`). Under load, without enough CPU and over slow
+    /// networks, the last contact of a healthy peer stays below 1.7 s (measured, 2.10 to 2.15).
     pub lost_contact_silent: Duration,
     /// Which evidence is enough to call a peer offline.
     pub basis: Basis,
-    /// How long a peer may be offline before we assume that it will not come back.
+    /// How long a peer may be offline before it counts as a dead peer (a *ghost*) that will not come back.
     pub ghost_after: Duration,
     /// The codes of the checks to evaluate; `None` for the default ones. META_001 is always evaluated,
-    /// because all numbers are based on it.
+    /// because the counts of online peers depend on it.
     pub checks: Option<BTreeSet<&'static str>>,
-    /// The thresholds for amounts.
+    /// The thresholds of the checks that compare a measurement with a limit.
     pub limits: Limits,
 }
 
-/// The thresholds for amounts. The defaults are those of the published checks, if these give a number.
+/// The thresholds of the checks that compare a measurement with a limit. Where the published definition of a
+/// check gives a number, that is the default.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// META_003: how often a group may change its leader within [`Self::leader_window`]. A change does not
@@ -49,20 +52,20 @@ pub struct Limits {
     pub leader_window: Duration,
     /// META_004: how long a snapshot of the meta group may take without a warning.
     pub snapshot_warning: Duration,
-    /// META_004: from this duration on, a snapshot is critical.
+    /// META_004: the snapshot duration at which the alert becomes critical.
     pub snapshot_critical: Duration,
     /// META_005: how many replicas of streams and consumers a group may hold.
     pub assets: u64,
     /// META_008: how many API requests may wait at the leader.
     pub pending: u64,
-    /// META_102: how long a member that answers may be behind its leader. Seconds are normal (measured: on a
+    /// META_102: how long a peer that responds may be behind its leader. Seconds are normal (measured: on a
     /// busy meta layer, 30 to 45 % of polls show healthy peers that are not current).
     pub behind: Duration,
     /// SERVER_008: whether a restart is critical, as in the published check, or a warning.
     pub restarts_critical: bool,
     /// SERVER_017 and SERVER_019: how much of the storage may be used without a warning, in percent.
     pub storage_warning: u64,
-    /// The share of the configured limit from which on the storage is critical, in percent.
+    /// SERVER_019: the storage usage at which the alert becomes critical, in percent of the configured limit.
     pub storage_critical: u64,
 }
 
@@ -84,7 +87,8 @@ impl Default for Limits {
 }
 
 impl Rules {
-    /// After a longer time without an epoch, everything that is measured over time starts again.
+    /// Returns the longest tolerated gap between two epochs. After a longer gap, all duration measurements
+    /// restart.
     pub(crate) fn gap_max(&self) -> Duration {
         self.interval * GAP_INTERVALS
     }
@@ -104,93 +108,99 @@ impl Default for Rules {
     }
 }
 
-/// A longer time without an epoch is a gap in the watching.
+/// More than this many poll intervals without an epoch count as a gap in monitoring.
 pub(crate) const GAP_INTERVALS: u32 = 3;
-/// Silence counts when this much time has passed since the first missed epoch. This is longer than the 1.0 to
-/// 1.6 s without replies after a lost gateway or a lost route that recovers by itself.
+/// A peer's silence counts as evidence once this much time has passed since the first missed epoch. This is
+/// longer than the 1.0 to 1.6 s without replies after a lost gateway or a lost route that recovers by itself.
 pub const SILENCE_MIN: Duration = Duration::from_secs(2);
-/// Missing routes confirm a silence when they have been missing for this long. They are first asked for in the
-/// epoch after the first missed one, so this has usually passed when the silence counts.
+/// How long the routes to a silent peer must be missing to confirm its outage. Routes are first requested in
+/// the epoch after the first missed one, so this time has usually passed once the silence counts as evidence.
 pub const DISCONNECTED_MIN: Duration = Duration::from_millis(900);
 /// A lost route gets this long to recover by itself (measured: 1.0 to 1.6 s). It is a little less than
 /// [`SILENCE_MIN`], because epochs do not open exactly on time.
 pub const RECONNECT_MAX: Duration = Duration::from_millis(1_950);
-/// Silence counts when a peer has missed this many consecutive epochs.
+/// A peer's silence counts as evidence once it has missed this many consecutive epochs.
 pub const SILENT_EPOCHS_MIN: u32 = 2;
 /// Evidence that may be temporary counts when it appears in this many consecutive epochs.
 pub const STANDING_EPOCHS_MIN: u32 = 2;
-/// A leader asks its peers this often (nats-server `server/raft.go`, `hbIntervalDefault`).
+/// The interval between a Raft leader's heartbeats (nats-server `server/raft.go`, `hbIntervalDefault`).
 pub const LEADER_HEARTBEAT: Duration = Duration::from_secs(1);
-/// A peer takes part if its leader has heard from it within this time. A heartbeat comes every second.
+/// A peer counts as active if its leader has heard from it within this time. Raft heartbeats are sent every
+/// second.
 pub const HEARD_LATELY: Duration = Duration::from_secs(2);
-/// If a leader has not heard from a silent peer in its term, this counts when it has led for this long. By
-/// then it has heard from every live peer (measured: within one heartbeat, 1 s).
+/// How long a leader must have led before it counts as evidence that it has never heard from a silent peer in
+/// its term. By then it has heard from every live peer (measured: within one heartbeat, 1 s).
 pub const LED_MIN: Duration = Duration::from_secs(2);
-/// If the followers of a leader have received nothing from it for this long, it sends no heartbeats. One
-/// comes every second (measured on 2.10.25 and 2.15.1: at most 1.0 s apart in a healthy group).
+/// If the followers of a leader have received nothing from it for this long, the leader has stopped sending
+/// heartbeats. They normally arrive every second (measured on 2.10.25 and 2.15.1: at most 1.0 s apart in a
+/// healthy group).
 pub const STANDSTILL_MIN: Duration = Duration::from_secs(3);
 /// A report that the storage of a server is full is valid for this long while its JetStream keeps running.
 pub const STORAGE_SAID_MAX: Duration = Duration::from_secs(10);
 /// For this long after its start, a server may be catching up with its streams.
 pub(crate) const CATCH_UP_MAX: Duration = Duration::from_secs(120);
-/// Meanwhile, a running server may go unheard by us and by its leader for this long (measured: 8 s). Its answers
-/// alone can take longer (measured: 20 s).
+/// During a catch-up, a running server may be silent to both metawatch and its leader for this long
+/// (measured: 8 s). Responses to metawatch alone can be delayed for longer (measured: 20 s).
 pub(crate) const CATCH_UP_DELAY_MAX: Duration = Duration::from_secs(15);
-/// A peer that still answers is offline without its own word when no leader has heard from it for this many times
-/// [`Rules::lost_contact`].
+/// A peer that still responds and reports no problem itself counts as offline once no leader has heard from
+/// it for this many times [`Rules::lost_contact`].
 pub(crate) const LOST_CONTACT_ALONE_FACTOR: u32 = 2;
-/// How often servers are asked about their own health while there is a reason.
+/// The interval between `HEALTHZ` or `RAFTZ` requests to a server whose health is uncertain.
 pub(crate) const HEALTH_REQUEST_INTERVAL: Duration = Duration::from_secs(4);
-/// The pause grows to this while the answer stays the same.
+/// The interval between `HEALTHZ` requests backs off to this value while the response stays the same.
 pub(crate) const HEALTH_REQUEST_INTERVAL_MAX: Duration = Duration::from_secs(30);
-/// If a meta group has had no leader for this long, the reason is no longer an election (measured:
-/// 3.5 to 7.5 s).
+/// A meta group that has had no leader for this long is not just holding an election (measured: elections
+/// take 3.5 to 7.5 s).
 pub const LEADERLESS_MIN: Duration = Duration::from_secs(10);
-/// For this long, a leader may have contact to fewer peers than the quorum. After its election, it hears from
-/// every live peer within one heartbeat, 1 s.
+/// How long a leader may be in contact with fewer peers than the quorum before that is a fault. After its
+/// election, it hears from every live peer within one heartbeat, 1 s.
 pub const SHORT_MIN: Duration = Duration::from_secs(2);
-/// A server that answers and follows the leader may be missing from the leader's list for this long.
+/// A server that responds and follows the leader may be missing from the leader's list for this long.
 pub const UNLISTED_MIN: Duration = Duration::from_secs(10);
-/// Members may name different leaders for this long (during an election, or after a frozen leader resumes).
+/// Peers may name different leaders for this long (during an election, or after a frozen leader resumes).
 pub const DISAGREEMENT_MIN: Duration = Duration::from_secs(15);
-/// If the flag appears within this time after the peer's last answer, the stop was announced. Without an
-/// announcement the flag takes 140 s or more, and 120 s before 2.10.21 (nats-server `server/events.go`: over
-/// 150 s since the last `STATSZ`, which comes every 10 s, before 2.10.21 every 30 s; checked every 90 s).
+/// If the `offline` flag appears within this time after the peer's last response, the stop was announced.
+/// Without an announcement the flag takes 140 s or more, and 120 s before 2.10.21 (nats-server
+/// `server/events.go`: over 150 s since the last `STATSZ`, which comes every 10 s, before 2.10.21 every 30 s;
+/// checked every 90 s).
 pub const ANNOUNCED_FLAG_MAX: Duration = Duration::from_secs(120);
-/// When a server stops, its namesakes in other domains may be flagged as offline for this long, although they
-/// run. nats-server matches the announcement by name alone (`server/events.go`, `remoteServerShutdown`). The
-/// next heartbeat corrects the flag: after 10 s, before 2.10.21 after 30 s.
+/// When a server stops, servers with the same name in other domains may be flagged as offline for this long,
+/// although they run. nats-server matches the announcement by name alone (`server/events.go`,
+/// `remoteServerShutdown`). The next heartbeat corrects the flag: after 10 s, before 2.10.21 after 30 s.
 pub const NAMESAKE_FLAG_MAX: Duration = Duration::from_secs(35);
-/// Members that fell silent within this time did so together. That points to the network: it cuts off
-/// everyone behind it at once, while servers rarely crash together.
+/// Peers that go silent within this time of each other count as having failed together. That suggests a
+/// network partition, because servers rarely crash at the same time.
 pub const TOGETHER_MAX: Duration = Duration::from_secs(5);
-/// Members may report different sizes of their group for this long, while a change reaches all of them.
+/// Peers may report different sizes of their group for this long, while a change reaches all of them.
 pub const SIZES_DIFFER_MIN: Duration = Duration::from_secs(2);
-/// A whole group may be silent for this long while others answer. This is longer than a gateway or a leaf
+/// A whole group may be silent for this long while others respond. This is longer than a gateway or a leaf
 /// connection takes to reconnect (measured: 1.3 to 1.6 s for a gateway).
 pub const UNHEARD_MIN: Duration = Duration::from_secs(10);
-/// An alert ends when nothing has shown its subject for this long while other servers answered.
+/// An alert expires when no epoch has included its peer or group for this long, while other servers
+/// responded.
 pub const UNSHOWN_MAX: Duration = Duration::from_secs(600);
 /// A restart, a smaller group or a slow meta snapshot is reported for this long, unless it is undone earlier.
 pub const CHANGE_SHOWN: Duration = Duration::from_secs(600);
-/// A leader change counts when it is this old, because the reason for it may arrive later.
+/// A leader change counts towards META_003 only once it is this old, because a stop announcement that
+/// explains it may arrive later.
 pub const LEADER_CHANGE_SETTLES: Duration = Duration::from_secs(3);
-/// An alert about an amount ends below this share of its limit, in percent. This avoids flapping near the
-/// limit.
+/// A threshold alert resolves only when the value falls below this percentage of its limit, to avoid
+/// flapping.
 pub const RELEASE_PERCENT: u64 = 90;
-/// If the streams of a server store more than this share of what they reserve, in percent, there are streams
-/// that reserve nothing, and the share means nothing.
+/// SERVER_017 ignores a server that stores more than this percentage of its reserved storage. Such a server
+/// has streams that reserve nothing, so the ratio is meaningless.
 pub const STORAGE_SHARE_MAX: u64 = 200;
-/// If a server stores more than its limit and more than this many bytes, a petabyte, its numbers are taken for
-/// damaged. The share shows no damage: a restart with a full disk can lower the limit to almost nothing.
+/// A reported storage usage is ignored as corrupt if it exceeds both the server's limit and this many bytes
+/// (a petabyte). Exceeding the limit alone is plausible, because a restart with a full disk can lower the
+/// limit to almost nothing.
 pub const STORAGE_BELIEVED_MAX: u64 = 1_000_000_000_000_000;
-/// The growth rate of a storage is reported after this long.
+/// How long a server's storage usage must be observed before its growth rate is reported.
 pub const GROWTH_MIN: Duration = Duration::from_secs(60);
-/// The growth rate is measured over at most this long.
+/// The longest window over which the storage growth rate is measured.
 pub const GROWTH_MAX: Duration = Duration::from_secs(600);
-/// A leader without a peer list is believed for this long if a quorum of known members follows it. It lists
-/// only the servers that it has heard of since its start (measured on 2.14.6 under a load of 60 processes on
-/// two cores: up to 21 s).
+/// A leader without a peer list still counts as the leader for this long if a quorum of known peers follows
+/// it. It lists only the servers that it has heard of since its start (measured on 2.14.6 under a load of 60
+/// processes on two cores: up to 21 s).
 pub const WITHOUT_LIST_LEADS_MAX: Duration = Duration::from_secs(60);
-/// A leader may have no list for this long after its election (measured: 1.0 s, once, on 2.14.6).
+/// A leader may have no peer list for this long after its election (measured: 1.0 s, once, on 2.14.6).
 pub const CLAIM_SETTLES_MAX: Duration = Duration::from_secs(3);

@@ -5,10 +5,10 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use serde::{Serialize, Serializer};
 
-/// One moment, read from two clocks at once.
+/// A timestamp with readings of both the monotonic (*steady*) clock and the wall clock.
 ///
 /// Durations always come from the steady clock, so a jump of the wall clock never changes the age of an
-/// alert. The wall clock is for people and for other machines.
+/// alert. The wall clock is for display and for other machines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Stamp {
     /// Nanoseconds on a clock that never goes backwards. Its zero is arbitrary. Signed, because a remembered
@@ -101,7 +101,7 @@ fn split_offset(text: &str) -> Option<(&str, i64)> {
     Some((moment, sign * minutes * 60_000_000_000))
 }
 
-/// Returns the time between two readings of wall clocks; zero if they disagree about the order.
+/// Returns the time between two wall-clock readings; zero if `later_ns` is before `earlier_ns`.
 pub(crate) fn between(earlier_ns: i64, later_ns: i64) -> Duration {
     Duration::from_nanos(u64::try_from(later_ns.saturating_sub(earlier_ns)).unwrap_or(0))
 }
@@ -111,8 +111,8 @@ pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Formats a duration for people: tenths of a second below 10 s, seconds below 2 min, then minutes, and hours
-/// from 2 h on.
+/// Formats a duration for display: tenths of a second below 10 s, seconds below 2 min, then minutes, and
+/// hours from 2 h on.
 pub(crate) fn human_duration(duration: Duration) -> String {
     match duration.as_secs() {
         0..=9 => format!("{:.1} s", duration.as_secs_f64()),

@@ -1,4 +1,5 @@
-//! Reads what later versions write: a word that this one does not know never costs the whole document.
+//! Lenient deserialization, so that an unknown value from a later version doesn't make a whole document
+//! unreadable.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};

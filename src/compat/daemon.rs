@@ -1,4 +1,4 @@
-//! Released items of the daemon.
+//! Backward-compatible methods of `Daemon`.
 
 use crate::base::stamp::Stamp;
 use crate::decide::impact::InventoryOptions;
@@ -6,8 +6,8 @@ use crate::publish::replicated_state::ReplicatedState;
 use crate::watcher::daemon::{AuxStateContents, Config, Daemon, Effect, Input, Options, Output, Wake};
 
 impl Daemon {
-    /// Creates a daemon that continues from `restored`. It grants no planned grace, keeps no inventory, and has
-    /// no file but the state file.
+    /// Creates a daemon that continues from `restored`. It has no grace period for planned stops, keeps no
+    /// inventory, and has no file but the state file.
     pub fn new(options: Options, restored: Option<ReplicatedState>, now: Stamp) -> Self {
         let inventory = InventoryOptions { every: None, ..InventoryOptions::default() };
         Self::start(
@@ -18,9 +18,9 @@ impl Daemon {
         )
     }
 
-    /// Handles a wake and returns the effects to carry out, in this order.
+    /// Handles one input and returns the effects, which must be carried out in order.
     pub fn handle(&mut self, wake: Wake, now: Stamp) -> Vec<Effect> {
-        // A daemon from `new` has no other outputs.
+        // A daemon that was created with `new` only produces `Output::Effect`, so nothing is dropped here.
         let effect = |output| if let Output::Effect(effect) = output { Some(effect) } else { None };
         self.process(Input::Wake(wake), now).into_iter().filter_map(effect).collect()
     }

@@ -1,4 +1,4 @@
-//! Released methods of the forwarder.
+//! Backward-compatible methods of the forwarder.
 
 use crate::base::log::Line;
 use crate::base::stamp::Stamp;
@@ -12,17 +12,17 @@ impl Forward {
         self.handle_event(event, raw, now)
     }
 
-    /// Handles the passing of time. Everything that has arrived by now must have been handled before.
+    /// Handles expired timers. Pass in all messages that have arrived by `now` first.
     pub fn wake(&mut self, now: Stamp) -> Vec<Line> {
         self.handle_timeout(now)
     }
 
-    /// Returns the next post, for any receiver that is not busy, and counts it as being sent.
+    /// Returns the next HTTP request for any idle receiver, and marks it as in flight.
     pub fn next(&mut self, now: Stamp) -> Option<Post> {
         self.poll_post(now)
     }
 
-    /// Handles the answer to the current post of this receiver.
+    /// Handles a receiver's response to the request that is in flight.
     pub fn done(&mut self, receiver: usize, answer: &Answer, now: Stamp) -> Vec<Line> {
         self.handle_response(receiver, answer, now)
     }

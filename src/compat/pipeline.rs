@@ -1,4 +1,4 @@
-//! Released items of the data path.
+//! Backward-compatible functions and deprecated method names of the pipeline and its stages.
 
 pub(crate) mod check_result;
 

@@ -1,4 +1,5 @@
-//! Released outputs that take a bare [`Step`] or [`CheckReport`], where the program has more.
+//! Backward-compatible output functions that take a public [`Step`] or [`CheckReport`] instead of the richer
+//! private types.
 
 use std::collections::BTreeSet;
 
@@ -22,25 +23,27 @@ pub(crate) mod remarks;
 #[cfg(feature = "shell")]
 pub(crate) mod shell;
 
-/// Lends the assessment of a step, with what else its epoch most likely had.
+/// Calls `make` with the assessment of a step, after reconstructing the check results and warnings that a
+/// `Step` doesn't carry.
 fn with_assessment<T>(step: &Step, alerts: &AlertTable, make: impl FnOnce(&Assessment<'_>) -> T) -> T {
     let check_results = check_results_of(&step.findings, Some(&step.view));
     make(&Assessment::of_parts(step, &check_results, &remarks::warnings_of(&step.view), alerts))
 }
 
 impl CheckReport {
-    /// Creates the report for the last of `epochs` epochs. `alerts` has the answers to follow-up questions.
+    /// Creates the report for the last of `epochs` epochs. `alerts` has the responses to follow-up requests.
     pub fn new(step: &Step, epochs: u64, alerts: &AlertTable) -> Self {
         with_assessment(step, alerts, |assessment| Self::full(assessment, epochs))
     }
 
-    /// Creates the same report without healthy findings and [`Self::checks`], which are most of a large system.
+    /// Like [`Self::new`], but omits healthy findings and [`Self::checks`], which make up most of the report
+    /// for a large system.
     pub fn of_problems(step: &Step, epochs: u64, alerts: &AlertTable) -> Self {
         with_assessment(step, alerts, |assessment| Self::brief(assessment, epochs))
     }
 
-    /// Returns the same as [`Self::of_problems`] after this first epoch, if there are many groups and nothing
-    /// is to be said about any of them.
+    /// Returns the [`Self::of_problems`] report for a single epoch, but only if there are too many groups to
+    /// name and all are healthy, with no remarks.
     #[deprecated(since = "0.2.0", note = "use `of_problems`")]
     pub fn of_healthy(gathered: &EpochData, settings: &Settings) -> Option<Self> {
         let mut pipeline = Pipeline::new(settings.clone());
@@ -70,7 +73,7 @@ impl SystemStatus {
 }
 
 impl Seen {
-    /// Returns the numbers of an epoch.
+    /// Returns the metric values of an epoch.
     pub fn new(step: &Step, leaders: &LeaderChanges, context: &StatusContext<'_>) -> Self {
         with_assessment(step, context.alerts, |assessment| Self::of(assessment, leaders))
     }
@@ -89,7 +92,7 @@ pub fn nagios_page(report: &CheckReport) -> String {
     nagios::render(Report { check: report, assets: AssetOverview::NONE })
 }
 
-/// Returns the report for people.
+/// Returns the report as human-readable text.
 pub fn text_page(report: &CheckReport, style: Style) -> String {
     text::render(Report { check: report, assets: AssetOverview::NONE }, style)
 }
@@ -101,22 +104,22 @@ pub fn prometheus_page(report: &CheckReport) -> String {
     page.into_text()
 }
 
-/// Returns the table. If there are more than a few groups, each gets one line.
+/// Renders the groups as a table. If there are more than a few, each gets one line.
 pub fn table_report(step: &Step, shown: Shown, style: Style) -> String {
     with_assessment(step, &AlertTable::default(), |assessment| {
         table::render(assessment, &table::problems(assessment), shown, style, None)
     })
 }
 
-/// Returns everything except what depends on the time of the scrape, which [`metrics::whole`] adds. `numbers`
-/// is `None` before the first connection.
+/// Renders all metrics except those that depend on the time of the scrape, which [`metrics::whole`] adds.
+/// `numbers` is `None` before the first connection.
 pub fn metrics_page(numbers: Option<&Numbers>, version: &str, format: Format) -> String {
     let mut page = Exposition::new(format);
     metrics::write(&mut page, numbers, version);
     page.into_open_text()
 }
 
-/// Returns what the leader's list says about a peer, and how the peer answered.
+/// Returns what the leader's list says about a peer, and how the peer responded.
 pub fn peer_state(peer: &PeerView) -> String {
     words::state_of(peer, true, false)
 }

@@ -1,4 +1,4 @@
-//! Earlier paths of the reports.
+//! Deprecated paths of the report modules.
 
 moved! {
     json, "use `metawatch::report::json`" { pub use crate::present::report::json::document; }

@@ -1,4 +1,4 @@
-//! Released items of the shell.
+//! Backward-compatible items and deprecated paths of the shell.
 
 #[cfg(feature = "cli")]
 pub(crate) mod cli;

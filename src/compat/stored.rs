@@ -1,5 +1,5 @@
-//! What the releases stored beside the state file opens whole. These types are private, so the other tests of
-//! stored files, in `tests/cli/releases.rs`, cannot reach them.
+//! Tests that the auxiliary state files of earlier releases load without losing data. Their types are
+//! private, so the other tests of stored files, in `tests/cli/releases.rs`, cannot use them.
 
 use std::fs::read_to_string;
 

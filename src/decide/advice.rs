@@ -1,8 +1,9 @@
 //! Advice on what to do next, with the command to run. Commands are for the `nats` CLI and an
 //! unrestricted user of the system account. Names that come from outside are quoted for a shell.
 //!
-//! Removing a peer is advised only if it cannot come back or was meant to go, always with the condition and
-//! the cost, and only while enough members answer to agree on the removal.
+//! Removing a peer loses its R1 streams, so it is advised only if the peer cannot come back or was retired on
+//! purpose. The advice always states that condition and the cost, and gives the command only while a quorum
+//! can commit the removal.
 
 mod condition;
 mod group;
@@ -20,10 +21,10 @@ pub use group::{GroupCase, for_disagreement, for_group};
 pub use peer::{PeerCase, for_peer};
 pub(crate) use probable_cause::{AdviceContext, for_check_result};
 
-/// One thing to do.
+/// One recommended step for the operator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Advice {
-    /// In words.
+    /// What to do, as human-readable text.
     #[serde(rename = "do")]
     pub action: String,
     /// The exact command, where there is one.
@@ -32,7 +33,7 @@ pub struct Advice {
 }
 
 impl Advice {
-    /// Adds these login flags of the `nats` CLI to the command.
+    /// Adds connection and credential flags to the command, if it is a `nats` CLI command.
     #[must_use]
     pub fn with_login(mut self, login: &str) -> Self {
         if let Some(rest) = self.command.as_deref().and_then(|command| command.strip_prefix("nats ")) {
@@ -49,12 +50,12 @@ impl Advice {
         self
     }
 
-    /// Whether its command prints the runbook.
+    /// Whether the command is `metawatch explain`, which prints the runbook.
     pub(crate) fn is_runbook(&self) -> bool {
         self.command.as_ref().is_some_and(|command| command.starts_with("metawatch explain "))
     }
 
-    /// Adds these connection flags to a command of metawatch that asks the servers.
+    /// Adds connection flags to the command, if it is a `metawatch` command that connects to the servers.
     pub(crate) fn add_own_flags(&mut self, flags: &str) {
         let connects = !self.is_runbook() && !flags.is_empty();
         if let Some(command) = self.command.as_mut().filter(|it| it.starts_with("metawatch ") && connects) {
@@ -63,7 +64,7 @@ impl Advice {
     }
 }
 
-/// Suggests a command of metawatch, for which the login of a watcher is enough.
+/// Suggests a `metawatch` command, which works with the watcher's own credentials.
 fn run_metawatch(action: &str, arguments: &str) -> Advice {
     Advice { action: action.to_owned(), command: Some(format!("metawatch {arguments}")) }
 }
@@ -72,7 +73,8 @@ fn instruct(action: impl Into<String>) -> Advice {
     Advice { action: action.into(), command: None }
 }
 
-/// Names the login, because a watcher's own may run hardly any of these commands.
+/// Suggests a `nats` command. The text calls for a system account admin, because the watcher's user is not
+/// permitted to run most of these commands.
 fn run(action: impl Into<String>, command: impl Into<String>) -> Advice {
     let action = action.into();
     // After several sentences, a parenthesis would seem to belong to the last one.
@@ -84,7 +86,7 @@ fn run(action: impl Into<String>, command: impl Into<String>) -> Advice {
     Advice { action, command: Some(command.into()) }
 }
 
-/// Advises to restart a server that still works.
+/// Advises restarting a server that still works.
 fn restart(condition: &str) -> Advice {
     instruct(format!(
         "{condition}, restart it at a quiet time, once all other servers have caught up. That empties its \
@@ -118,7 +120,7 @@ pub(crate) fn shell_quoted(text: &str) -> String {
 }
 
 pub(crate) fn single_quoted(text: &str) -> String {
-    // Hidden characters are made visible first, so that nobody pastes something unseen.
+    // Unprintable characters are escaped first, so that the operator sees everything that they paste.
     format!("'{}'", printable(text).replace('\'', r"'\''"))
 }
 

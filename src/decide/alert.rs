@@ -1,9 +1,12 @@
-//! The life of an alert: suspected, firing, resolved.
+//! The alert lifecycle: suspected, firing, resolved.
 //!
-//! The [`AlertTable`] follows every alert from its first suspicion to its resolution. It takes the findings
-//! of one epoch and returns the transitions that they cause. [`crate::event`] turns those into messages.
-//! **Invariant:** only positive evidence (clear, gone) counts as recovery, and the identity of an alert
-//! contains no value that changes.
+//! The [`AlertTable`] tracks every alert from its first suspicion to its resolution. It turns the findings of
+//! each epoch into transitions, from which [`crate::event`] builds the messages.
+//!
+//! If a server crashes and the watcher then loses its own connection, the evidence disappears although the
+//! outage continues. So only positive evidence (the verdicts `Clear` and `Gone`) counts as a recovery. An
+//! alert's identity contains no value that can change, so a new cause updates the alert instead of opening a
+//! second one.
 
 mod attribution;
 mod caught_up;
@@ -31,12 +34,12 @@ use limits::{FINDING_TRANSITIONS_MAX, GroupShares};
 use quorum::QuorumRelation;
 pub use saved::{InvalidAlert, SavedAlert};
 
-/// At most this many alerts are followed at once. Alerts over the limit are counted.
+/// At most this many alerts are tracked at once. [`AlertTable::overflow`] counts the excess.
 pub const ALERTS_MAX: usize = 10_000;
-/// At most this many different findings of one incident are announced as updates.
+/// After this many published causes, further changes of an alert's cause produce no `updated` event.
 const UPDATES_MAX: usize = 16;
 
-/// The subject of an alert. It stays the same from the first suspicion on, and across incidents.
+/// Identifies an alert by its check, group and peer. It never changes, even across incidents.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Identity {
     /// The code of the check.
@@ -58,7 +61,7 @@ impl Identity {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum State {
-    /// There is first evidence of a fault.
+    /// There is evidence of a fault, but it is not confirmed yet.
     Suspected,
     /// The fault is confirmed.
     Firing,
@@ -67,7 +70,7 @@ pub enum State {
 }
 
 impl State {
-    /// Returns the word that subjects and events contain.
+    /// Returns the name that is used in subjects and events.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Suspected => "suspected",
@@ -81,23 +84,23 @@ impl State {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Reason {
-    /// There is first evidence of a fault.
+    /// There is evidence of a fault, but it is not confirmed yet.
     Suspected,
     /// The servers reported the fault themselves.
     Reported,
-    /// Two independent witnesses agreed on the fault.
+    /// Two independent pieces of evidence confirmed the fault.
     Observed,
     /// The alert is still open, and more is known about it.
     Updated,
-    /// A server answered a follow-up request.
+    /// A server responded to a follow-up request.
     Diagnosed,
     /// The alert is still open; repeated for new subscribers.
     Reminder,
-    /// There is positive evidence that it is over.
+    /// There is positive evidence that the fault is over.
     Recovered,
     /// The peer was removed from the group.
     Removed,
-    /// It was only a suspicion, and there is positive evidence against it.
+    /// The fault was only suspected, and positive evidence has ruled it out.
     Withdrawn,
     /// No server has reported the peer or the group for a long time: the alert is closed without a confirmed
     /// recovery.
@@ -110,7 +113,7 @@ pub enum Reason {
 /// When alerts resolve, reopen and repeat. The flags of `metawatch run` set these values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AlertRules {
-    /// How many consecutive clear epochs resolve an alert.
+    /// How many consecutive epochs with a `Clear` verdict resolve an alert.
     pub resolve_after: u32,
     /// If an alert returns within this time after its resolution, it reopens the same incident.
     pub flap_window: Duration,
@@ -127,66 +130,69 @@ impl Default for AlertRules {
 /// One alert in its current state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Alert {
-    /// The subject of the alert.
+    /// The check, group and peer that the alert is about.
     pub identity: Identity,
-    /// The id of the incident, which lasts from the first suspicion to the resolution. An alert that returns
+    /// The ID of the incident, which lasts from the first suspicion to the resolution. An alert that returns
     /// soon after that reopens it.
     pub incident: String,
     /// How many events the incident has had.
     pub sequence: u64,
     /// The current state.
     pub state: State,
-    /// When the first evidence appeared, by our own clock.
+    /// When the first evidence appeared, by the watcher's clock.
     pub since: Stamp,
-    /// Whether it has fired in this incident.
+    /// Whether the alert has fired since it was opened or reopened.
     pub fired: bool,
-    /// The grounds on which it fired.
+    /// The basis on which the alert fired: reported by the servers, or observed by metawatch.
     pub grounds: Option<Grounds>,
-    /// The worst severity since it fired.
+    /// The worst severity since the alert fired.
     worst: Severity,
-    /// How often it returned shortly after a resolution.
+    /// How often the alert has reopened shortly after a resolution.
     pub flaps: u32,
     /// The verdict of the last epoch.
     pub verdict: Verdict,
-    /// The name of the peer at the incident's first event, for subjects; `_` for a group.
+    /// The peer's name at the incident's first event, used in NATS subjects; `_` for an alert about a group.
     pub subject_name: Name,
     /// The domain of the group.
     pub domain: Name,
-    /// The size of the group at its last agreement, and its quorum.
+    /// The last size that the group's peers agreed on, and its quorum.
     pub size: Option<(u64, u64)>,
-    /// Incidents about the same subject that were opened by another watcher, which did not hear of this one.
+    /// The IDs of duplicate incidents that another watcher opened for this alert while the two were
+    /// partitioned.
     pub merged: Vec<String>,
-    /// What servers answered to further questions about it.
+    /// The responses to follow-up requests about this alert.
     pub diagnosis: Vec<Diagnosis>,
-    /// The causes about which questions have been asked.
+    /// The causes for which follow-up requests have already been sent.
     followed_up: BTreeSet<CauseKind>,
     clear_epochs: u32,
-    /// The first clear epoch since there was evidence of the fault.
+    /// The time of the first `Clear` verdict since the last evidence of the fault.
     healthy_since: Option<Stamp>,
     /// Whether the incident had paged before it was reopened.
     has_paged_before: bool,
-    /// Whether the last event is an end that a watcher published while another held the alert open.
+    /// Whether the incident's last event is a resolution that one watcher published while another still held
+    /// the alert open. It is set when their states are merged.
     resolution_published: bool,
-    /// When an epoch last showed the subject of the alert.
+    /// When an epoch last had a finding for this alert.
     shown: Stamp,
     last_event_at: Stamp,
     announced_causes: Vec<(Option<Grounds>, Option<CauseKind>)>,
-    /// The last restart or removal ([`check::CheckResult::occurrence`]).
+    /// Identifies the last restart, removal or similar change ([`check::CheckResult::occurrence`]).
     last_change: Option<u64>,
     attribution: attribution::AnnouncedAttribution,
     quorum_relation: QuorumRelation,
-    /// Whether it is resolved, and its last event said that the replicas of the peer had not caught up.
+    /// Whether the alert is resolved, but its last event reported that the peer's replicas had not caught up.
     awaits_replicas: bool,
 }
 
 impl Alert {
-    /// Whether it is suspected or firing, not resolved.
+    /// Whether the alert is suspected or firing.
     pub fn is_open(&self) -> bool {
         self.state != State::Resolved
     }
 
-    /// The number under which heartbeats list the open alert. Subscribers that have its end must not take
-    /// that for a relapse.
+    /// Returns the sequence number under which heartbeats list this open alert. It excludes an already
+    /// published resolution, so that subscribers that received the resolution don't conclude that the alert
+    /// has reopened.
     pub(crate) fn open_sequence(&self) -> u64 {
         self.sequence - u64::from(self.resolution_published)
     }
@@ -201,7 +207,7 @@ impl Alert {
     }
 
     /// Returns the worst severity since the first suspicion. It never decreases before the resolution, so a
-    /// subscriber that receives only critical events also receives the end.
+    /// subscriber that receives only critical events also receives the resolution.
     pub fn severity(&self) -> Severity {
         if self.fired { self.worst } else { Severity::Warning }
     }
@@ -214,28 +220,28 @@ pub struct Transition {
     pub alert: Alert,
     /// The reason for the change.
     pub reason: Reason,
-    /// The index of the finding that caused it among the findings of the epoch; `None` if there is no longer
-    /// a finding.
+    /// The index of the finding that caused the change among the findings of the epoch; `None` if there is no
+    /// longer a finding.
     pub finding: Option<usize>,
 }
 
-/// What can be concluded if an epoch does not show a subject.
+/// Describes how complete an epoch was, which decides whether alerts without a finding may expire.
 #[derive(Clone, Copy, Debug)]
 pub struct EpochCoverage<'a> {
-    /// Whether the epoch showed anything and was not cut short.
+    /// Whether the epoch was complete: it had usable replies and did not end early.
     pub whole: bool,
     /// The keys of groups that continue under another key.
     pub superseded: &'a BTreeSet<Name>,
 }
 
-/// What a view says about the subject of an alert.
+/// Details from the view about the peer or group of an alert.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SubjectInfo {
-    /// The name for subjects.
+    /// The peer's name for NATS subjects; `_` for a group.
     pub name: Name,
     /// The domain of the group.
     pub domain: Name,
-    /// The size of the group at its last agreement, and its quorum.
+    /// The last size that the group's peers agreed on, and its quorum.
     pub size: Option<(u64, u64)>,
 }
 
@@ -253,7 +259,8 @@ impl AlertTable {
         self.alerts.values().filter(|alert| alert.is_open())
     }
 
-    /// Returns the alerts about some groups. The result is only for display, not for further steps.
+    /// Returns a copy with only the alerts of the `wanted` groups. Use it for display, and don't apply epochs
+    /// to it.
     #[must_use]
     pub fn of_groups(&self, wanted: impl Fn(&str) -> bool) -> Self {
         let wanted = self.alerts.iter().filter(|(identity, _)| wanted(identity.group.as_str()));
@@ -267,7 +274,7 @@ impl AlertTable {
     }
 
     /// Does the same as [`check::impact`], but does not count the peer of a firing alert as online before it
-    /// is known to be back, whatever the list shows.
+    /// is known to be back, whatever the leader's peer list shows.
     pub(crate) fn impact(&self, group: &GroupView, findings: &[Finding]) -> Impact {
         let is_held = |finding: &&Finding| {
             finding.verdict == Verdict::Unknown
@@ -280,23 +287,23 @@ impl AlertTable {
         Impact { online, failures_left: Impact::failures_left(group, online), ..impact }
     }
 
-    /// Returns how many events each incident has had, by incident id.
+    /// Returns how many events each incident has had, by incident ID.
     pub fn sequences(&self) -> BTreeMap<String, u64> {
         self.alerts.values().map(|alert| (alert.incident.clone(), alert.sequence)).collect()
     }
 
-    /// Returns the incidents that continue as part of another one.
+    /// Returns the IDs of the incidents that were merged into another incident.
     pub fn merged_incidents(&self) -> BTreeSet<String> {
         self.alerts.values().flat_map(|alert| alert.merged.iter().cloned()).collect()
     }
 
-    /// Returns how many alerts were not followed because there were too many.
+    /// Returns how many alerts were dropped because the table was full.
     pub fn overflow(&self) -> u64 {
         self.overflow
     }
 
-    /// Applies the findings of one epoch and returns the transitions. `about` describes the subject of a
-    /// finding.
+    /// Applies the findings of one epoch and returns the transitions. `about` describes the peer or group of
+    /// an alert.
     pub(crate) fn apply(
         &mut self,
         findings: &[Finding],
@@ -311,7 +318,7 @@ impl AlertTable {
         });
         self.groups.epoch(findings, &self.alerts, now);
         let mut transitions = Vec::new();
-        // There is nothing to do for a healthy finding without an alert, and nearly all are such.
+        // Skip healthy findings in groups without alerts, which are the vast majority.
         let alerted: BTreeSet<&Name> = self.alerts.keys().map(|identity| &identity.group).collect();
         let matters = |finding: &Finding| finding.verdict.is_bad() || alerted.contains(&finding.group);
         for index in self.groups.order(findings, matters, now) {
@@ -330,13 +337,15 @@ impl AlertTable {
             let reason = alert.apply_result(&check_result, now, rules).or_else(|| alert.remind(now, rules));
             let Some(reason) = reason else { continue };
             if let Some(before) = before {
-                // The next epoch publishes it.
+                // This epoch has reached its transition limit, so undo the change and let the next epoch
+                // publish it.
                 *alert = before;
                 continue;
             }
             transitions.push(alert.transition(reason, Some(index), now));
             if bad && !alert.is_open() {
-                // Only its critical part has ended. No heartbeat may lack the warning that is left.
+                // The critical alert has resolved, but a warning remains. Reopen the alert at once, so that
+                // no heartbeat omits the warning.
                 let reason = alert.apply_result(&check_result, now, rules);
                 transitions.extend(reason.map(|reason| alert.transition(reason, Some(index), now)));
             }
@@ -347,8 +356,8 @@ impl AlertTable {
         transitions
     }
 
-    /// Returns the last announced cause of a firing alert about a peer; `None` if it was unknown, or if the peer has
-    /// run since.
+    /// Returns the last published cause of a firing alert; `None` if the cause was unknown, or if the peer
+    /// has been running again since.
     pub fn announced_cause(&self, identity: &Identity) -> Option<CauseKind> {
         let alert =
             self.alerts.get(identity).filter(|alert| alert.state == State::Firing && !alert.runs_again())?;
@@ -359,35 +368,37 @@ impl AlertTable {
             .filter(|cause| *cause != CauseKind::Unknown)
     }
 
-    /// Returns the answers of servers to further questions about a finding, while its alert is open.
+    /// Returns the responses to follow-up requests about a finding, while its alert is open.
     pub fn diagnosis_of(&self, finding: &Finding) -> &[Diagnosis] {
         let alert = self.alerts.get(&Identity::of(finding)).filter(|alert| alert.is_open());
         alert.map_or(&[], |alert| &alert.diagnosis)
     }
 
-    /// Returns the alert about a finding if no question has been asked yet about this cause.
+    /// Returns the open alert of a finding, if no follow-up request has been sent for the finding's cause
+    /// yet.
     pub fn open_question(&self, finding: &Finding) -> Option<&Alert> {
         let cause = finding.cause()?;
         let alert = self.alerts.get(&Identity::of(finding))?;
         (alert.is_open() && !alert.followed_up.contains(&cause)).then_some(alert)
     }
 
-    /// Records that a question about this finding was asked. None is asked again about this cause until the
-    /// alert ends or the answer is outdated.
+    /// Records that a follow-up request was sent for this finding's cause. The request is not repeated until
+    /// the alert resolves or the response becomes outdated.
     pub fn followed_up(&mut self, finding: &Finding) {
         if let (Some(alert), Some(cause)) = (self.alerts.get_mut(&Identity::of(finding)), finding.cause()) {
             alert.followed_up.insert(cause);
         }
     }
 
-    /// Announces news about an alert that its finding does not show. `finding` is the index of that finding.
+    /// Returns an `updated` transition for a change outside the alert's finding, such as a new impact.
+    /// `finding` is the index of that finding.
     pub(crate) fn update(&mut self, identity: &Identity, finding: usize, now: Stamp) -> Option<Transition> {
         Some(self.alerts.get_mut(identity)?.transition(Reason::Updated, Some(finding), now))
     }
 
-    /// Stores what servers answered. `since` identifies the life of the alert that the question was about.
-    /// `finding` is the index of the finding in the last epoch. Returns `None` if the answer comes after the
-    /// end of the alert or contains nothing new.
+    /// Stores the responses to a follow-up request. `since` is the alert's start time when the request was
+    /// sent, and `finding` is the index of its finding in the last epoch. Returns `None` if the alert has
+    /// resolved or reopened in the meantime, or if the responses contain nothing new.
     pub fn diagnose(
         &mut self,
         identity: &Identity,
@@ -406,7 +417,7 @@ impl AlertTable {
     }
 }
 
-// Names of release ae79cf5.
+// Deprecated names, kept for compatibility with release ae79cf5.
 #[doc(hidden)]
 #[deprecated(note = "use `AlertTable`")]
 pub type Book = AlertTable;

@@ -1,4 +1,4 @@
-//! The words about streams and consumers that the impact, the checks and the gate share.
+//! Text about streams and consumers that is shared by the impact report, the checks and `ok-to-stop`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,7 +16,7 @@ pub(crate) fn describe_asset_counts(streams: u64, consumers: u64) -> Option<Stri
     kinds.map(|(count, noun)| counted(count, noun)).reduce(|one, other| format!("{one} and {other}"))
 }
 
-/// Returns `APP/ORDERS and 2 more` for the first of so many assets, short enough for a headline.
+/// Returns `APP/ORDERS and 2 more` for `count` assets that start with `first`, short enough for a headline.
 pub(super) fn some_names(first: &str, count: u64) -> String {
     let more = (count > 1).then(|| format!(" and {} more", thousands(count - 1)));
     elided(first, 48) + &more.unwrap_or_default()
@@ -40,12 +40,12 @@ pub(super) fn describe_replica(server: &str, state: ReplicaState) -> String {
     format!("{server} {text}")
 }
 
-/// Adds the server's own error, if it gave one, to the words about its replica.
+/// Appends the server's error message, if any, to the description of its replica.
 pub(super) fn with_error(text: String, error: Option<&Arc<str>>) -> String {
     text + &error.map(|error| format!(" ({})", printable(error))).unwrap_or_default()
 }
 
-/// Returns a sentence for each reason why these servers gave no health check.
+/// Returns one sentence for each reason why health checks could not be obtained, naming the affected servers.
 pub(crate) fn describe_unchecked<'a>(servers: impl Iterator<Item = (String, &'a str)>) -> Vec<String> {
     let mut by_reason = BTreeMap::<&str, BTreeSet<String>>::new();
     for (name, why) in servers {
@@ -55,7 +55,7 @@ pub(crate) fn describe_unchecked<'a>(servers: impl Iterator<Item = (String, &'a 
     by_reason.into_iter().map(text).collect()
 }
 
-/// Returns what is wrong with the members of an asset as a whole.
+/// Describes an asset's membership problems: unassigned replicas, and Raft voters that hold no replica.
 pub(super) fn describe_membership(
     members: usize,
     unassigned: usize,

@@ -1,4 +1,5 @@
-//! When the next epoch opens. Unsettled states are polled more often, as long as something still changes.
+//! Schedules the next epoch. Polling speeds up while a fault is unconfirmed or recovering, as long as
+//! verdicts keep changing.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use crate::decide::alert::{AlertTable, Identity, State};
 use crate::decide::check::{Finding, Verdict};
 use crate::observe::view::{ClusterView, Contact, GroupView, PeerView};
 
-/// An unsettled state is polled faster for this long after the last change of a verdict.
+/// Fast polling lasts at most this long after the last change of a verdict.
 const FAST_FOR: Duration = Duration::from_secs(30);
 /// The shortest time between two epochs.
 const FAST_MIN: Duration = Duration::from_millis(250);
@@ -55,7 +56,7 @@ fn is_unsettled(view: &ClusterView, findings: &[Finding], table: &AlertTable) ->
         })
 }
 
-/// Whether the alert about a peer is firing and nothing about it is open.
+/// Whether the peer's META_001 alert is firing and the last epoch confirmed the fault.
 fn is_settled_fault(group: &GroupView, peer: PeerId, table: &AlertTable) -> bool {
     let identity = Identity { check: code::META_001, group: group.key.clone(), peer: Some(peer) };
     table.get(&identity).is_some_and(|alert| alert.state == State::Firing && !alert.is_unsettled())
@@ -119,7 +120,7 @@ mod tests {
         assert_eq!(next(Some(Duration::from_secs(12)), 1_000), INTERVAL / 4);
         assert_eq!(next(Some(Duration::from_secs(12)), 30_000), INTERVAL / 4);
         assert_eq!(next(Some(Duration::from_secs(12)), 31_000), INTERVAL, "nothing has changed for long");
-        // An epoch that saw nothing does not speed up polling.
+        // An epoch without replies does not speed up polling.
         assert_eq!(next(None, 1_000), INTERVAL);
     }
 }

@@ -20,25 +20,25 @@ const STALLED_AFTER: Duration = Duration::from_secs(180);
 pub struct CatchUp {
     /// The name of the peer.
     pub peer: String,
-    /// `caught_up`, `catching_up`, `stalled`, or `unknown` if it has not listed its streams since it returned or
-    /// lacks something that it is not catching up with.
+    /// `caught_up`, `catching_up`, `stalled` or `unknown`. The state is `unknown` if the peer has not listed
+    /// its streams since it returned, or is missing data that it is not catching up on.
     #[schemars(with = "String")]
     pub state: CatchUpState,
-    /// How many of its streams are behind.
+    /// How many of the peer's streams are behind.
     pub streams: u64,
-    /// How many messages they lack.
+    /// How many messages the peer's replicas are behind in total.
     pub messages: u64,
-    /// How much it has made up of the largest backlog that was measured.
+    /// The progress, in percent of the largest backlog that was measured.
     pub percent: u64,
-    /// For how long none of those streams has moved, in milliseconds.
+    /// How long none of the lagging streams has made progress, in milliseconds.
     pub stalled_ms: u64,
-    /// Of how many streams it has no whole replica, without catching up.
+    /// The number of streams for which the peer has no complete replica and is not catching up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lacking: Option<u64>,
-    /// Whether a stream on it has lost messages, which META_109 names.
+    /// Whether a stream on the peer has lost messages. META_109 reports the details.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lost_messages: bool,
-    /// Those streams in a few words, as in `APP/LOGS and 2 more`.
+    /// A short description of the streams that lost messages, such as `APP/LOGS and 2 more`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost_streams: Option<String>,
 }
@@ -48,13 +48,13 @@ pub struct CatchUp {
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum CatchUpState {
-    /// None of them is behind.
+    /// No replica is behind.
     CaughtUp,
-    /// Some are behind, and make progress.
+    /// Some replicas are behind, and are making progress.
     CatchingUp,
-    /// Some are behind, and have made no progress for minutes.
+    /// Some replicas are behind, and have made no progress for minutes.
     Stalled,
-    /// It is not known, or a later release has another word for it.
+    /// The state is unknown, or is a value from a later release.
     #[default]
     #[serde(other)]
     Unknown,
@@ -66,8 +66,8 @@ impl CatchUp {
         Self { peer, state: CatchUpState::CaughtUp, percent: 100, ..Self::default() }
     }
 
-    /// Returns the state of an answering peer; `None` if it has nothing to catch up. It has the losses that were found
-    /// at `since_ns` or later, and `names` allows it to name their streams.
+    /// Returns the state of a responding peer; `None` if it has nothing to catch up. The result includes the
+    /// message losses that were found at `since_ns` or later, with stream names if `names` is set.
     pub(crate) fn pending(
         peer: &PeerView,
         inventory: &Inventory,
@@ -115,7 +115,8 @@ impl CatchUp {
         self.lost_messages && self.streams == 0 && self.lacking.is_none()
     }
 
-    /// Returns the loss as a sentence. It does not name the peer, which may only have been given an empty stream.
+    /// Returns the loss as a sentence. It does not name the peer, which may only have replicated a stream
+    /// that was already empty.
     pub(crate) fn describe_loss(&self) -> Option<String> {
         let streams = printable(self.lost_streams.as_deref().unwrap_or("a stream"));
         self.lost_messages.then(|| format!("{streams} lost messages"))

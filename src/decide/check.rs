@@ -1,4 +1,4 @@
-//! The checks: what a view means for each peer and each group.
+//! The checks, which evaluate the view of each meta group and its peers.
 //!
 //! Each check has one file, one entry in [`CHECKS`] and one scenario. It looks at one group at a time. Every
 //! finding has one of five verdicts; only [`Verdict::Clear`] and [`Verdict::Gone`] are evidence that a
@@ -69,41 +69,43 @@ pub(crate) use site::Site;
 /// A check, as a row of the table [`CHECKS`].
 #[derive(Debug)]
 pub struct Check {
-    /// Its code, such as `META_001`.
+    /// The check's code, such as `META_001`.
     pub code: &'static str,
-    /// Its title.
+    /// The human-readable title.
     pub title: &'static str,
-    /// The kind of problem that it looks for.
+    /// The kind of problem that the check looks for.
     pub category: &'static str,
     /// How severe a fault is.
     pub severity: Severity,
     /// The last token of the event type.
     pub event: &'static str,
-    /// Whether it runs if the user has not chosen any checks. These default checks show whether the group can
-    /// work, and what can become critical. In an ordinary rolling restart or upgrade, none of them but
-    /// META_001 reports anything.
+    /// Whether the check is enabled by default. The default checks cover whether the group can work, and
+    /// conditions that can become critical. During a normal rolling restart or upgrade, only META_001 reports
+    /// anything.
     pub usual: bool,
-    /// What its findings are about.
+    /// Whether the findings are about membership or another condition.
     pub about: Subject,
-    /// The text to show when all is well; `{}` stands for the peer or the group.
+    /// The text to show for a healthy result; `{}` stands for the peer or the group.
     pub well: &'static str,
-    /// The function that judges one group and adds its findings.
+    /// The function that evaluates one group and adds its findings.
     pub run: fn(&Self, &GroupView, &Context<'_>, &mut Vec<Finding>),
 }
 
 /// What the findings of a check are about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Subject {
-    /// Who takes part in the group, and whether it can work. Shown with the numbers of the group.
+    /// Which peers are online, and whether the group can work. These findings are shown with the group's peer
+    /// counts.
     Membership,
-    /// The condition of a member or of the group. These findings carry their own text.
+    /// The condition of a peer or of the group. These findings carry their own text.
     Condition,
 }
 
-/// The function that judges one group. It adds to the check results of the checks before it.
+/// Evaluates one group, and appends to the results of the checks that ran before.
 type CheckFn = fn(&Check, &GroupView, &Context<'_>, &mut Vec<CheckResult>);
 
-/// Lists the modules of the checks. The public [`Check`] has no room for a [`CheckFn`].
+/// Builds [`CHECKS`] and the parallel `CHECK_FNS` from the check modules. There are two tables because adding
+/// a [`CheckFn`] field to the public [`Check`] would break the API.
 macro_rules! checks {
     ($($module:ident),* $(,)?) => {
         /// All checks, in the order in which they run: those of [`Subject::Membership`] come first.
@@ -118,7 +120,8 @@ checks! {
     meta_107, meta_108, meta_109, meta_110, meta_111, server_002, server_008, server_017, server_019,
 }
 
-/// The released [`Check::run`] of every check.
+/// Implements the public [`Check::run`] for every check, by running its [`CheckFn`] and keeping only the
+/// findings.
 fn findings_only(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Finding>) {
     let mut results = findings.drain(..).map(CheckResult::from).collect();
     for (_, judge) in CHECKS.iter().zip(CHECK_FNS).filter(|(known, _)| known.code == check.code) {
@@ -138,25 +141,25 @@ pub fn by_code(code: &str) -> Option<&'static Check> {
 }
 
 impl Check {
-    /// Whether it runs under these rules.
+    /// Whether the check is enabled under these rules. META_001 always is.
     pub fn is_chosen(&self, rules: &Rules) -> bool {
         let chosen = rules.checks.as_ref().map_or(self.usual, |checks| checks.contains(self.code));
         chosen || is_about_peers_online(self)
     }
 }
 
-/// How bad something is.
+/// The severity of an alert.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
-    /// Look at it soon.
+    /// The problem needs attention soon, but should not page anyone.
     Warning,
     /// One more failure can stop the whole JetStream API, or already has.
     Critical,
 }
 
 impl Severity {
-    /// Returns the word that events carry.
+    /// Returns the name that is used in events.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Warning => "warning",
@@ -169,20 +172,20 @@ impl Severity {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Verdict {
-    /// There is positive evidence that all is well.
+    /// There is positive evidence that the peer or group is healthy.
     Clear,
-    /// It does not exist any more, as two complete lists show.
+    /// The peer has been removed, as two complete peer lists show.
     Gone,
     /// There is not enough evidence either way. The previous state remains.
     Unknown,
-    /// There is evidence against it, from one witness only.
+    /// There is evidence of a fault, but not enough to confirm it.
     Suspect,
-    /// The fault is established.
+    /// The fault is confirmed.
     Fault,
 }
 
 impl Verdict {
-    /// Whether there is evidence that nothing is wrong, or not any more.
+    /// Whether the verdict is healthy: `Clear` or `Gone`.
     pub fn is_well(self) -> bool {
         matches!(self, Self::Clear | Self::Gone)
     }
@@ -193,26 +196,26 @@ impl Verdict {
     }
 }
 
-/// Printed as the word that views carry.
+/// Prints the name that is used in JSON.
 impl fmt::Display for Verdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.serialize(f)
     }
 }
 
-/// Why something counts as a fault.
+/// The basis of a fault: whether the servers reported it or metawatch observed it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Grounds {
-    /// The servers report it themselves.
+    /// The servers report the fault themselves.
     Reported,
-    /// Two independent witnesses agree.
+    /// Two independent pieces of evidence confirm the fault.
     #[serde(other)]
     Observed,
 }
 
 impl Grounds {
-    /// Returns the word that events carry.
+    /// Returns the name that is used in events.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Reported => "reported",
@@ -225,39 +228,39 @@ impl Grounds {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Witness {
-    /// The authoritative list flags the peer offline.
+    /// The leader's peer list flags the peer as offline.
     Flag,
-    /// The leader lost contact to the peer. Less time is enough if the peer is also silent or has JetStream
-    /// off.
+    /// The leader lost contact with the peer. Less time is enough if the peer is also silent or has JetStream
+    /// disabled.
     Contact,
-    /// The peer has missed epochs in which others of its group answered.
+    /// The peer has missed epochs in which others of its group responded.
     Silence,
-    /// The peer is silent, and no server of its cluster has a route to it any more. If no other server of its
-    /// cluster answers, no server of another cluster has a gateway connection to its cluster.
+    /// The peer is silent, and no server of its cluster has a route to it any more. If its whole cluster is
+    /// silent, this means that no other cluster has a gateway connection to that cluster.
     Disconnected,
-    /// The peer answers with JetStream off although it is listed.
+    /// The peer responds with JetStream disabled although it is listed.
     Disabled,
     /// The peer announced its stop.
     Announced,
-    /// No list is authoritative, and at least half of the other members' lists flag the peer offline.
+    /// No leader provides a peer list, and at least half of the other peers' lists flag the peer offline.
     Hearsay,
-    /// The peer answers and follows the leader, but the leader's complete list lacks it.
+    /// The peer responds and follows the leader, but is missing from the leader's complete peer list.
     Unlisted,
     /// The peer is silent and is the leader, and its followers receive nothing from it.
     Standstill,
-    /// The peer has JetStream off and reported that its storage is full.
+    /// The peer has JetStream disabled and reported that its storage is full.
     OutOfStorage,
     /// The group has no leader.
     Leaderless,
     /// Fewer peers are online than the quorum.
     Short,
-    /// Members name different leaders.
+    /// Peers name different leaders.
     Disagreement,
-    /// No member of the group is heard, while other servers are.
+    /// The group is unreachable: none of its peers responds, while other servers do.
     Unheard,
 }
 
-/// Printed as the word that events carry.
+/// Prints the name that is used in events.
 impl fmt::Display for Witness {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.serialize(f)
@@ -277,15 +280,16 @@ pub struct Context<'a> {
     history: &'a History,
     /// The streams and consumers of each group.
     inventories: &'a Inventories,
-    /// The inventories of a command, which has looked again at what is broken instead of waiting for it to last.
+    /// The inventories of a CLI command, which confirms a broken asset by checking it again instead of
+    /// waiting for the fault to persist.
     pub(crate) confirmed_inventories: Option<&'a Inventories>,
-    /// Whether the followers were not asked, so that their silence is no reason for anything.
+    /// Whether only leaders were queried, in which case a follower's silence is not evidence.
     pub(crate) asks_only_leaders: bool,
     /// Whether findings may name accounts, streams and consumers.
     pub(crate) names_assets: bool,
-    /// What `ok-to-stop --any` has told a watcher.
+    /// The latest results that `ok-to-stop --any` has reported to this watcher.
     pub(crate) gate_reports: Option<&'a LastGateReports>,
-    /// How the attempts of a watcher to connect and to take its inventory went.
+    /// The outcomes of the watcher's recent attempts to connect and to refresh its inventory.
     pub(crate) task_health: Option<&'a TaskHealth>,
     chosen: Vec<(&'static Check, CheckFn)>,
 }
@@ -317,15 +321,15 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Runs the chosen checks on a group. If this watcher knows less about a cause than was announced before,
-    /// the announced cause is kept.
+    /// Runs the enabled checks on a group. A previously published cause is kept if this watcher has less
+    /// evidence about it.
     pub(crate) fn judge(&self, group: &GroupView) -> Vec<CheckResult> {
         let mut found = Vec::with_capacity(group.peers.len() * 4 + self.chosen.len());
         for (check, judge) in &self.chosen {
             judge(check, group, self, &mut found);
         }
         keep_announced(&mut found, group, self);
-        // Followers that were not asked are no sign that our side lacks a quorum.
+        // If the followers were not queried, their silence doesn't suggest a partition.
         if !self.asks_only_leaders {
             unreachable::reword(&mut found, group);
             supercluster::attribute(&mut found, group, self);
@@ -333,8 +337,8 @@ impl<'a> Context<'a> {
         found
     }
 
-    /// Whether the alert about this finding is open. If so, a value must fall well below its limit to end the
-    /// alert, and the alert stays as it is while there are no data.
+    /// Whether the alert about this finding is open. If so, a value must fall well below its limit to resolve
+    /// the alert, and the alert stays as it is while there are no data.
     pub(crate) fn is_open(&self, finding: &Finding) -> bool {
         (self.known.open)(finding)
     }
@@ -343,9 +347,9 @@ impl<'a> Context<'a> {
 /// What is known about alerts from before this epoch.
 #[derive(Clone, Copy)]
 pub struct KnownAlerts<'a> {
-    /// The first announced cause for the subject of a finding; `None` if none was announced.
+    /// Looks up the published cause of a finding's alert; `None` if there is none.
     pub announced: Announced<'a>,
-    /// Whether there is an open alert about the subject of a finding.
+    /// Returns whether a finding has an open alert.
     pub open: &'a dyn Fn(&Finding) -> bool,
 }
 
@@ -356,10 +360,10 @@ pub fn of_group<'a>(findings: &'a [Finding], group: &Name) -> &'a [Finding] {
     &findings[start..start + count]
 }
 
-/// The check that needs the routes of healthy servers.
+/// META_104, which needs route information even from healthy servers.
 pub(crate) const ROUTE_MISSING: &Check = &meta_104::CHECK;
 
-/// The check about streams that are broken on running servers.
+/// META_107, which reports streams that are broken on running servers.
 pub(crate) const ASSETS_BROKEN: &Check = &meta_107::CHECK;
 
 /// Whether this is the check that shows which peers are offline.
@@ -394,7 +398,7 @@ pub fn by_group<'a, 'f>(
     })
 }
 
-/// Returns what the findings mean for each of these groups. Each group is counted once.
+/// Returns the [`Impact`] of the findings on each of these groups. Duplicate groups are ignored.
 pub fn impacts<'a>(
     view: &ClusterView,
     findings: &[Finding],
@@ -430,14 +434,14 @@ pub fn unhealthy_groups<'a>(view: &'a ClusterView, findings: &[Finding]) -> Vec<
     unhealthy.into_iter().map(|(_, group)| group).collect()
 }
 
-/// What the loss of peers means for a group.
+/// How many peers of a group are online, and how many more may fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Impact {
     /// How many peers are online; `None` if no complete list shows it.
     pub online: Option<u64>,
     /// How many more peers may fail before the quorum is lost: 0 means none, negative that it is lost.
     pub failures_left: Option<i64>,
-    /// The number of online peers in the last epoch that showed it, if this one does not.
+    /// The last known number of online peers, if this epoch doesn't show the current number.
     pub last_online: Option<u64>,
     /// How many of the peers that are not counted as online are only suspected to be gone.
     pub suspected: u64,
@@ -484,8 +488,8 @@ fn is_lost(finding: &Finding, peer: Option<&PeerView>) -> bool {
     let Some(peer) = peer else { return false };
     match finding.verdict {
         Verdict::Fault => !peer.contradicts_its_flag(),
-        // A suspicion counts if the peer announced its stop, answers with JetStream off, or is silent without
-        // any other sign of life.
+        // A suspicion counts if the peer announced its stop, responds with JetStream disabled, or is silent
+        // without any other sign of life.
         Verdict::Suspect => {
             let has = |witness| finding.problem.witnesses.contains(&witness);
             let silent = has(Witness::Silence) && !peer.has_other_sign_of_life();
@@ -497,7 +501,7 @@ fn is_lost(finding: &Finding, peer: Option<&PeerView>) -> bool {
 
 pub use crate::compat::pipeline::check_result::{evaluate, evaluate_after};
 
-// Names of release ae79cf5.
+// Deprecated names, kept for compatibility with release ae79cf5.
 #[doc(hidden)]
 #[expect(deprecated, reason = "this keeps the earlier path")]
 pub use crate::compat::advice;

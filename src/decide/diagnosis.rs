@@ -1,10 +1,10 @@
-//! Further questions to the servers after an alert is published: which server to ask what, and what the
-//! replies mean.
+//! Follow-up requests after an alert is published: which requests to send, and what the replies mean.
 //!
-//! If the cause of an alert leaves a question open, [`questions`] asks a server for its own `HEALTHZ`, or the
-//! group for `RAFTZ`. [`conclude`] turns the replies into a few short sentences. [`of_the_group`] returns
-//! what they say about the group as a whole, and `Replies::meta_health` what each server says about itself. The
-//! next epoch may use both. No alert waits for a reply, and no reply ends an alert by itself.
+//! If the cause of an alert is uncertain, [`questions`] requests `HEALTHZ` from the affected server or
+//! `RAFTZ` from the group. [`conclude`] turns the replies into a few short sentences. [`of_the_group`]
+//! returns what they report about the group as a whole, and `Replies::meta_health` what each server reports
+//! about itself. The next epoch may use both. No alert waits for a reply, and no reply resolves an alert by
+//! itself.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,79 +21,81 @@ use crate::observe::view::{Answer, GroupView, HealthReport, HealthRequest, PeerV
 use crate::observe::wire::health::{Health, META_WRITE_ERROR, Raft, Role, decode_healthz, decode_raftz};
 use crate::observe::wire::{Server, version};
 
-/// At most this many questions are asked at once. The others follow after the next epoch.
+/// At most this many follow-up requests are sent at once. The others are sent after the next epoch.
 pub const QUESTIONS_MAX: usize = 4;
 /// At most this many sentences are kept for one incident.
 pub const DIAGNOSES_MAX: usize = 4;
-/// Sentences are cut to this many characters.
+/// Sentences are truncated to this many characters.
 const SENTENCE_CHARS_MAX: usize = 200;
-/// At most this many missing members are named.
+/// At most this many missing peers are named.
 const MISSING_MAX: usize = 8;
-/// If a leader has not been seen for this long, the reason is no longer an election.
+/// A follower that has not seen its leader for this long has lost it, because an election would be over by
+/// then.
 const UNSEEN_MIN: Duration = Duration::from_secs(10);
-/// Contacts more recent than this are not mentioned: the last contact to a healthy peer is at most one
+/// Contacts more recent than this are not mentioned: the last contact with a healthy peer is at most one
 /// heartbeat (1 s) old.
 const SEEN_LATELY: Duration = Duration::from_secs(3);
 
-/// The `HEALTHZ` request that changes nothing in any version. Before 2.11.5 one without options can delete and
-/// reset the Raft node of a stream or consumer (nats-server `server/jetstream_cluster.go`, `isStreamHealthy`).
+/// A `HEALTHZ` payload that has no side effects in any version. Before 2.11.5, a request without options can
+/// delete and reset the Raft node of a stream or consumer (nats-server `server/jetstream_cluster.go`,
+/// `isStreamHealthy`).
 pub(crate) const HEALTH_ENABLED: &str = r#"{"js-enabled-only":true}"#;
 
-/// What a server answered to a request after the alert.
+/// A server's response to a follow-up request about an alert.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct Diagnosis {
-    /// The server that answered; several if they gave the same answer.
+    /// The server that responded, or several servers if their responses were the same.
     pub server: String,
     /// The request: `HEALTHZ` or `RAFTZ`.
     pub asked: String,
-    /// The answer, as a sentence without a period.
+    /// The response, as a sentence without a period.
     pub says: String,
-    /// What the answer means, if it decides what to do.
+    /// The classification of the response, if it affects the advice.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "crate::base::if_known")]
     pub kind: Option<DiagnosisKind>,
-    /// The names of members that the answer expects but that do not answer; only the first ones.
+    /// The first few peers that the server expects in its group but that don't respond.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing: Vec<String>,
 }
 
 impl Diagnosis {
-    /// Returns the answer as a sentence, such as `s3 says: JetStream not enabled`.
+    /// Returns the response as a sentence, such as `s3 says: JetStream not enabled`.
     pub fn in_words(&self) -> String {
         let say = if self.server.contains(", ") { "each say" } else { "says" };
         format!("{} {say}: {}", self.server, self.says)
     }
 }
 
-/// An answer that decides what to do.
+/// A condition that a server reports and that determines the advice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DiagnosisKind {
-    /// Its configuration has no JetStream.
+    /// JetStream is not enabled in the server's configuration.
     NotConfigured,
     /// JetStream is configured, and was switched off or did not start.
     NotEnabled,
-    /// It has no contact with a leader.
+    /// The server has no contact with a leader.
     NoContact,
-    /// It is behind the leader.
+    /// The server is behind the leader.
     NotCurrent,
-    /// Its meta layer does not run, or cannot write.
+    /// The server's meta layer does not run, or cannot write.
     MetaStopped,
-    /// It is still loading its data.
+    /// The server is still loading its data.
     Recovering,
-    /// It is an observer of a hub's meta group.
+    /// The server is an observer of a hub's meta group.
     Observer,
-    /// Its group has had no leader since it started.
+    /// The server has had no meta leader since it started.
     NeverHadLeader,
-    /// Its write-ahead log has failed.
+    /// The server's write-ahead log has failed.
     LogFailed,
 }
 
 impl DiagnosisKind {
-    /// Returns the meaning of a server's own words. Source: nats-server 2.10 to 2.15, `server/monitor.go`
+    /// Classifies a `HEALTHZ` error message. Source: nats-server 2.10 to 2.15, `server/monitor.go`
     /// (`healthz`).
     fn of_health(error: &str) -> Option<Self> {
-        // A server reports a stream or a consumer only if it takes part in the group as it should. The words
-        // for what is wrong with them are the same.
+        // Stream and consumer errors use the same phrases as meta layer errors, but a server reports them
+        // only if its meta layer is healthy.
         if error.starts_with("JetStream stream ") || error.starts_with("JetStream consumer ") {
             return None;
         }
@@ -119,12 +121,12 @@ impl DiagnosisKind {
     }
 }
 
-/// A further question.
+/// A follow-up request to the servers.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Question {
-    /// Asks the server with this id (`N…`) about its own JetStream.
+    /// Requests `HEALTHZ` from the server with this ID (`N…`).
     Health(Name),
-    /// Asks every server about the meta group.
+    /// Requests the meta group's `RAFTZ` from every server.
     Raft,
 }
 
@@ -137,7 +139,7 @@ impl Question {
         }
     }
 
-    /// Returns the question that is sent on this subject.
+    /// Returns the request that is sent on this subject.
     pub(crate) fn of_subject(subject: &str) -> Option<Self> {
         match subject.strip_prefix("$SYS.REQ.SERVER.")?.split_once('.')? {
             ("PING", "RAFTZ") => Some(Self::Raft),
@@ -154,9 +156,10 @@ impl Question {
         }
     }
 
-    /// Returns the payload of a second request, whose answer replaces this reply to the first.
+    /// Returns the payload of a second `HEALTHZ` request, if the first `reply` reported no error. The second
+    /// reply replaces the first.
     ///
-    /// The option that checks the meta layer and spares the streams depends on the version, which the first
+    /// The option that checks the meta layer and skips the streams depends on the version, which the first
     /// reply gives: 2.10 ignores `js-meta-only`, and from 2.11 `js-server-only` skips JetStream altogether.
     pub(crate) fn second_payload(&self, reply: &[u8]) -> Option<&'static str> {
         let Self::Health(_) = self else { return None };
@@ -166,17 +169,18 @@ impl Question {
     }
 }
 
-/// Returns the questions to ask about a finding, none if nothing is open. `firing` tells whether its alert is
-/// firing or only suspected.
+/// Returns the follow-up requests for a finding, if its cause is uncertain. `firing` is false while the alert
+/// is only suspected.
 ///
-/// A peer that answers is asked at the first suspicion, because waiting makes nothing clearer. If a peer is
-/// silent, the others are asked about it only when it is a fault. Before that they have hardly noticed its
-/// absence.
+/// A peer that responds is queried at the first suspicion, because waiting adds nothing. For a silent peer,
+/// the other servers are queried only once the alert fires, because they have hardly noticed its absence
+/// before that.
 pub fn questions(finding: &Finding, group: &GroupView, firing: bool) -> Vec<Question> {
     if !finding.verdict.is_bad() {
         return Vec::new();
     }
-    // Closed routes show a lost quorum before the members notice it, and they are asked only once.
+    // Closed routes reveal a lost quorum before the peers notice it. Wait, because the request is sent only
+    // once.
     let is_early = group.leaderless.is_none_or(|streak| streak.duration() < LEADERLESS_MIN);
     if finding.check == code::META_006 && finding.problem.witnesses == [Witness::Disconnected] && is_early {
         return Vec::new();
@@ -204,7 +208,7 @@ pub fn questions(finding: &Finding, group: &GroupView, firing: bool) -> Vec<Ques
     }
 }
 
-/// Returns the question to the peer itself, if it answers and its id is valid in a subject.
+/// Returns the `HEALTHZ` request for a peer, if it responds and its server ID is a valid subject token.
 pub(super) fn health_of(peer: &PeerView) -> Option<Question> {
     let id = peer.server_id.as_str();
     let token = !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_alphanumeric());
@@ -212,11 +216,12 @@ pub(super) fn health_of(peer: &PeerView) -> Option<Question> {
     (token && responds).then(|| Question::Health(peer.server_id.clone()))
 }
 
-/// The readable replies to a set of questions.
+/// The decoded replies to a set of follow-up requests.
 #[derive(Clone, Debug, Default)]
 pub struct Replies {
     health: Vec<Health>,
-    /// The replies of other servers than the one that was asked. They were reached at their own addresses.
+    /// `HEALTHZ` replies whose server ID differs from the requested one. They arrived over a direct
+    /// connection to the server.
     direct: Vec<Health>,
     raft: Vec<Raft>,
     /// How many replies could not be read.
@@ -224,7 +229,7 @@ pub struct Replies {
 }
 
 impl Replies {
-    /// Takes in one reply.
+    /// Decodes and records one reply.
     pub fn receive(&mut self, question: &Question, payload: &[u8]) {
         let heard = match question {
             Question::Health(asked) => decode_healthz(payload).map(|health| {
@@ -241,7 +246,7 @@ impl Replies {
         !self.raft.is_empty()
     }
 
-    /// Returns what each server says about its own meta Raft node.
+    /// Returns what each server reports about its own meta Raft node.
     pub(crate) fn meta_health(&self) -> impl Iterator<Item = (&Server, HealthReport)> {
         let report = |server: &Server, request, write_error, is_out| HealthReport {
             run: server.id.clone(),
@@ -303,7 +308,8 @@ pub fn conclude(
             missing: Vec::new(),
         });
     }
-    // A server that has just started has not had a leader either. In a new group, no member has had one.
+    // A server that has just restarted also reports that it never had a leader, so the group counts as new
+    // only if all peers report that.
     let nobody_had_a_leader = peer_reports(group, replies).all(|raft| !raft.ever_had_leader);
     for raft in peer_reports(group, replies) {
         let own = about == Some(raft.server.peer);
@@ -315,7 +321,7 @@ pub fn conclude(
                 Role::Follower | Role::Candidate | Role::Other => 4,
             };
             let missing = if about.is_none() { missing(raft, group) } else { Vec::new() };
-            // What is wrong with another server does not settle what to do about this one.
+            // Another server's problem must not determine the advice for the peer that the alert is about.
             let kind = DiagnosisKind::of_raft(raft).filter(|_| own || about.is_none());
             let kind = kind.filter(|kind| *kind != DiagnosisKind::NeverHadLeader || nobody_had_a_leader);
             let server = raft.server.name.clone();
@@ -327,19 +333,19 @@ pub fn conclude(
     join_same(statements)
 }
 
-/// Returns the reports of the group's members. Members of other groups answer too.
+/// Returns the `RAFTZ` replies of this group's peers, leaving out those from other groups.
 fn peer_reports<'a>(group: &'a GroupView, replies: &'a Replies) -> impl Iterator<Item = &'a Raft> {
     let of_it = |raft: &&Raft| group.peer(raft.server.peer).is_some() && is_of(group, &raft.server);
     replies.raft.iter().filter(of_it)
 }
 
 /// Whether a server can belong to the group. Servers of a hub and of its leaf nodes often have the same
-/// names, and so the same peer ids.
+/// names, and so the same peer IDs.
 fn is_of(group: &GroupView, server: &Server) -> bool {
     server.domain == group.domain || group.clusters.contains(&server.cluster)
 }
 
-/// Returns the terms of the members. Each election starts a new term, even one that nobody else saw.
+/// Returns the Raft terms of the peers. Each election starts a new term, even one that nobody else saw.
 fn terms(group: &GroupView, replies: &Replies) -> Vec<Diagnosis> {
     let mut statements: Vec<ServerStatement> = peer_reports(group, replies)
         .filter_map(|raft| {
@@ -370,7 +376,7 @@ struct ServerStatement {
     missing: Vec<String>,
 }
 
-/// Combines servers that said the same into one sentence.
+/// Combines identical statements from several servers into one diagnosis.
 fn join_same(statements: Vec<ServerStatement>) -> Vec<Diagnosis> {
     let mut merged: Vec<Diagnosis> = Vec::new();
     for ServerStatement { server, asked, says, kind, missing, .. } in statements {
@@ -389,21 +395,22 @@ fn join_same(statements: Vec<ServerStatement>) -> Vec<Diagnosis> {
     merged
 }
 
-/// Whether a member has recently seen the leader that it names. A leader sees itself.
+/// Whether a peer has recently seen the leader that it names. A leader sees itself.
 fn sees_its_leader(raft: &Raft) -> bool {
     let Some(leader) = raft.leader else { return false };
     let seen = raft.peers.get(&leader).and_then(|peer| peer.last_seen);
     leader == raft.server.peer || seen.is_some_and(|seen| seen <= UNSEEN_MIN)
 }
 
-/// Returns what the members say about the group as a whole. First the peers that they expect, if all members
-/// agree on them and none of those peers answers; otherwise an empty set. Then whether no member sees the
-/// leader that it names. `None` if no member answered.
+/// Returns two facts about the whole group from its `RAFTZ` replies, or `None` if no peer responded. The
+/// first is the set of expected peers if all servers agree on it and none of those peers responds, as after a
+/// rename; otherwise the set is empty. The second is whether every server names a leader that it no longer
+/// sees.
 pub fn of_the_group(group: &GroupView, replies: &Replies) -> Option<(BTreeSet<PeerId>, bool)> {
     let raft: Vec<&Raft> = peer_reports(group, replies).collect();
     let first = raft.first()?;
-    // A member lists only the other members. So if the members that answer appear in no list, the group does
-    // not know them.
+    // A server lists only the other peers. If none of the responding servers appears in any list, they are
+    // all unknown to the group.
     let expected: BTreeSet<PeerId> = first.peers.keys().copied().collect();
     let agreed = raft.iter().all(|raft| raft.peers.keys().copied().collect::<BTreeSet<_>>() == expected);
     let unseen = raft.iter().all(|raft| raft.leader.is_some() && !sees_its_leader(raft));
@@ -412,7 +419,7 @@ pub fn of_the_group(group: &GroupView, replies: &Replies) -> Option<(BTreeSet<Pe
     Some((if strangers { expected } else { BTreeSet::new() }, unseen))
 }
 
-/// Returns the peers that a member expects and that do not answer, by name, or by id if the name is unknown.
+/// Returns the peers that a server expects and that do not respond, by name, or by ID if the name is unknown.
 fn missing(raft: &Raft, group: &GroupView) -> Vec<String> {
     let responds =
         |id: PeerId| id == raft.server.peer || group.peer(id).is_some_and(|peer| peer.answer != Answer::None);
@@ -423,7 +430,7 @@ fn missing(raft: &Raft, group: &GroupView) -> Vec<String> {
     missing
 }
 
-/// Returns the report of one member as a sentence; `None` if it contains nothing relevant.
+/// Returns one server's `RAFTZ` report as a sentence; `None` if it contains nothing relevant.
 fn sentence(raft: &Raft, about: Option<PeerId>, group: &GroupView) -> Option<String> {
     let mut parts = Vec::new();
     match raft.wal_error.as_deref() {
@@ -456,8 +463,8 @@ fn sentence(raft: &Raft, about: Option<PeerId>, group: &GroupView) -> Option<Str
     (!parts.is_empty()).then(|| parts.join(", "))
 }
 
-/// Returns the peers to which the member has lost contact. If the question is about one peer, its leader
-/// always mentions that peer.
+/// Describes the peers with which a server has lost contact. If the alert is about one peer, only that peer
+/// is described, and the leader's report always mentions it.
 fn contacts(raft: &Raft, about: Option<PeerId>, group: &GroupView) -> Option<String> {
     let leads = raft.role == Role::Leader;
     if let Some(id) = about {
@@ -478,7 +485,8 @@ fn contacts(raft: &Raft, about: Option<PeerId>, group: &GroupView) -> Option<Str
         let name = peer_label(*id, raft, group);
         match peer.last_seen {
             Some(seen) if seen > SEEN_LATELY => Some(format!("{name} {} ago", human_duration(seen))),
-            // A follower reports contacts only for its leader, so a missing one is no loss.
+            // A follower reports a last contact only for its leader, so a missing value matters only on the
+            // leader.
             None if leads => Some(format!("{name} before its election")),
             Some(_) | None => None,
         }
@@ -491,7 +499,7 @@ fn seen_ago(raft: &Raft, id: PeerId) -> String {
     seen.map_or_else(String::new, |seen| format!(", which it last saw {} ago", human_duration(seen)))
 }
 
-/// Returns a peer's name for people: the one we know, else the one that the member knows.
+/// Returns a peer's display name: the name in the view, or else the name in the `RAFTZ` reply.
 fn peer_label(id: PeerId, raft: &Raft, group: &GroupView) -> String {
     let ours = group.peer(id).and_then(|peer| peer.name.as_ref());
     let theirs = raft.peers.get(&id).and_then(|peer| peer.name.as_ref());

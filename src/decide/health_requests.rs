@@ -1,5 +1,7 @@
-//! Which servers to ask about their own health, and when. The replies are evidence in the next epoch, which
-//! never waits for them.
+//! Schedules `HEALTHZ` and `RAFTZ` requests between polls.
+//!
+//! A server that cannot write its meta log keeps responding to `JSZ`, so polls alone would not reveal the
+//! write error. The replies become evidence in the next epoch, which never waits for them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,24 +14,25 @@ use crate::decide::diagnosis::{QUESTIONS_MAX, Question, Replies, health_of};
 use crate::observe::view::{Answer, ClusterView, GroupView, MESH_MAX, Part, PeerView, Route};
 use crate::observe::wire::hides_write_error_from_healthz;
 
-/// A server logs each request that it refuses, so `RAFTZ` is repeated this seldom while nobody answers it.
+/// The longest interval between `RAFTZ` requests that get no response. It is long because a server logs every
+/// request that it rejects.
 const RAFTZ_BACKOFF_MAX: Duration = Duration::from_secs(300);
-/// A question is asked this often before the pauses begin to grow.
+/// How often a request is sent before its interval starts to back off.
 const TIMES_BEFORE_BACKOFF: u32 = 3;
 
-/// The questions that are wanted now, and when each was last asked.
+/// The health requests that are currently needed, and when each was last sent.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HealthRequests(BTreeMap<Question, RequestBackoff>);
 
 #[derive(Clone, Copy, Debug)]
 struct RequestBackoff {
     at: Stamp,
-    /// How often it was asked without news.
+    /// How often the request has been sent since its backoff was last reset.
     times: u32,
 }
 
 impl HealthRequests {
-    /// Returns the questions that are due, and counts them as asked.
+    /// Returns the requests that are due, and records them as sent.
     pub(crate) fn due(&mut self, view: &ClusterView, findings: &[Finding]) -> BTreeSet<Question> {
         let (wanted, now) = (wanted(view, findings), view.epoch.closed);
         self.0.retain(|question, _| wanted.contains(question));
@@ -44,7 +47,8 @@ impl HealthRequests {
         due
     }
 
-    /// Ends the backoff of the questions that have brought news, and that of a `RAFTZ` that is answered.
+    /// Resets the backoff of these requests if their replies changed anything. Any reply resets the backoff
+    /// of `RAFTZ`.
     pub(crate) fn handle_responses(
         &mut self,
         questions: &BTreeSet<Question>,
@@ -71,7 +75,8 @@ impl RequestBackoff {
 }
 
 fn wanted(view: &ClusterView, findings: &[Finding]) -> BTreeSet<Question> {
-    // Such a leader goes on sending heartbeats after a write error, so nothing else would raise a doubt.
+    // On these versions, a leader keeps sending heartbeats after a write error and `HEALTHZ` hides it, so
+    // `RAFTZ` is polled continuously.
     let mut members = view.servers.iter().filter(|server| server.part == Part::Member);
     let needs_raftz = view.servers.len() <= MESH_MAX
         && members.any(|server| hides_write_error_from_healthz(server.version.as_str()));
@@ -94,13 +99,16 @@ fn wanted(view: &ClusterView, findings: &[Finding]) -> BTreeSet<Question> {
     wanted
 }
 
-/// Returns the question to a peer that has lost its routes. If it still runs, it can be asked at its own address.
+/// Returns the `HEALTHZ` request for a peer that has lost its routes. If the peer is still running, a direct
+/// connection can reach it.
 fn without_routes(group: &GroupView, peer: &PeerView) -> Option<Question> {
     let routes = &peer.symptoms.routes;
-    // Nobody reports on the routes to a peer whose cluster is unknown, unless it holds one.
+    // If the peer's cluster is unknown, only open routes to it are reported, so an empty list means that it
+    // has none.
     let is_reported = !routes.is_empty() || peer.cluster.is_empty();
     let is_lost = is_reported && routes.values().all(|route| *route == Route::Lost);
-    // Its present run is unknown. No server has a peer's id, so this request finds no responder over the routes.
+    // The peer's current server ID is unknown, so the request uses its peer ID, which finds no responder over
+    // the routes.
     let is_asked =
         is_lost && peer.answer == Answer::None && peer.id.is_valid() && group.peers.len() <= MESH_MAX;
     is_asked.then(|| Question::Health(Name::new(peer.id.as_str())))

@@ -1,7 +1,7 @@
 //! Which streams and consumers are unavailable or degraded, and how far returned peers have caught up.
 //!
-//! The condition of each asset comes from the inventory, and who is offline from META_001.
-//! The assets' own leaders call a dead replica current for 9 to 12 s.
+//! The condition of each asset comes from the inventory. Which peers are offline comes from META_001, because
+//! an asset's own leader lists a dead replica as current for 9 to 12 s.
 
 mod health_checks;
 mod keeper;
@@ -32,7 +32,7 @@ use crate::observe::view::{Answer, ClusterView, GroupView, PeerView};
 
 /// How many assets an event names.
 const WORST_MAX: usize = 5;
-/// How many streams an advice names, and with how many bytes each.
+/// How many assets the advice to remove a peer names, and the maximum length of each name in bytes.
 const LOSSES_NAMED: (usize, usize) = (3, 80);
 
 /// The streams and durable consumers of a meta group that are unavailable or degraded.
@@ -50,7 +50,8 @@ pub struct AssetImpact {
     /// The first of the affected assets: unavailable ones, streams, and those with more replicas come first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub worst: Vec<AffectedAsset>,
-    /// Whether Raft groups may have more voters than replicas, because `RAFTZ` could not be had before 2.15.
+    /// Whether Raft groups may have more voters than replicas, because `RAFTZ` was unavailable on servers
+    /// older than 2.15.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub voters_unchecked: bool,
 }
@@ -60,20 +61,21 @@ pub struct AssetImpact {
 #[schemars(rename = "AssetCounts")]
 #[non_exhaustive]
 pub struct ImpactCounts {
-    /// They have no quorum or no leader.
+    /// How many have no quorum or no leader.
     pub unavailable: u64,
-    /// They are degraded: they work, but a replica is broken, or the next failure would leave them without a quorum in sync.
+    /// How many are degraded: they work, but a replica is broken, or the next failure would leave them
+    /// without a quorum in sync.
     pub no_margin: u64,
 }
 
-/// A stream or a consumer that lacks replicas.
+/// A stream or consumer that is unavailable or degraded.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "HurtAsset")]
 #[non_exhaustive]
 pub struct AffectedAsset {
-    /// The id of its account: the name, or the public key under an operator.
+    /// The account ID: its name, or its public key in operator mode.
     pub account: String,
-    /// The name of the account, if that is not its id.
+    /// The name of the account, if that is not its ID.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub account_name: Option<String>,
     /// The stream.
@@ -81,23 +83,24 @@ pub struct AffectedAsset {
     /// The consumer; absent for the stream itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consumer: Option<String>,
-    /// How many replicas it has.
+    /// The number of replicas.
     pub replicas: u64,
-    /// How many of them are online.
+    /// The number of replicas that are online.
     pub online: u64,
-    /// How it is affected.
+    /// Whether the stream or consumer is unavailable or degraded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<Availability>,
-    /// What is wrong with it besides offline servers.
+    /// What is wrong with the stream or consumer besides offline servers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
 
-/// An account, a stream, or both; by default all. As JSON, it is a request on `<prefix>.impact`.
+/// Selects assets by account, stream or both; by default, all of them. This is the JSON payload of a request
+/// on `<prefix>.impact`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct AssetFilter {
-    /// Its id or its name.
+    /// The account's ID or name.
     account: Option<String>,
     stream: Option<String>,
 }
@@ -109,19 +112,19 @@ impl AssetFilter {
     }
 }
 
-/// The reports of the groups about which something is known, by group key.
+/// The asset reports of the groups that have an inventory, by group key.
 pub(crate) type AssetReports = BTreeMap<Name, AssetReport>;
 
 /// The state of the assets of one meta group in one epoch.
 #[derive(Clone, Debug)]
 pub(crate) struct AssetReport {
     pub(crate) impact: AssetImpact,
-    /// The answering peers that are not known to have caught up.
+    /// The responding peers that are not known to have caught up.
     pub(crate) catch_up: BTreeMap<PeerId, CatchUp>,
     pub(crate) online: BTreeSet<PeerId>,
     inventory: Inventory,
     labels: BTreeMap<PeerId, String>,
-    /// Whether assets may be named.
+    /// Whether the output may include the names of streams and consumers.
     names: bool,
 }
 
@@ -160,7 +163,8 @@ pub(crate) fn replicas_of(reports: &AssetReports, identity: &Identity) -> Replic
     }
 }
 
-/// Returns the peers that can serve their replicas: those that show life, or against which nothing speaks.
+/// Returns the peers that can serve their replicas: those with a sign of life, or with no evidence against
+/// them.
 fn online(group: &GroupView, findings: &[Finding], alerts: &AlertTable) -> BTreeSet<PeerId> {
     let is_suspect = |finding: &&Finding| {
         finding.verdict.is_bad()
@@ -170,7 +174,7 @@ fn online(group: &GroupView, findings: &[Finding], alerts: &AlertTable) -> BTree
     };
     let suspects: BTreeSet<PeerId> =
         check::peers_of(findings).filter(is_suspect).filter_map(|finding| finding.peer).collect();
-    // A peer that the meta leader no longer hears is offline, even if it answers us.
+    // A peer that the meta leader no longer hears from is offline, even if it responds to us.
     let is_confirmed = |finding: &&Finding| {
         let fires = || alerts.get(&Identity::of(finding)).is_some_and(|alert| alert.state == State::Firing);
         finding.verdict == Verdict::Fault || (finding.verdict == Verdict::Unknown && group.led && fires())
@@ -227,7 +231,7 @@ impl AssetReport {
         )
     }
 
-    /// Returns what a peer has to catch up after an outage. A loss from before that belongs to another one.
+    /// Returns a peer's catch-up state after an outage, without the message losses that predate the outage.
     pub(crate) fn catch_up_after(&self, peer: &PeerView, outage_began: Stamp) -> Option<CatchUp> {
         self.catch_up.get(&peer.id)?;
         CatchUp::pending(peer, &self.inventory, outage_began.wall_ns(), self.names)
@@ -273,7 +277,7 @@ impl AssetReport {
         }
     }
 
-    /// Returns all assets that are affected in this way, ordered by name.
+    /// Returns all assets that have the `wanted` availability, ordered by name.
     pub(crate) fn list(&self, wanted: Availability) -> Vec<AffectedAsset> {
         let mut assets = Vec::new();
         for (placement, availability) in self.affected().filter(|(_, availability)| *availability == wanted) {
@@ -283,7 +287,7 @@ impl AssetReport {
         assets
     }
 
-    /// Returns the servers that are online and gave no health check, each with the reason.
+    /// Returns the online servers whose health check could not be obtained, each with the reason.
     pub(crate) fn health_unchecked(&self) -> impl Iterator<Item = (PeerId, &str)> {
         let unchecked = self.inventory.health_unchecked.iter();
         unchecked.filter(|(peer, _)| self.online.contains(peer)).map(|(peer, why)| (*peer, why.as_str()))
@@ -304,7 +308,7 @@ impl AssetReport {
                 .any(|it| filter.has(&it.account, it.account_name.as_deref(), &it.stream))
     }
 
-    /// Returns what a removal of this peer would cost.
+    /// Describes the streams and consumers that removing this peer would lose.
     pub(crate) fn losses(&self, peer: PeerId) -> String {
         let known = self.inventory.hosts.get(&peer).is_some_and(|host| !host.outdated);
         let stranded = |placement: &&Placement| {
@@ -345,7 +349,7 @@ impl ImpactCounts {
 }
 
 impl AssetImpact {
-    /// Returns the numbers as a part of a sentence; `None` if nothing is known to be affected.
+    /// Returns the counts as a part of a sentence; `None` if nothing is known to be affected.
     pub(crate) fn description(&self) -> Option<String> {
         let Self { streams, consumers, .. } = self;
         let parts = [
@@ -359,7 +363,7 @@ impl AssetImpact {
 }
 
 impl AffectedAsset {
-    /// Whether it has no quorum or no leader. Otherwise it is degraded.
+    /// Whether the asset has no quorum or no leader. Otherwise it is degraded.
     pub fn is_unavailable(&self) -> bool {
         // Events up to 0.2.0 have no `state`, and only a lost quorum makes an asset unavailable there.
         self.state.map_or(self.online <= self.replicas / 2, |state| state == Availability::Unavailable)

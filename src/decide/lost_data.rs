@@ -13,9 +13,9 @@ use crate::observe::inventory::{Inventory, LOSS_SHOWN, LostStream, MessageLoss};
 /// A stream that has lost messages or is gone, or a consumer that is ahead of its stream.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct LostData {
-    /// The id of its account: the name, or the public key under an operator.
+    /// The account ID: its name, or its public key in operator mode.
     pub(crate) account: String,
-    /// The name of the account, if that is not its id.
+    /// The name of the account, if that is not its ID.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) account_name: Option<String>,
     pub(crate) stream: String,
@@ -25,16 +25,16 @@ pub(crate) struct LostData {
     pub(crate) reason: String,
 }
 
-/// Returns the losses that are still told, the oldest first.
+/// Returns the losses that are recent enough to report, oldest first.
 pub(crate) fn recent(inventory: &Inventory, now_ns: i64) -> impl Iterator<Item = &MessageLoss> {
     inventory.losses.iter().filter(move |loss| between(loss.found_ns, now_ns) < LOSS_SHOWN)
 }
 
-/// Returns what has happened to a stream.
+/// Describes how a stream lost its messages or disappeared.
 pub(crate) fn describe_lost_stream(stream: &LostStream) -> String {
     match stream.sequences {
         Some((before, after)) => {
-            // The stream may have taken more messages after the last inventory.
+            // "At least", because the stream may have stored more messages after the last inventory.
             format!("its last sequence fell from at least {} to {}", thousands(before), thousands(after))
         }
         None if stream.in_full_restart => {
@@ -63,7 +63,8 @@ pub(crate) fn list(inventory: &Inventory) -> Vec<LostData> {
         reason,
     };
     let streams = recent(inventory, inventory.taken_ns).flat_map(|loss| &loss.named).filter_map(|lost| {
-        // The inventory forgets the name of an account together with its last stream.
+        // The account's name is read from the saved label, because the inventory drops it along with the
+        // account's last stream.
         let (name, stream) = lost.label.rsplit_once('/')?;
         let account = lost.account.as_deref().unwrap_or(name);
         Some(LostData {

@@ -1,7 +1,7 @@
 //! Evaluates the checks against a view, and decides which alerts fire and resolve.
 //!
-//! `check` produces findings, `alert` tracks the lifecycle of each alert, `advice` says what to do about it, and
-//! `cadence` schedules the next poll. `stop_gate` implements `ok-to-stop`.
+//! `check` produces findings, `alert` tracks the lifecycle of each alert, `advice` says what to do about it,
+//! and `cadence` schedules the next poll. `stop_gate` implements `ok-to-stop`.
 
 pub mod advice;
 pub mod alert;

@@ -1,5 +1,5 @@
-//! The alerts of a running watcher, as commands use them. A single look cannot see what takes time to show,
-//! such as a crash loop.
+//! A running watcher's alerts, as CLI commands use them. A one-shot command cannot detect faults that only
+//! show over time, such as a crash loop.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +18,7 @@ pub(crate) struct OpenAlert {
     pub(crate) check: String,
     /// The key of the meta group.
     pub(crate) group: String,
-    /// The id of the peer; absent for a whole group.
+    /// The ID of the peer; absent for a whole group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) peer: Option<String>,
     pub(crate) name: String,
@@ -33,7 +33,7 @@ pub(crate) struct OpenAlert {
     pub(crate) explanation: AlertExplanation,
 }
 
-/// What the last epoch shows of an alert. Watchers up to 0.2.0 send none of it.
+/// An alert's summary, cause and advice as of the last epoch. Watchers up to 0.2.0 don't send these fields.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct AlertExplanation {
@@ -49,10 +49,11 @@ pub(crate) struct AlertExplanation {
     pub(crate) cause: Option<Cause>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) advice: Vec<Advice>,
-    /// The ids of the peers to which an alert about a whole group is due.
+    /// The IDs of the peers that are responsible for a group-level alert.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) peers: Vec<String>,
-    /// Whether offline peers may still serve the clients of another cluster. Watchers up to 0.7.0 do not send it.
+    /// Whether offline peers may still serve the clients of another cluster. Watchers up to 0.7.0 do not send
+    /// it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_impact_local: bool,
 }
@@ -72,7 +73,7 @@ impl OpenAlert {
         finding.check == self.check && finding.peer.as_ref().map(PeerId::as_str) == self.peer.as_deref()
     }
 
-    /// Returns one line for people, safe to print.
+    /// Returns a one-line summary, escaped for printing.
     pub(crate) fn summary(&self) -> String {
         let plain = || {
             let title = check::by_code(&self.check).map_or("an alert", |check| check.title);
@@ -83,7 +84,7 @@ impl OpenAlert {
         printable(&self.explanation.summary.clone().unwrap_or_else(plain)).into_owned()
     }
 
-    /// Returns the peers that it is about; none if it is about the group as such.
+    /// Returns the peers that the alert is about; empty if it concerns only the group as a whole.
     fn peers(&self) -> BTreeSet<PeerId> {
         self.peer.iter().chain(&self.explanation.peers).filter_map(|id| PeerId::parse(id)).collect()
     }
@@ -94,7 +95,7 @@ pub(crate) fn has_lost_quorum(alerts: &[OpenAlert], group: &str) -> bool {
     alerts.iter().any(|alert| alert.check == code::META_006 && alert.is_critical() && alert.group == group)
 }
 
-/// Returns the alerts that forbid these members of a group to stop. None forbids the stop that would mend it.
+/// Returns the alerts that block stopping these peers. An alert doesn't block the restart that would fix it.
 pub(crate) fn forbidding<'a>(
     alerts: &'a [OpenAlert],
     group: &GroupView,
@@ -106,7 +107,7 @@ pub(crate) fn forbidding<'a>(
     };
     let critical = || alerts.iter().filter(counts);
     let is_a_repair = critical().any(|alert| !alert.peers().is_disjoint(stopping));
-    // A member that does not answer is already missing from every quorum.
+    // A peer that does not respond is already missing from every quorum.
     let is_counted_on = |id: &PeerId| {
         !stopping.contains(id)
             && group.peer(*id).is_some_and(|peer| peer.member && peer.answer == Answer::Member)
@@ -114,11 +115,13 @@ pub(crate) fn forbidding<'a>(
     let forbids = |alert: &&OpenAlert| {
         let peers = alert.peers();
         match &alert.peer {
-            // Each server that cannot write needs a restart, and they get it one by one.
-            // It no longer names a server that has gone offline since, which has an alert of its own.
+            // Servers that cannot write are restarted one at a time, so META_107 allows any stop that is a
+            // repair. That includes a server that has since gone offline, which only its own alert still
+            // names.
             None if alert.check == "META_107" => !is_a_repair,
             None => peers.is_empty() || !peers.is_subset(stopping),
-            // Disks tend to fill on all servers at once, and one of them must be the first to get a larger one.
+            // Disks tend to fill on all servers at once, and one of them must be the first to get a larger
+            // one.
             Some(_) if is_a_repair && alert.check != code::META_001 => false,
             Some(_) => peers.iter().any(is_counted_on),
         }
@@ -135,7 +138,8 @@ mod tests {
     use crate::observe::asset_snapshot::fixture::FakeCluster;
     use crate::observe::view::{self, History};
 
-    /// Reads `CHECK/peer`, or `CHECK` and the peers to which it is due, as in `META_103+s2`.
+    /// Builds an alert from `CHECK/peer`, or a group-level alert with its responsible peers from text such as
+    /// `META_103+s2`.
     fn alert(text: &str) -> OpenAlert {
         let mut words = text.split(['/', '+']);
         let (check, peers) = (words.next(), words.map(PeerId::of_server).collect::<Vec<_>>());

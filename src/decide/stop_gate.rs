@@ -1,13 +1,17 @@
-//! Whether servers may stop. An OK means four things:
+//! The logic of `ok-to-stop`.
 //!
-//! 1. The servers that stay hear each other, can store messages, and keep a quorum in sync for the meta group and
-//!    for each asset of three or more replicas.
-//! 2. As far as counts can show, none of them lacks data that a stopping server holds.
-//! 3. They all answered at most 2 s before the OK, in every meta group.
-//! 4. No running watcher objects.
+//! Suppose that a rolling restart stops s2 while s1 is still catching up. Two of three servers are running,
+//! but an R3 stream has only one replica in sync. To prevent that, an OK means four things:
 //!
-//! [`EvidenceCollector`] says what to ask, and the shell or a simulation asks it. Its [`GateEvidence`] gives a
-//! [`GateDecision`], which names each kind of evidence with its age, or with the reason why it could not be seen.
+//! 1. The remaining servers can reach each other, can store messages, and keep a quorum in sync for the meta
+//!    group and for each asset with three or more replicas.
+//! 2. As far as message counts can show, none of them is missing data that a stopping server holds.
+//! 3. They all responded at most 2 s before the OK, in every meta group.
+//! 4. No running watcher has an alert that blocks the stop.
+//!
+//! [`EvidenceCollector`] chooses the requests, and the shell or a simulation sends them. The resulting
+//! [`GateEvidence`] yields a [`GateDecision`], which lists each kind of evidence with its age, or with the
+//! reason why it is missing.
 
 mod any;
 mod assets;
@@ -32,25 +36,25 @@ pub(crate) use evidence::{GateEvidence, WatcherResponse};
 use crate::base::name::{Name, PeerId, join_some, printable};
 use crate::observe::view::{ClusterView, GroupView, Part, PeerView};
 
-/// With fewer replicas, an asset loses its quorum with any of them.
+/// The smallest replica count at which an asset keeps its quorum when one replica stops.
 const REPLICATED: usize = 3;
 
-/// What is asked. As JSON, it is a request on `<prefix>.ok-to-stop`.
+/// The stop to evaluate. This is also the JSON payload of a request on `<prefix>.ok-to-stop`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct StopRequest {
     /// The names of the servers that would stop together.
     pub(crate) servers: Vec<String>,
-    /// Instead of `servers`: one server would stop, and it may be any member.
+    /// Whether to evaluate stopping any one peer, instead of `servers`.
     pub(crate) any: bool,
-    /// The key of their meta group. Without one, a name means every server that has it.
+    /// The key of the servers' meta group. If it is `None`, a name matches servers in every group.
     pub(crate) group: Option<String>,
-    /// Whether assets of one or two replicas block too, and the stop of a replica that has more messages than all
-    /// that stay.
+    /// Whether to also refuse for R1 and R2 assets, and if a stopping replica has more messages than every
+    /// remaining one.
     pub(crate) strict: bool,
-    /// Whether a stream or a consumer in memory blocks if all its replicas would stop.
+    /// Whether to refuse if all replicas of a stream or consumer with memory storage would stop.
     pub(crate) keep_messages: bool,
-    /// The accounts, and the streams as `ACCOUNT/STREAM`, that do not count.
+    /// The accounts, or streams as `ACCOUNT/STREAM`, that never block the stop.
     pub(crate) ignore: Vec<String>,
 }
 
@@ -59,7 +63,7 @@ impl StopRequest {
         self.servers.iter().map(|name| PeerId::of_server(name)).collect()
     }
 
-    /// Returns the meta groups to judge, or why a name cannot be placed.
+    /// Returns the meta groups to evaluate, or the reason why a server was not found in any.
     fn groups<'a>(&self, view: &'a ClusterView) -> Result<Vec<&'a GroupView>, String> {
         let is_meant = |group: &&GroupView| self.group.as_ref().is_none_or(|key| key == group.key.as_str());
         let meant = || view.groups.iter().filter(is_meant);
@@ -82,7 +86,8 @@ impl StopRequest {
             }
             let mut own: Vec<_> = meant().filter(|group| group.peer(id).is_some()).collect();
             if own.is_empty() && answers_as(Part::Disabled) {
-                // Only complete lists show that it is nobody's peer.
+                // A server with JetStream disabled may still be a peer. Only complete peer lists rule that
+                // out, so evaluate every group.
                 own.extend(meant());
             }
             if own.is_empty() {
@@ -102,8 +107,8 @@ impl StopRequest {
     }
 }
 
-/// Offers the full names that `given` is short for, or else lists the peers. A short name is never accepted, because
-/// it may be the full name of a server that did not respond.
+/// Offers the full names that `given` is short for, or else lists the peers. A short name is never accepted,
+/// because it may be the full name of a server that did not respond.
 fn suggest_names(given: &str, peers: BTreeSet<String>) -> String {
     let prefix = format!("{given}.");
     let full: Vec<String> = peers.iter().filter(|peer| peer.starts_with(&prefix)).cloned().collect();

@@ -1,7 +1,7 @@
-//! Lets a command tell an incident as the running watcher has paged it.
+//! Lets a CLI command report the same cause for an incident as the running watcher did.
 //!
-//! A command sees only the present. The routes of a frozen server time out, and then it looks like a crashed one; a
-//! server that was replaced looks like any other that is down. The watcher saw how it began.
+//! A command sees only the present. The routes of a frozen server time out, and then it looks like a crashed
+//! one; a server that was replaced looks like any other that is down. The watcher saw how the incident began.
 
 use std::collections::BTreeMap;
 
@@ -17,15 +17,15 @@ use crate::base::rules::{Basis, Rules};
 use crate::base::stamp::{Stamp, parse_wall_ns};
 use crate::observe::view::{Answer, ClusterView, GroupView, History};
 
-/// The explanations that have taken the place of a command's own.
+/// The watcher's explanations that have replaced the command's own.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WatcherExplanations(BTreeMap<Identity, AlertExplanation>);
 
 impl WatcherExplanations {
     pub(crate) const NONE: &Self = &Self(BTreeMap::new());
 
-    /// Gives each finding that a firing alert of the watcher is about the cause of that alert. A planned stop
-    /// stays a warning only for a command that `gives_grace`.
+    /// Copies the cause of each critical alert or planned stop from the watcher to the matching finding. A
+    /// planned stop stays a warning only if `gives_grace` is set.
     pub(crate) fn adopt(
         alerts: &[OpenAlert],
         view: &ClusterView,
@@ -51,24 +51,25 @@ impl WatcherExplanations {
         explanations
     }
 
-    /// Returns how the watcher explains a finding, if the finding has taken that over.
+    /// Returns the watcher's explanation of a finding, if it was adopted.
     pub(crate) fn of(&self, finding: &Finding) -> Option<&AlertExplanation> {
         self.0.get(&Identity::of(finding))
     }
 }
 
-/// Adds the peers that a watcher misses in a lost quorum, so that a command that starts then shows them too.
+/// Adds the peers that a watcher reports as offline during a lost quorum. Without a leader's peer list, a
+/// command would not know about them.
 pub(crate) fn add_missing_peers(alerts: &[OpenAlert], history: &mut History) {
     for alert in alerts.iter().filter(|it| it.check == code::META_001 && has_lost_quorum(alerts, &it.group)) {
         let Some(id) = alert.peer.as_deref().and_then(PeerId::parse) else { continue };
-        // An alert about a peer without a known name carries the id as its name.
+        // An alert about a peer without a known name carries the ID as its name.
         let name = (alert.name != id.as_str()).then(|| alert.name.as_str().into());
         history.add_member(&alert.group.as_str().into(), id, name);
     }
 }
 
-/// Returns a check result with the cause of an alert; `None` if the command knows better, or the watcher gave no
-/// cause.
+/// Returns a check result with the cause of an alert; `None` if the command has better evidence, or the
+/// watcher gave no cause.
 fn explained_by(
     alert: &OpenAlert,
     mut own: CheckResult,
@@ -89,7 +90,8 @@ fn explained_by(
         Verdict::Unknown => peer.map_or(group.authority.is_none(), |peer| peer.answer == Answer::None),
         Verdict::Clear | Verdict::Gone => false,
     };
-    // The watcher may lack the permission or the address to hear what a server says about itself.
+    // Prefer what a server reported to this command, because the watcher may not have the permission or the
+    // address to query it.
     let is_self_reported = matches!(
         own.probable_cause,
         Some(

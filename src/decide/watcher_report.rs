@@ -1,4 +1,5 @@
-//! What a running watcher tells a command, and which meta groups the command has missed according to that.
+//! The report that a running watcher sends to CLI commands, which also reveals the meta groups that a command
+//! could not reach.
 
 use std::collections::BTreeSet;
 
@@ -10,14 +11,15 @@ use crate::base::code;
 use crate::base::name::{Name, join_some};
 use crate::observe::view::{ClusterView, GroupView};
 
-/// The most groups that a watcher names.
+/// The maximum number of groups in a watcher's report.
 const GROUPS_MAX: usize = 1_000;
 
 /// The reply on `<prefix>.alerts`, as commands read it.
 #[derive(Clone, Debug, Default, Deserialize)]
 pub(crate) struct WatcherReport {
     pub(crate) alerts: Vec<OpenAlert>,
-    /// Watchers up to 0.5.0 do not send them, so only their alerts name groups.
+    /// The groups that the watcher knows. Watchers up to 0.5.0 omit this field, so only their alerts name
+    /// groups.
     #[serde(default)]
     pub(crate) groups: Vec<KnownGroup>,
 }
@@ -27,19 +29,21 @@ pub(crate) struct WatcherReport {
 pub(crate) struct KnownGroup {
     pub(crate) name: Name,
     pub(crate) domain: Name,
-    /// How many members answered its last epoch.
+    /// How many peers responded to the watcher's last poll.
     pub(crate) answering: u64,
-    /// Its servers, if none of them responded to the last poll. Watchers up to 0.8.0 do not send this.
+    /// The group's servers, if none of them responded to the last poll. Watchers up to 0.8.0 do not send
+    /// this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) unreachable: Option<Site>,
 }
 
-/// The meta groups that a watcher knows, and that have not answered a command.
+/// The meta groups that a watcher knows, but that did not respond to the command.
 #[derive(Debug)]
 pub(crate) struct UnreachableGroups {
     names: BTreeSet<Name>,
-    /// Whether the watcher can reach one of them, or pages for it. A page for a lost site doesn't count, because a
-    /// leaf site that is down for days must not block restarts in the hub.
+    /// Whether these groups prevent an OK, because the watcher can reach one of them or is paging for it. A
+    /// page for a lost site doesn't count, because a leaf site that is down for days must not block restarts
+    /// in the hub.
     pub(crate) forbids_ok: bool,
 }
 
@@ -66,10 +70,10 @@ impl WatcherReport {
             && self.unreachable().any(|(name, site)| name.as_str() == alert.group && !site.cluster_responds)
     }
 
-    /// Returns the groups that the view of a command lacks, if there are any.
+    /// Returns the groups that the watcher knows but that are missing from the command's view, if any.
     pub(crate) fn unreachable_in(&self, view: &ClusterView) -> Option<UnreachableGroups> {
-        // Groups that share a domain are named in the order in which they were heard, so a watcher may have
-        // another name for the same group.
+        // Groups that share a domain are named in the order in which they first responded, so a watcher may
+        // have another name for the same group.
         let has_another_name = |group: &KnownGroup| {
             let known = self.groups.iter().filter(|it| it.domain == group.domain && it.answering > 0);
             group.answering > 0

@@ -4,15 +4,15 @@
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-/// The longest text that is stored in the value itself, in bytes.
+/// The longest string that is stored inline, in bytes.
 const SHORT_MAX: usize = 22;
 
-/// A text that is cloned without an allocation, and ordered like a `str`.
+/// A string that is cloned without an allocation, and ordered like a `str`.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) enum SharedStr {
-    /// The text, filled up with zeros, and then its length.
+    /// The string padded with zeros, followed by its length in the last byte.
     Short([u8; SHORT_MAX + 1]),
-    /// A text that is longer than [`SHORT_MAX`].
+    /// A string that is longer than [`SHORT_MAX`].
     Long(Arc<str>),
 }
 
@@ -38,7 +38,7 @@ impl SharedStr {
 
     pub(super) fn as_str(&self) -> &str {
         match self {
-            // Only valid text is ever stored.
+            // The bytes were copied from a `str`, so they are valid UTF-8.
             Self::Short(_) => std::str::from_utf8(self.as_bytes()).unwrap_or_default(),
             Self::Long(text) => text,
         }

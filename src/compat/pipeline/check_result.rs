@@ -1,4 +1,5 @@
-//! Released functions that take or return a bare [`Finding`], where the program has a [`CheckResult`].
+//! Backward-compatible functions that take or return a public [`Finding`], where the program itself uses a
+//! [`CheckResult`].
 
 use sha2::{Digest, Sha256};
 
@@ -17,9 +18,9 @@ use crate::observe::view::{ClusterView, GroupView, History};
 use crate::publish::event::{self, EventContext, Explained, Outgoing};
 use crate::publish::system::looks_generated;
 
-/// The words by which a released finding of SERVER_019 is about memory.
+/// The text that identifies a SERVER_019 finding as being about memory storage.
 const MEMORY_MARKER: &str = "max_memory_store";
-/// The words by which a finding of META_006 names a partition as a possibility.
+/// The text that identifies a META_006 finding as a possible network partition.
 const PARTITION_MARKER: &str = "may have a quorum of their own";
 
 /// Returns the check result that a finding most likely came from.
@@ -51,7 +52,8 @@ fn check_result_of(finding: &Finding, group: Option<&GroupView>) -> CheckResult 
             }
             (_, kind, _) => ProbableCause::Plain(kind),
         });
-    // Only its words tell a restart or a removal from the one before.
+    // A public finding has no `occurrence`, so a hash of its text distinguishes successive restarts or
+    // removals.
     let is_change = matches!(finding.cause(), Some(CauseKind::Restarted | CauseKind::SizeDecreased));
     let hash = words.filter(|_| is_change).map(Sha256::digest);
     let occurrence = hash.and_then(|hash| Some(u64::from_le_bytes(*hash.first_chunk()?)));
@@ -69,11 +71,11 @@ pub(in crate::compat) fn check_results_of(findings: &[Finding], view: Option<&Cl
     check_results
 }
 
-/// Runs every chosen check on every group. If this watcher knows less about a cause than was announced
-/// before, the announced cause is kept.
+/// Runs every enabled check on every group. A previously published cause is kept if this watcher has less
+/// evidence about it.
 ///
-/// It has no history and no inventory, so it finds no crash loop, missing route, lost streams or stalled
-/// catch-up. [`crate::pipeline::Pipeline::step`] does.
+/// This function has no history or inventory, so it cannot detect crash loops, missing routes, lost streams
+/// or stalled catch-ups. Use [`crate::pipeline::Pipeline::step`] for those.
 pub fn evaluate(view: &ClusterView, rules: &Rules, known: KnownAlerts<'_>) -> Vec<Finding> {
     let (history, inventories) = (History::default(), Inventories::new());
     let context = Context::new(view, rules, known, &history, &inventories);
@@ -92,8 +94,8 @@ pub fn evaluate_after(
 }
 
 impl AlertTable {
-    /// Applies the findings of one epoch and returns the transitions. `about` describes the subject of a
-    /// finding.
+    /// Applies the findings of one epoch and returns the transitions. `about` describes the peer or group of
+    /// an alert.
     pub fn step(
         &mut self,
         findings: &[Finding],

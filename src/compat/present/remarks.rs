@@ -1,4 +1,5 @@
-//! Which groups a warning or a note is about. The public view holds them as plain text, so the text must tell.
+//! Infers which groups a warning or note is about from its text, because the public view stores remarks as
+//! plain strings.
 
 use std::collections::BTreeSet;
 
@@ -49,8 +50,8 @@ pub(super) fn warnings_of(view: &ClusterView) -> Remarks {
     remarks
 }
 
-/// Returns the groups that a remark names; failing that, those of the server ids in it; failing that, those of
-/// the peer names in it, which several groups may share. A remark about the whole system has none.
+/// Returns the groups that a remark names; failing that, those of the server IDs in it; failing that, those
+/// of the peer names in it, which several groups may share. A remark about the whole system has none.
 fn groups_of<'a>(remark: &str, view: &'a ClusterView) -> BTreeSet<&'a Name> {
     let names = |before: &str, name: &Name| {
         let is_whole = |(at, name): (usize, &str)| {

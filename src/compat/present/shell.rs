@@ -1,4 +1,4 @@
-//! Released items of the shell that take or return a bare [`Step`].
+//! Backward-compatible shell functions that take or return a public [`Step`].
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::pipeline::{EpochResult, Step};
 use crate::shell::nats::service::{Request, Requests};
 use crate::shell::one_shot::{FullObservation, Observation};
 
-/// Returns the outcome that a step most likely came from.
+/// Reconstructs an epoch result from its public `Step`, as far as possible.
 fn result_of(step: &Step) -> EpochResult {
     let check_results = Arc::new(check_results_of(&step.findings, Some(&step.view)));
     let (remarks, assets) = (warnings_of(&step.view), AssetReports::new());
@@ -27,14 +27,14 @@ fn result_of(step: &Step) -> EpochResult {
 }
 
 impl Requests {
-    /// Answers a request with `last`, the result of the last epoch if that is still current. Returns true if
-    /// the request needs a new epoch; it then waits until that ends. The number of waiting requests is
-    /// limited.
+    /// Responds to a request using `last`, the result of the last epoch if that is still current. Returns
+    /// true if the request needs a new epoch, in which case it waits in a bounded queue until that epoch
+    /// ends.
     pub fn take(&mut self, asked: Request, last: Option<&Step>, epochs: u64, alerts: &AlertTable) -> bool {
         self.receive(asked, last.map(result_of).as_ref(), epochs, alerts)
     }
 
-    /// Answers all requests that waited for an epoch.
+    /// Responds to all requests that were waiting for an epoch.
     pub fn epoch_ended(&mut self, step: &Step, epochs: u64, alerts: &AlertTable) {
         self.answer_waiting(&result_of(step), epochs, alerts);
     }
@@ -46,7 +46,7 @@ impl FullObservation {
     }
 }
 
-/// Runs everything in `path` through the pipeline. What cannot be read is reported to `complain`.
+/// Runs everything in `path` through the pipeline. Unreadable input is reported to `complain`.
 #[cfg(feature = "cli")]
 pub fn observe_file(
     path: &std::path::Path,

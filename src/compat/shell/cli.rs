@@ -1,4 +1,5 @@
-//! The released command line. It has the commands and flags that its public types can hold.
+//! The public command-line types, kept for backward compatibility. They don't include newer commands and
+//! flags.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -106,7 +107,7 @@ impl Command {
     }
 }
 
-/// Returns the command line of [`Cli`]. The program has further flags and commands.
+/// Returns the clap definition of [`Cli`]. The binary has additional flags and commands.
 pub fn command() -> clap::Command {
     cli::with_connection(Cli::command())
 }
@@ -181,6 +182,7 @@ mod tests {
         }
     }
 
+    /// A flag or command that the public types cannot represent must fail instead of being silently dropped.
     #[test]
     fn released_parser_rejects_newer_flags() {
         for (line, code) in [

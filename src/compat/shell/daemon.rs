@@ -1,13 +1,13 @@
-//! The released way to run a watcher.
+//! The backward-compatible entry point for running a watcher.
 
 use crate::shell::daemon::{RunConfig, RunOptions, watch};
 use crate::shell::failure::Failure;
 use crate::shell::nats::config::ConnectConfig;
 
-/// Watches until `shutdown` is ready. Fails when something that it needs cannot be used at the start (such as
-/// a file), or when a task that it needs ends early.
+/// Runs a watcher until `shutdown` completes. Fails if a required resource, such as a file, is unusable at
+/// startup, or if a required task exits early.
 ///
-/// Without a connection it waits for one, without a time limit.
+/// If NATS is unreachable, the watcher waits indefinitely for a connection.
 pub async fn run(
     config: &ConnectConfig,
     options: RunOptions,

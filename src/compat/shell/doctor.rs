@@ -1,4 +1,4 @@
-//! The released way to call the doctor.
+//! The backward-compatible entry point for `doctor`.
 
 use crate::shell::daemon::RunOptions;
 use crate::shell::doctor::examine_users;
@@ -9,7 +9,7 @@ use crate::tools::doctor::Item;
 /// Checks everything that `metawatch run` would use with these options. Reports each finding as soon as it is
 /// known.
 ///
-/// Fails if the watching connection cannot be made. Everything else is a finding.
+/// Fails only if the connection for polling cannot be opened. Every other problem is reported as a finding.
 pub async fn examine(
     config: &ConnectConfig,
     options: &RunOptions,

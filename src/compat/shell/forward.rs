@@ -1,4 +1,4 @@
-//! The released way to forward alerts: to Alertmanagers and plain webhooks.
+//! The backward-compatible entry points for forwarding alerts to Alertmanager and plain webhooks.
 
 use crate::shell::failure::Failure;
 use crate::shell::forward::{ForwardConfig, ForwardOptions, run, test};
@@ -20,7 +20,7 @@ pub async fn forward(
     run(config, &ForwardConfig::new(options), env, shutdown).await
 }
 
-/// Posts a test alert to every receiver. Returns the name of each, with its answer.
+/// Posts a test alert to every receiver. Returns the name of each, with its response.
 ///
 /// # Errors
 ///

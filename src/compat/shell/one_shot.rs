@@ -1,4 +1,4 @@
-//! The released ways to look at a cluster once.
+//! The backward-compatible entry points for a one-shot observation of a cluster.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 
@@ -8,7 +8,7 @@ use crate::shell::failure::Failure;
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::one_shot::{Observation, ObserveUntil, OneShotObserver, observe_within};
 
-/// Connects, looks at the cluster, and disconnects. Fails with the reason if nothing at all could be seen.
+/// Connects, polls the cluster, and disconnects. Fails with the reason if nothing could be observed.
 pub async fn observe(
     config: &ConnectConfig,
     settings: Settings,

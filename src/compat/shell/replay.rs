@@ -1,4 +1,4 @@
-//! The released way to replay a file.
+//! The backward-compatible entry point for replaying a recording.
 
 use std::path::Path;
 use std::time::Duration;

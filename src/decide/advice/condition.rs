@@ -1,17 +1,14 @@
-//! Advice on a member or a group that works, but not well.
+//! Advice for a peer or group that works but needs attention, for example because its storage is filling up.
 
 use super::{Advice, instruct, raft, rejoin, restart, run};
 use crate::base::name::printable;
 use crate::decide::check::CauseKind;
 
-/// Returns the advice for such a condition; `None` for any other cause. `name` is the name of the affected
-/// server, if there is one and its name is known.
+/// Returns the advice for a problem that leaves the peer or group working; `None` for any other cause. `name`
+/// is the name of the affected server, if there is one and its name is known.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the other causes are no such conditions")]
 pub(super) fn for_condition(cause: CauseKind, name: Option<&str>) -> Option<Vec<Advice>> {
     let shown = name.map_or_else(|| "the server".to_owned(), |name| printable(name).into_owned());
-    let storage = || {
-        run("see how much each server and each account stores", "nats server report jetstream --sort file")
-    };
     Some(match cause {
         CauseKind::LeaderFlapping => vec![
             instruct(
@@ -69,23 +66,31 @@ pub(super) fn for_condition(cause: CauseKind, name: Option<&str>) -> Option<Vec<
             )),
         ],
         CauseKind::ReservationFilling => vec![
-            storage(),
+            storage_report(),
             instruct(
                 "raise the limits of the streams that are nearly full, or reduce their retention. See \
                  `metawatch explain edit`",
             ),
         ],
-        CauseKind::StorageFilling => vec![
-            storage(),
-            instruct(
-                "delete data that is not needed, or lower the streams' limits (max_bytes, max_age). See \
-                 `metawatch explain edit`",
-            ),
-            instruct(format!(
-                "or give {shown} a larger disk and a higher max_file_store. The restart empties its R1 \
-                 memory streams, so first read `metawatch explain restart`"
-            )),
-        ],
+        CauseKind::StorageFilling => for_full_storage(&shown),
         _ => return None,
     })
+}
+
+fn for_full_storage(shown: &str) -> Vec<Advice> {
+    vec![
+        storage_report(),
+        instruct(
+            "delete data that is not needed, or lower the streams' limits (max_bytes, max_age). See \
+             `metawatch explain edit`",
+        ),
+        instruct(format!(
+            "or give {shown} a larger disk and a higher max_file_store. The restart empties its R1 \
+             memory streams, so first read `metawatch explain restart`"
+        )),
+    ]
+}
+
+fn storage_report() -> Advice {
+    run("see how much each server and each account stores", "nats server report jetstream --sort file")
 }

@@ -11,17 +11,16 @@ use crate::decide::check::unreachable::{may_work_elsewhere, names, silent};
 use crate::decide::diagnosis::{Diagnosis, DiagnosisKind};
 use crate::observe::view::{Answer, GroupView};
 
-/// The group that needs advice.
+/// The facts about a meta group that determine the advice.
 #[derive(Clone, Debug, Default)]
 pub struct GroupCase<'a> {
-    /// The names of the members that are missing according to us or to other members, as far as they are
-    /// known.
+    /// The names of the peers that metawatch or other peers report as missing, as far as they are known.
     pub missing: Vec<String>,
-    /// The members among them that answer that their JetStream is off.
+    /// The peers that respond but have JetStream disabled.
     pub off: Vec<String>,
-    /// The members among them that fell silent together, as in a network that was cut.
+    /// The peers that went silent at the same time, which suggests a network partition.
     pub together: Vec<String>,
-    /// What members answered to further questions.
+    /// The peers' responses to follow-up requests.
     pub diagnosis: &'a [Diagnosis],
 }
 
@@ -36,8 +35,8 @@ impl GroupCase<'_> {
         self.missing.is_empty() && self.off.is_empty() && self.is_diagnosed(DiagnosisKind::NeverHadLeader)
     }
 
-    /// Returns how to bring back the missing members. `back` creates the advice for those that do not answer.
-    /// `fallback` is used in place of their names if those are unknown.
+    /// Returns how to bring back the missing peers. `back` creates the advice for the peers that do not
+    /// respond. `fallback` is used in place of their names if those are unknown.
     pub(super) fn bring_back(&self, fallback: &str, back: impl Fn(&str) -> String) -> Vec<Advice> {
         let off = join_some(self.off.iter().cloned());
         let restart = (!off.is_empty()).then(|| {
@@ -52,8 +51,8 @@ impl GroupCase<'_> {
     }
 }
 
-/// Returns how to bring back members that do not answer. If several fell silent together, they may run, and only the
-/// side that metawatch sees has no quorum.
+/// Returns the advice for bringing back peers that don't respond. If several went silent together, they may
+/// still be running on the other side of a partition.
 fn for_missing_peers(case: &GroupCase<'_>) -> Vec<Advice> {
     let how = if case.together.is_empty() {
         "JetStream recovers by itself once a quorum is running"
@@ -65,7 +64,7 @@ fn for_missing_peers(case: &GroupCase<'_>) -> Vec<Advice> {
     back.into_iter().chain([list(), do_not_remove_peers(), rescue()]).collect()
 }
 
-/// Adds to the `steps` for a lost quorum that the silent members may have one of their own.
+/// Adds a step that checks for a network partition, if the silent peers could have a quorum of their own.
 pub(super) fn with_partition_step(group: &GroupView, mut steps: Vec<Advice>) -> Vec<Advice> {
     let Some(missing) = names(silent(group)).filter(|_| may_work_elsewhere(group)) else { return steps };
     let clusters = |is_silent: bool| -> BTreeSet<&Name> {
@@ -74,7 +73,8 @@ pub(super) fn with_partition_step(group: &GroupView, mut steps: Vec<Advice>) -> 
         members.map(|peer| &peer.cluster).collect()
     };
     let (theirs, ours) = (clusters(true), clusters(false));
-    // The cluster of a server that has never answered is not known. A server that is alone is rarely a whole cluster.
+    // The cluster of a server that has never responded is unknown. Another cluster is then suspected only if
+    // several servers respond, because a single server is rarely a whole cluster.
     let is_unknown = theirs.iter().any(|cluster| cluster.is_empty());
     let (place, step) = match (theirs.is_disjoint(&ours), is_unknown) {
         (true, false) => {
@@ -111,7 +111,7 @@ fn do_not_remove_peers() -> Advice {
     instruct("do not remove peers now. Without a quorum, a removal has no effect and makes recovery harder")
 }
 
-/// The last resort (nats-server, `server/raft.go`, `RescueQuorum`).
+/// Advises lowering the quorum as a last resort (nats-server, `server/raft.go`, `RescueQuorum`).
 fn rescue() -> Advice {
     run(
         "only if those servers are lost for good, lower the quorum for 5 minutes (nats-server 2.15 or \
@@ -122,7 +122,8 @@ fn rescue() -> Advice {
 }
 
 impl Advice {
-    /// Whether it lowers the quorum. The command may have got the flags of a login.
+    /// Whether this step lowers the quorum. Only the end of the command is compared, because connection flags
+    /// may have been inserted.
     pub(crate) fn is_rescue(&self) -> bool {
         self.command.as_ref().is_some_and(|command| command.ends_with(" server cluster rescue"))
     }
@@ -162,7 +163,7 @@ pub fn for_group(cause: CauseKind, case: &GroupCase<'_>) -> Vec<Advice> {
             back.into_iter().chain([do_not_remove_peers(), rescue()]).collect()
         }
         CauseKind::PartlyCutOff => {
-            // The others may well have a quorum, which a rescue would split.
+            // The unreachable peers may have a quorum, in which case a rescue would cause a split brain.
             let mut back = for_group(CauseKind::TooFewMembers, case);
             back.retain(|advice| !advice.is_rescue());
             check_own_routes().into_iter().chain(back).collect()
@@ -186,7 +187,7 @@ pub fn for_group(cause: CauseKind, case: &GroupCase<'_>) -> Vec<Advice> {
     }
 }
 
-/// Returns the advice for a group that probably works: only metawatch cannot hear its leader.
+/// Returns the advice for a group that probably works, but whose leader metawatch cannot reach.
 fn for_a_hidden_leader() -> Vec<Advice> {
     vec![
         instruct(
@@ -200,14 +201,14 @@ fn for_a_hidden_leader() -> Vec<Advice> {
     ]
 }
 
-/// Returns the advice for a group in which only the leader is left and cannot make decisions.
+/// Returns the advice for a group in which only the leader is left and cannot commit changes.
 fn for_a_lone_leader() -> Vec<Advice> {
     vec![
         instruct(
             "bring back the removed servers to restore JetStream. Follow `metawatch explain rejoin`, \
              because a plain restart deletes their streams",
         ),
-        // Measured on 2.12.8: it makes decisions alone, but its Raft starts only when it has a route
+        // Measured on 2.12.8: a lone leader can commit, but its Raft node starts only when it has a route
         // (`server/raft.go`, `run`).
         instruct(
             "if you want only one server in the group, restart it with nats-server 2.12.4 or later (or \
@@ -216,7 +217,8 @@ fn for_a_lone_leader() -> Vec<Advice> {
     ]
 }
 
-/// Returns the advice for a group without a leader although enough members answer, based on what they say.
+/// Returns the advice for a group without a leader although enough peers respond, based on their `RAFTZ`
+/// responses.
 fn without_a_leader(case: &GroupCase<'_>) -> Vec<Advice> {
     let first_start = instruct(
         "if the group is new, start all its servers, because each must have started once. First back up \
@@ -247,7 +249,7 @@ fn without_a_leader(case: &GroupCase<'_>) -> Vec<Advice> {
     ]
 }
 
-/// Returns the advice for members that name different leaders.
+/// Returns the advice for peers that name different leaders.
 pub fn for_disagreement() -> Vec<Advice> {
     vec![
         run("see which leader each peer follows", "nats server request raft --group _meta_"),

@@ -8,32 +8,32 @@ use crate::base::name::printable;
 use crate::decide::check::CauseKind;
 use crate::decide::diagnosis::{Diagnosis, DiagnosisKind};
 
-/// The peer that needs advice, and the facts that decide which advice is right.
+/// The facts about a peer that determine the advice.
 #[derive(Clone, Copy, Debug)]
 pub struct PeerCase<'a> {
-    /// Its name for people; `None` if it has never been known.
+    /// The server name; `None` if it has never been known.
     pub name: Option<&'a str>,
-    /// Its id.
+    /// The peer ID.
     pub id: &'a str,
-    /// Whether enough members are online to agree on a removal.
+    /// Whether enough peers are online to commit a removal.
     pub can_agree: bool,
-    /// A member of its group. A request sent to this member reaches only that group. `None` if there is no
-    /// other group.
+    /// A responding peer of the same group, through which to send a removal so that it reaches only that
+    /// group. `None` if there is no other group.
     pub through: Option<&'a str>,
-    /// Whether it answers metawatch as a member.
+    /// Whether the server responds to metawatch as a peer of the group.
     pub answers: bool,
-    /// Whether its JetStream has been off since it started.
+    /// Whether JetStream has been disabled since the server started.
     pub off_since_start: bool,
-    /// Whether it was removed from the group, according to the leader or to the peer itself.
+    /// Whether the peer was removed from the group, according to the leader or to the peer itself.
     pub removed: bool,
-    /// What servers answered to further questions about it.
+    /// The responses to follow-up requests about the peer.
     pub diagnosis: &'a [Diagnosis],
 }
 
-/// A [`PeerCase`] with what only the inventory knows.
+/// A [`PeerCase`] with additional information from the stream inventory.
 pub(super) struct PeerAdviceInput<'a> {
     pub(super) peer: &'a PeerCase<'a>,
-    /// What a removal would cost.
+    /// Describes the streams and consumers that removing the peer would lose.
     pub(super) losses: Option<&'a str>,
 }
 
@@ -53,7 +53,7 @@ impl PeerAdviceInput<'_> {
     fn check_health(&self) -> Option<Advice> {
         let name = shell_quoted(self.name?);
         let action = format!("check the JetStream health of {}", self.shown());
-        // Before 2.11.5 the full check can reset the Raft node of a stream.
+        // `--js-enabled` avoids the full health check, which can reset a stream's Raft node before 2.11.5.
         Some(run(action, format!("nats server request jetstream-health --js-enabled --name={name}")))
     }
 
@@ -80,7 +80,7 @@ impl PeerAdviceInput<'_> {
         instruct(format!("if not, enable JetStream in the configuration of {} and restart it", self.shown()))
     }
 
-    /// Advises to fix what switched JetStream off.
+    /// Advises fixing the problem that disabled JetStream.
     fn repair_jetstream(&self) -> [Advice; 2] {
         let shown = self.shown();
         [
@@ -92,7 +92,7 @@ impl PeerAdviceInput<'_> {
         ]
     }
 
-    /// Advises to start the server under its existing name. Under any other name it would be a new member.
+    /// Advises starting the server under its existing name. Under any other name it would be a new peer.
     fn start(&self) -> Advice {
         match self.name {
             Some(name) => instruct(format!(
@@ -106,7 +106,7 @@ impl PeerAdviceInput<'_> {
         }
     }
 
-    /// Advises to remove the peer under a condition.
+    /// Advises removing the peer if `condition` applies, and states what the removal costs.
     fn remove(&self, condition: &str) -> Advice {
         let cost = "Its R1 streams lose their messages permanently, and it cannot rejoin for 5 minutes";
         let care = "Read `metawatch explain remove` first, and remove one peer at a time";
@@ -121,7 +121,7 @@ impl PeerAdviceInput<'_> {
         let Some(member) = self.through.map(printable) else {
             return run(action, format!("nats server cluster peer-remove {}", shell_quoted(self.id)));
         };
-        // The CLI refuses to remove a peer while the leaders of two groups answer.
+        // The CLI refuses to remove a peer while the leaders of two groups respond.
         let body = serde_json::json!({"peer": "", "peer_id": self.id}).to_string();
         run(
             format!(
@@ -137,7 +137,8 @@ impl PeerAdviceInput<'_> {
     }
 }
 
-/// Returns the advice for a peer that is or may be offline. If a server said why, only that reason counts.
+/// Returns the advice for a peer that is or may be offline. A diagnosis that a server reported takes
+/// precedence over `cause`.
 pub fn for_peer(cause: CauseKind, case: &PeerCase<'_>) -> Vec<Advice> {
     advise(cause, &PeerAdviceInput { peer: case, losses: None })
 }
@@ -275,7 +276,7 @@ fn while_it_may_run(cause: CauseKind, input: &PeerAdviceInput<'_>) -> Vec<Advice
     }
 }
 
-/// Returns the advice that follows from a server's own answer.
+/// Returns the advice for a problem that a server reported in a follow-up response.
 fn by_diagnosis(input: &PeerAdviceInput<'_>) -> Option<Vec<Advice>> {
     let shown = input.shown();
     let kind = input.diagnosis.iter().find_map(|diagnosis| diagnosis.kind)?;
@@ -298,12 +299,12 @@ fn by_diagnosis(input: &PeerAdviceInput<'_>) -> Option<Vec<Advice>> {
             "the meta layer of {shown} has stopped. Look for a failed write in its log, repair its disk, \
              and restart it"
         ))],
-        // Statements about the group do not decide anything for one peer.
+        // These diagnoses describe the whole group, so they don't determine the advice for one peer.
         DiagnosisKind::Observer | DiagnosisKind::NeverHadLeader => return None,
     })
 }
 
-/// Returns the advice for a server whose JetStream is off and that has not said why yet.
+/// Returns the advice for a server with JetStream disabled that has not reported the reason yet.
 fn for_disabled(input: &PeerAdviceInput<'_>) -> Vec<Advice> {
     if input.removed {
         return vec![input.restart_after_removal()];

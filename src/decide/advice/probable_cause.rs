@@ -1,4 +1,4 @@
-//! Chooses the advice for a check result: by its probable cause, and by what servers answered to further questions.
+//! Chooses the advice for a check result from its probable cause and the responses to follow-up requests.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ use crate::decide::diagnosis::Diagnosis;
 use crate::observe::view::{Answer, ClusterView, GroupView, Part, PeerView, ServerView};
 use crate::observe::wire::has_rescue;
 
-/// What is known besides the check result itself.
+/// The inputs for choosing advice, besides the check result.
 #[derive(Clone, Copy)]
 pub(crate) struct AdviceContext<'a> {
     pub(crate) view: &'a ClusterView,
@@ -28,7 +28,7 @@ pub(crate) struct AdviceContext<'a> {
     pub(crate) findings: &'a [Finding],
     pub(crate) impact: Impact,
     pub(crate) diagnosis: &'a [Diagnosis],
-    /// What a removal of the peer would cost, if an inventory shows it.
+    /// Describes the streams and consumers that removing the peer would lose, if there is an inventory.
     pub(crate) losses: Option<&'a str>,
 }
 
@@ -45,7 +45,7 @@ fn on_any_version(check_result: &CheckResult, context: AdviceContext<'_>) -> Vec
     let probable_cause = check_result.probable_cause.unwrap_or(ProbableCause::Plain(CauseKind::Unknown));
     let peer = check_result.peer.and_then(|id| context.group.peer(id));
     let name = peer.map(PeerView::label).unwrap_or_default();
-    // What a peer says about itself comes first.
+    // A peer's own `HEALTHZ` diagnosis takes precedence over most inferred causes.
     let is_diagnosed =
         context.diagnosis.iter().any(|answer| answer.kind.is_some() && answer.asked == "HEALTHZ");
     let by_cause = || match peer {
@@ -54,7 +54,8 @@ fn on_any_version(check_result: &CheckResult, context: AdviceContext<'_>) -> Vec
     };
     match (&check_result.attribution, peer) {
         (Some(attribution), Some(_)) => return supercluster::for_peer(attribution, &name),
-        // If the silent members may have a quorum, the first suspect is our own side.
+        // If the silent peers may have a quorum, the watcher's own side is more likely to be cut off, so the
+        // other clusters are not blamed first.
         (Some(attribution), None) if !may_work_elsewhere(context.group) => {
             return [supercluster::for_clusters(attribution.names()), by_cause()].concat();
         }
@@ -80,7 +81,8 @@ fn on_any_version(check_result: &CheckResult, context: AdviceContext<'_>) -> Vec
         ],
         ProbableCause::CannotWrite => for_write_error(&name),
         ProbableCause::WithoutRoutes => for_lost_routes(&name),
-        // Its own "not current" would advise to wait, but the leader has waited long enough.
+        // The peer's own "not current" diagnosis would advise waiting, which is wrong once the fault is
+        // confirmed.
         ProbableCause::CutOffFromLeader if check_result.verdict == Verdict::Fault || !is_diagnosed => {
             for_lost_contact(&name)
         }
@@ -120,7 +122,7 @@ fn for_write_error(name: &str) -> Vec<Advice> {
         instruct(format!(
             "then restart {name}, because it never retries the write. That empties its R1 memory streams"
         )),
-        // No public cause leads a reader to this part of the runbook.
+        // No public `CauseKind` maps to this runbook section, so the advice has to name it.
         run_metawatch(
             "read the runbook",
             &format!("explain {} {}", code::META_001, ProbableCause::CANNOT_WRITE),
@@ -254,7 +256,8 @@ fn of_group(cause: CauseKind, context: AdviceContext<'_>) -> Vec<Advice> {
     for_stuck_election(cause, group, &case).unwrap_or_else(|| for_group(cause, &case))
 }
 
-/// Whether the server of a group with this name answers that its JetStream is off. It may have no domain then.
+/// Whether the group's server with this name reports JetStream as disabled. Such a server may report no
+/// domain.
 fn is_off(view: &ClusterView, group: &GroupView, name: &str) -> bool {
     [&group.domain, &Name::default()].into_iter().any(|domain| {
         let order = |server: &ServerView| (&server.domain, server.name.as_str()).cmp(&(domain, name));

@@ -52,7 +52,7 @@ pub(super) fn for_incomplete_replicas() -> Vec<Advice> {
     ]
 }
 
-/// Returns the advice for streams that ask for more replicas than servers were found for.
+/// Returns the advice for streams that have fewer assigned servers than configured replicas.
 pub(super) fn for_unassigned_replicas() -> Vec<Advice> {
     vec![
         run_metawatch("list the streams that have fewer servers than replicas", "impact"),
@@ -83,7 +83,7 @@ pub(super) fn for_lost_messages() -> Vec<Advice> {
     ]
 }
 
-/// Returns the advice for a member whose memory storage is nearly full.
+/// Returns the advice for a peer whose memory storage is nearly full.
 pub(super) fn for_full_memory(name: &str) -> Vec<Advice> {
     vec![
         run("see how much memory each server uses", "nats server report jetstream --sort mem"),
@@ -98,8 +98,8 @@ pub(super) fn for_full_memory(name: &str) -> Vec<Advice> {
     ]
 }
 
-/// Returns the advice for a group that has worked before and elects no leader although a quorum answers; `None`
-/// for any other.
+/// Returns the advice for a group that has worked before and elects no leader although a quorum responds;
+/// `None` for any other.
 pub(super) fn for_stuck_election(
     cause: CauseKind,
     group: &GroupView,
@@ -114,7 +114,8 @@ pub(super) fn for_stuck_election(
     }
     let mut advice = Vec::new();
     if group.size.is_some_and(|size| group.answering < size) {
-        // From 2.12 on, the vote of a server with an empty log counts only if all vote (`server/raft.go`).
+        // From 2.12 on, the vote of a server with an empty log counts only if all peers vote
+        // (`server/raft.go`).
         advice = case.bring_back("the missing servers", |who| {
             format!(
                 "start {who} with the old store directory. If any peer has lost its store, the election \

@@ -6,7 +6,7 @@ use crate::base::name::Name;
 use crate::decide::check::attribution::Attribution;
 use crate::decide::check::clusters;
 
-/// Returns the advice for the peer called `name`. The first step is about what has really failed.
+/// Returns the advice for the peer called `name`. The first step addresses the root cause.
 pub(super) fn for_peer(attribution: &Attribution, name: &str) -> Vec<Advice> {
     let mut steps = match attribution {
         Attribution::OwnCluster(_) | Attribution::Clusters(_) => {
@@ -36,7 +36,7 @@ pub(super) fn for_peer(attribution: &Attribution, name: &str) -> Vec<Advice> {
             ]
         }
     };
-    // No public cause leads to these sections of the runbook.
+    // No public `CauseKind` maps to these runbook sections, so the advice has to name them.
     steps.push(run_metawatch(
         "read the runbook",
         &format!("explain {} {}", code::META_001, attribution.topic()),

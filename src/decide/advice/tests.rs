@@ -177,6 +177,8 @@ fn leaderless_group_advice_by_cause() {
     assert!(alone.contains("needs no `cluster`") && !alone.contains("bring back"), "{alone}");
 }
 
+/// Restarting a removed server can delete its streams, so the advice is to copy its store or follow the
+/// rejoin procedure.
 #[test]
 fn removed_peer_with_jetstream_disabled() {
     let (missing, off) = (vec!["s2".to_owned()], vec!["s3".to_owned()]);

@@ -1,4 +1,8 @@
-//! Keeps the text of a firing alert in step with its attribution, which can change while the public cause stays.
+//! Updates a firing alert when its attribution (the root cause in a supercluster) changes.
+//!
+//! Suppose that cluster west goes down, and all its servers but one return. The public cause of that server's
+//! alert may stay the same, so without an update the alert would keep saying that the whole cluster is
+//! unreachable.
 
 use std::time::Duration;
 
@@ -8,8 +12,9 @@ use crate::decide::check::CheckResult;
 use crate::decide::check::attribution::Attribution;
 use crate::observe::view::History;
 
-/// A new attribution is announced once it has lasted this long. The servers of a cluster return a few polls apart,
-/// and a bystander just after the silent host, so an immediate update would blame a peer that is about to recover.
+/// A new attribution is published once it has lasted this long. The servers of a cluster return a few polls
+/// apart, and a bystander just after the silent host, so an immediate update would blame a peer that is about
+/// to recover.
 const SETTLED_MIN: Duration = Duration::from_secs(5);
 
 /// What the last event of an alert about a peer attributed the outage to.
@@ -28,7 +33,7 @@ impl AnnouncedAttribution {
         Self::new(result.attribution.clone().filter(|_| result.peer.is_some()))
     }
 
-    /// Takes in the result of an epoch. Returns whether the announced attribution needs an update.
+    /// Records an epoch's result, and returns whether the published attribution needs an update.
     pub(super) fn is_outdated_by(&mut self, result: &CheckResult, now: Stamp) -> bool {
         let differs = result.peer.is_some() && result.attribution != self.announced;
         self.outdated_since = differs.then(|| self.outdated_since.unwrap_or(now));
@@ -37,7 +42,8 @@ impl AnnouncedAttribution {
 }
 
 impl Alert {
-    /// Tells a watcher that starts during an outage in which cluster the peer is, because no server can.
+    /// Restores the peer's cluster from the saved attribution. A watcher that starts while that whole cluster
+    /// is down cannot learn it from any server.
     pub(crate) fn restore_cluster(&self, history: &mut History) {
         if let (Some(Attribution::OwnCluster(cluster)), Some(peer), true) =
             (&self.attribution.announced, self.identity.peer, self.is_open())

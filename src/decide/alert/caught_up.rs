@@ -1,5 +1,7 @@
-//! An alert resolves when its peer is back in the meta group, and the peer's replicas may still be behind then. The
-//! event says so, and that must not stay the last word: one more `resolved` follows when they have caught up.
+//! Publishes a second `resolved` event when a recovered peer's replicas have caught up.
+//!
+//! An alert resolves as soon as its peer rejoins the meta group, so the event may say "s3 is catching up".
+//! Without a second event, the operator would never learn that the catch-up has finished.
 
 use std::time::Duration;
 
@@ -9,15 +11,16 @@ use crate::base::stamp::Stamp;
 use crate::decide::check::{self, Finding, Verdict};
 use crate::observe::view::ClusterView;
 
-/// How long an alert waits for the replicas. Long before that, META_106 or META_107 has said what holds them up.
+/// How long a resolved alert waits for the replicas to catch up. META_106 or META_107 reports a stuck replica
+/// long before that.
 const AWAITED_MAX: Duration = Duration::from_secs(86_400);
 
 /// The state of the replicas on a peer that is back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReplicaProgress {
-    /// There is no inventory of its group.
+    /// The state is unknown, for example because the peer's group has no inventory.
     Unknown,
-    /// They are behind, missing, or not listed yet.
+    /// Replicas are behind, missing, or not listed yet.
     Pending,
     InSync,
     /// Nothing is left to catch up, but messages are lost. META_109 names the streams.
@@ -25,14 +28,15 @@ pub(crate) enum ReplicaProgress {
 }
 
 impl Alert {
-    /// Returns when it was resolved, if its replicas had not caught up then.
+    /// Returns when the alert was resolved, if the peer's replicas had not caught up by then.
     pub(crate) fn recovered_at(&self) -> Option<Stamp> {
         self.awaits_replicas.then_some(self.last_event_at)
     }
 }
 
 impl AlertTable {
-    /// Remembers the recoveries among these transitions whose replicas are pending.
+    /// Marks the alerts that recovered in these transitions while their peer's replicas are still catching
+    /// up.
     pub(crate) fn await_replicas(
         &mut self,
         transitions: &[Transition],
@@ -46,8 +50,8 @@ impl AlertTable {
         }
     }
 
-    /// Returns a transition for each peer that has caught up since its recovery. Call this before [`Self::apply`],
-    /// which then forgets the alerts that wait no longer.
+    /// Returns a transition for each peer that has caught up since its recovery. Call this before
+    /// [`Self::apply`], which then drops the alerts that are no longer waiting.
     pub(crate) fn caught_up(
         &mut self,
         view: &ClusterView,
@@ -59,12 +63,13 @@ impl AlertTable {
             let identity = &alert.identity;
             let finding = check::position(findings, &identity.group, |it| Identity::of(it) == *identity);
             let verdict = finding.map_or(Verdict::Unknown, |index| findings[index].verdict);
-            // A leader that is cut off calls itself well, while the majority may have reopened this incident.
+            // Require a quorum, because a partitioned leader looks healthy from its own side, while a watcher
+            // on the majority side may have reopened this incident.
             let has_quorum =
                 view.group(&identity.group).is_some_and(|group| group.led && !group.quorum_gone());
             alert.awaits_replicas = match (verdict, replicas(identity)) {
                 (Verdict::Clear, ReplicaProgress::InSync | ReplicaProgress::Lost) if has_quorum => {
-                    // `last_event_at` stays, because the flap window counts from the recovery.
+                    // `last_event_at` is left unchanged, because the flap window counts from the recovery.
                     alert.sequence = alert.sequence.saturating_add(1);
                     transitions.push(Transition { alert: alert.clone(), reason: Reason::Recovered, finding });
                     false

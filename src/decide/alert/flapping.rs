@@ -1,7 +1,10 @@
-//! A link that comes and goes would page at each cut. So an alert that pages for the second time in its incident stays
-//! open until its subject has been well for a while.
+//! Delays the resolution of a flapping alert.
 //!
-//! A server that was restarted does not wait. That is how faults are repaired, and repeated crashes are a crash loop.
+//! A network link that fails every 20 seconds would page at every failure. So an alert that pages for the
+//! second time in one incident stays open until its peer or group has been healthy for a while.
+//!
+//! The delay doesn't apply after a restart, because restarting is how faults are repaired, and META_103
+//! covers repeated crashes.
 
 use std::time::Duration;
 
@@ -11,16 +14,18 @@ use crate::base::stamp::Stamp;
 use crate::decide::check::{CauseKind, Finding, Severity};
 use crate::observe::view::{GroupView, History};
 
-/// How long the subject must be well. Every page should end within a minute, also if a takeover starts this again.
+/// How long the peer or group of a flapping alert must stay healthy. The alert should resolve within a
+/// minute, even if a takeover restarts this timer.
 const HEALTHY_MIN: Duration = Duration::from_secs(30);
 
 impl Alert {
-    /// Whether it pages by itself, or did until it was resolved.
+    /// Whether the alert pages (or did, if resolved): it is critical and not part of a lost quorum's
+    /// incident.
     pub(super) fn has_own_page(&self) -> bool {
         self.severity() == Severity::Critical && self.quorum_incident().is_none()
     }
 
-    /// Returns since when its subject was well, if it was resolved only after that had lasted.
+    /// Returns when the peer or group became healthy, if the resolution was delayed because of flapping.
     pub(crate) fn settled_since(&self) -> Option<Stamp> {
         self.healthy_since.filter(|_| !self.is_open() && self.has_settled(self.last_event_at))
     }
@@ -31,7 +36,7 @@ impl Alert {
 }
 
 impl AlertTable {
-    /// Whether the alert about this finding must wait until its subject has settled.
+    /// Whether the alert of this finding is flapping, so that its resolution must wait for [`HEALTHY_MIN`].
     pub(crate) fn is_flapping(&self, finding: &Finding, group: &GroupView, history: &History) -> bool {
         let Some(alert) = self.get(&Identity::of(finding)) else { return false };
         let was_stopped = alert.announced_causes.iter().any(|(_, cause)| *cause == Some(CauseKind::Stopping));

@@ -13,7 +13,7 @@ use crate::decide::check::{
     CauseKind, CheckResult, Finding, Grounds, ProbableCause, Severity, Verdict, Witness,
 };
 
-/// Why a fault is worth an event.
+/// Why a confirmed fault needs a new event.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum EventTrigger {
     Confirmed,
@@ -26,7 +26,8 @@ enum EventTrigger {
     NowReported,
 }
 
-/// The only announced cause while a peer runs between two crashes. No fault is without grounds.
+/// The marker in `announced_causes` for a peer that is running between two crashes. It cannot be confused
+/// with a fault, because every fault has a basis.
 const RUNS_AGAIN: (Option<Grounds>, Option<CauseKind>) = (None, Some(CauseKind::Restarted));
 
 impl Alert {
@@ -69,9 +70,10 @@ impl Alert {
         }
     }
 
-    /// Counts one more event of the incident and returns it.
+    /// Assigns the incident's next sequence number, and returns the transition to publish.
     pub(super) fn transition(&mut self, reason: Reason, finding: Option<usize>, now: Stamp) -> Transition {
-        // The same end keeps its id, so it is news only to subscribers that missed it.
+        // A resolution that was already published keeps its event ID, so that subscribers can drop the
+        // duplicate.
         if !std::mem::take(&mut self.resolution_published) || self.is_open() {
             self.sequence = self.sequence.saturating_add(1);
         }
@@ -92,23 +94,24 @@ impl Alert {
             self.resolution_published = false;
         }
         self.drop_outdated_diagnosis(result);
-        // Subscribers end a page only at a `resolved`, so a critical alert never turns into a warning. It ends, and
-        // the fault that is left reopens it.
+        // Subscribers close a page only on a `resolved` event, so a critical alert is never downgraded in
+        // place. It resolves, and the remaining fault reopens it as a warning.
         let is_no_longer_critical =
             result.rules_out_critical && self.is_open() && self.severity() == Severity::Critical;
         let verdict = if is_no_longer_critical { Verdict::Clear } else { result.verdict };
         self.clear_epochs = if verdict == Verdict::Clear { self.clear_epochs.saturating_add(1) } else { 0 };
-        // A lost reply does not start this time again, or a lossy network would keep the alert open for good.
+        // An `Unknown` verdict doesn't restart this timer, or lost replies could keep the alert open forever.
         self.healthy_since =
             self.healthy_since.or((verdict == Verdict::Clear).then_some(now)).filter(|_| !verdict.is_bad());
         match verdict {
             Verdict::Unknown => None,
             Verdict::Clear if self.clear_epochs < rules.resolve_after => None,
-            // A leader that is cut off calls itself well, while it is offline for the majority.
+            // A partitioned leader looks healthy from its own side, although it is offline for the majority.
             Verdict::Clear if result.lacks_quorum && result.peer.is_some() && self.has_own_page() => None,
             Verdict::Clear if result.is_flapping && !self.has_settled(now) => None,
             Verdict::Clear | Verdict::Gone => {
-                // Any other alert has stayed open for want of evidence, so its outage ends only now.
+                // Only a flapping alert dates its recovery back. Any other alert stayed open because evidence
+                // was missing, so its outage counts until now.
                 self.healthy_since.take_if(|_| !result.is_flapping);
                 self.resolve(verdict)
             }
@@ -117,11 +120,11 @@ impl Alert {
         }
     }
 
-    /// Drops what a peer said about itself when it has fallen silent, because it may have crashed or been
-    /// restarted since. It is asked again once it answers.
+    /// Drops a peer's `HEALTHZ` diagnosis when the peer goes silent, because it may have crashed or restarted
+    /// since. The request is repeated once the peer responds again.
     fn drop_outdated_diagnosis(&mut self, finding: &Finding) {
         let cause = finding.cause();
-        // Such a peer still answers other questions.
+        // With these causes, the peer still responds to requests other than `JSZ`.
         let responds = matches!(cause, Some(CauseKind::MonitoringStuck | CauseKind::FlagContradicted));
         let count = self.diagnosis.len();
         if finding.problem.witnesses.contains(&Witness::Silence) && !responds {
@@ -132,7 +135,7 @@ impl Alert {
         }
     }
 
-    /// A firing alert is repeated if its last event is old enough, but not while it is about to end.
+    /// A firing alert is repeated if its last event is old enough, but not while it is about to resolve.
     pub(super) fn remind(&self, now: Stamp, rules: &AlertRules) -> Option<Reason> {
         let firing = self.state == State::Firing && self.verdict != Verdict::Clear;
         let due = firing && now.since(self.last_event_at) >= rules.remind;
@@ -173,7 +176,7 @@ impl Alert {
         Some(Reason::Suspected)
     }
 
-    /// Whether the last event said that the peer runs again.
+    /// Whether the last event reported that the peer is running again during a crash loop.
     pub(super) fn runs_again(&self) -> bool {
         self.announced_causes.last() == Some(&RUNS_AGAIN)
     }
@@ -202,7 +205,7 @@ impl Alert {
         })
     }
 
-    /// Returns why a fault is worth an event. The first question that applies decides.
+    /// Returns why a confirmed fault needs a new event, if it does. The first matching arm wins.
     fn trigger(&self, finding: &Finding, again: bool, is_outdated: bool) -> Option<EventTrigger> {
         let (grounds, cause, announced) = (finding.problem.grounds, finding.cause(), &self.announced_causes);
         match cause {
@@ -213,18 +216,19 @@ impl Alert {
             _ if again => Some(EventTrigger::HappenedAgain),
             _ if is_outdated => Some(EventTrigger::OtherAttribution),
             _ if announced.contains(&(grounds, cause)) => None,
-            // The outcome of the election is the news.
+            // Wait for the outcome of the election instead of publishing this transient cause.
             Some(CauseKind::ElectionUnderWay) => None,
             None | Some(CauseKind::Unknown) => Some(EventTrigger::Unexplained),
             _ if announced.iter().all(|(_, earlier)| *earlier != cause) => Some(EventTrigger::OtherCause),
-            // It is no news that the servers' own report is missing this time, or that a leader notices what it
-            // has lost.
+            // Only the basis has changed. That needs an event if the servers now flag the peer themselves,
+            // but not if their flag disappears or a leader merely notices its lost quorum.
             _ => (grounds == Some(Grounds::Reported) && finding.peer.is_some())
                 .then_some(EventTrigger::NowReported),
         }
     }
 
-    /// Whether a restart or a removal has followed the last one. After a takeover, the first is only remembered.
+    /// Whether there has been another restart, removal or similar change since the last result. The first
+    /// occurrence after a takeover is only recorded, because there is nothing to compare it with.
     fn has_happened_again(&mut self, result: &CheckResult) -> bool {
         let Some(occurrence) = result.occurrence else { return false };
         self.last_change.replace(occurrence).is_some_and(|before| before != occurrence)
@@ -245,8 +249,8 @@ impl Alert {
     }
 }
 
-/// Returns an incident id of 22 letters and digits. Two watchers that saw the same beginning compute the same
-/// id.
+/// Returns an incident ID of 22 letters and digits. Two watchers that saw the same start time compute the
+/// same ID.
 fn incident_id(identity: &Identity, since: Stamp) -> String {
     let mut hash = Sha256::new();
     hash.update(identity.check);

@@ -1,9 +1,9 @@
-//! Limits on the changes of one epoch and on the number of alerts.
+//! Limits the number of alerts, and the number of transitions per epoch.
 //!
-//! Any user of the system account can answer like a server and invent groups by the thousand. A flood of
-//! false faults or a full table must not suppress the fault of a real group. So groups that have been known
-//! for long come first, the groups take turns, and if the table is full, the group with the most alerts gives
-//! one up. In all of this, a warning gives way to a critical alert.
+//! Any user of the system account can reply like a server and invent thousands of failing groups. That flood
+//! must not suppress the alert of a real group. So long-known groups are handled first, groups take turns,
+//! and a full table evicts an alert of the group that has the most. Critical alerts always have priority over
+//! warnings.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,16 +17,15 @@ use crate::decide::check::{Finding, Severity, Verdict};
 /// One epoch causes at most this many transitions; the others follow in the next epoch. This keeps an epoch
 /// short, whatever is reported.
 pub(super) const TRANSITIONS_MAX: usize = 256;
-/// At most this many of them come from findings. The rest is reserved for alerts that nothing shows any more,
-/// so that a flood of findings cannot delay their end. Displacing an alert to make room for another one also
-/// uses the reserve.
+/// At most this many of an epoch's transitions come from findings. The rest of [`TRANSITIONS_MAX`] is
+/// reserved for expired and evicted alerts, so that a flood of findings cannot delay their resolutions.
 pub(super) const FINDING_TRANSITIONS_MAX: usize = TRANSITIONS_MAX - 64;
 /// A group that has been seen for this long has priority over newer ones.
 const KNOWN_AFTER: Duration = Duration::from_secs(600);
 /// At most this many groups are remembered, and the newest are dropped first. The view has at most as many.
 const GROUPS_MAX: usize = 8_192;
 
-/// The groups that findings were about.
+/// Per-group bookkeeping for sharing the alert table and the transition limit fairly.
 #[derive(Clone, Debug, Default)]
 pub(super) struct GroupShares {
     shares: BTreeMap<Name, GroupShare>,
@@ -36,12 +35,12 @@ pub(super) struct GroupShares {
 struct GroupShare {
     first: Stamp,
     last: Stamp,
-    /// When a transition of one of its alerts was last published.
+    /// When a transition of one of the group's alerts was last published.
     served: Option<Stamp>,
-    /// When one of its alerts was last displaced.
+    /// When one of the group's alerts was last evicted from a full table.
     displaced: Option<Stamp>,
     alerts: usize,
-    /// How many of them are resolved, or only warnings.
+    /// How many of the group's alerts are resolved or only warnings.
     minor: usize,
 }
 
@@ -56,7 +55,7 @@ fn is_critical(finding: &Finding) -> bool {
 }
 
 impl Alert {
-    /// Whether it is resolved, or only a warning.
+    /// Whether the alert is resolved or only a warning, and so is evicted first.
     fn is_minor(&self) -> bool {
         !self.is_open() || self.severity() < Severity::Critical
     }
@@ -89,9 +88,9 @@ impl GroupShares {
         self.shares.entry(group.clone()).or_insert(GroupShare::new(now))
     }
 
-    /// Records that an alert about this group is opened, for a condition that has existed `since` then.
-    /// Returns the start time to use for the incident. It is later than `since` if an alert was displaced:
-    /// the displaced incident has ended for subscribers, so its return must be a new one.
+    /// Counts a new alert for this group, and returns the incident's start time. That is `since`, or the time
+    /// of the group's last eviction if that is later: subscribers saw the evicted incident resolve, so it
+    /// must return with a new ID.
     pub(super) fn opened(&mut self, group: &Name, since: Stamp, now: Stamp) -> Stamp {
         let share = self.count(group, now);
         share.alerts += 1;
@@ -103,9 +102,9 @@ impl GroupShares {
         self.count(group, now).served = Some(now);
     }
 
-    /// Returns the indices of the findings that matter, in the order in which to process them. If there are few,
-    /// that is their own order. Otherwise warnings come last, groups known for long come first, then the groups
-    /// take turns, and those that have waited longest go first.
+    /// Returns the indices of the findings for which `matters` holds, in processing order. If all findings
+    /// fit within the transition limit, their order is kept. Otherwise warnings come last, long-known groups
+    /// come first, and groups take turns, starting with the one that has waited longest.
     pub(super) fn order(
         &self,
         findings: &[Finding],
@@ -132,9 +131,9 @@ impl GroupShares {
         order.into_iter().map(|(_, index)| index).collect()
     }
 
-    /// Returns the alert to remove from a full table to make room for one about `group`, if any. It belongs
-    /// to the group with the most alerts, or to the newest of several such groups. Resolved alerts go first.
-    /// A critical alert goes only for a `critical` one, and only if all are critical.
+    /// Chooses the alert to evict from a full table to make room for an alert about `group`, if any. It
+    /// belongs to the group with the most alerts, or to the newest such group. Resolved alerts are evicted
+    /// first. A critical alert is evicted only if the new alert is `critical` and so are all others.
     pub(super) fn displaced(
         &mut self,
         group: &Name,
@@ -162,8 +161,8 @@ impl GroupShares {
 }
 
 impl AlertTable {
-    /// Adds an alert to the table. If the table is full, it may displace another alert, whose end is
-    /// returned.
+    /// Adds an alert to the table. If that evicts an open alert from a full table, returns the evicted
+    /// alert's resolution.
     pub(super) fn open(
         &mut self,
         identity: &Identity,
@@ -189,7 +188,8 @@ impl AlertTable {
         resolution
     }
 
-    /// Ends the alerts that nothing shows any more. Those over the limit of this epoch end in the next one.
+    /// Expires the alerts whose group was superseded, or that have had no finding for [`UNSHOWN_MAX`]. Alerts
+    /// beyond this epoch's transition limit expire in the next epoch.
     pub(super) fn forget(&mut self, now: Stamp, shown: EpochCoverage<'_>, transitions: &mut Vec<Transition>) {
         for alert in self.alerts.values_mut().filter(|alert| alert.is_open()) {
             if shown.superseded.contains(&alert.identity.group) || now.since(alert.shown) >= UNSHOWN_MAX {
@@ -198,7 +198,8 @@ impl AlertTable {
                     transitions.push(alert.transition(Reason::Forgotten, None, now));
                 }
             } else if !shown.whole {
-                // If the epoch saw nothing, that is no evidence of absence.
+                // An empty or incomplete epoch doesn't prove that the peer or group is gone, so restart the
+                // expiry timer.
                 alert.shown = alert.shown.max(now);
             }
         }

@@ -1,7 +1,9 @@
-//! Planned stops: for a grace period, a peer that announced its stop is only a warning.
+//! Keeps a rolling restart from paging once per server: during a grace period, the alert of a peer that
+//! announced its stop is only a warning.
 //!
-//! The alert is the only memory: a META_001 that fires as a warning is a planned stop, and its grace counts
-//! from the alert's beginning. Both are replicated, so a takeover neither ends nor extends the grace.
+//! There is no separate state. A META_001 alert that fires as a warning is a planned stop, and its grace
+//! period counts from the alert's start. Alerts are replicated, so a takeover neither ends nor extends the
+//! grace period.
 
 use std::time::Duration;
 
@@ -14,7 +16,7 @@ use crate::decide::check::{
 };
 use crate::observe::view::{Answer, GroupView, History, PeerView, Route};
 
-/// A server's last answer can arrive this long after its announcement.
+/// A server's last response can arrive this long after it announced its stop.
 const LAST_RESPONSE_MAX: Duration = Duration::from_secs(1);
 
 impl Alert {
@@ -26,7 +28,8 @@ impl Alert {
 }
 
 impl AlertTable {
-    /// Finds the planned stops among the check results about a group, and lowers those in their grace to warnings.
+    /// Finds the planned stops among a group's check results, and lowers them to warnings during their grace
+    /// period.
     pub(crate) fn grant_grace(
         &self,
         grace: Duration,
@@ -47,8 +50,8 @@ impl AlertTable {
         }
     }
 
-    /// Makes planned stops critical whose grace has ended in an epoch that could not confirm the fault, such
-    /// as one without a leader or a connection.
+    /// Escalates planned stops whose grace period is over, even if this epoch could not confirm the fault,
+    /// for example because there is no leader or no connection.
     pub(crate) fn end_grace(
         &mut self,
         grace: Duration,
@@ -106,7 +109,8 @@ impl AlertTable {
         results: &[CheckResult],
     ) -> PlannedStop {
         let mut faults = results.iter().filter(|result| result.verdict == Verdict::Fault);
-        // The last server of a roll may answer again before the leader's list says so.
+        // In a rolling restart, the previous server may respond again before the leader lists it as online.
+        // It doesn't count as a second offline peer.
         let is_second = |other: &&CheckResult| {
             other.check == code::META_001
                 && other.peer != Some(stop.peer.id)
@@ -127,7 +131,7 @@ impl AlertTable {
 }
 
 fn headline(state: PlannedStop, stop: &AnnouncedStop<'_>, check_result: &CheckResult) -> String {
-    // A server that answers again, or is overdue, may be offline for another reason by now.
+    // A server that responds again, or is overdue, may be offline for another reason by now.
     let has_other_cause = check_result.cause().is_some_and(|cause| match state {
         _ if cause == CauseKind::Stopping => false,
         PlannedStop::Overdue(_) => true,
@@ -161,7 +165,7 @@ struct AnnouncedStop<'a> {
     history: &'a History,
     peer: &'a PeerView,
     since: Stamp,
-    /// Its alert as of the last epoch, once that is a planned stop.
+    /// The peer's alert as of the last epoch, if that is already a planned stop.
     planned: Option<&'a Alert>,
     is_fault: bool,
     is_lame_duck: bool,
@@ -177,16 +181,18 @@ impl AnnouncedStop<'_> {
         self.history.restarts(self.group).is_some_and(|all| all.announced.are_repeated(self.group, self.peer))
     }
 
-    /// Whether it ran again after its announcement, and is gone without a new one.
+    /// Whether the server restarted after its announced stop, and then went down again without an
+    /// announcement.
     fn has_crashed(&self) -> bool {
         let routes = &self.peer.symptoms.routes;
         let has_no_routes = !routes.is_empty() && routes.values().all(|route| *route == Route::Lost);
-        // The leader clears the flag when the server opens a route. It must be clear for the second epoch,
-        // because list and routes are not read at the same moment.
+        // The leader clears the `offline` flag when the server opens a route. The flag must be clear in two
+        // epochs, because the peer list and the routes are not read at the same moment.
         let is_unflagged = self.peer.row.as_ref().is_some_and(|row| !row.offline)
             && self.planned.is_none_or(|alert| alert.grounds != Some(Grounds::Reported));
-        // The time of an answer that another watcher heard is only known roughly, so it proves no new run.
-        // The first run that we hear may be the one in lame duck mode. That one leaves its flag behind.
+        // A restart is proven by a new server ID, because the time of a response that another watcher
+        // received is only approximate. While the peer is still flagged, the first ID that we see may belong
+        // to the process in lame duck mode, so the ID must have changed.
         let new_run = if self.peer.symptoms.flagged {
             self.history.restarted_at(self.group, self.peer.id)
         } else {

@@ -1,7 +1,9 @@
-//! A side without a quorum speaks once: its alerts about silent peers are part of the one about the lost quorum.
+//! Makes a lost quorum page once, instead of once more for every silent peer.
 //!
-//! They stay alerts of their own, and their events name the incident of the lost quorum. A peer that has paged before
-//! keeps its page. One that stays away when the quorum is back gets its own.
+//! If three of five servers fail, META_006 and three META_001 alerts fire for one outage. The peer alerts
+//! remain separate alerts, but their events refer to the lost quorum's incident, so they don't page. A peer
+//! that had already paged keeps its own page, and a peer that stays offline after the quorum returns pages
+//! then.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,23 +14,25 @@ use crate::base::name::Name;
 use crate::base::stamp::Stamp;
 use crate::decide::check::{self, Finding, Severity, Verdict, Witness};
 
-/// Servers do not return all at once. A peer gets its own page if it is still offline this long after the quorum's
-/// return ...
+/// A peer pages separately if it is still offline this long after the quorum has returned. The delay is
+/// needed because servers don't all return at once.
 const OUTLASTS_MIN: Duration = Duration::from_secs(10);
-/// ... or is still not known to be well after this long.
+/// A peer pages separately if it is still not known to be healthy this long after the quorum has returned.
 const OUTLASTS_MAX: Duration = Duration::from_secs(60);
 
-/// The evidence against a peer that does not answer. One that answers keeps its own page, which names its fault.
+/// The kinds of evidence that a peer is absent. A peer that still responds is not folded into a lost quorum,
+/// because its own page names its specific fault.
 const ABSENCE: [Witness; 4] = [Witness::Silence, Witness::Flag, Witness::Announced, Witness::Hearsay];
 
-/// How an alert relates to a lost quorum. If two watchers differ, the later variant holds.
+/// How an alert relates to a lost quorum. When two watchers' states are merged, the variant that is declared
+/// later wins.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum QuorumRelation {
-    /// It is not critical.
+    /// The alert is not firing as critical.
     Unpaged,
-    /// It is part of this incident, which was last seen open then.
+    /// The alert is part of the lost quorum with this incident ID, which was last seen open at this time.
     PartOf(String, Stamp),
-    /// It has paged by itself.
+    /// The alert has paged separately.
     Paged,
 }
 
@@ -46,7 +50,8 @@ impl Alert {
         if pages { QuorumRelation::Paged } else { QuorumRelation::Unpaged }
     }
 
-    /// `lost`: the open incident about the quorum of its group.
+    /// Returns the relation after this epoch. `lost` is the ID of the group's open lost-quorum incident, if
+    /// any.
     fn next_relation(&self, lost: Option<&String>, is_silent: bool, now: Stamp) -> QuorumRelation {
         match (&self.quorum_relation, lost) {
             (QuorumRelation::Unpaged, Some(incident)) if is_silent => {
@@ -67,8 +72,8 @@ impl Alert {
 }
 
 impl AlertTable {
-    /// Decides which alerts are part of a lost quorum, after the other transitions of an epoch. Adds a transition for
-    /// each that has outlasted it.
+    /// Decides which alerts are part of a lost quorum, after the other transitions of an epoch. Adds a
+    /// transition for each alert that has outlasted the lost quorum and must now page separately.
     pub(crate) fn fold_into_lost_quorum(
         &mut self,
         findings: &[Finding],
@@ -77,7 +82,7 @@ impl AlertTable {
     ) {
         let lost =
             self.active().filter(|it| it.identity.check == code::META_006 && it.state == State::Firing);
-        // An alert that only waits for a flapping link to settle explains no peer's absence.
+        // A quorum alert that is only held open because of flapping doesn't explain why a peer is absent.
         let lost = lost.filter(|it| !(it.has_paged_before && it.verdict == Verdict::Clear));
         let lost: BTreeMap<Name, String> =
             lost.map(|it| (it.identity.group.clone(), it.incident.clone())).collect();

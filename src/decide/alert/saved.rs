@@ -1,5 +1,5 @@
-//! Saved alerts: how an [`AlertTable`] is written, and how it is read back with the checks that untrusted
-//! data needs.
+//! Saves, restores and merges the alerts of an [`AlertTable`]. Restored alerts are validated as untrusted
+//! input.
 
 use serde::{Deserialize, Serialize};
 
@@ -18,9 +18,9 @@ use crate::observe::view::Stores;
 const MERGED_MAX: usize = 8;
 /// The highest valid event number of an incident: almost 9,000 events a second for 1,000 years.
 const SAVED_SEQ_MAX: u64 = 1 << 48;
-/// The longest valid incident id.
+/// The longest valid incident ID.
 const INCIDENT_MAX: usize = 64;
-/// An alert of an unknown check is passed on for this long after its last event: a day.
+/// How long after its last event an alert of an unknown check is kept for other watchers: one day.
 const UNKNOWN_KEPT_NS: u64 = 86_400 * 1_000_000_000;
 
 /// One alert as it is saved and sent to other watchers. Times are nanoseconds since 1970.
@@ -35,42 +35,47 @@ pub struct SavedAlert {
     seq: u64,
     state: State,
     since_ns: i64,
+    /// When the last event was published.
     told_ns: i64,
     fired: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     basis: Option<Grounds>,
-    /// The worst severity so far; absent if it is the usual severity of the check.
+    /// The worst severity so far; absent if it is the default severity of the check.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     severity: Option<Severity>,
     #[serde(default)]
     flaps: u32,
+    /// The stored name of `Alert::resolution_published`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     end_is_told: bool,
     /// Absent in files written by 0.1.0. The domain is then derived from the key of the group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     domain: Option<Name>,
-    /// The size of the group at its last agreement, and its quorum.
+    /// The last size that the group's peers agreed on, and its quorum.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     size: Option<(u64, u64)>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     merged: Vec<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     diagnosis: Vec<Diagnosis>,
+    /// The causes for which follow-up requests were sent.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     asked: Vec<CauseKind>,
+    /// The basis and cause of each published update.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     told_of: Vec<(Option<Grounds>, Option<CauseKind>)>,
-    /// For lost streams: what was stored before, in bytes. Only that tells when the messages are back.
+    /// For META_105: the bytes that were stored before the loss, which are needed to detect that the messages
+    /// are back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     lost_bytes: Option<u64>,
-    /// The incident of the lost quorum that it is part of.
+    /// The incident of the lost quorum that the alert is part of.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     quorum_incident: Option<String>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     awaits_replicas: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     has_paged_before: bool,
-    /// What its last event attributed the outage to.
+    /// What the alert's last event attributed the outage to.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "crate::base::if_known")]
     attribution: Option<Attribution>,
 }
@@ -81,16 +86,16 @@ pub enum InvalidAlert {
     /// This version does not know the check.
     #[error("its check is unknown")]
     Check,
-    /// The peer id is invalid.
+    /// The peer ID is invalid.
     #[error("its peer ID is invalid")]
     Peer,
-    /// An incident id is invalid.
+    /// An incident ID is invalid.
     #[error("its incident ID is invalid")]
     Incident,
     /// A list is longer than an alert can have.
     #[error("it has a list that is too long")]
     TooLong,
-    /// It has had no event, so no subscriber can know of it.
+    /// The alert has had no event, so no subscriber can know of it.
     #[error("no event was published for it")]
     NoEvent,
     /// A number or a time is impossible.
@@ -99,7 +104,7 @@ pub enum InvalidAlert {
 }
 
 impl SavedAlert {
-    /// Returns the saved form of the alert, without what the next epoch shows anyway.
+    /// Returns the saved form of the alert, which omits the state that the next epoch recomputes.
     pub fn of(alert: &Alert) -> Self {
         Self {
             check: alert.identity.check.to_owned(),
@@ -135,14 +140,14 @@ impl SavedAlert {
         self.check == code::META_105 && self.state != State::Resolved
     }
 
-    /// Adds to an alert about lost streams how much was lost.
+    /// Records the number of lost bytes, if this is an open META_105 alert.
     pub(crate) fn save_loss(&mut self, stores: &Stores) {
         if self.is_about_lost_streams() {
             self.lost_bytes = stores.loss(&self.group).and_then(|loss| loss.bytes);
         }
     }
 
-    /// Lets `stores` continue with the loss that this alert is about, if any.
+    /// Restores the loss into `stores`, if this is an open META_105 alert.
     pub(crate) fn restore_loss(&self, stores: &mut Stores, now: Stamp) {
         if self.is_about_lost_streams() {
             let since = Stamp::at_wall(self.since_ns.min(now.wall_ns()), now);
@@ -150,8 +155,8 @@ impl SavedAlert {
         }
     }
 
-    /// Takes out the recent alerts of checks that only a later version knows. This one can neither judge nor
-    /// end them, and passes them on to the next watcher.
+    /// Removes and returns the recent alerts of checks that only a later version knows. This version can
+    /// neither evaluate nor resolve them, so it passes them on to the next watcher.
     pub(crate) fn take_unknown(alerts: &mut Vec<Self>, now: Stamp) -> Vec<Self> {
         let is_unknown = |alert: &mut Self| {
             check::by_code(&alert.check).is_none() && alert.told_ns.abs_diff(now.wall_ns()) < UNKNOWN_KEPT_NS
@@ -179,7 +184,7 @@ impl SavedAlert {
         if self.seq == 0 {
             return Err(InvalidAlert::NoEvent);
         }
-        // The limit is far below the maximum, so that counting can continue.
+        // The sequence limit is far below `u64::MAX`, so that a restored alert can keep counting.
         if self.seq > SAVED_SEQ_MAX || self.since_ns < 0 || self.told_ns < 0 {
             return Err(InvalidAlert::Number);
         }
@@ -253,8 +258,8 @@ impl AlertTable {
     }
 
     /// Merges the alerts of a watcher that was active at the same time. Nothing is published: this table
-    /// continues with what the other watcher announced. If both opened an incident about the same subject,
-    /// the incident of this table continues and names the other one.
+    /// continues with what the other watcher published. If both opened an incident for the same alert, the
+    /// incident of this table continues and lists the other as merged.
     pub fn merge(&mut self, alerts: Vec<Alert>) {
         for other in alerts {
             if let Some(own) = self.alerts.get_mut(&other.identity) {
@@ -271,26 +276,29 @@ impl AlertTable {
 impl Alert {
     fn merge(&mut self, mut other: Self) {
         if self.is_open() && other.is_open() {
-            // Of two incidents, the one that has paged goes on, so that nobody is paged again.
+            // Keep the incident that has already paged, so that nobody is paged twice.
             if self.quorum_incident().is_some() && other.quorum_relation == QuorumRelation::Paged {
                 std::mem::swap(self, &mut other);
             }
             let quorum_relation = self.quorum_relation.clone().max(other.quorum_relation.clone());
             (self.quorum_relation, other.quorum_relation) = (quorum_relation.clone(), quorum_relation);
-            // Their common end must reach those who receive only critical events and know one of the two.
+            // Keep the higher severity, so that the resolution reaches subscribers of critical events that
+            // know only one of the two incidents.
             let (fired, worst) = (self.fired || other.fired, self.worst.max(other.worst));
             (self.fired, self.worst) = (fired, worst);
             (other.fired, other.worst) = (fired, worst);
             let has_paged_before = self.has_paged_before || other.has_paged_before;
             (self.has_paged_before, other.has_paged_before) = (has_paged_before, has_paged_before);
-            // The other side of a cut may have lacked its quorum while this side had one.
+            // Restart the flapping timer, because the other side of the partition may have had no quorum
+            // while this side was healthy.
             (self.healthy_since, other.healthy_since) = (None, None);
         }
         if self.incident == other.incident {
-            // Both watchers published events of the same incident, and no event id may ever be used twice.
+            // Both watchers published events of the same incident, and no event ID may ever be used twice.
             // The state with more events is the newer one. But if the alert is open for any subscriber, it
-            // stays open for all, and only evidence from the servers ends it. Subscribers on the other side
-            // of a partition may have missed an end that has a higher number than their last event.
+            // stays open for all, and only evidence from the servers resolves it. Subscribers on the other
+            // side of a partition may have missed a resolution that has a higher number than their last
+            // event.
             let flaps = self.flaps.max(other.flaps);
             let sequence = self.sequence.max(other.sequence);
             let agrees =
@@ -317,7 +325,7 @@ impl Alert {
     fn record_merged(&mut self, id: String) {
         if id != self.incident && self.merged.len() < MERGED_MAX && !self.merged.contains(&id) {
             self.merged.push(id);
-            // The end of that incident is still news.
+            // The newly merged incident still needs a resolution, so the next one must get a new event ID.
             self.resolution_published = false;
         }
     }

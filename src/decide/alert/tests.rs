@@ -2,7 +2,7 @@ use super::limits::TRANSITIONS_MAX;
 use super::*;
 use crate::decide::check::Problem;
 
-/// Returns one alert of a saved table, about the peer `s3`.
+/// Returns a restored META_001 alert about the peer `s3`.
 fn alert(incident: &str, sequence: u64, state: &str) -> Alert {
     let saved: SavedAlert = serde_json::from_value(serde_json::json!({
         "check": "META_001", "group": "default", "peer": "3ahZoO2Q", "name": "s3", "incident": incident,
@@ -54,12 +54,12 @@ fn merge_keeps_highest_severity() {
 #[test]
 fn merge_never_reuses_sequence_number() {
     let (own, ahead) = (alert("A", 1, "firing"), alert("A", 3, "resolved"));
-    // The next epoch shows whether it is over.
+    // The alert stays open until the next epoch shows whether the fault is over.
     check_merge(Some(own), ahead, ("A", 3, State::Firing, &[]));
-    // If the alert fires again on the other side, its end is still to be published.
+    // If the alert fires again on the other side, its resolution is still to be published.
     check_merge(Some(alert("A", 2, "resolved")), alert("A", 4, "firing"), ("A", 4, State::Firing, &[]));
     check_merge(Some(alert("A", 3, "resolved")), alert("A", 3, "firing"), ("A", 3, State::Firing, &[]));
-    // Nobody on the other side has received the fifth event or the sixth, which said that it was over.
+    // Subscribers on the other side missed events 5 and 6 (the resolution), so the alert stays open.
     check_merge(Some(alert("A", 6, "resolved")), alert("A", 4, "firing"), ("A", 6, State::Firing, &[]));
 }
 
@@ -68,6 +68,8 @@ fn merge_ignores_other_resolved_incident() {
     check_merge(Some(alert("A", 1, "firing")), alert("B", 2, "resolved"), ("A", 1, State::Firing, &[]));
 }
 
+/// A resolution that another watcher published is repeated with the same number, unless the fault was seen
+/// again since.
 #[test]
 fn merged_resolution_keeps_sequence_number() {
     use Verdict::{Clear, Fault, Unknown};
@@ -99,7 +101,7 @@ fn finding(group: &str, peer: &str, verdict: Verdict) -> Finding {
     }
 }
 
-/// Runs an epoch that showed everything.
+/// Applies the findings as one complete epoch.
 fn step(
     table: &mut AlertTable,
     findings: &[Finding],
@@ -120,7 +122,7 @@ fn fake_group_flood_does_not_delay_alert() {
         now = now.plus(Duration::from_secs(1));
         let reported = step(table, findings, now, &BTreeSet::new());
         assert!(reported.len() <= TRANSITIONS_MAX && table.alerts.len() <= ALERTS_MAX);
-        // Subscribers know exactly the open incidents: each of them has had an event.
+        // A subscriber that follows the events must end up with exactly the table's open incidents.
         for transition in &reported {
             let incident = transition.alert.incident.clone();
             let is_expected = if transition.alert.state == State::Resolved {
@@ -154,7 +156,7 @@ fn fake_group_flood_does_not_delay_alert() {
     let real =
         Identity { check: "META_001", group: Name::new("default"), peer: Some(PeerId::of_server("s2")) };
     assert!(reported.contains(&real), "it is told in the same epoch");
-    // The real alert ends as soon as any other.
+    // The flood doesn't delay the real alert's resolution either.
     let ended = (0..3).any(|_| step(&mut table, &calm).contains(&real));
     assert!(ended && !table.active().any(|alert| alert.identity == real));
 }

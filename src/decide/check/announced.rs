@@ -1,5 +1,7 @@
-//! The causes that were announced earlier, by a previous run or by another watcher. An alert must not change
-//! its cause only because the present watcher has seen less.
+//! Keeps the published cause of an alert when the current watcher has less evidence.
+//!
+//! Suppose that a watcher sees s3 freeze, and another watcher takes over after the routes to s3 have timed
+//! out. The new watcher could only say "crashed or unreachable", which must not replace the better cause.
 
 use std::time::Duration;
 
@@ -8,17 +10,19 @@ use super::{CauseKind, CheckResult, Context, Finding, ProbableCause};
 use crate::base::stamp::Stamp;
 use crate::observe::view::{GroupView, PeerView};
 
-/// For this long after its first answer, a new run may be slow and still flagged (measured: up to 11 s).
+/// For this long after its first response, a restarted server may be slow and still flagged offline
+/// (measured: up to 11 s).
 pub(super) const STARTING_MAX: Duration = Duration::from_secs(20);
 
-/// Returns the first announced cause for the subject of a finding; `None` if none was announced.
+/// Looks up the published cause of a finding's alert; `None` if there is none.
 pub type Announced<'a> = &'a dyn Fn(&Finding) -> Option<CauseKind>;
 
-/// Keeps the announced cause if this watcher knows less: it has never heard the peer, it has been blind since
-/// the peer's last answer, or the peer is coming back and no longer shows what had happened.
+/// Keeps the published cause if this watcher has less evidence: the peer has never responded to it,
+/// monitoring was interrupted since the peer's last response, or the peer is recovering and no longer shows
+/// the original symptoms.
 pub(super) fn keep_announced(results: &mut [CheckResult], group: &GroupView, context: &Context<'_>) {
     for result in results {
-        // A server's own word is no guess.
+        // A write error that the server reports itself is certain, so it replaces any earlier cause.
         let is_certain = result.probable_cause == Some(ProbableCause::CannotWrite);
         let Some(kind) = result.cause().filter(|_| !is_certain) else { continue };
         let known = (context.known.announced)(result).filter(|known| *known != kind);
@@ -36,7 +40,8 @@ pub(super) fn keep_announced(results: &mut [CheckResult], group: &GroupView, con
     }
 }
 
-/// Whether the cause only describes a server that has been started again or has thawed, and is not quite back.
+/// Whether the cause is only a transient symptom of a server that has just restarted or resumed after a
+/// freeze.
 fn is_starting(group: &GroupView, peer: &PeerView, kind: CauseKind, context: &Context<'_>) -> bool {
     use CauseKind::*;
     let is_vague = matches!(

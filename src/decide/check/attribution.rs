@@ -1,4 +1,4 @@
-//! What has really failed when an offline peer or a lost quorum in a supercluster is only a symptom.
+//! The root cause when an offline peer or a lost quorum in a supercluster is only a symptom.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,20 +7,23 @@ use crate::base::name::Name;
 /// An attribution names at most this many clusters or hosts, because it is saved with its alert.
 pub(super) const NAMED_MAX: usize = 16;
 
-/// What has really failed. Open alerts save it, so the serialized names must not change.
+/// The root cause of an outage in a supercluster. It is saved with open alerts, so the serialized names must
+/// not change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Attribution {
-    /// No server of the peer's own cluster answers.
+    /// No server of the peer's own cluster responds.
     #[serde(rename = "own_cluster")]
     OwnCluster(Name),
-    /// No server of these clusters answers. They are missing from a lost quorum, or probably include a peer whose
-    /// cluster is unknown.
+    /// No server of these clusters responds. They are missing from a lost quorum, or probably include a peer
+    /// whose cluster is unknown.
     #[serde(rename = "clusters")]
     Clusters(Vec<Name>),
-    /// The peer's cluster is running, but all of it is cut off from the cluster of the leader or of the watcher.
+    /// The peer's cluster is running, but all of it is cut off from the cluster of the leader or of the
+    /// watcher.
     #[serde(rename = "link")]
     Link { cluster: Name, from: Name },
-    /// The peer is running, but a gateway connection that it depends on probably leads to one of these servers.
+    /// The peer is running, but a gateway connection that it depends on probably leads to one of these
+    /// servers.
     #[serde(rename = "silent_hosts")]
     SilentHosts(Vec<Name>),
 }
@@ -29,7 +32,7 @@ impl Attribution {
     /// The names of the runbook's sections for attributions.
     pub(crate) const TOPICS: [&str; 2] = ["cluster_unreachable", "gateway_cut_off"];
 
-    /// Returns the name of its section in the runbook.
+    /// Returns the name of the runbook section for this attribution.
     pub(crate) fn topic(&self) -> &'static str {
         match self {
             Self::OwnCluster(_) | Self::Clusters(_) | Self::Link { .. } => Self::TOPICS[0],
@@ -37,7 +40,7 @@ impl Attribution {
         }
     }
 
-    /// Returns the clusters or servers that it blames.
+    /// Returns the clusters or servers that the outage is attributed to.
     pub(crate) fn names(&self) -> &[Name] {
         match self {
             Self::OwnCluster(cluster) | Self::Link { cluster, .. } => std::slice::from_ref(cluster),

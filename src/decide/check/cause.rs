@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub struct Cause {
     /// What happened.
     pub kind: CauseKind,
-    /// The reasons for the guess, as sentences without a period.
+    /// The reasons for this conclusion, as sentences without a period.
     pub because: Vec<String>,
 }
 
@@ -18,52 +18,52 @@ pub struct Cause {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum CauseKind {
-    /// It was stopped in an orderly way, or put into lame duck mode.
+    /// The server was shut down gracefully, or put into lame duck mode.
     Stopping,
-    /// Its process ended, or its host reset its connections.
+    /// The server's process ended, or its host reset its connections.
     Crashed,
-    /// It stopped answering without an announcement: it crashed, or cannot be reached.
+    /// The server stopped responding without an announcement: it crashed, or cannot be reached.
     CrashedOrUnreachable,
-    /// The server runs with JetStream off.
+    /// The server runs with JetStream disabled.
     JetstreamDisabled,
     /// The process is frozen, its host has disappeared, or packets are dropped.
     FrozenOrPartitioned,
-    /// It has been offline for so long that it will probably never come back: renamed, replaced, or scaled
-    /// down.
+    /// A dead peer: it has been offline for so long that it was probably renamed, replaced or scaled down.
     Ghost,
     /// A new peer joined the group after this one was gone, perhaps in its place.
     Replaced,
-    /// It runs and follows the leader, but is not a peer of the group.
+    /// The server runs and follows the leader, but is not a peer of the group.
     Unlisted,
-    /// It has been down since before the current leader's term: stopped or crashed.
+    /// The peer has been down since before the current leader's term: stopped or crashed.
     DownBeforeTerm,
-    /// No server can have its id: it comes from a damaged file on a server.
+    /// The peer ID is invalid, and comes from a corrupt file on a server.
     DamagedId,
-    /// The leader flags it as offline, but it answers and is in contact with that leader.
+    /// The leader flags the peer as offline, but it responds and is in contact with that leader.
     FlagContradicted,
-    /// The leader hears from it, but metawatch does not: the path between it and metawatch is broken.
+    /// The leader hears from the peer, but metawatch does not: the path between it and metawatch is broken.
     HiddenFromUs,
-    /// It runs, and other servers of its cluster hear from it, but neither the leader nor metawatch does.
+    /// The peer is running and other servers of its cluster can reach it, but neither the leader nor
+    /// metawatch can.
     PartlyCutOff,
-    /// It takes part in the group and answers other requests, but not the one for its JetStream (`JSZ`).
+    /// The peer is active in the group and responds to other requests, but not to `JSZ`.
     MonitoringStuck,
-    /// Group: fewer members answer than are needed for a quorum.
+    /// Group: fewer peers respond than are needed for a quorum.
     TooFewMembers,
-    /// Group: enough members answer, but they elect no leader.
+    /// Group: enough peers respond, but they elect no leader.
     NoLeaderElected,
-    /// Group: enough members answer again, and may be electing a leader.
+    /// Group: enough peers respond again, and may be electing a leader.
     ElectionUnderWay,
-    /// Group: its servers answer with names that no member lists.
+    /// Group: its servers respond with names that no peer lists.
     Renamed,
     /// Group: a leader without a majority removed peers from its own list; the removal has no effect.
     RemovalNotAgreed,
     /// Group: only its leader is left, and its version cannot commit changes on its own.
     LeaderAlone,
-    /// Group: no member answers, but other servers do.
+    /// Group: no peer responds, but other servers do.
     GroupUnheard,
     /// Group: its leader changed too often.
     LeaderFlapping,
-    /// Its last meta snapshot took too long.
+    /// The peer's last meta snapshot took too long.
     SnapshotSlow,
     /// Group: it holds too many streams and consumers.
     StateGrowth,
@@ -71,22 +71,22 @@ pub enum CauseKind {
     SizeDecreased,
     /// Group: too many API requests are waiting at its leader.
     PendingHigh,
-    /// It takes part in the group, but has not been current for a long time.
+    /// The peer takes part in the group, but has not been current for a long time.
     Behind,
-    /// It runs a different version than most members of its group.
+    /// The server runs a different version than most peers of its group.
     VersionMismatch,
-    /// Its server was restarted.
+    /// The server was restarted.
     Restarted,
-    /// Its streams have nearly used up what they have reserved.
+    /// The server's streams have nearly used up their reserved storage.
     ReservationFilling,
-    /// Its storage is nearly full.
+    /// The server's storage is nearly full.
     StorageFilling,
-    /// Not known.
+    /// The cause is unknown.
     #[serde(other)]
     Unknown,
 }
 
-/// Printed as the word that events carry.
+/// Prints the name that is used in events.
 impl fmt::Display for CauseKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.serialize(f)

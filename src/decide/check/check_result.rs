@@ -1,4 +1,5 @@
-//! All that a check concludes about a peer or a group. The public [`Finding`] cannot grow, so it is one field.
+//! The full result of a check. It wraps the public [`Finding`], which cannot gain fields without breaking the
+//! API.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,41 +18,42 @@ pub(crate) struct CheckResult {
     pub(crate) finding: Finding,
     /// The rule that gave the verdict, if the check names its rules.
     pub(crate) rule: Option<&'static str>,
-    /// What has happened; set together with the cause of the finding.
+    /// The detailed cause, which is set together with the finding's public cause.
     pub(crate) probable_cause: Option<ProbableCause>,
-    /// What has really failed, if the problem is a symptom of something else in a supercluster.
+    /// The root cause, if the problem is a symptom of something else in a supercluster.
     pub(crate) attribution: Option<Attribution>,
-    /// Whether offline peers of its group may still serve the clients of another cluster.
+    /// Whether offline peers of the group may still serve the clients of another cluster.
     pub(crate) is_impact_local: bool,
-    /// Tells a restart, a removal or a phase of a stop from the one before it, which has the same cause.
+    /// Distinguishes successive restarts, removals or phases of a stop that have the same cause. A new value
+    /// triggers an `updated` event.
     pub(crate) occurrence: Option<u64>,
-    /// The peers to which a fault of the whole group is due, if it is due to some.
+    /// The peers that are responsible for a group-level fault, if any.
     pub(crate) due_to: Vec<PeerId>,
     /// The pairs of clusters between which a gateway is missing.
     pub(crate) missing_gateways: Vec<[Name; 2]>,
-    /// Set if the peer announced its stop, and there is a grace for that.
+    /// Set if the peer announced its stop, and a grace period is configured.
     pub(crate) stop: Option<PlannedStop>,
     /// Whether there is evidence that nothing critical is left, although a lesser fault may be.
     pub(crate) rules_out_critical: bool,
-    /// Whether its alert has paged again soon after its end, and so needs more than a few clear epochs.
+    /// Whether the alert paged again soon after resolving, so that its next resolution is delayed.
     pub(crate) is_flapping: bool,
-    /// Whether fewer members of its group answer than a quorum needs.
+    /// Whether fewer peers of the group respond than a quorum needs.
     pub(crate) lacks_quorum: bool,
 }
 
-/// The state of a planned stop. All but the first are critical.
+/// The state of a planned stop. All states except `InGrace` are critical.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PlannedStop {
-    /// It is within this grace.
+    /// The stop is still within the grace period of this length.
     InGrace(Duration),
-    /// This grace is over.
+    /// The grace period of this length has expired.
     Overdue(Duration),
-    /// The server ran again, and is gone without an announcement.
+    /// The server restarted, and then went down without announcing a stop.
     FailedAfterRestart,
-    /// The server is stopped again and again.
+    /// The server has been stopped repeatedly.
     Repeated,
     QuorumLost,
-    /// This peer is offline, too.
+    /// Another peer, with this ID, is offline too.
     NotAlone(PeerId),
 }
 
@@ -71,7 +73,7 @@ impl CheckResult {
         self
     }
 
-    /// Returns the name of the runbook's section about its cause.
+    /// Returns the name of the runbook section for this result's cause.
     pub(crate) fn topic(&self) -> Option<String> {
         let attribution = self.attribution.as_ref().filter(|_| self.peer.is_some());
         attribution.map(|it| it.topic().to_owned()).or_else(|| self.probable_cause.map(ProbableCause::topic))
@@ -118,8 +120,8 @@ impl DerefMut for CheckResult {
     }
 }
 
-/// The check results behind the findings of an epoch. Nearly all findings are clear and have no alert, and these
-/// are left out.
+/// The check results behind the findings of an epoch. Nearly all findings are clear and have no alert, and
+/// these are left out.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CheckResults(BTreeMap<(Name, &'static str, Option<PeerId>), CheckResult>);
 

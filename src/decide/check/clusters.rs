@@ -1,4 +1,4 @@
-//! Facts about the whole clusters of one meta group.
+//! Cluster-level facts about a meta group that spans several clusters.
 //!
 //! A leader's list doesn't say where a peer is. Its cluster is known only from its own replies or from its
 //! neighbors' routes, and is empty otherwise.
@@ -9,14 +9,16 @@ use super::Context;
 use crate::base::name::{Name, join_some};
 use crate::observe::view::{Answer, Contact, GroupView, PeerView};
 
-/// A cluster with a single member is called by the name of that server.
+/// A cluster needs this many peers to be reported as a unit. With a single peer, alerts name the server
+/// instead.
 const PEERS_MIN: usize = 2;
 
 pub(super) fn has_announced_stop(peer: &PeerView) -> bool {
     peer.symptoms.announced.is_some() || peer.symptoms.flag_announced
 }
 
-/// Whether the leader is out of contact with the peer, or at least has not heard it since it went silent.
+/// Whether the leader is out of contact with the peer, or at least has not heard from it since it went
+/// silent.
 pub(super) fn is_lost_to_leader(peer: &PeerView) -> bool {
     match peer.contact {
         Contact::Away(_) => true,
@@ -29,7 +31,7 @@ pub(crate) fn members<'a>(group: &'a GroupView, cluster: &'a Name) -> impl Itera
     group.peers.iter().filter(move |peer| peer.member && peer.cluster == *cluster)
 }
 
-/// Returns the known clusters of all members.
+/// Returns the known clusters of all peers.
 pub(crate) fn all(group: &GroupView) -> BTreeSet<&Name> {
     let members = group.peers.iter().filter(|peer| peer.member);
     members.map(|peer| &peer.cluster).filter(|cluster| !cluster.is_empty()).collect()
@@ -41,7 +43,7 @@ pub(super) fn are_several(group: &GroupView) -> bool {
     clusters.next().is_some_and(|first| clusters.any(|other| other != first))
 }
 
-/// Whether this is a cluster of several members, all of which meet a condition.
+/// Whether this is a cluster of several peers, all of which meet a condition.
 pub(crate) fn holds_for_all_peers(
     group: &GroupView,
     cluster: &Name,
@@ -50,7 +52,7 @@ pub(crate) fn holds_for_all_peers(
     !cluster.is_empty() && members(group, cluster).all(holds) && members(group, cluster).count() >= PEERS_MIN
 }
 
-/// Whether no server of this cluster answers, while a member of another one does.
+/// Whether no server of this cluster responds, while a peer of another one does.
 pub(super) fn is_silent(group: &GroupView, cluster: &Name) -> bool {
     // Routes to a peer are reported by the servers of its cluster, including those without JetStream.
     let is_unreachable = |peer: &PeerView| {
@@ -73,8 +75,8 @@ pub(super) fn is_cut_off_from_leader(group: &GroupView, cluster: &Name) -> bool 
         && holds_for_all_peers(group, cluster, is_lost_to_leader)
 }
 
-/// Returns the clusters that only gateway connections have shown, if there are enough members that could be in
-/// them. This is all that a command or a watcher can know if it starts during the outage.
+/// Returns the clusters that are known only from gateway connections, if there are enough peers that could be
+/// in them. This is all that a command or a watcher can know if it starts during the outage.
 pub(super) fn known_only_from_gateways<'a>(
     group: &GroupView,
     context: &Context<'a>,
@@ -86,7 +88,7 @@ pub(super) fn known_only_from_gateways<'a>(
     clusters.into_iter().flatten().filter(move |cluster| !known.contains(*cluster))
 }
 
-/// Returns the cluster of the leader whose list counts.
+/// Returns the cluster of the meta leader, if known.
 pub(super) fn of_leader(group: &GroupView) -> Option<&Name> {
     Some(&group.peer(group.authority.as_ref()?.peer)?.cluster).filter(|cluster| !cluster.is_empty())
 }
@@ -109,7 +111,7 @@ pub(crate) fn describe_unreachable(clusters: &[Name]) -> Option<String> {
     Some(format!("{} {verb} unreachable", describe(clusters)?))
 }
 
-/// Whether the group spans several clusters, and this one answers completely.
+/// Whether the group spans several clusters, and every peer of this cluster responds.
 pub(crate) fn all_peers_respond(group: &GroupView, cluster: &Name) -> bool {
     are_several(group) && holds_for_all_peers(group, cluster, |peer| peer.answer != Answer::None)
 }

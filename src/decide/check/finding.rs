@@ -33,16 +33,16 @@ pub struct Finding {
 /// What a check found against a peer or a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Problem {
-    /// Why a fault is believed; set for faults only.
+    /// The basis of the fault (reported or observed); `None` unless the verdict is a fault.
     pub grounds: Option<Grounds>,
-    /// The evidence against it.
+    /// The evidence against the peer or group.
     pub witnesses: Vec<Witness>,
     /// The most likely cause.
     pub cause: Option<Cause>,
-    /// When the first evidence was seen, by our own clock.
+    /// When the first evidence was seen, by the watcher's clock.
     pub since: Option<Stamp>,
-    /// The text for a fault, if the check has its own ([`Subject::Condition`]). The text for the end of one, if
-    /// that has an unusual reason.
+    /// The check's own description of the fault, if it has one ([`Subject::Condition`]). On a healthy
+    /// finding, it explains an unusual resolution.
     pub words: Option<String>,
 }
 
@@ -58,9 +58,9 @@ impl StaticDefault for Problem {
 pub struct Measure {
     /// The measured value.
     pub value: u64,
-    /// From this value on it is a fault, with the severity of the check.
+    /// The threshold at which the check reports a fault.
     pub limit: u64,
-    /// From this value on it is critical; absent if it never is.
+    /// The threshold at which the fault is critical; absent if there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub critical: Option<u64>,
     /// What is counted.
@@ -101,7 +101,7 @@ impl Finding {
         self.problem.cause.as_ref().map(|cause| cause.kind)
     }
 
-    /// Returns what its check is about.
+    /// Returns whether the finding's check is about membership or another condition.
     pub fn about(&self) -> Subject {
         by_code(self.check).map_or(Subject::Membership, |check| check.about)
     }

@@ -29,7 +29,7 @@ fn cause_in_brackets(cause: Option<&Cause>) -> String {
         Some(CauseKind::DownBeforeTerm) => "stopped or down since before the last election",
         Some(CauseKind::DamagedId) => "invalid peer ID",
         Some(CauseKind::Replaced) => "possibly replaced",
-        // The most useful detail here is how long it has been gone.
+        // For a dead peer, the most useful detail is how long it has been offline.
         Some(CauseKind::Ghost) => {
             cause.and_then(|cause| cause.because.first()).map_or("offline for a long time", String::as_str)
         }

@@ -7,7 +7,7 @@ use crate::base::name::PeerId;
 use crate::base::rules::{RELEASE_PERCENT, STANDING_EPOCHS_MIN};
 use crate::observe::view::{GroupView, PeerView};
 
-/// Turns a finding into a fault with its text, on the grounds that the servers report it themselves.
+/// Turns a result into a fault with the given text and the basis `Reported`.
 pub(super) fn fault(
     mut result: CheckResult,
     probable_cause: impl Into<ProbableCause>,
@@ -20,8 +20,9 @@ pub(super) fn fault(
     result.with(Verdict::Fault)
 }
 
-/// Compares a number with its limits. An open alert about it ends only when the number is well below the
-/// limit, and the same holds for its critical part. `explain` returns the text of a fault and its reasons.
+/// Compares a measurement with its limits. An open alert resolves only when the value is well below the
+/// limit, and the same hysteresis applies to the critical limit. `explain` returns a fault's text and
+/// reasons.
 pub(super) fn compare(
     mut result: CheckResult,
     measure: Measure,
@@ -46,7 +47,7 @@ pub(super) fn compare(
 }
 
 /// Returns the finding for a case without data. An open alert stays as it is, except that an alert about a
-/// removed peer ends. If no alert is open, there is no finding.
+/// removed peer resolves. If no alert is open, there is no finding.
 pub(super) fn without_data(
     check: &Check,
     group: &GroupView,
@@ -60,7 +61,7 @@ pub(super) fn without_data(
     context.is_open(&result).then_some(result)
 }
 
-/// Adds a finding about each member: the result of `judge`, or of [`without_data`] if `judge` returns `None`.
+/// Adds a finding about each peer: the result of `judge`, or of [`without_data`] if `judge` returns `None`.
 pub(super) fn each_peer(
     check: &Check,
     group: &GroupView,

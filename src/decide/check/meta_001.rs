@@ -4,10 +4,11 @@
 //! announced stop, minutes late after a crash, and never set in some failures (nats-server 2.9 to 2.15,
 //! `server/events.go`: set by SHUTDOWN and LAMEDUCK events, otherwise after 150 s of silence, checked every
 //! 90 s; measured 142 to 239 s). So this check also uses other evidence ([`super::Witness`]): two independent
-//! witnesses that agree are a fault too. So is a peer that answers, but cannot write or is not heard by its leader.
+//! signals that agree also confirm a fault. A peer that responds counts as offline too if it cannot write or
+//! its leader has lost contact with it.
 //!
-//! [`facts`] says what can be true of a peer, and [`examine`] finds out what is. From these facts, [`table`] gives
-//! the verdict and [`causes`] the likely cause, which [`reasons`] puts into words.
+//! [`facts`] defines the facts about a peer, and [`examine`] determines which hold. From these, [`table`]
+//! derives the verdict and [`causes`] the likely cause, which [`reasons`] explains in text.
 
 mod causes;
 mod examine;
@@ -38,7 +39,7 @@ pub(super) const CHECK: Check = Check {
 
 pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
     let has_majority = group.has_majority();
-    // A server that is in no list is not a peer, whatever it answers.
+    // A server that is in no peer list is not a peer, even if it responds like one.
     for peer in group.peers.iter().filter(|peer| !peer.outsider) {
         let examined = ExaminedPeer::new(group, peer, has_majority, context);
         let rule = table::first_match(examined.facts);
@@ -60,8 +61,9 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     }
 }
 
-/// Numbers the probable causes between which each change is news, even if the public cause stays or was announced
-/// before: the exit at the end of lame duck mode, or the crash of a server that ran without routes.
+/// Numbers the phases of an outage, so that each change of phase publishes an update even if the public cause
+/// is unchanged or was published before. Examples are the exit at the end of lame duck mode, and the crash of
+/// a server that was running without routes.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others are news only once in an incident")]
 fn phase(probable_cause: ProbableCause) -> Option<u64> {
     match probable_cause {

@@ -1,7 +1,7 @@
-//! META_002: members of one meta group name different leaders, or two members claim to lead it.
+//! META_002: peers of one meta group name different leaders, or two peers claim to lead it.
 //!
-//! This is normal for some seconds around an election, and for one poll when a frozen leader thaws
-//! (measured). If it lasts longer, there is a partition, or the group has split.
+//! This is normal for some seconds around an election, and for one poll when a frozen leader resumes
+//! (measured). If it lasts longer, there is a partition or a split brain.
 
 use std::collections::BTreeSet;
 
@@ -31,7 +31,8 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
         group.heard && streak.epochs >= STANDING_EPOCHS_MIN && streak.duration() > DISAGREEMENT_MIN
     });
     let mut result = CheckResult::new(check, group, None, Verdict::Unknown);
-    // If only a minority answers, it may be one side of the disagreement. That does not end an open alert.
+    // If only a minority responds, it may be one side of the disagreement. That does not resolve an open
+    // alert.
     let is_one_side = group.quorum_gone() && context.is_open(&result);
     let agreed = group.authority.is_some() && disagreement.is_none() && !is_one_side;
     result.verdict = match (lasting, agreed) {
@@ -56,8 +57,9 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     results.push(result);
 }
 
-/// Whether only offline peers name another leader, and none of them leads anybody. A server whose Raft node has
-/// stopped names its last leader for ever, even itself. META_001 reports that server.
+/// Whether the disagreement comes only from offline peers, none of which follows a competing leader. A server
+/// whose Raft node has stopped reports its last leader forever, even if that was itself, and META_001 already
+/// covers that server.
 fn is_only_of_offline_peers(group: &GroupView, results: &[CheckResult]) -> bool {
     let Some(leader) = group.authority.as_ref().map(|leader| &leader.name) else { return false };
     let faults =

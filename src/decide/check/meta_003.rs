@@ -1,4 +1,4 @@
-//! META_003: the leader of a meta group changes again and again.
+//! META_003: the leader of a meta group changes repeatedly.
 //!
 //! Each election stops the JetStream API for some seconds. One change is normal operation. Several within
 //! minutes point to a slow disk, an overloaded server or an unstable link. A leader that announces its stop
@@ -49,7 +49,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     };
     let kind = CauseKind::LeaderFlapping;
     let mut result = compare(result, measure, context, kind, explain);
-    // An open alert ends only after a whole window that we have watched, and without any change in it.
+    // An open alert resolves only after this watcher has observed a full window without a leader change.
     let window = context.rules.limits.leader_window;
     let watched = group.first_heard.is_some_and(|first| context.now.since(first) >= window);
     if result.verdict == Verdict::Clear && (value > 0 || !watched) && context.is_open(&result) {

@@ -1,10 +1,10 @@
-//! META_004: a member takes long to encode the snapshot of the meta group. The figure covers JSON and
+//! META_004: a peer takes long to encode the snapshot of the meta group. The figure covers JSON and
 //! compression in memory, not the disk (`encodeMetaSnapshot`): the state is large, or the server lacks CPU.
 //!
-//! Source: `meta_cluster.snapshot` of each member's own reply, since nats-server 2.11.11 and 2.12.2. The
-//! values stay until the next snapshot. A server writes one every minute, but only if streams or consumers
-//! have changed (`server/jetstream_cluster.go`, `monitorCluster`). So on a quiet system the last one can be
-//! days old. It then blocks nothing, and the alert about it ends.
+//! Source: `meta_cluster.snapshot` of each peer's own reply, since nats-server 2.11.11 and 2.12.2. The values
+//! stay until the next snapshot. A server writes one every minute, but only if streams or consumers have
+//! changed (`server/jetstream_cluster.go`, `monitorCluster`). So on a quiet system the last one can be days
+//! old. It then blocks nothing, and the alert about it resolves.
 
 use std::time::Duration;
 
@@ -62,7 +62,8 @@ fn is_old(usage: &Usage, took: Duration, now: Stamp) -> bool {
     written.is_some_and(|written| now.saturating_sub(written) >= (took + CHANGE_SHOWN).as_secs())
 }
 
-/// Returns the finding that ends an alert although no faster snapshot was written. `words` say why.
+/// Returns a result that resolves the alert although no faster snapshot was written. `words` gives the
+/// reason.
 fn cleared(mut result: CheckResult, words: String) -> CheckResult {
     result.problem = Problem { words: Some(words), ..Problem::default() }.into();
     result.with(Verdict::Clear)

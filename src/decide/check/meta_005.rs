@@ -1,9 +1,9 @@
 //! META_005: a meta group holds more streams and consumers than it can easily handle. Each election and each
 //! restart goes through all of them.
 //!
-//! Source: `streams` and `consumers` of each member's own reply, which count that member's replicas. While a
-//! member does not answer, the sum is incomplete. If it exceeds the limit, that is a fault all the same; if
-//! not, the result is unknown.
+//! Source: `streams` and `consumers` of each peer's own reply, which count that peer's replicas. While a peer
+//! does not respond, the sum is incomplete. If it exceeds the limit, that is a fault all the same; if not,
+//! the result is unknown.
 
 use super::level::{compare, without_data};
 use super::{CauseKind, Check, CheckResult, Context, Measure, Severity, Subject, Unit, Verdict};
@@ -29,7 +29,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     };
     let reported: Vec<(u64, u64)> = group.peers.iter().filter_map(assets).collect();
     let is_complete = group.peers.iter().filter(|peer| peer.member).all(|peer| assets(peer).is_some());
-    // Anyone can answer like a server, with numbers whose sum is too large for 64 bits.
+    // The sums saturate, because a forged reply could make them overflow.
     let streams = reported.iter().map(|(streams, _)| *streams).fold(0, u64::saturating_add);
     let consumers = reported.iter().map(|(_, consumers)| *consumers).fold(0, u64::saturating_add);
     let (value, limit) = (streams.saturating_add(consumers), context.rules.limits.assets.saturating_add(1));

@@ -1,8 +1,8 @@
-//! META_006: the meta group cannot work. META_001 cannot see peers in exactly this case: without a leader no
-//! list is authoritative, and up to 2.14 there is no list at all.
+//! META_006: the meta group has lost its quorum. META_001 alone cannot cover this case, because without a
+//! leader no peer list is authoritative, and up to 2.14 there is no list at all.
 //!
-//! There are several causes. Too few members may answer, or enough answer but elect no leader. The servers
-//! may answer under names that are in no list. A leader may have too few peers in contact, or may have
+//! There are several causes. Too few peers may respond, or enough respond but elect no leader. The servers
+//! may respond under names that are in no list. A leader may have too few peers in contact, or may have
 //! removed peers from its list without a majority. The finding gives the cause.
 
 use std::collections::BTreeSet;
@@ -40,13 +40,15 @@ pub(super) const CHECK: Check = Check {
 type ExplainedCause = (ProbableCause, Vec<String>);
 
 pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
-    // A leader that only we cannot hear or read still leads. A newly elected one may have no list yet.
+    // A leader still leads even if we cannot reach it or read its reply. A newly elected leader may have no
+    // peer list yet.
     let settles_within = if group.claim_followed { WITHOUT_LIST_LEADS_MAX } else { CLAIM_SETTLES_MAX };
     let settles = group.claimed.is_some_and(|claim| claim.duration() < settles_within);
     let leaderless =
         group.leaderless.filter(|streak| streak.duration() >= LEADERLESS_MIN && !group.followed && !settles);
-    // Members of a group give up a lost leader within the time of an election; observers of a hub never do.
-    // Only these followers can tell whether they still hear it, so this is no more than a suspicion.
+    // The peers follow a leader that we cannot reach. Voters abandon a lost leader within an election
+    // timeout, but observers of a hub never do. Only the followers know whether they still hear from it, so
+    // this is just a suspicion.
     let hidden = group.leaderless.filter(|streak| {
         streak.duration() >= LEADERLESS_MIN && group.followed && group.unreadable_leader.is_none()
     });
@@ -57,9 +59,10 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     // while to count. A leader that is the only peer has no others to hear from.
     let alone = group.size == Some(1);
     let short = group.short.filter(|streak| alone || (lasts(*streak) && streak.duration() >= SHORT_MIN));
-    // Of two contradicting lists, neither outweighs a quorum that follows the leader.
+    // If conflicting peer lists arrive under the leader's name, trust the quorum that follows the leader
+    // instead.
     let short = short.filter(|_| !(group.led && context.history.has_conflicting_leader_replies(group)));
-    // These are the numbers that are shown with every alert. They include the findings of META_001.
+    // Use the same count of online peers that alerts show, which includes the findings of META_001.
     let online = super::impact_of(group, results.iter().map(|it| &it.finding)).online;
     let enough = online.zip(group.quorum).is_some_and(|(online, quorum)| online >= quorum);
     // A leader whose list cannot be counted still leads if a quorum follows it.
@@ -115,9 +118,9 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     results.push(result.with(verdict));
 }
 
-/// Returns since when too few members for a quorum are left, if the routes to the others have closed. No election
-/// can help then, so there is nothing to wait for. If our side is the one that is cut off, its clients have no
-/// JetStream either.
+/// Returns when the quorum was lost, if the routes to so many peers have closed that no majority is left. No
+/// election can succeed then, so the alert need not wait for one. Even if only our side is cut off, its
+/// clients have no JetStream.
 fn disconnected_since(group: &GroupView, context: &Context<'_>) -> Option<Stamp> {
     let (size, quorum) = group.size.zip(group.quorum).filter(|_| group.quorum_gone())?;
     let members = || group.peers.iter().filter(|peer| peer.member);
@@ -139,8 +142,8 @@ fn answering(group: &GroupView) -> String {
     format!("{} of {size} peers responding", group.answering)
 }
 
-/// Returns since when the peers that META_001 calls offline have left too few for a quorum. This alert must not come
-/// later than theirs, or each of them would page by itself.
+/// Returns when the quorum was lost, if META_001 reports so many peers offline that no majority is left.
+/// META_006 must not fire later than their alerts, or each of them would page separately.
 fn outnumbered_since(group: &GroupView, results: &[CheckResult], context: &Context<'_>) -> Option<Stamp> {
     let broken = unable_to_write(group, context);
     let is_short = |quorum: u64| group.quorum_gone() || group.answering < quorum + broken.len() as u64;
@@ -153,7 +156,8 @@ fn outnumbered_since(group: &GroupView, results: &[CheckResult], context: &Conte
         peer.member && has_no_vote && faulty.contains(&peer.id)
     };
     let mut lost: Vec<&PeerView> = group.peers.iter().filter(is_offline).collect();
-    // The leader does not lose all peers behind one cut in the same epoch.
+    // The leader doesn't lose contact with all peers behind a partition in the same epoch, so also count the
+    // peers that went silent together with an offline one.
     let together = group.silenced_together();
     if together.iter().any(is_offline) {
         let lasts = |silence: Streak| silence.duration() >= context.rules.lost_contact / 2;
@@ -164,7 +168,7 @@ fn outnumbered_since(group: &GroupView, results: &[CheckResult], context: &Conte
     (size < quorum + lost.len() as u64).then(|| since.unwrap_or(context.opened))
 }
 
-/// Returns the members that answer, but whose Raft node has stopped on a write error.
+/// Returns the peers that respond, but whose Raft node has stopped on a write error.
 fn unable_to_write<'a>(group: &'a GroupView, context: &Context<'_>) -> Vec<&'a PeerView> {
     let answering = group.peers.iter().filter(|peer| peer.answer == Answer::Member);
     answering.filter(|peer| write_error(group, peer, context).is_some()).collect()
@@ -179,7 +183,8 @@ fn too_few_respond(group: &GroupView, context: &Context<'_>) -> ExplainedCause {
     (CauseKind::TooFewMembers.into(), because.into_iter().flatten().collect())
 }
 
-/// Servers that are cut off from a majority cannot tell whether it has a leader.
+/// Adjusts the cause if metawatch may be on the minority side of a partition, where it cannot tell whether
+/// the majority has a leader.
 fn as_seen_from_our_server(
     mut cause: ExplainedCause,
     group: &GroupView,
@@ -198,8 +203,8 @@ fn as_seen_from_our_server(
     cause
 }
 
-/// Gives a check that cannot outwait an election its best verdict: without a leader for `least`, and with too
-/// few members for one, the quorum is lost. Otherwise no check with a short deadline would ever say so.
+/// Reports a lost quorum early, for a `check` whose deadline is too short to wait for an election. The group
+/// must have had no leader for `least`, and too few responding peers to elect one.
 pub(crate) fn conclude_early(
     finding: &Finding,
     group: &GroupView,
@@ -221,8 +226,8 @@ pub(crate) fn conclude_early(
     Some(check_result.since(Some(streak.since)))
 }
 
-/// Whether the quorum depends on silent peers that the leader has not heard lately either, or has no route to.
-/// A leader calls them current for 10 s, which is no evidence that a lost quorum is back.
+/// Whether the quorum depends on silent peers that the leader has not heard from recently either, or has no
+/// route to. A leader lists them as `current` for 10 s, which is no evidence that a lost quorum is back.
 fn needs_old_contacts(group: &GroupView) -> bool {
     let is_old = |peer: &&PeerView| {
         let ago = peer.row.as_ref().and_then(Row::last_contact);
@@ -238,7 +243,7 @@ fn lasts(streak: Streak) -> bool {
     streak.epochs >= STANDING_EPOCHS_MIN
 }
 
-/// Explains a leader that members follow but that we cannot hear.
+/// Explains a leader that peers follow but that we cannot reach.
 fn hidden_leader(group: &GroupView, streak: Streak, context: &Context<'_>) -> ExplainedCause {
     let leader = group.silent_leader.and_then(|id| group.peer(id));
     let is_loaded = leader.is_some_and(|leader| context.history.is_flooding(group, leader));
@@ -285,7 +290,7 @@ fn without_a_leader(group: &GroupView, streak: Streak) -> ExplainedCause {
     (kind.into(), because)
 }
 
-/// Names the members that answer with JetStream off. They are missing although their servers run.
+/// Names the peers that respond with JetStream disabled. They are missing although their servers run.
 fn switched_off(group: &GroupView) -> Option<String> {
     let off = group.peers.iter().filter(|peer| peer.member && peer.answer == Answer::Disabled);
     let off = join_some(off.map(PeerView::label).collect::<BTreeSet<_>>());

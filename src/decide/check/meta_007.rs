@@ -1,8 +1,8 @@
 //! META_007: a meta group has fewer peers than before. Someone removed them, on purpose or not. The group now
 //! tolerates fewer failures, unless the removed peers were dead anyway.
 //!
-//! Only complete lists of the leader count, and only removals that a quorum could have agreed on.
-//! ([`crate::view::UnagreedRemoval`] is a list that is shorter without such an agreement.)
+//! Only the leader's complete peer lists count, and only removals that a quorum could have committed.
+//! ([`crate::view::UnagreedRemoval`] describes a list that has shrunk without a quorum.)
 
 use super::level::{fault, without_data};
 use super::{CauseKind, Check, CheckResult, Context, Severity, Subject, Verdict};
@@ -33,7 +33,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
         return;
     }
     let Some(shrunk) = &group.shrunk else {
-        // A complete list after an earlier one shows that no peer has left.
+        // Showing that no peer has left takes a complete peer list and an earlier list to compare it with.
         let is_known = group.had_list && group.authority.as_ref().is_some_and(|authority| authority.complete);
         results.extend(if is_known { Some(result) } else { without_data(check, group, None, context) });
         return;

@@ -1,8 +1,9 @@
-//! META_101: no peer of a meta group responds, while other servers do. The code is metawatch's own.
+//! META_101: no peer of a meta group responds, while other servers do. This check is specific to metawatch.
 //!
-//! Suppose that a leaf site with its own domain loses power. None of its servers is left to report the others as
-//! offline, and the hub keeps the heartbeats going, so only this check can page. It first waits for an interrupted
-//! gateway or leaf node connection to return, unless servers of the group's own cluster respond, which rules that out.
+//! Suppose that a leaf site with its own domain loses power. None of its servers is left to report the others
+//! as offline, and the hub keeps the heartbeats going, so only this check can page. It first waits for an
+//! interrupted gateway or leaf node connection to return, unless servers of the group's own cluster respond,
+//! which rules that out.
 
 use std::time::Duration;
 
@@ -12,7 +13,8 @@ use crate::base::rules::{STANDING_EPOCHS_MIN, UNHEARD_MIN};
 use crate::base::stamp::human_duration;
 use crate::observe::view::GroupView;
 
-/// A gateway or a leaf connection that was only interrupted is back by then.
+/// How long the group must be unreachable before the alert fires. A briefly interrupted gateway or leaf node
+/// connection is back by then.
 const FAULT_AFTER: Duration = Duration::from_secs(30);
 
 pub(super) const CHECK: Check = Check {

@@ -1,5 +1,5 @@
-//! META_102: a member answers but has been behind its leader for minutes. It is not offline, but it cannot
-//! take over either. This check is in no published catalogue; the code is our own.
+//! META_102: a peer responds but has been behind its leader for minutes. It is not offline, but it cannot
+//! take over either. This check is specific to metawatch.
 
 use super::level::{each_peer, fault};
 use super::{CauseKind, Check, CheckResult, Context, Severity, Subject, Verdict};

@@ -1,6 +1,6 @@
-//! META_103: servers of a meta group restart again and again without an announcement. Each restart may be over
+//! META_103: servers of a meta group restart repeatedly without an announcement. Each restart may be over
 //! before META_001 can count a silence. The alert is about the group, because a loop may hit whoever leads.
-//! This check is in no published catalogue; the code is our own.
+//! This check is specific to metawatch.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +28,8 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     if let Some(found) = restarts.running_loop(context.now) {
         results.push(explain(CheckResult::new(check, group, None, Verdict::Fault), group, restarts, found));
     } else if let Some(open) = without_data(check, group, None, context) {
-        // A watcher that only knows the alert must see a calm window for itself.
+        // A watcher that inherited the alert without seeing the loop must observe a full window without
+        // crashes before resolving it.
         let calm_since = group.first_heard.max(restarts.recent().back().map(|crash| crash.at));
         let is_calm = calm_since.is_some_and(|since| context.now.since(since) > LOOP_WINDOW);
         let is_over = group.led && (restarts.has_seen_a_loop() || is_calm);
@@ -39,7 +40,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
 fn explain(mut result: CheckResult, group: &GroupView, restarts: &Restarts, found: CrashLoop) -> CheckResult {
     let recent = restarts.recent();
     let all: BTreeSet<PeerId> = recent.iter().map(|crash| crash.peer).collect();
-    // A watcher may have taken over a loop without the crashes that began it.
+    // After a takeover, the watcher may know about the loop but not the crashes that started it.
     let looping = Some(restarts.looping()).filter(|peers| !peers.is_empty()).unwrap_or_else(|| all.clone());
     let counts = |peers: &BTreeSet<PeerId>| {
         let count = |peer: &PeerId| match restarts.crashes_of(*peer) {
@@ -57,7 +58,8 @@ fn explain(mut result: CheckResult, group: &GroupView, restarts: &Restarts, foun
         1 => format!("{names} is in a crash loop: {count} unexpected restarts in {within}"),
         _ => format!("{names} are in a crash loop: {} in {within}", counts(&looping)),
     };
-    // What a crash cost long ago is no reason to page for a loop that now costs nothing.
+    // Only recent crashes decide the severity, so a loop that no longer threatens the leader or the quorum
+    // stops paging.
     let latest = || of_loop().filter(|crash| last.since(crash.at) <= LOOP_WINDOW);
     let leaders = latest().filter(|crash| crash.cost_leader).count();
     let mut costs = Vec::new();

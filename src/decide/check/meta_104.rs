@@ -1,6 +1,6 @@
-//! META_104: two running members of one cluster have no working route to each other, or two running clusters have no
-//! gateway between them. The leader may hear both, while requests from the clients of one to the streams of the other
-//! time out. This check is in no published catalogue; the code is our own.
+//! META_104: two running peers of one cluster have no working route to each other, or two running clusters
+//! have no gateway between them. The leader may hear both, while requests from the clients of one to the
+//! streams of the other time out. This check is specific to metawatch.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,7 @@
 //! META_105: the servers of a group came back without their streams. They elect a leader and look healthy, so
 //! no other check shows it.
 //!
-//! Source: `streams` and `storage` of each member's own reply, before and after its restart.
+//! Source: `streams` and `storage` of each peer's own reply, before and after its restart.
 
 use std::collections::BTreeSet;
 
@@ -26,7 +26,8 @@ pub(super) const CHECK: Check = Check {
 pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
     let mut result = CheckResult::new(check, group, None, Verdict::Unknown);
     let (loss, is_open) = (context.history.stores.loss(&group.key), context.is_open(&result));
-    // What only an alert has told of ends with that alert, whichever watcher ends it.
+    // A loss that is known only from a restored alert is reported only while that alert is open, because
+    // another watcher may have resolved it.
     if let Some(loss) = loss.filter(|loss| !loss.is_over && (is_open || loss.emptied.is_some())) {
         let words = format!("the servers of meta group {} came back without their streams", group.key);
         results.push(

@@ -1,5 +1,5 @@
-//! META_106: a member answers, but stream replicas on it are behind and have not moved for minutes. This check
-//! is in no published catalogue; the code is our own.
+//! META_106: a peer responds, but stream replicas on it are behind and have made no progress for minutes.
+//! This check is specific to metawatch.
 
 use super::level::fault;
 use super::{CauseKind, Check, CheckResult, Context, Severity, Subject, Verdict};
@@ -27,7 +27,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     for peer in &group.peers {
         let result = CheckResult::new(check, group, Some(peer.id), Verdict::Unknown);
         let is_gone = |other: &CheckResult| other.peer == Some(peer.id) && other.verdict == Verdict::Gone;
-        // In the epoch in which a peer is heard again, the inventory still shows it as it was while offline.
+        // In the epoch in which a peer responds again, the inventory still shows it as it was while offline.
         let is_offline = |other: &CheckResult| {
             let is_back = || other.verdict == Verdict::Clear && context.is_open(other);
             other.check == META_001
@@ -35,7 +35,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
                 && (other.verdict == Verdict::Fault || is_back())
         };
         let responds = peer.answer == Answer::Member && !results.iter().any(is_offline);
-        // Losses are left to META_109.
+        // `i64::MAX` excludes all message losses, which META_109 reports.
         let result =
             match CatchUp::pending(peer, inventory, i64::MAX, false).filter(|_| responds && peer.member) {
                 _ if results.iter().any(is_gone) => result.with(Verdict::Gone),

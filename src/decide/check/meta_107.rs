@@ -1,5 +1,5 @@
-//! META_107: streams or consumers stay without a leader or a whole replica, and no offline peer explains that. This
-//! check is in no published catalogue; the code is our own.
+//! META_107: streams or consumers stay without a leader or a complete replica, and no offline peer explains
+//! that. This check is specific to metawatch.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,7 +17,8 @@ use crate::observe::view::{Answer, GroupView};
 
 /// How many assets the evidence names.
 const NAMED_MAX: usize = 5;
-/// A write error does not pass. This only lets a server that loses its whole disk get one alert, from META_001.
+/// How long a write error must last. It never clears by itself, but the delay lets a server whose whole disk
+/// has failed get a single alert, from META_001.
 const WRITE_ERROR_AFTER: Duration = Duration::from_secs(5);
 
 pub(super) const CHECK: Check = Check {
@@ -60,8 +61,8 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     );
 }
 
-/// Returns the fault that the inventory of a command shows, which cannot wait to see how long it lasts. `findings`
-/// are those about the group.
+/// Evaluates META_107 for a one-shot command, which cannot wait for a fault to persist. `findings` are the
+/// group's findings.
 pub(crate) fn broken_assets(
     group: &GroupView,
     findings: &[Finding],
@@ -73,15 +74,14 @@ pub(crate) fn broken_assets(
     (!broken.is_empty()).then(|| group_inventory.describe(&broken))
 }
 
-/// One group with its inventory.
 struct GroupInventory<'a> {
     group: &'a GroupView,
     inventory: &'a Inventory,
-    /// The members that take part in the meta group, and that the inventory shows as they are now.
+    /// The peers that are active in the meta group and have an up-to-date entry in the inventory.
     online: BTreeSet<PeerId>,
-    /// Whether those are all members, and they have a leader.
+    /// Whether every peer is in `online` and the group has a leader.
     all_online: bool,
-    /// The members that may serve their replicas, for all that is known.
+    /// The peers that META_001 doesn't consider offline, which are assumed to serve their replicas.
     serving: BTreeSet<PeerId>,
     names: bool,
 }
@@ -108,7 +108,8 @@ impl<'a> GroupInventory<'a> {
         }
     }
 
-    /// Returns the assets that are broken. An offline peer can explain everything but a failed write on another one.
+    /// Returns the broken assets. While a peer is offline, only write errors on other peers count, because
+    /// the outage can explain any other fault.
     fn broken(&self) -> impl Iterator<Item = &'a Placement> {
         self.inventory.placements.iter().filter(|it| {
             let is_broken = it.condition.is_broken() || self.availability(it) == Availability::Unavailable;
@@ -116,7 +117,7 @@ impl<'a> GroupInventory<'a> {
         })
     }
 
-    /// Whether nothing is broken, and no peer that is offline had something broken when it left.
+    /// Whether no asset is broken, and no offline peer had a broken replica when it went down.
     fn is_repaired(&self) -> bool {
         let Inventory { hosts, placements, .. } = self.inventory;
         self.group.led
@@ -132,7 +133,8 @@ impl<'a> GroupInventory<'a> {
             && self.cannot_write(placement).next().is_some()
     }
 
-    /// Whether no stream is unavailable through a failed write. A peer that could not write must show that it can.
+    /// Whether it is certain that no stream is unavailable because of a write error. A peer that had such an
+    /// error must be back online first.
     fn rules_out_outage(&self) -> bool {
         let Inventory { hosts, placements, .. } = self.inventory;
         let is_accounted_for = |peer: PeerId| {
@@ -209,13 +211,13 @@ impl<'a> GroupInventory<'a> {
         if broken.iter().any(|it| self.is_outage(it)) {
             result.severity = Severity::Critical;
         }
-        // Consumers that come and go are no news.
+        // Consumer counts are left out, so that short-lived consumers don't trigger updates.
         result.occurrence =
             Some(u64::from(due_to.is_empty()).rotate_left(63) ^ unavailable.0.rotate_left(28) ^ degraded.0);
         CheckResult { due_to: due_to.into_iter().collect(), ..result }
     }
 
-    /// Returns `s1 and s2 cannot write (no space left on device)`.
+    /// Returns `s1, s2 cannot write (no space left on device)`.
     fn cause(&self, servers: &BTreeSet<PeerId>, error: Option<&str>) -> String {
         let names: BTreeSet<String> = servers.iter().map(|peer| self.group.label_of(*peer)).collect();
         match (join_some(names), error.and_then(|error| error.rsplit(": ").next())) {

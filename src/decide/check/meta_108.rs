@@ -1,8 +1,7 @@
 //! META_108: all servers of a meta group were down at once. No alert can be published meanwhile, so this one
-//! fires when they are back, and ends when they have a leader. This check is in no published catalogue; the
-//! code is our own.
+//! fires when they are back, and resolves when they have a leader. This check is specific to metawatch.
 //!
-//! Source: `server.id` of each member's own reply, before and after a time without any reply.
+//! Source: `server.id` of each peer's own reply, before and after a time without any reply.
 
 use super::level::{fault, without_data};
 use super::{Check, CheckResult, Context, Measure, ProbableCause, Problem, Severity, Subject, Unit, Verdict};

@@ -1,6 +1,6 @@
-//! META_109: the last sequence of a stream has fallen, a stream did not come back with its servers, or a consumer
-//! is ahead of its stream. Nothing undoes a loss, so the alert ends by itself, unless a consumer is still ahead.
-//! This check is in no published catalogue; the code is our own.
+//! META_109: the last sequence of a stream has fallen, a stream did not come back with its servers, or a
+//! consumer is ahead of its stream. Nothing undoes a loss, so the alert resolves by itself, unless a consumer
+//! is still ahead. This check is specific to metawatch.
 
 use std::collections::BTreeSet;
 
@@ -37,7 +37,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     let parts = [of_streams(&losses, context), of_consumers(inventory, context)];
     let (words, because): (Vec<_>, Vec<_>) = parts.into_iter().flatten().unzip();
     if words.is_empty() {
-        // The usual end, "… again", would read as if the loss were undone.
+        // The default resolution text ends in "again", which would suggest that the messages are back.
         let words = Some(check.well.replace("{}", &format!("meta group {}", group.key)));
         let cleared = without_data(check, group, None, context).map(|mut open| {
             open.problem = Problem { words, ..Problem::default() }.into();
@@ -55,7 +55,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
 /// Returns the headline and the reasons for the streams of these losses.
 fn of_streams(losses: &[&MessageLoss], context: &Context<'_>) -> Option<(String, Vec<String>)> {
     let count = losses.iter().fold(0_u64, |count, loss| count.saturating_add(loss.streams));
-    // A stream can lose messages twice.
+    // Count a stream only once, even if it has lost messages twice.
     let labels: Vec<&str> = losses.iter().flat_map(|loss| &loss.named).map(|stream| &*stream.label).collect();
     let count = count.saturating_sub((labels.len() - BTreeSet::from_iter(&labels).len()) as u64);
     let named: Vec<&LostStream> = losses.iter().rev().flat_map(|loss| &loss.named).take(NAMED_MAX).collect();

@@ -1,5 +1,5 @@
-//! META_110: `ok-to-stop --any` is asked again and again, and keeps refusing, so drains and rollouts wait. This
-//! check is in no published catalogue; the code is our own.
+//! META_110: `ok-to-stop --any` has been refusing for 10 minutes, which blocks node drains and rollouts. This
+//! check is specific to metawatch.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ pub(super) const CHECK: Check = Check {
 };
 
 pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
-    // Without a finding, the alert of a gate that was switched off ends as one that is no longer seen.
+    // If `ok-to-stop --any` is no longer being run, there is no finding, so an open alert expires.
     let gate = context.gate_reports.and_then(|gate_reports| gate_reports.of(&group.key, context.now));
     let Some(LastGateReport { report, since, reported }) = gate else { return };
     let result = CheckResult::new(check, group, None, Verdict::Clear);

@@ -1,5 +1,5 @@
-//! META_111: the active watcher keeps failing to open a connection, or to take its inventory. This check is in no
-//! published catalogue; the code is our own.
+//! META_111: the active watcher keeps failing to open a connection, or to take its inventory. This check is
+//! specific to metawatch.
 
 use super::level::{fault, without_data};
 use super::{Check, CheckResult, Context, Grounds, ProbableCause, Severity, Subject, Verdict};
@@ -7,7 +7,7 @@ use crate::base::name::{printable, shortened};
 use crate::observe::inventory::RecurringTask;
 use crate::observe::view::GroupView;
 
-/// The most bytes of the reason.
+/// The maximum length of the failure reason, in bytes.
 const REASON_MAX: usize = 400;
 
 pub(super) const CHECK: Check = Check {
@@ -23,7 +23,7 @@ pub(super) const CHECK: Check = Check {
 };
 
 pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
-    // Without a finding, the alert of a watcher that now runs with `--inventory off` ends as no longer seen.
+    // With `--inventory off` there is no finding, so an alert that is still open expires.
     let Some(health) = context.task_health else { return };
     let Some((task, failures)) = health.lasting(&group.key) else {
         let verdict = if health.is_healthy(&group.key) { Verdict::Clear } else { Verdict::Unknown };
@@ -38,7 +38,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
         }
     };
     let reason = shortened(&printable(&failures.reason), REASON_MAX);
-    // A page has no room for the server's address.
+    // Drop the server's address from the summary, to keep notifications short.
     let brief =
         reason.split_once(": ").filter(|(first, _)| first.contains("://")).map_or(&*reason, |(_, rest)| rest);
     let words = format!("metawatch cannot {what}: {brief}");

@@ -1,5 +1,6 @@
-//! What has happened to a peer or a group. Released readers refuse a new [`CauseKind`], so a new distinction is
-//! a variant here. The public cause, the headline and the advice each match on it.
+//! The detailed, private cause of a fault. Programs that were built for earlier releases reject a new
+//! [`CauseKind`], so new distinctions are added here. The public cause, the headline and the advice are all
+//! derived from it.
 
 use super::CauseKind;
 use crate::observe::view::{Answer, PeerView};
@@ -7,49 +8,50 @@ use crate::observe::view::{Answer, PeerView};
 /// The most likely explanation of a fault or a suspicion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ProbableCause {
-    /// The public cause says it all.
+    /// A public cause that needs no further distinction.
     Plain(CauseKind),
-    /// The peer answers, but contradicting lists came under the leader's name.
+    /// The peer responds, but conflicting peer lists arrived under the leader's name.
     ListDisputed,
-    /// The peer is in lame duck mode, and still answers.
+    /// The peer is in lame duck mode, and still responds.
     LameDuck,
-    /// The peer is silent, and our own server has no routes.
+    /// The peer is silent, and the server that metawatch is connected to has no routes.
     WatcherIsolated,
-    /// The peer is the leader, and sends too much to answer in time.
+    /// The peer is the leader, and is sending so many messages that it doesn't respond in time.
     Overloaded,
-    /// The peer runs, but answers no request in time.
+    /// The peer is running, but doesn't respond to any request in time.
     Busy,
-    /// The peer answers us, but the leader has lost contact with it.
+    /// The peer responds to us, but the leader has lost contact with it.
     CutOffFromLeader,
-    /// The peer says that it cannot write its meta log.
+    /// The peer reports that it cannot write its meta log.
     CannotWrite,
-    /// The peer answers at its own address, but no other server has a route to it.
+    /// The peer responds on a direct connection, but no other server has a route to it.
     WithoutRoutes,
-    /// Servers with new names answer in the place of the peer.
+    /// Servers with new names respond in the place of the peer.
     Renamed,
-    /// One or more servers restart again and again.
+    /// One or more servers restart repeatedly.
     CrashLoop,
-    /// Group: its members name different leaders.
+    /// Group: its peers name different leaders.
     LeaderDisputed,
-    /// Group: it shows no leader, and our own server has no routes.
+    /// Group: no leader is visible, and the server that metawatch is connected to has no routes.
     WatcherIsolatedFromGroup,
     /// Group: a majority has fallen silent. It is down, or works on the other side of a partition.
     MajorityUnreachable,
-    /// Group: its leader sends too much to answer in time.
+    /// Group: its leader is sending so many messages that it doesn't respond in time.
     LeaderOverloaded,
-    /// Group: two running members have no route to each other.
+    /// Group: two running peers have no route to each other.
     RouteMissing,
     /// Group: two running clusters have no gateway between them.
     GatewayMissing,
     /// Group: its servers came back without their streams.
     StreamsLost,
-    /// Group: streams or consumers lack a leader or a replica although all peers are online.
+    /// Group: streams or consumers are missing a leader or a replica although all peers are online.
     AssetsBroken,
-    /// Group: streams or consumers have replicas that are assigned to no server, and nothing else is wrong with them.
+    /// Group: streams or consumers have replicas that are assigned to no server, and nothing else is wrong
+    /// with them.
     ReplicasUnassigned,
     /// Group: every affected stream has a replica that is missing messages.
     ReplicasIncomplete,
-    /// Group: a failed write has ended replicas on servers that are online.
+    /// Group: a failed write has stopped replicas on servers that are online.
     ReplicasCannotWrite,
     /// Group: the watcher keeps failing to open a connection, or to take its inventory.
     WatcherImpaired,
@@ -59,12 +61,13 @@ pub(crate) enum ProbableCause {
     MemoryFilling,
     /// Group: all its servers were down at once, and are back.
     AllWereDown,
-    /// Group: for a long time, not every server may stop.
+    /// Group: `ok-to-stop --any` has been refusing for a long time.
     StopsBlocked,
 }
 
 impl ProbableCause {
-    /// The name of the rule, and of the part in the runbook, for a peer that cannot write. No released cause fits.
+    /// The name of the META_001 rule and the runbook section for a peer that cannot write, for which there is
+    /// no public `CauseKind`.
     pub(crate) const CANNOT_WRITE: &str = "cannot_write";
 
     /// Returns the cause that events carry.
@@ -98,7 +101,7 @@ impl ProbableCause {
         }
     }
 
-    /// Returns the name of its part in the runbook.
+    /// Returns the name of the runbook section for this cause.
     pub(crate) fn topic(self) -> String {
         if self == Self::CannotWrite { Self::CANNOT_WRITE.to_owned() } else { self.kind().to_string() }
     }

@@ -1,4 +1,7 @@
-//! A server that returns fetches its streams over the same routes that carry our requests.
+//! Recognizes silence that is caused by catch-up traffic.
+//!
+//! A restarted server fetches its streams over the same routes that carry our requests. It and the servers
+//! that feed it can then be silent for many seconds, which must not raise an alert.
 
 use std::time::Duration;
 
@@ -6,7 +9,8 @@ use super::Context;
 use crate::base::rules::{CATCH_UP_DELAY_MAX, CATCH_UP_MAX};
 use crate::observe::view::{GroupView, MESH_MAX, PeerView};
 
-/// Whether a new run of the peer first answered within this time, or has connected and not answered yet.
+/// Whether the peer first responded after a restart within this time, or has reconnected but not responded
+/// yet.
 pub(super) fn has_returned(
     group: &GroupView,
     peer: &PeerView,
@@ -14,15 +18,16 @@ pub(super) fn has_returned(
     context: &Context<'_>,
 ) -> bool {
     let shown = &peer.symptoms;
-    // A restart may be over before its closed routes count. The new routes take the flag of the stop away.
+    // A quick restart may finish before its closed routes are noticed. It still shows, because the new routes
+    // clear the `offline` flag that the stop had set.
     let is_unflagged = shown.announced.is_some() && !shown.flagged && shown.routes_held;
     (shown.routes_closed && shown.disconnected_epochs == 0)
         || is_unflagged
         || context.history.restarted_at(group, peer.id).is_some_and(|at| context.now.since(at) <= within)
 }
 
-/// Whether the answers of a silent peer may only be waiting behind the data for a member that has returned.
-/// That goes for the servers that send the data, too.
+/// Whether a silent peer's responses may just be queued behind catch-up traffic. That affects both the
+/// returning server and the servers that send it data.
 pub(super) fn is_behind_a_catch_up(group: &GroupView, peer: &PeerView, context: &Context<'_>) -> bool {
     let Some(silence) = peer.symptoms.silence else { return false };
     let alive = context.history.last_sign_of_life(&group.key, peer.id).unwrap_or(silence.since);
@@ -35,7 +40,8 @@ pub(super) fn is_behind_a_catch_up(group: &GroupView, peer: &PeerView, context: 
         && group.peers.iter().any(|any| has_returned(group, any, CATCH_UP_MAX, context))
 }
 
-/// Whether the leader's heartbeats may be waiting there as well. A frozen peer would send nothing at all.
+/// Whether Raft heartbeats may be queued behind catch-up traffic too. The peer must still be sending, which
+/// rules out a freeze.
 pub(super) fn may_miss_heartbeats(peer: &PeerView) -> bool {
     !peer.symptoms.still_receive.is_empty()
         && peer.symptoms.silence.is_some_and(|silence| silence.duration() <= CATCH_UP_DELAY_MAX)

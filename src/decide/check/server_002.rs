@@ -1,4 +1,4 @@
-//! SERVER_002: a member runs another version of nats-server than most of its group, for example after an
+//! SERVER_002: a peer runs another version of nats-server than most of its group, for example after an
 //! upgrade that was not finished. During every rolling upgrade this is the case for a while.
 
 use std::collections::BTreeMap;

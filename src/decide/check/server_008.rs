@@ -1,5 +1,5 @@
-//! SERVER_008: the server of a member was restarted, even if that happened between two epochs. A restart with
-//! another version does not count, because it was intended.
+//! SERVER_008: a peer was restarted, even if that happened between two epochs. A restart with another version
+//! does not count, because it was intended.
 //!
 //! Source: `server.id`, which changes at every start. The published check is critical, but then a rolling
 //! restart would page for every server. So it is a warning here, unless it is configured as critical.
@@ -27,7 +27,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
         if context.rules.limits.restarts_critical { Severity::Critical } else { Severity::Warning };
     each_peer(check, group, context, results, |mut result, peer| {
         let restart = match peer.load.as_ref()?.run {
-            // An earlier run of the server is not known.
+            // There is no earlier server ID to compare with.
             Run::First => return None,
             Run::Same => return Some(result.with(Verdict::Clear)),
             Run::Restarted(restart) => restart,

@@ -1,8 +1,8 @@
-//! SERVER_017: the streams of a member have nearly used up the disk space that they reserve.
+//! SERVER_017: the streams of a peer have nearly used up the disk space that they reserve.
 //!
-//! Source: `storage` and `reserved_storage` of the member's own reply. Streams without a limit reserve
-//! nothing but still store data, so the ratio means little if there are such streams. The check is therefore
-//! off by default, and is meant for systems where every stream has a limit.
+//! Source: `storage` and `reserved_storage` of the peer's own reply. Streams without a limit reserve nothing
+//! but still store data, so the ratio means little if there are such streams. The check is therefore off by
+//! default, and is meant for systems where every stream has a limit.
 
 use super::level::each_peer;
 use super::{CauseKind, Check, CheckResult, Context, Severity, Subject, server_019};

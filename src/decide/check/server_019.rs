@@ -1,8 +1,8 @@
-//! SERVER_019: a member has nearly used up the disk space or the memory that its JetStream may use. Beyond
-//! that limit every publish fails, and on a full disk the server switches JetStream off. This is the most
+//! SERVER_019: a peer has nearly used up the disk space or the memory that its JetStream may use. Beyond that
+//! limit every publish fails, and on a full disk the server switches JetStream off. This is the most
 //! preventable cause of META_001.
 //!
-//! Source: `storage` and `config.max_storage` of the member's own reply. The server compares the same numbers
+//! Source: `storage` and `config.max_storage` of the peer's own reply. The server compares the same numbers
 //! before it stores anything. The usage can be far above the limit: without `max_file_store`, the limit is
 //! 75 % of the disk space that is free at the start of the server, and up to 2.14 this leaves out what its
 //! streams already occupy (`server/jetstream.go`, `dynJetStreamConfig`).
@@ -38,7 +38,7 @@ pub(super) struct StorageLimit {
     pub(super) bytes: u64,
     pub(super) label: &'static str,
     pub(super) critical: Option<u64>,
-    /// A larger share, in percent, is not judged.
+    /// A usage above this percentage of the limit is ignored as meaningless.
     pub(super) share_max: u64,
 }
 
@@ -85,8 +85,9 @@ fn judge(
     Some(measured)
 }
 
-/// Whether streams with `max_bytes` explain a share above `warning` percent. They stop growing at what they
-/// reserve. Streams without a limit show only beyond that, and may take half of the rest.
+/// Whether streams with `max_bytes` explain a usage above `warning` percent, which is harmless because they
+/// stop growing at their reservation. Unlimited streams become visible only as usage beyond the reservations,
+/// which is tolerated up to half of the unreserved space.
 fn is_bounded(usage: &Usage, limit: u64, warning: u64) -> bool {
     let (Some(stored), Some(reserved)) = (usage.storage.get(), usage.reserved_storage.get()) else {
         return false;
@@ -97,7 +98,7 @@ fn is_bounded(usage: &Usage, limit: u64, warning: u64) -> bool {
         && stored <= reserved + rest / 2
 }
 
-/// Compares the usage of a member with the available space. Returns `None` if the share is not known.
+/// Compares the usage of a peer with the available space. Returns `None` if the percentage is not known.
 pub(super) fn share(
     result: CheckResult,
     peer: &PeerView,

@@ -1,4 +1,5 @@
-//! Describes the servers of a whole meta group by their clusters, because the group's own name is often `default`.
+//! Describes the servers of a whole meta group by their clusters, because the group's own name is often
+//! `default`.
 
 use serde::{Deserialize, Serialize};
 

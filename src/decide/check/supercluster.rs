@@ -1,8 +1,9 @@
-//! Attributes the outage of a peer in a supercluster to what really failed: its cluster, a link, or another host.
+//! Attributes the outage of a peer in a supercluster to what really failed: its cluster, a link, or another
+//! host.
 //!
-//! An attribution changes the headline, the reasons and the advice. It runs after all checks, and never changes a
-//! verdict or a public cause. [`clusters`] has the facts about whole clusters, and [`bystander`] finds the silent
-//! host behind a peer that is still running.
+//! An attribution changes the headline, the reasons and the advice. It runs after all checks, and never
+//! changes a verdict or a public cause. [`clusters`] has the facts about whole clusters, and [`bystander`]
+//! finds the silent host behind a peer that is still running.
 
 mod bystander;
 
@@ -48,7 +49,7 @@ pub(super) fn attribute(results: &mut [CheckResult], group: &GroupView, context:
     }
 }
 
-/// Adds the unreachable clusters to a quorum that lacks members.
+/// Attributes a lost quorum to the clusters that are unreachable, if there are any.
 pub(super) fn attribute_lost_quorum(result: &mut CheckResult, group: &GroupView, context: &Context<'_>) {
     if result.cause() == Some(CauseKind::TooFewMembers) {
         let known = clusters::silent(group).into_iter().filter(|it| !clusters::was_shut_down(group, it));
@@ -61,8 +62,8 @@ pub(super) fn attribute_lost_quorum(result: &mut CheckResult, group: &GroupView,
     }
 }
 
-/// Whether the cause says no more than that somebody cannot reach the peer. Any other cause, such as a stop or a
-/// write error, is the peer's own.
+/// Whether the cause only says that the peer is unreachable. Any other cause, such as a stop or a write
+/// error, lies with the peer itself.
 fn is_only_unreachable(result: &CheckResult, peer: &PeerView) -> bool {
     use CauseKind::{
         Crashed, CrashedOrUnreachable, DownBeforeTerm, FrozenOrPartitioned, HiddenFromUs, PartlyCutOff,
@@ -74,7 +75,7 @@ fn is_only_unreachable(result: &CheckResult, peer: &PeerView) -> bool {
     result.probable_cause.is_some_and(is_unspecific) && !has_announced_stop(peer)
 }
 
-/// Whether the peer answers us, or the leader or its neighbors still hear from it.
+/// Whether the peer responds to us, or the leader or its neighbors still hear from it.
 fn is_alive(peer: &PeerView) -> bool {
     peer.answer != Answer::None || peer.has_other_sign_of_life() || !peer.symptoms.still_receive.is_empty()
 }
@@ -85,7 +86,7 @@ fn may_serve_its_own_cluster(group: &GroupView, peer: &PeerView) -> bool {
     (is_alive(peer) && is_remote && clusters::are_several(group)) || clusters::is_silent(group, &peer.cluster)
 }
 
-/// Explains a peer whose whole cluster is running, but is out of reach for either the watcher or the leader.
+/// Explains a peer whose whole cluster is running, but is unreachable from either the watcher or the leader.
 fn broken_link(
     result: &CheckResult,
     group: &GroupView,
@@ -125,7 +126,7 @@ fn unreachable_cluster(
             clusters::known_only_from_gateways(group, context).take(NAMED_MAX).cloned().collect();
         (Attribution::Clusters(candidates), format!("probably including {name}"))
     } else {
-        // If the leader hears a neighbor, the cluster is up and this peer has failed by itself.
+        // If another peer of the cluster is alive, the cluster is up and this peer has failed by itself.
         let is_lost = clusters::is_silent(group, &peer.cluster)
             && !clusters::members(group, &peer.cluster).any(|other| other.id != peer.id && is_alive(other));
         (is_lost.then(|| Attribution::OwnCluster(peer.cluster.clone()))?, name)

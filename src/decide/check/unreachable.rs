@@ -1,4 +1,7 @@
-//! What can be said about servers that are not heard from here. They may be down, or work on the other side of a cut.
+//! Describes servers that metawatch cannot reach.
+//!
+//! If a partition isolates s1 with its watcher, s2 and s3 may be working normally. The alerts therefore call
+//! them "unreachable from s1" instead of "offline".
 
 use std::collections::BTreeSet;
 
@@ -8,18 +11,18 @@ use crate::base::code;
 use crate::base::name::{Name, join_some};
 use crate::observe::view::{Answer, GroupView, PeerView};
 
-/// The causes that only say that nothing is heard of a peer.
+/// The causes that only establish that a peer is unreachable.
 const UNREACHABLE_CAUSES: [CauseKind; 4] = {
     use CauseKind::*;
     [FrozenOrPartitioned, CrashedOrUnreachable, PartlyCutOff, DownBeforeTerm]
 };
 
-/// Returns the members that do not answer.
+/// Returns the peers that do not respond.
 pub(crate) fn silent(group: &GroupView) -> impl Iterator<Item = &PeerView> {
     group.peers.iter().filter(|peer| peer.member && peer.answer == Answer::None)
 }
 
-/// Whether enough silent members for a quorum may still run, on the other side of a partition.
+/// Whether enough silent peers for a quorum may still run, on the other side of a partition.
 pub(crate) fn may_work_elsewhere(group: &GroupView) -> bool {
     let may_run = silent(group).filter(|peer| !peer.is_known_to_be_down()).count() as u64;
     group.quorum_gone() && group.quorum.is_some_and(|quorum| may_run >= quorum)
@@ -29,7 +32,8 @@ pub(crate) fn names<'a>(peers: impl Iterator<Item = &'a PeerView>) -> Option<Str
     Some(join_some(peers.map(PeerView::label).collect::<BTreeSet<_>>())).filter(|names| !names.is_empty())
 }
 
-/// Returns the names of the servers that answer. In a supercluster, a whole cluster goes by its own name.
+/// Returns the names of the servers that respond. In a supercluster, a cluster whose peers all respond is
+/// listed by its cluster name.
 pub(crate) fn our_side(group: &GroupView) -> Option<String> {
     let mut whole = clusters::all(group);
     whole.retain(|cluster| clusters::all_peers_respond(group, cluster));
@@ -39,12 +43,12 @@ pub(crate) fn our_side(group: &GroupView) -> Option<String> {
     Some(join_some(whole.into_iter().map(Name::to_string).chain(others))).filter(|names| !names.is_empty())
 }
 
-/// Returns who is missing from a quorum, as in `s3 down, s2 unreachable from s1` or `cluster west unreachable from
-/// east`. `lost` has the clusters to which the lost quorum is attributed.
+/// Returns who is missing from a quorum, as in `s3 down, s2 unreachable from s1` or
+/// `cluster west unreachable from east`. `lost` has the clusters to which the lost quorum is attributed.
 pub(crate) fn absentees(group: &GroupView, lost: &[Name]) -> Option<String> {
     let known = clusters::all(group);
     let whole: BTreeSet<&Name> = clusters::silent(group).into_iter().chain(lost).collect();
-    // A cluster that has never answered stands for the peers whose cluster is unknown.
+    // A cluster that has never responded stands for the peers whose cluster is unknown.
     let covers_unplaced = whole.iter().any(|cluster| !known.contains(cluster));
     let is_covered =
         |peer: &PeerView| whole.contains(&peer.cluster) || (covers_unplaced && peer.cluster.is_empty());
@@ -60,8 +64,8 @@ pub(crate) fn absentees(group: &GroupView, lost: &[Name]) -> Option<String> {
     down.into_iter().chain(unreachable).reduce(|down, unreachable| format!("{down}, {unreachable}"))
 }
 
-/// Returns our own server if it alone receives nothing from a peer that does not answer. A busy peer would be slow for
-/// all servers, so the route between the two is probably cut.
+/// Returns the server that metawatch is connected to, if it receives nothing from a silent peer while other
+/// servers do. A busy peer would be slow for all servers, so the route between these two is probably down.
 pub(super) fn disconnected_own_server<'a>(
     group: &'a GroupView,
     peer: &PeerView,
@@ -73,7 +77,8 @@ pub(super) fn disconnected_own_server<'a>(
     (is_disconnected && own.id != peer.id && !context.history.is_flooding(group, peer)).then_some(own)
 }
 
-/// Gives the findings about such peers words that do not call them offline.
+/// While our side has no quorum, describes silent peers that are not known to be down as unreachable instead
+/// of offline.
 pub(super) fn reword(results: &mut [CheckResult], group: &GroupView) {
     let Some(side) = group.quorum_gone().then(|| our_side(group)).flatten() else { return };
     let is_unreachable = |result: &&mut CheckResult| {

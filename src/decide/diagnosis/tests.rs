@@ -9,7 +9,7 @@ use crate::observe::epoch::{Ended, Epoch, EpochInput};
 use crate::pipeline::{FollowUp, Pipeline, Settings, Step};
 use crate::publish::event::{Monitor, Outgoing};
 
-/// Three servers: s1 (the leader), s2 and s3. s3 may be silent or answer with JetStream off.
+/// Three servers: s1 (the leader), s2 and s3. s3 may be silent or respond with JetStream disabled.
 struct Watch {
     pipeline: Pipeline,
     number: u64,
@@ -117,6 +117,7 @@ fn follower(name: &str) -> (Question, String) {
     raftz(name, &format!(r#""state":"FOLLOWER","leader":"k2My6qdB","ever_had_leader":true,{peers}"#))
 }
 
+/// `RAFTZ` is requested once per cause, and the response becomes an event of the same incident.
 #[test]
 fn frozen_peer_is_diagnosed_once() {
     let mut watch = Watch::new();
@@ -151,6 +152,7 @@ fn frozen_peer_is_diagnosed_once() {
     assert!(!resolved.details().description.unwrap().contains("says"), "{resolved:?}");
 }
 
+/// An ignored response must not leave a gap in the incident's sequence numbers.
 #[test]
 fn late_or_empty_response_is_ignored() {
     let mut watch = Watch::new();
@@ -164,7 +166,7 @@ fn late_or_empty_response_is_ignored() {
     }
     let healthy = watch.epoch(S3::Healthy, 0);
     assert!(watch.answer(&follow_up, &[leader_saw_s3("12s")], &healthy).is_empty(), "it is over");
-    // The same incident reopens, and earlier questions do not count for its new life.
+    // The same incident reopens, and responses to requests from before the resolution are ignored.
     let again = watch.freeze();
     assert_eq!(
         again.events[0].event.seq,

@@ -1,5 +1,8 @@
-//! When a watcher asks the servers for their health checks. A write error changes nothing that an epoch shows, and
-//! an inventory costs the servers too much to be taken every few seconds. So a new complaint calls for one.
+//! Schedules a watcher's periodic health checks of all servers.
+//!
+//! A write error on a stream replica is invisible to polls, and an inventory is too expensive to refresh
+//! every few seconds. So the watcher runs the cheaper health checks, and a new error triggers an inventory
+//! refresh.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,55 +12,59 @@ use crate::base::stamp::Stamp;
 use crate::observe::asset_snapshot::{HealthCheck, TargetServer};
 use crate::observe::view::ClusterView;
 
-/// With the 30 s for which a fault must last, its alert comes within a minute.
+/// The interval between rounds of health checks. A fault must then last for 30 s, so its alert fires within a
+/// minute.
 const EVERY: Duration = Duration::from_secs(20);
-/// The pause after a round that got no connection.
+/// The retry delay after a round that could not connect.
 const RETRY: Duration = Duration::from_secs(10);
-/// A server answers no epoch during its health check, so one that needs this long is asked less often.
+/// A server doesn't respond to polls during its health check, so it is checked less often if a check takes
+/// this long.
 const SLOW: Duration = Duration::from_secs(2);
-/// The most rounds that a server is left out: five minutes.
+/// The most consecutive rounds that a server is skipped, which amounts to five minutes.
 const SKIPPED_MAX: u32 = 14;
 
-/// An order to open a new connection, and to ask these servers over it.
+/// An instruction to open a new connection and request these servers' health checks over it.
 #[derive(Clone, Debug)]
 pub(crate) struct HealthRound {
     pub(crate) targets: Vec<TargetServer>,
 }
 
-/// The answer of each server by its id, or why there was no connection.
+/// The health check responses by server ID, or the reason why connecting failed.
 pub(crate) type HealthResponses = Result<BTreeMap<Name, HealthResponse>, String>;
 
 #[derive(Clone, Debug)]
 pub(crate) struct HealthResponse {
-    /// Its lasting complaints, or why it gave none.
+    /// The persistent errors that the server reported, or the reason why the request failed.
     pub(crate) check: Result<HealthCheck, String>,
     pub(crate) took: Duration,
 }
 
-/// The rounds of one watcher.
+/// A watcher's health check schedule and latest results.
 #[derive(Clone, Debug, Default)]
 pub(super) struct HealthRounds {
-    /// When the next one is due; `None` before the first epoch.
+    /// When the next round is due; `None` before the first epoch.
     next: Option<Stamp>,
-    /// The first group of the round that is under way.
+    /// Set while a round is in flight, to the key of the first responding group. A connection failure is
+    /// recorded against that group.
     in_flight: Option<Name>,
-    /// By server id.
+    /// The last result and the backoff of each server, by server ID.
     servers: BTreeMap<Name, ServerHealthState>,
-    /// The ids of the servers with a complaint that no inventory has looked at.
+    /// The IDs of the servers that have reported a new error since their last inventory refresh began.
     new_errors: BTreeSet<Name>,
 }
 
 #[derive(Clone, Debug, Default)]
 struct ServerHealthState {
     check: HealthCheck,
-    /// How often in a row it has refused, failed or been slow. Each refusal is a line in its log.
+    /// How many consecutive checks were rejected, failed or were slow. The server logs every rejection.
     failures: u32,
-    /// How many rounds to leave it out.
+    /// How many more rounds skip this server.
     skips: u32,
 }
 
 impl HealthRounds {
-    /// Returns the next round if it is due. The first inventory takes the place of the first one.
+    /// Returns the next round if it is due. There is no round at startup, because the first inventory covers
+    /// it.
     pub(super) fn due(&mut self, view: &ClusterView, now: Stamp) -> Option<HealthRound> {
         if self.in_flight.is_some() || !now.has_reached(*self.next.get_or_insert(now.plus(EVERY))) {
             return None;
@@ -74,7 +81,8 @@ impl HealthRounds {
         Some(HealthRound { targets })
     }
 
-    /// Takes the result of a round. Returns its first group, unless this watcher has started afresh meanwhile.
+    /// Records the result of a round, and returns the group from `in_flight`. Returns `None` if the watcher's
+    /// state was reset in the meantime.
     pub(super) fn handle_responses(&mut self, responses: HealthResponses, now: Stamp) -> Option<Name> {
         let group = self.in_flight.take()?;
         self.next = Some(now.plus(if responses.is_ok() { EVERY } else { RETRY }));
@@ -91,12 +99,12 @@ impl HealthRounds {
         Some(group)
     }
 
-    /// Whether one of these servers has a complaint that no inventory has looked at.
+    /// Whether one of these servers has reported a new error since its last inventory refresh began.
     pub(super) fn has_new_errors(&self, targets: &[TargetServer]) -> bool {
         targets.iter().any(|target| self.new_errors.contains(&target.run))
     }
 
-    /// Notes that an inventory of these servers begins.
+    /// Clears the new errors of these servers, because the inventory refresh that is starting covers them.
     pub(super) fn inventory_started(&mut self, runs: &[Name]) {
         self.new_errors.retain(|run| !runs.contains(run));
     }

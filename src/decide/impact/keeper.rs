@@ -1,4 +1,5 @@
-//! A watcher's inventories: what the epochs show to be outdated, and when to ask the servers again.
+//! Keeps a watcher's inventories up to date: detects from each epoch what is outdated, and schedules the
+//! refreshes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,23 +18,28 @@ use crate::observe::view::{Answer, ClusterView, GroupView};
 
 /// The shortest pause between two refreshes, unless a peer has returned.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
-/// After assets were created or deleted, the pause is this long for each replica of the fullest server.
-/// Listing one costs a server up to 70 µs, so constant change costs it 0.2 % of a core.
+/// After assets were created or deleted, the refresh interval is this long per replica on the server with the
+/// most replicas. Listing a replica costs a server up to 70 µs, so constant churn costs it 0.2 % of a core.
 const PAUSE_PER_REPLICA: Duration = Duration::from_millis(35);
-/// A catch-up or a fault is followed this many times as closely, and less so the longer it lasts.
+/// During a catch-up or a fault, refreshes are this many times as frequent as after a change of assets. They
+/// slow down as the stall or fault gets older.
 const CATCH_UP_FACTOR: u32 = 10;
-/// A new stream is looked at for its first messages this many times as seldom.
+/// While a new stream is still empty, refreshes that look for its first messages use this multiple of the
+/// interval for changed assets.
 const EMPTY_FACTOR: u32 = 3;
-/// Where only an inventory shows a write error, one is taken this often, or as for a new stream if that is less often.
+/// The refresh interval for server versions on which only an inventory reveals a write error. The interval
+/// for empty streams applies instead if it is longer.
 const FOR_WRITE_ERRORS: Duration = Duration::from_secs(40);
-/// A server in lame duck mode takes no new connection for 2 minutes by default, which is no fault of the watcher.
+/// How long the watcher's failures are ignored after an announced stop. By default, a server in lame duck
+/// mode accepts no new connections for 2 minutes.
 const LAME_DUCK_MAX: Duration = Duration::from_secs(150);
-/// A watcher that takes over an inventory first lets the epochs judge the crash that may be the reason.
+/// The delay before the first refresh after a takeover. A server crash may have caused the takeover, and the
+/// polls should confirm that first.
 const AFTER_TAKEOVER: Duration = Duration::from_secs(5);
-/// How long the inventory of a group is kept that the epochs do not show.
+/// How long to keep the inventory of a group that no longer appears in any epoch.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(7 * 86_400);
 
-/// The flags about the inventory.
+/// The command-line options for the inventory.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct InventoryOptions {
     /// The longest time between two refreshes; `None` for no inventory.
@@ -57,11 +63,10 @@ pub(crate) struct InventoryKeeper {
     schedules: BTreeMap<Name, RefreshSchedule>,
     /// Whether the inventories have changed in a way that is worth saving and sharing.
     changed: bool,
-    /// Whether a refresh is under way.
     refreshing: bool,
     health_rounds: HealthRounds,
     task_health: TaskHealth,
-    /// The peers, by group, that are offline although they answer.
+    /// The peers, by group, that are offline although they respond.
     cut_off: BTreeSet<(Name, PeerId)>,
 }
 
@@ -69,9 +74,10 @@ pub(crate) struct InventoryKeeper {
 #[derive(Clone, Debug)]
 struct RefreshSchedule {
     ended: Stamp,
-    /// The ids of the members that answered when it began; none before the first refresh.
+    /// The server IDs of the peers that were responding when the refresh began; empty before the first
+    /// refresh.
     runs: Vec<Name>,
-    /// How many refreshes in a row lacked a reply.
+    /// How many consecutive refreshes were missing a reply.
     failures: u32,
 }
 
@@ -84,7 +90,7 @@ impl InventoryKeeper {
         &self.reports
     }
 
-    /// Returns `None` if there is no inventory, and thus no attempt to judge the watcher by.
+    /// Returns the outcomes that META_111 evaluates; `None` if the inventory is disabled.
     pub(crate) fn task_health(&self) -> Option<&TaskHealth> {
         self.options.every.map(|_| &self.task_health)
     }
@@ -93,14 +99,15 @@ impl InventoryKeeper {
         std::mem::take(&mut self.changed)
     }
 
-    /// Continues with the inventories of the last run or of the active watcher.
+    /// Adopts the inventories from the saved state or from the active watcher.
     pub(crate) fn adopt(&mut self, inventories: Inventories, now: Stamp) {
         let Some(every) = self.options.every else { return };
         self.inventories = inventories;
         self.schedules.clear();
         self.task_health = TaskHealth::default();
         for Inventory { taken_ns, hosts, continuity, .. } in self.inventories.values_mut() {
-            // Nobody has watched what the peers that were online then have been given since.
+            // If the inventory is this old, the peers that were online at the time may have been assigned new
+            // replicas unnoticed.
             let unwatched = between(*taken_ns, now.wall_ns()) > every * 2;
             for host in hosts.values_mut().filter(|host| unwatched && host.listed_ns == *taken_ns) {
                 (host.outdated, host.run, *continuity) = (true, None, Default::default());
@@ -108,7 +115,7 @@ impl InventoryKeeper {
         }
     }
 
-    /// Compares the inventories with an epoch, and makes the reports.
+    /// Marks the inventory entries that this epoch shows to be outdated, and rebuilds the reports.
     pub(crate) fn follow(&mut self, view: &ClusterView, findings: &[Finding], alerts: &AlertTable) {
         self.inventories.retain(|key, _| !view.superseded.contains(key) && !is_too_large(view));
         for (key, inventory) in &mut self.inventories {
@@ -120,7 +127,8 @@ impl InventoryKeeper {
                 match (finding.verdict, peer.answer) {
                     (Verdict::Fault, Answer::Member) => drop(self.cut_off.insert((key.clone(), peer.id))),
                     (Verdict::Fault, _) => host.run = None,
-                    // What it listed while it was cut off is as outdated as the list of a peer that was silent.
+                    // The streams that the peer listed while it was cut off from the leader are outdated, so
+                    // list them again.
                     (Verdict::Clear, _) if self.cut_off.remove(&(key.clone(), peer.id)) => {
                         host.run = None;
                         self.schedules
@@ -179,14 +187,15 @@ impl InventoryKeeper {
         }
     }
 
-    /// Takes the result of a refresh. Returns how many in a row have lacked a reply.
+    /// Records the result of a refresh. Returns how many consecutive refreshes were missing a reply.
     pub(crate) fn refreshed(
         &mut self,
         RefreshResult { group, inventory, failures }: RefreshResult,
         now: Stamp,
     ) -> u32 {
         self.refreshing = false;
-        // Without a pace, another inventory was adopted meanwhile, and this one lacks what that remembers.
+        // A missing schedule means that another inventory was adopted during the refresh. Discard the result,
+        // because it doesn't include that inventory's history.
         let Some(schedule) = self.schedules.get_mut(&group) else { return 0 };
         (schedule.ended, schedule.failures) =
             (now, if failures.is_empty() { 0 } else { schedule.failures.saturating_add(1) });

@@ -1,4 +1,4 @@
-//! When a change of the impact is worth an event of its own.
+//! Decides when a change in the affected streams and consumers needs an `updated` event.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,8 +10,9 @@ use crate::base::stamp::Stamp;
 use crate::decide::alert::{Alert, AlertTable, Identity, State, Transition};
 use crate::decide::check::{self, Finding, Verdict};
 
-/// While an alert is this young, an inventory updates it if it shows more streams as unavailable, or is the
-/// first complete one. Otherwise only another failure does, so that consumers that come and go repeat no page.
+/// Until an alert is this old, it is updated by the first complete inventory, or by one that shows more
+/// unavailable streams. After that, only another peer's failure updates the impact, so that short-lived
+/// consumers don't cause repeated notifications.
 const YOUNG: Duration = Duration::from_secs(30);
 
 /// Whether the events of this check carry the impact.
@@ -19,7 +20,7 @@ pub(crate) fn carries_impact(check: &str) -> bool {
     matches!(check, code::META_001 | code::META_006)
 }
 
-/// What the last event of each open alert said; `None` if it had no impact.
+/// The impact in the last event of each open alert; `None` if that event had none.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PublishedImpacts(BTreeMap<Identity, Option<PublishedImpact>>);
 
@@ -31,7 +32,8 @@ struct PublishedImpact {
 }
 
 impl PublishedImpacts {
-    /// Adds an update to the transitions of an epoch for each alert whose impact is news.
+    /// Adds an update to the transitions of an epoch for each alert whose impact has changed enough to
+    /// publish.
     pub(crate) fn add(
         &mut self,
         reports: &AssetReports,
@@ -53,7 +55,8 @@ impl PublishedImpacts {
             self.0.insert(identity.clone(), current(&identity.group));
         }
         self.0.retain(|identity, _| alerts.get(identity).is_some_and(Alert::is_open));
-        // The watcher that handed an alert over has told its impact, if it handed over an inventory.
+        // For an inherited alert, assume that the previous watcher published the impact if it also handed
+        // over an inventory.
         for Alert { identity, .. } in alerts.active().filter(|alert| carries_impact(alert.identity.check)) {
             self.0.entry(identity.clone()).or_insert_with(|| current(&identity.group));
         }

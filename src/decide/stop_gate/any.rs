@@ -1,4 +1,4 @@
-//! What the watchers are told of an answer about any one server.
+//! The report that `ok-to-stop --any` sends to the watchers, for META_110.
 
 use sha2::{Digest, Sha256};
 
@@ -7,7 +7,7 @@ use super::decision::{AssetQuorum, BrokenRoute, GateDecision, Safety};
 use crate::base::name::{Name, base62};
 use crate::observe::gate_reports::GateReport;
 
-/// Returns the report of the decision about one meta group.
+/// Summarizes the decision about one meta group.
 pub(super) fn report(stop: &StopRequest, group: &Name, decision: &GateDecision) -> GateReport {
     let asked = Sha256::digest(serde_json::to_vec(stop).unwrap_or_default());
     let short = decision.meta.iter().filter(|left| !left.holds());

@@ -1,4 +1,4 @@
-//! What a stop means for each stream and consumer.
+//! Evaluates how a stop affects each stream and consumer.
 
 use std::collections::BTreeSet;
 
@@ -15,19 +15,20 @@ use crate::observe::asset_snapshot::{RaftzSupport, UnlistedStreamHealth};
 use crate::observe::replication::{self, Change, JudgedAsset, JudgedReplica, ReplicaState, quorum};
 use crate::observe::view::GroupView;
 
-/// A new stream whose replicas that stay lack more messages than this is being filled, as from a backup or by a mirror.
+/// If the remaining replicas of a new stream are more than this many messages behind, the stream is still
+/// being filled, for example from a backup or by a mirror.
 const NEW_BACKLOG_MAX: u64 = 1_000;
 
-/// What the stop of some members means for the assets of their meta group.
+/// How stopping a set of peers affects the assets of their meta group.
 #[derive(Debug)]
 pub(super) struct AssetDecision {
     pub(super) stopping: BTreeSet<PeerId>,
     pub(super) decision: GateDecision,
-    /// Why voters could not be counted where that is needed.
+    /// Why Raft voters could not be counted, if the decision depends on them.
     pub(super) uncounted: Option<String>,
 }
 
-/// The list of the decision in which an asset belongs.
+/// The list in [`GateDecision`] that an asset is added to.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum DecisionList {
     Blocking,
@@ -100,25 +101,27 @@ impl AssetDecision {
     }
 }
 
-/// An asset without the servers that stop.
+/// The state that an asset would be in after the stop.
 struct RemainingReplicas<'a> {
     asset: &'a JudgedAsset<'a>,
     staying: Vec<(PeerId, JudgedReplica)>,
     is_touched: bool,
-    /// How many replicas it should have.
+    /// How many replicas the asset should have.
     size: usize,
     in_sync: usize,
     needed: usize,
     loses_messages: bool,
-    /// Whether only a replica with holes stays, which may then be elected.
+    /// Whether the last complete replica stops while a replica with a gap remains, which could then become
+    /// leader.
     stops_last_complete_replica: bool,
-    /// Whether only replicas stop that cannot store messages, and nothing else is wrong. A restart is their cure,
-    /// and of several one must be the first.
+    /// Whether every stopping replica is unable to store messages, and the asset has no other kind of fault.
+    /// A restart repairs such a replica, and if there are several, one has to go first.
     is_a_repair: bool,
-    /// Whether only replicas with holes stop, while a whole one and a voting quorum stay. That allows their rebuild.
-    /// If no replica stops, all must vote: holes alone must not block the rebuild of a stream on other servers.
+    /// Whether every stopping replica has a gap, while a complete replica and a voting quorum remain. Such a
+    /// stop is allowed so that the replicas can be rebuilt. This also holds if no replica stops and all are
+    /// voting, so that one stream's gaps don't block rebuilding a stream on other servers.
     stops_only_replicas_with_gaps: bool,
-    /// A stopping server that lastingly has more messages than every replica that stays in sync.
+    /// A stopping server that persistently has more messages than every remaining in-sync replica.
     fullest: Option<PeerId>,
 }
 
@@ -142,9 +145,10 @@ impl<'a> RemainingReplicas<'a> {
                 && own.sequence >= asset.target
         };
         let has_copy = staying.iter().any(|(_, own)| is_complete(own));
-        // A copy that is still empty can go: that may be the cure.
+        // Stopping a replica that is still empty loses nothing, and the restart may repair it.
         let holds_some = going.iter().any(|(_, own)| own.sequence > 0 || own.state == ReplicaState::InSync);
-        // A consumer, a mirror or a source that outlives the sequence of a stream skips the messages that reuse it.
+        // Even an empty stream can lose its sequence number. A surviving consumer, mirror or source would
+        // then skip the messages that reuse old numbers.
         let is_outlived = !staying.is_empty() || asset.is_origin;
         let is_at_stake = asset.has_messages || (asset.sequence > 0 && is_outlived);
         let stops_last_complete_replica = !has_copy
@@ -188,10 +192,11 @@ impl<'a> RemainingReplicas<'a> {
     fn list_by_states(&self, stop: &StopRequest) -> Option<DecisionList> {
         let Self { asset, is_touched, size, .. } = *self;
         let is_changing = match asset.change {
-            // Its client deletes it.
+            // The consumer is being deleted by its client, so it doesn't matter.
             Some(Change::Deleted) if asset.key.consumer.is_some() => return None,
-            // It might as well have come just after the answer, and the members that were asked first could not
-            // report it. Where streams come and go, there is always such a one.
+            // A new replicated asset doesn't block: it could just as well have been created right after the
+            // decision, and the peers that were queried first could not list it. With short-lived streams,
+            // blocking would refuse every stop.
             Some(Change::Created) if size >= REPLICATED && !self.is_being_filled() => return None,
             Some(Change::Created) => self.is_being_filled(),
             Some(Change::Members | Change::Deleted) => true,
@@ -207,7 +212,8 @@ impl<'a> RemainingReplicas<'a> {
                 DecisionList::Blocking
             });
         }
-        // The loss of a stream whose every replica is told to stop is the caller's choice.
+        // If the request stops every replica of a stream, the caller accepts the loss unless `keep_messages`
+        // is set.
         let must_keep = stop.keep_messages || asset.replicas.len() - self.staying.len() < size;
         let may_be_in_memory =
             (asset.in_memory && asset.has_messages) || asset.change == Some(Change::Created);
@@ -222,7 +228,7 @@ impl<'a> RemainingReplicas<'a> {
         })
     }
 
-    /// Whether a replica that is missing messages stays, and could be elected when another one stops.
+    /// Whether a replica with a gap remains, and could become leader when another replica stops.
     fn keeps_a_gap(&self) -> bool {
         self.is_touched
             && !self.stops_only_replicas_with_gaps

@@ -1,7 +1,9 @@
-//! Decides what the gate asks, and in which order. The shell and the simulation only carry out the requests.
+//! Decides which requests `ok-to-stop` sends, and in which order. The shell and the simulation only carry
+//! them out.
 //!
-//! The slow work comes first: the lists of all meta groups, and the judgement of their assets. What can change
-//! within a second comes last: the watcher's alerts, the routes, and one poll of all servers.
+//! Listing many streams takes seconds, and a server that crashes in that time must not be counted as healthy.
+//! So the slow work comes first: listing and evaluating the assets of all meta groups. Evidence that can
+//! change within a second comes last: the watcher's alerts, the routes, and a poll of all servers.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -22,45 +24,49 @@ use crate::observe::replication;
 use crate::observe::view::{self, Answer, ClusterView, GroupView, History, PeerView};
 
 /// The time from the start of one snapshot to the next: a little more than a Raft heartbeat, so that the meta
-/// leader hears every running server in it.
+/// leader hears from every running server in between.
 pub(crate) const SNAPSHOT_INTERVAL: Duration = Duration::from_millis(1_100);
-/// The least time between the two, in which a distant follower gets what the last server has listed.
+/// The minimum pause between two snapshots, which lets a distant follower receive the messages that the first
+/// snapshot counted.
 const GAP_MIN: Duration = Duration::from_millis(300);
 /// The time that all servers need to delete a stream.
 const DELETION: Duration = Duration::from_millis(200);
-/// How long to wait for a member that has missed an epoch, and may only be slow or far away.
+/// How long to wait for a peer that has missed an epoch, and may only be slow or far away.
 const DISTANT: Duration = Duration::from_millis(1_500);
 /// How long an epoch waits for `STATSZ` after the last other reply.
 const STATSZ_SETTLE: Duration = Duration::from_millis(150);
-/// The pauses after which the routes are compared. 2.10 may hold a heartbeat back for a second.
+/// The successive waits between requesting heartbeats and comparing route counters. nats-server 2.10 may
+/// delay a heartbeat by a second.
 const HEARTBEAT_WAITS_MS: [u64; 5] = [20, 150, 400, 700, 1_000];
 /// How often the last poll is repeated because it missed a server, or took too long.
 const REPEATS_MAX: usize = 2;
 
-/// What the gate wants next. The replies go into the value that the request lends.
+/// The next request to carry out. The caller stores the replies in the value that the variant borrows.
 #[derive(Debug)]
 pub(crate) enum GateRequest<'a> {
-    /// Nothing until this time.
+    /// Wait until this time.
     Wait(Stamp),
-    /// One epoch.
+    /// Poll all servers once.
     Epoch(&'a mut Polls),
-    /// The list of each of these servers.
+    /// List the assets on each of these servers.
     Lists(&'a mut AssetSnapshot, &'a [TargetServer], ListDetail),
-    /// Their Raft groups.
+    /// Request `RAFTZ` from these servers, to count each asset's voters.
     Voters(&'a mut AssetSnapshot, &'a [TargetServer]),
-    /// Their health checks.
+    /// Request the health checks of these servers.
     Health(&'a mut AssetSnapshot, &'a [TargetServer]),
-    /// The Raft groups of one server's system account.
+    /// Request the Raft groups of one server's system account, which reveal meta log write errors.
     SystemGroups(&'a mut AssetSnapshot, TargetServer),
-    /// The counts of some streams, from several servers at the same moment.
+    /// Read the message counts of some streams from several servers at the same moment.
     Sample(&'a mut AssetSnapshot, &'a [TargetServer], SampleScope),
-    /// Why a server does not list a stream. Each stream comes with whether it is replicated.
+    /// Find out why a server doesn't list a stream. The flag is whether the stream is replicated.
     Explain(&'a mut AssetSnapshot, Vec<(TargetServer, AssetKey, bool)>),
-    /// The critical alerts of a running watcher.
+    /// Request the critical alerts of a running watcher.
     Watcher(&'a mut WatcherResponse),
-    /// `PING.STATSZ` with each of these payloads, and without a reply subject.
+    /// Publish `PING.STATSZ` with each of these payloads and no reply subject, which triggers server
+    /// heartbeats.
     Heartbeats(Vec<String>),
-    /// `PING.JSZ` through each server that can be reached. A poll is over when these runs have answered.
+    /// Send `PING.JSZ` through each reachable server. Each poll ends when the servers with these IDs have
+    /// responded.
     PollThroughEach(&'a mut RouteEvidence, BTreeSet<Name>),
 }
 
@@ -81,7 +87,7 @@ enum QueuedRequest {
     PollThroughEach(BTreeSet<Name>),
 }
 
-/// What is decided when the steps so far are done.
+/// The phase to plan next, once the queued requests are done.
 #[derive(Clone, Copy, Debug)]
 enum CollectorPhase {
     FirstPoll,
@@ -95,17 +101,17 @@ enum CollectorPhase {
     LastPoll,
 }
 
-/// The epochs of one round of questions.
+/// The state that is shared by the polls of one `ok-to-stop` evaluation.
 #[derive(Debug, Default)]
 pub(crate) struct Polls {
     history: History,
     view: Option<ClusterView>,
     routes: RouteEvidence,
-    /// The domains whose routes are asked for.
+    /// The domains whose routes are requested.
     domains: BTreeSet<Name>,
     /// How long the next epoch waits at least for servers that missed the last one.
     least: Duration,
-    /// Whether the lists have been asked for.
+    /// Whether the assets have been listed, so that only the final polls remain.
     is_closing: bool,
 }
 
@@ -124,15 +130,15 @@ impl Polls {
         self.view = Some(view::merge(epoch, &mut self.history, &Rules::default()));
     }
 
-    /// Whether the epoch may first look for the server through which most others answer. That takes too long for
-    /// the last ones.
+    /// Whether the poll may first switch to the server through which most others respond. That takes too long
+    /// for the final polls.
     pub(crate) fn may_change_server(&self) -> bool {
         !self.is_closing
     }
 }
 
-/// One round of questions, for any number of stops. Call [`Self::advance`] and carry out [`Self::request`] in
-/// turn, until there is none.
+/// Collects one round of evidence for any number of stops. Alternate between calling [`Self::advance`] and
+/// carrying out [`Self::request`], until no request is left.
 #[derive(Debug)]
 pub(crate) struct EvidenceCollector {
     stops: Vec<StopRequest>,
@@ -187,7 +193,7 @@ impl EvidenceCollector {
         }
     }
 
-    /// Returns what to ask now; `None` if the evidence is complete.
+    /// Returns the next request; `None` if the evidence is complete.
     pub(crate) fn request(&mut self, now: Stamp) -> Option<GateRequest<'_>> {
         Some(match self.queued.pop_front()? {
             QueuedRequest::WaitUntil(then) => GateRequest::Wait(then),
@@ -239,8 +245,8 @@ impl EvidenceCollector {
         })
     }
 
-    /// A member that is silent in the first epoch may be far away, or unknown to that epoch's leader. One that has
-    /// announced its stop may be in lame duck mode, which its routes show.
+    /// Queues a second poll if the first was inconclusive. A silent peer may only be far away, or unknown to
+    /// the leader. A peer that has announced its stop may be in lame duck mode, which its routes show.
     fn poll_again(&mut self) -> Option<CollectorPhase> {
         let view = self.polls.view.as_ref()?;
         let groups = self.groups_of(view);
@@ -268,13 +274,13 @@ impl EvidenceCollector {
             self.polls.domains.insert(group.domain.clone());
         }
         self.first = Some(first);
-        // A server that cannot be placed may be in a group that only a watcher knows.
+        // A server that was not found may be in a group that only a watcher knows.
         self.queued.extend(self.snapshots.is_empty().then_some(QueuedRequest::Watcher));
         (!self.snapshots.is_empty()).then_some(CollectorPhase::Health)
     }
 
     fn check_health(&mut self) -> Option<CollectorPhase> {
-        // After a failure, the answer about that group is "cannot tell" already.
+        // Skip groups with a failed request, because their result is already "cannot tell".
         for (key, snapshots) in self.snapshots.iter().filter(|(_, snapshots)| snapshots.is_complete()) {
             self.queued.push_back(QueuedRequest::Health(key.clone()));
             let hiding = snapshots.may_hide_a_write_error();
@@ -332,7 +338,8 @@ impl EvidenceCollector {
         Some(CollectorPhase::LastPoll)
     }
 
-    /// Every step that is added here ends with an epoch, so the last evidence is always a poll of all servers.
+    /// Queues any remaining route checks or retries. Each is followed by an epoch, so that the last evidence
+    /// is always a poll of all servers.
     fn close(&mut self, now: Stamp) -> Option<CollectorPhase> {
         let (last, routes) = (self.polls.view.as_ref()?, &self.polls.routes);
         let groups = || self.snapshots.keys().filter_map(|key| last.group(key));
@@ -366,7 +373,8 @@ impl EvidenceCollector {
             self.has_polled_through = true;
             self.queued.push_back(QueuedRequest::PollThroughEach(unseen));
         } else if (misses_a_server || is_old) && self.repeats < REPEATS_MAX {
-            // Waiting longer may find a slow server. A server of another group that has died costs time only once.
+            // A longer wait may find a slow server. It uses up all repeats, so that a dead server in another
+            // group delays the decision only once.
             self.repeats += if misses_a_server { REPEATS_MAX } else { 1 };
             least = if misses_a_server { DISTANT } else { least };
         } else {
@@ -383,7 +391,7 @@ impl EvidenceCollector {
     }
 }
 
-/// Returns each set of members that may be the one to stop.
+/// Returns the sets of stopping peers to evaluate: one per peer for `--any`, or else just the named servers.
 fn alternatives(stop: &StopRequest, group: &GroupView) -> Vec<BTreeSet<PeerId>> {
     if stop.any && members(group).next().is_some() {
         members(group).map(|peer| [peer.id].into()).collect()

@@ -1,4 +1,4 @@
-//! The answer of the gate, and its grounds.
+//! The decision of `ok-to-stop`, with its reasons.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,10 +10,10 @@ use crate::base::stamp::{Stamp, human_duration, millis};
 use crate::decide::impact::AffectedAsset;
 use crate::decide::open_alert::OpenAlert;
 
-/// How long before an OK the servers must have been asked for the last time.
+/// The maximum age of the last poll at the time of an OK.
 pub(super) const LAST_POLL_AGE_MAX: Duration = Duration::from_secs(2);
 
-/// The answer in one word.
+/// The overall result of `ok-to-stop`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Safety {
@@ -22,79 +22,81 @@ pub(crate) enum Safety {
     Unknown,
 }
 
-/// The grounds of the answer.
+/// Everything that `ok-to-stop` found. [`Self::safety`] derives the overall result from it.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct GateDecision {
-    /// The meta groups that were judged.
+    /// The remaining quorum of each meta group that was evaluated.
     pub(crate) meta: Vec<RemainingQuorum>,
-    /// The pairs of servers that stay, and do not hear each other.
+    /// The pairs of remaining servers that cannot reach each other.
     #[serde(rename = "cut")]
     pub(crate) broken_routes: Vec<BrokenRoute>,
-    /// A running watcher's critical alerts that forbid the stop.
+    /// A running watcher's critical alerts that block the stop.
     pub(crate) alerts: Vec<OpenAlert>,
-    /// The assets that forbid the stop.
+    /// The assets that block the stop.
     pub(crate) blocking: Vec<AssetQuorum>,
-    /// The assets that are unavailable during the stop and do not block, as with one or two replicas.
+    /// The assets that would be unavailable during the stop but don't block it, such as R1 and R2 streams.
     pub(crate) interrupted: Vec<AssetQuorum>,
-    /// The assets on these servers that cannot be judged, because their members change. With `strict`, also the
-    /// streams whose fullest replica would stop.
+    /// The assets on the stopping servers that cannot be evaluated because their replica set is changing.
+    /// With `strict`, also the streams whose replica with the most messages would stop.
     pub(crate) changing: Vec<AssetQuorum>,
-    /// What could not be seen, and keeps the answer from being OK.
+    /// Descriptions of the missing evidence that prevents an OK.
     pub(crate) unknown: Vec<String>,
-    /// The assets that would block or could not be judged, but were to be ignored.
+    /// The assets that would block or could not be evaluated, but that match `--ignore`.
     pub(crate) ignored: Vec<AssetQuorum>,
     /// Whether servers are too old to show voters that hold no replica.
     pub(crate) voters_unchecked: bool,
-    /// If any one server would stop: those that must not.
+    /// For `--any`: the servers that are not safe to stop.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) may_not_stop: Vec<String>,
-    /// The evidence that the answer rests on, and the evidence that it lacks. No topic is in both lists.
+    /// The evidence that the decision is based on. No kind of evidence is also in `not_checked`.
     pub(crate) checked: Vec<Checked>,
     pub(crate) not_checked: Vec<NotChecked>,
-    /// The streams on these servers whose replicas differ, without a hole that forbids the stop.
+    /// The streams on the stopping servers whose replicas differ, but have no gap that blocks the stop.
     #[serde(rename = "differing")]
     pub(crate) diverged: Vec<DivergedStream>,
-    /// Remarks that do not change the answer.
+    /// Remarks that do not change the decision.
     pub(crate) notes: Vec<String>,
-    /// If any one server would stop: the note about unreachable meta groups, which an OK does not cover.
+    /// For `--any`: the note about unreachable meta groups, which an OK does not cover.
     #[serde(skip)]
     pub(crate) unchecked_groups: Option<String>,
-    /// Empty if a server was not found, so that the names on offer are printed in full.
+    /// Empty if a server was not found, so that the suggested names are printed in full.
     #[serde(skip)]
     pub(crate) short_names: ShortNames,
 }
 
-/// What would be left of a Raft group.
+/// How many peers of a Raft group would be in sync after the stop, and how many its quorum needs.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct RemainingQuorum {
     /// The key of the meta group.
     pub(crate) group: Name,
     pub(crate) in_sync: usize,
     pub(crate) needed: usize,
-    /// Why the other members that stay do not count.
+    /// Why the other remaining peers don't count as in sync.
     pub(crate) because: Vec<String>,
 }
 
-/// What would be left of a stream or a consumer.
+/// The state of a stream or consumer after the stop.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct AssetQuorum {
     #[serde(flatten)]
     pub(crate) asset: AffectedAsset,
     #[serde(flatten)]
     pub(crate) quorum: RemainingQuorum,
-    /// Whether it is in memory, and would lose its messages, its sequence or, as a consumer, its position.
+    /// Whether the asset uses memory storage, and would lose its messages, its sequence or, as a consumer,
+    /// its position.
     pub(crate) loses_messages: bool,
-    /// Whether it has a fault that waiting is unlikely to mend.
+    /// Whether the asset has a fault that is unlikely to go away by waiting.
     pub(crate) broken: bool,
-    /// Whether one of its replicas is missing messages.
+    /// Whether one of the asset's replicas is missing messages.
     #[serde(skip)]
     pub(crate) has_gap: bool,
-    /// Whether every replica that stays in sync has fewer messages than a stopping one, and may or may not need them.
+    /// Whether every remaining in-sync replica has fewer messages than a stopping one, which may or may not
+    /// be a gap.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) may_have_holes: bool,
 }
 
-/// A stream whose replicas hold different messages. The reason is that of the asset.
+/// A stream whose replicas hold different messages. `asset.reason` describes the difference.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct DivergedStream {
     #[serde(flatten)]
@@ -102,24 +104,23 @@ pub(crate) struct DivergedStream {
     pub(crate) group: Name,
 }
 
-/// Two running members of a meta group, of which at least one does not hear the other.
+/// Two running peers whose connection fails in at least one direction.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub(crate) struct BrokenRoute {
     pub(crate) group: Name,
     pub(crate) between: [String; 2],
 }
 
-/// A kind of evidence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum EvidenceKind {
     /// Which servers run, and follow the meta leader.
     Servers,
-    /// Whether those that stay hear each other.
+    /// Whether the remaining servers can reach each other.
     Routes,
     /// The replicas of the streams and consumers, and the storage limits of their servers.
     Replicas,
-    /// Streams that were created while the servers were asked. They are never checked.
+    /// Streams that were created while the servers were being queried. They are never checked.
     NewStreams,
     /// The voters of each Raft group.
     Voters,
@@ -129,13 +130,13 @@ pub(crate) enum EvidenceKind {
     Watcher,
 }
 
-/// When evidence was asked for, or why it could not be seen.
+/// When the evidence was requested, or why it could not be obtained.
 pub(super) type EvidenceStatus = Result<Stamp, String>;
 
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Checked {
     pub(crate) what: EvidenceKind,
-    /// How old its oldest part was at the time of the answer.
+    /// The age of the oldest part of this evidence at the time of the decision.
     pub(crate) age_ms: u64,
     #[serde(skip)]
     asked: Stamp,
@@ -185,7 +186,8 @@ impl GateDecision {
         self.checked.iter().any(|checked| checked.what == kind)
     }
 
-    /// Adds a piece of evidence. A topic is as old as its oldest piece, and not checked if any piece is missing.
+    /// Adds a piece of evidence. Each kind of evidence is as old as its oldest piece, and counts as not
+    /// checked if any piece is missing.
     pub(super) fn record(&mut self, what: EvidenceKind, status: EvidenceStatus) {
         match status {
             Ok(asked) => self.checked.push(Checked { what, age_ms: 0, asked }),
@@ -198,8 +200,8 @@ impl GateDecision {
         self.checked.retain(|checked| self.not_checked.iter().all(|missing| missing.what != checked.what));
     }
 
-    /// Adds the decision about another meta group, or about another server that may be the one to stop. An entry
-    /// that both decisions list is kept once, so that the report does not repeat it.
+    /// Adds the decision about another meta group, or about another server that may be the one to stop. An
+    /// entry that both decisions list is kept once, so that the report does not repeat it.
     pub(super) fn merge(&mut self, other: Self) {
         fn extend<T, K: Ord>(list: &mut Vec<T>, more: Vec<T>, key: impl Fn(&T) -> K) {
             let mut known: BTreeSet<K> = list.iter().map(&key).collect();
@@ -231,7 +233,8 @@ impl GateDecision {
         other.not_checked.into_iter().for_each(|it| self.record(it.what, Err(it.why)));
     }
 
-    /// Gives the evidence its age at the time of the answer. An OK that comes too late is taken back.
+    /// Sets the age of each kind of evidence as of `now`. An OK becomes "cannot tell" if the last poll is too
+    /// old.
     pub(crate) fn decided_at(mut self, now: Stamp) -> Self {
         self.checked.iter_mut().for_each(|checked| checked.age_ms = millis(now.since(checked.asked)));
         let polled = self.checked.iter().find(|checked| checked.what == EvidenceKind::Servers);

@@ -1,4 +1,4 @@
-//! All that was gathered, and the decision that follows from it.
+//! The evidence that `ok-to-stop` has collected, and how the decision is derived from it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,18 +16,18 @@ use crate::observe::asset_snapshot::{AssetSnapshot, TargetServer};
 use crate::observe::gate_reports::GateReport;
 use crate::observe::view::{Answer, ClusterView, GroupView, PeerView};
 
-/// What came of the request for a watcher's critical alerts.
+/// The outcome of the request for a watcher's critical alerts.
 #[derive(Clone, Debug, Default)]
 pub(crate) enum WatcherResponse {
     Received {
         report: WatcherReport,
         asked: Stamp,
     },
-    /// Nobody subscribes to the request on this subject.
+    /// The request on this subject had no responders.
     Absent(String),
-    /// The login may not send it.
+    /// The user has no permission to publish to this subject.
     Forbidden(String),
-    /// Somebody subscribes to it, and does not answer.
+    /// The subject has a subscriber, but no response arrived.
     #[default]
     Silent,
 }
@@ -35,18 +35,19 @@ pub(crate) enum WatcherResponse {
 /// The evidence for one or more stops.
 #[derive(Debug)]
 pub(crate) struct GateEvidence {
-    /// The poll in which the names are looked up, and the one that followed all else.
+    /// The initial poll, in which server names are looked up. `last` is the poll after all other requests.
     pub(super) first: ClusterView,
     pub(super) last: ClusterView,
     pub(super) snapshots: BTreeMap<Name, GroupSnapshots>,
-    /// What each stop means for the assets, by meta group. With `any`, there is an entry for each member.
+    /// What each stop means for the assets, by meta group. With `any`, there is an entry for each peer.
     pub(super) assets: BTreeMap<(StopRequest, Name), Vec<AssetDecision>>,
     pub(super) routes: RouteEvidence,
     pub(super) watcher: WatcherResponse,
 }
 
 impl GateEvidence {
-    /// Decides on one of the stops that it was gathered for. [`GateDecision::decided_at`] completes the decision.
+    /// Decides on one of the stops that this evidence was gathered for. [`GateDecision::decided_at`]
+    /// completes the decision.
     pub(crate) fn decision(&self, stop: &StopRequest) -> GateDecision {
         let unreachable = match &self.watcher {
             WatcherResponse::Received { report, .. } => report.unreachable_in(&self.first),
@@ -88,13 +89,14 @@ impl GateEvidence {
         decision
     }
 
-    /// Returns what the watchers are told of each meta group. One that is blocked says nothing about the others.
+    /// Returns the reports to send to the watchers. Each meta group gets its own, because one blocked group
+    /// says nothing about the others.
     pub(crate) fn reports(&self, stop: &StopRequest) -> Vec<GateReport> {
         let groups = stop.groups(&self.first).unwrap_or_default();
         groups.iter().map(|group| any::report(stop, &group.key, &self.of_group(stop, group))).collect()
     }
 
-    /// Includes the peers that only a replica list names.
+    /// Returns the display names of all peers, including those that appear only in an asset's replica list.
     fn short_names(&self) -> ShortNames {
         ShortNames::of_groups(self.first.groups.iter().map(|group| {
             let listed =
@@ -124,7 +126,7 @@ impl GateEvidence {
     }
 }
 
-/// The stop of some members of one meta group.
+/// The evidence for stopping one set of peers in one meta group.
 struct GroupStop<'a> {
     evidence: &'a GateEvidence,
     first: &'a GroupView,
@@ -155,7 +157,7 @@ impl GroupStop<'_> {
             staying.filter_map(|peer| Some((peer, self.snapshots.cannot_write(peer)?))).collect();
         let mut left = meta_quorum(self.last, &self.stopping.iter().chain(broken.keys()).copied().collect());
         for (peer, why) in broken {
-            // Before 2.14, such a leader goes on leading, so the others elect no new one.
+            // Before 2.14, a leader that cannot write stays leader, so the others elect no new one.
             let leads = self.last.authority.as_ref().is_some_and(|leader| leader.peer == peer);
             left.in_sync = if leads { 0 } else { left.in_sync };
             left.because.push(if leads { format!("its leader {why}") } else { why });
@@ -163,7 +165,8 @@ impl GroupStop<'_> {
         left
     }
 
-    /// Whether only servers stop that still run, but count in no quorum. The stop then takes nothing from the group.
+    /// Whether every stopping server is running but already counts in no quorum, so that the stop costs the
+    /// group nothing.
     fn stops_only_broken_servers(&self) -> bool {
         let is_broken = |peer: &PeerView| {
             peer.answer == Answer::Member
@@ -172,7 +175,8 @@ impl GroupStop<'_> {
         self.stopping.iter().all(|peer| self.last.peer(*peer).is_some_and(is_broken))
     }
 
-    /// A startup probe, such as that of the Helm chart, may keep a server with such a fault from becoming ready.
+    /// Adds a note for each stopping server that fails its health check, because a startup probe such as the
+    /// Helm chart's may keep it from becoming ready again.
     fn quote_failed_health_checks(&self, decision: &mut GateDecision) {
         for peer in self.stopping {
             let Some(description) = self.snapshots.earlier.faults.quote(*peer) else { continue };
@@ -235,7 +239,8 @@ impl GroupStop<'_> {
         decision.record(EvidenceKind::Watcher, seen);
     }
 
-    /// Returns what keeps us from seeing the group as it is. A server that nobody hears is not that: it is down.
+    /// Returns the reasons why the evidence about the group is incomplete. A server that neither metawatch
+    /// nor the leader can reach normally just counts as down.
     fn blind_spots(&self, strict: bool) -> BTreeSet<String> {
         let Self { evidence, first, last, snapshots, stopping } = *self;
         let mut spots: BTreeSet<String> = snapshots.failures().cloned().collect();
@@ -244,7 +249,8 @@ impl GroupStop<'_> {
             let listed = snapshot.servers.iter().map(|(peer, server)| (peer, &server.run));
             listed.eq(answering.iter().map(|target| (&target.peer, &target.run)))
         };
-        // Its replicas were counted before it dropped out.
+        // If a peer dropped out between the first and last poll, its replicas were wrongly counted as
+        // available.
         let has_left = |target: &TargetServer| {
             let is_out_in = |group: &GroupView| group.peer(target.peer).is_some_and(is_out);
             !stopping.contains(&target.peer) && is_out_in(last) && !is_out_in(first)

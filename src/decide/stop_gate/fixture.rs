@@ -1,10 +1,10 @@
-//! Answers the gate's requests from a [`FakeCluster`]. Its servers answer no `STATSZ`, and all hear each
-//! other.
+//! Serves the requests of `ok-to-stop` from a [`FakeCluster`], whose servers can all reach each other and
+//! don't respond to `STATSZ`.
 
 use super::{EvidenceCollector, GateDecision, GateEvidence, GateRequest, StopRequest, WatcherResponse};
 use crate::observe::asset_snapshot::fixture::FakeCluster;
 
-/// Answers a request as the servers of this world do.
+/// Responds to one request on behalf of the fake cluster.
 pub(crate) fn answer(cluster: &mut FakeCluster, request: GateRequest<'_>) {
     match request {
         GateRequest::Wait(until) => cluster.now = cluster.now.max(until),
@@ -19,7 +19,7 @@ pub(crate) fn answer(cluster: &mut FakeCluster, request: GateRequest<'_>) {
             runs.iter().for_each(|run| routes.add_poll(run.clone(), runs.clone(), cluster.now));
         }
         GateRequest::Sample(snapshot, targets, scope) => snapshot.add_sample(cluster.sample(&scope, targets)),
-        // The world adds the voters to each snapshot, and has no write errors.
+        // The fake cluster adds the voters to each snapshot, and has no write errors.
         GateRequest::Voters(..)
         | GateRequest::Health(..)
         | GateRequest::SystemGroups(..)
@@ -43,7 +43,7 @@ pub(crate) fn gather(
     }
 }
 
-/// Asks as the command does. `meanwhile` is called after each snapshot, with its index.
+/// Evaluates a stop as `ok-to-stop` does. `meanwhile` is called after each snapshot, with its index.
 pub(crate) fn ask_while(
     mut cluster: FakeCluster,
     stop: &StopRequest,

@@ -1,4 +1,4 @@
-//! What one poll shows of the members of a meta group.
+//! Evaluates the peers of a meta group, and its remaining quorum, from one poll.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,14 +8,15 @@ use crate::base::name::{Name, PeerId};
 use crate::observe::replication::{keeps_up, quorum};
 use crate::observe::view::{Answer, GroupView, PeerView, Route};
 
-/// Servers flag a peer by themselves only after this much silence. An earlier flag was announced by the peer.
+/// Servers flag a silent peer as offline only after this long, so an earlier flag means that the peer
+/// announced its stop.
 const SWEEP_MIN: Duration = Duration::from_secs(140);
 
 pub(super) fn members(group: &GroupView) -> impl Iterator<Item = &PeerView> {
     group.peers.iter().filter(|peer| peer.member)
 }
 
-/// Whether a member that has not answered may only be far away: no leader shows that it is gone.
+/// Whether a peer that has not responded may only be far away: no leader shows that it is gone.
 pub(super) fn may_miss_a_distant_peer(group: &GroupView) -> bool {
     let may_run = |peer: &PeerView| {
         peer.answer == Answer::None
@@ -24,18 +25,18 @@ pub(super) fn may_miss_a_distant_peer(group: &GroupView) -> bool {
     group.silent_leader.is_some() || members(group).any(may_run)
 }
 
-/// Whether the meta leader flags a peer as offline, or has stopped hearing it. Such a peer may still answer, and
-/// list replicas that look sound: it is in lame duck mode, or cannot write its meta log.
+/// Whether the meta leader flags a peer as offline, or has stopped hearing from it. Such a peer may still
+/// respond, and list replicas that look healthy: it is in lame duck mode, or cannot write its meta log.
 pub(super) fn is_out(peer: &PeerView) -> bool {
     peer.row.as_ref().is_some_and(|row| row.offline) || has_stopped_following(peer)
 }
 
-/// Whether the meta leader has heard a peer in its term, but not lately.
+/// Whether the meta leader has heard from a peer in its term, but not recently.
 pub(super) fn has_stopped_following(peer: &PeerView) -> bool {
     peer.row.as_ref().is_some_and(|row| row.active_ns > 0 && !keeps_up(row.active_ns, 0))
 }
 
-/// Whether a member follows another server that claims to lead. A former leader whose disk has failed goes on
+/// Whether a peer follows another server that claims to lead. A former leader whose disk has failed goes on
 /// claiming that, but nobody follows it.
 fn is_disputed(group: &GroupView, leader: &Name) -> bool {
     let competitors = || group.claimants.iter().filter(|claimant| *claimant != leader);
@@ -50,9 +51,9 @@ pub(super) fn has_announced_its_stop(peer: &PeerView) -> bool {
     row.is_some_and(|row| row.last_contact().is_none_or(|ago| ago < SWEEP_MIN))
 }
 
-/// Returns why a member takes no part, as a sentence.
+/// Returns a sentence that explains why a peer doesn't count towards a quorum.
 pub(super) fn absence(peer: &PeerView, name: &str) -> String {
-    // In lame duck mode, older servers answer nothing, but keep their routes.
+    // In lame duck mode, older servers stop responding but keep their routes.
     let runs =
         peer.answer != Answer::None || peer.symptoms.routes.values().any(|route| *route == Route::Held);
     let is_in_contact = peer.row.as_ref().is_some_and(|row| !row.offline && keeps_up(row.active_ns, 0));
@@ -68,7 +69,7 @@ pub(super) fn absence(peer: &PeerView, name: &str) -> String {
     format!("{name} {text}")
 }
 
-/// Returns what would be left of the meta group.
+/// Counts the peers of the meta group that would still be in sync after the stop.
 pub(super) fn meta_quorum(group: &GroupView, stopping: &BTreeSet<PeerId>) -> RemainingQuorum {
     let size = members(group).count().max(usize::try_from(group.size.unwrap_or(0)).unwrap_or(usize::MAX));
     let mut left =

@@ -1,10 +1,11 @@
-//! Whether the members of a meta group hear each other. A server passes no message on from one route to another,
-//! so two servers that both reach a third may still be unable to form a quorum.
+//! Checks that the remaining peers can reach each other. Servers don't relay messages between routes, so if
+//! the route between s2 and s3 is down, both follow the leader s1 normally but cannot form a quorum once it
+//! stops.
 //!
-//! A route whose packets are dropped stays listed for 90 s, and an idle one carries nothing for 10 s. So each
-//! server is asked for a heartbeat, and its route to each other one must then count a message. Where no route can
-//! show that, as between clusters or without the permission for `STATSZ`, a poll through one server shows whom it
-//! hears.
+//! A route that drops packets stays listed for 90 s, and an idle route carries nothing for 10 s. So each
+//! server is prompted to send a heartbeat, which must increase the message counters of its routes. Where
+//! there are no counters, as between clusters or without permission for `STATSZ`, a poll through a server
+//! shows which others it can reach.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,32 +18,32 @@ use crate::observe::epoch::EpochData;
 use crate::observe::view::{Answer, GroupView, PeerView};
 use crate::observe::wire::Statsz;
 
-/// What is known of the connections between servers. A server is named by the id of its run.
+/// The evidence about connections between servers. Each `Name` is a server ID.
 #[derive(Debug, Default)]
 pub(crate) struct RouteEvidence {
-    /// The last report of each server, and when it was asked.
+    /// The last `STATSZ` reply of each server, and when it was requested.
     reports: BTreeMap<Name, (Statsz, Stamp)>,
-    /// Since when a server is known to have received a message from a peer.
+    /// For a server and a peer: a time after which the server has received a message from that peer.
     received: BTreeMap<(Name, PeerId), Stamp>,
     /// The routes that were listed in two reports, so that their counters could be compared.
     compared: BTreeSet<(Name, PeerId)>,
-    /// The servers that have answered a poll through a server, and when it was sent.
+    /// For each server that a poll was sent through: the servers that responded, and when the poll was sent.
     polls: BTreeMap<Name, (BTreeSet<Name>, Stamp)>,
 }
 
 /// The connection between two servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RouteState {
-    /// Messages have passed in both directions since then.
+    /// Messages have passed in both directions since this time.
     Works(Stamp),
     Broken,
     /// Other servers report their routes, but one of these two has not.
     Unreported,
-    /// No route can show it, and no poll went through either server.
+    /// No route counter covers this connection, and no poll went through either server.
     Unseen,
 }
 
-/// Returns each pair of the members that take part and stay.
+/// Returns every pair of active peers that remain after the stop.
 pub(super) fn pairs<'a>(group: &'a GroupView, stopping: &BTreeSet<PeerId>) -> Vec<[&'a PeerView; 2]> {
     let stays =
         |peer: &&PeerView| peer.answer == Answer::Member && !is_out(peer) && !stopping.contains(&peer.id);
@@ -54,9 +55,9 @@ pub(super) fn pairs<'a>(group: &'a GroupView, stopping: &BTreeSet<PeerId>) -> Ve
     staying.iter().enumerate().flat_map(later).collect()
 }
 
-/// Returns the payload of a `PING.STATSZ` without a reply subject, which makes this server send its heartbeat to
-/// all others (nats-server, `server/events.go`, `statszReq`). It names the server, because the heartbeat of one in
-/// lame duck mode would clear its offline flag.
+/// Returns the payload of a `PING.STATSZ` without a reply subject, which makes this server send its heartbeat
+/// to all others (nats-server, `server/events.go`, `statszReq`). The payload selects one server, because a
+/// heartbeat from a server in lame duck mode would clear its offline flag.
 pub(super) fn heartbeat_request(group: &GroupView, peer: &PeerView) -> Option<String> {
     let name = peer.name.as_ref()?;
     let domain = if group.domain.may_be_truncated() { "" } else { group.domain.as_str() };
@@ -83,12 +84,12 @@ impl RouteEvidence {
         }
     }
 
-    /// Adds the servers that have answered a poll which was sent through one server at that time.
+    /// Records which servers responded to a poll that was sent through the server `through`.
     pub(crate) fn add_poll(&mut self, through: Name, answering: BTreeSet<Name>, sent: Stamp) {
         self.polls.insert(through, (answering, sent));
     }
 
-    /// Whether routes can show the connection between these two.
+    /// Whether route counters can verify the connection between these two peers.
     pub(super) fn can_count(&self, [one, other]: [&PeerView; 2]) -> bool {
         one.cluster == other.cluster && !self.reports.is_empty()
     }
@@ -116,7 +117,7 @@ impl RouteEvidence {
         }
     }
 
-    /// Returns what a server reports about its route from another.
+    /// Returns whether `server` receives messages on its route from the peer `from`.
     fn route(&self, server: &PeerView, from: &PeerView) -> RouteState {
         let Some((report, _)) = self.reports.get(&server.server_id) else { return RouteState::Unreported };
         let route = (server.server_id.clone(), from.id);
@@ -128,7 +129,8 @@ impl RouteEvidence {
         }
     }
 
-    /// A leaf node has no gateways, and needs none.
+    /// Whether `server` has no gateway connection to the cluster of `to`. A server without any gateways is
+    /// exempt, because leaf nodes need none.
     fn is_gateway_missing(&self, server: &PeerView, to: &PeerView) -> bool {
         let report = |peer: &PeerView| {
             let report = self.reports.get(&peer.server_id).map(|(report, _)| report);

@@ -1,4 +1,4 @@
-//! What the members of one meta group have listed, and what else they must be asked about that.
+//! The asset snapshots of one meta group, and the follow-up requests that they call for.
 
 use std::time::Duration;
 
@@ -7,17 +7,18 @@ use crate::base::stamp::{Stamp, between};
 use crate::observe::asset_snapshot::{AssetKey, AssetSnapshot, RaftzSupport, TargetServer};
 use crate::observe::replication::{self, Change, JudgedAsset, ReplicaState};
 
-/// For how many missing replicas the servers are asked why.
+/// At most this many missing replicas get a follow-up request for the reason.
 const EXPLAINED_MAX: usize = 20;
-/// A stream up to this age may be one of those that an application creates for a moment.
+/// A stream up to this age may be a temporary one that its application is about to delete.
 const SHORT_LIVED_MAX: Duration = Duration::from_secs(600);
 
-/// Which snapshot of a meta group.
+/// Identifies one of the successive snapshots of a meta group.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum SnapshotRound {
     Earlier,
     Later,
-    /// It shows whether a stream that was half gone in the later one has been deleted.
+    /// An optional third snapshot, which shows whether a stream that was partly missing in the second has
+    /// been deleted.
     Last,
 }
 
@@ -34,7 +35,7 @@ impl GroupSnapshots {
         Self { targets, earlier: AssetSnapshot::new(now), later: AssetSnapshot::new(now), last: None }
     }
 
-    /// Returns a new, empty snapshot for this round, and whom to ask.
+    /// Returns a new, empty snapshot for this round, and the servers to query.
     pub(super) fn begin(
         &mut self,
         round: SnapshotRound,
@@ -49,7 +50,7 @@ impl GroupSnapshots {
         (snapshot, &self.targets)
     }
 
-    /// Returns a sentence about each server that was asked in vain.
+    /// Returns an error message for each server whose assets could not be listed.
     pub(super) fn failures(&self) -> impl Iterator<Item = &String> {
         [&self.earlier, &self.later].into_iter().chain(&self.last).flat_map(|snapshot| &snapshot.failures)
     }
@@ -58,21 +59,21 @@ impl GroupSnapshots {
         self.failures().next().is_none()
     }
 
-    /// Returns the servers of which only `RAFTZ` can show that they cannot write their meta log.
+    /// Returns the servers on which only `RAFTZ` can reveal a meta log write error.
     pub(super) fn may_hide_a_write_error(&self) -> impl Iterator<Item = &TargetServer> {
         let can_ask =
             |it: &TargetServer| it.raftz() != RaftzSupport::Absent && self.earlier.raftz_failure.is_none();
         self.targets.iter().filter(move |target| can_ask(target) && target.hides_write_errors())
     }
 
-    /// Returns why a server that says it cannot write its meta log counts in no quorum, as a sentence.
+    /// Describes the server's meta log write error, if it reports one. Such a server counts in no quorum.
     pub(super) fn cannot_write(&self, server: PeerId) -> Option<String> {
         let error = self.earlier.faults.meta_write_error(server)?;
         let target = self.targets.iter().find(|target| target.peer == server)?;
         Some(format!("{} cannot write ({error})", target.name))
     }
 
-    /// Judges the assets that still exist.
+    /// Evaluates the assets that still exist.
     pub(super) fn assets(&self) -> impl Iterator<Item = JudgedAsset<'_>> {
         let exists = |asset: &JudgedAsset<'_>| {
             self.last.as_ref().is_none_or(|last| last.assets.contains_key(&asset.key.stream()))
@@ -80,8 +81,8 @@ impl GroupSnapshots {
         replication::judge(&self.earlier, &self.later).filter(exists)
     }
 
-    /// Whether a stream may have been deleted while the servers were asked, one after the other. A server takes a
-    /// replica apart in steps, so it can look broken before it is gone.
+    /// Whether a stream may have been deleted while the servers were being queried, one after the other. A
+    /// server deletes a replica in steps, so it can look broken before it is gone.
     pub(super) fn may_show_a_deletion(&self) -> bool {
         let streams = self.assets().filter(|asset| asset.key.consumer.is_none());
         streams.into_iter().any(|stream| match stream.change {
@@ -95,8 +96,8 @@ impl GroupSnapshots {
         })
     }
 
-    /// Returns the first streams that an answering server has not created, each with that server and with whether
-    /// it is replicated.
+    /// Returns the first few replicas that are missing on responding servers, each as the server, the stream
+    /// and whether the stream is replicated.
     pub(super) fn unexplained(&self) -> Vec<(TargetServer, AssetKey, bool)> {
         let streams = self.assets().filter(|it| it.key.consumer.is_none() && it.change.is_none());
         let missing = streams.flat_map(|stream| {
@@ -109,7 +110,7 @@ impl GroupSnapshots {
         missing.take(EXPLAINED_MAX).collect()
     }
 
-    /// Whether `ACCOUNT` or `ACCOUNT/STREAM` means this asset.
+    /// Whether `ACCOUNT` or `ACCOUNT/STREAM` matches this asset.
     pub(super) fn is_named(&self, key: &AssetKey, text: &str) -> bool {
         let name = self.earlier.accounts.get(&key.account).or_else(|| self.later.accounts.get(&key.account));
         let accounts = [&*key.account].into_iter().chain(name.map(String::as_str));
@@ -117,7 +118,7 @@ impl GroupSnapshots {
         rests.any(|rest| rest.is_empty() || rest.strip_prefix('/') == Some(&key.stream))
     }
 
-    /// Whether `ACCOUNT` or `ACCOUNT/STREAM` means any asset.
+    /// Whether `ACCOUNT` or `ACCOUNT/STREAM` matches any asset.
     pub(super) fn has(&self, text: &str) -> bool {
         self.earlier.assets.keys().chain(self.later.assets.keys()).any(|key| self.is_named(key, text))
     }

@@ -25,6 +25,7 @@ fn orders() -> FakeCluster {
     FakeCluster::new(5, &[("ORDERS", &[1, 2, 3])])
 }
 
+/// A replica counts towards the quorum only if both its own server and its leader report it as in sync.
 #[test]
 fn out_of_sync_replica_blocks_stop() {
     assert_eq!(ask(&orders(), &stop(&[2])).safety(), Safe);
@@ -82,11 +83,13 @@ fn r1_and_r2_streams_block_only_when_strict() {
         decision.interrupted.iter().map(|it| (&*it.asset.stream, it.loses_messages)).collect();
     assert_eq!((decision.safety(), listed), (Safe, vec![("ONE", true), ("TWO", false)]));
     assert_eq!(ask(&cluster, &StopRequest { strict: true, ..stop(&[2]) }).safety(), Unsafe);
-    // The last replica of three, without a Raft node, looks the same except for its configuration.
+    // The last replica of an R3 stream, without a Raft node, looks like an R1 stream except for its
+    // configuration.
     cluster.change(2, "ONE", "/config/num_replicas", 3);
     assert_eq!(ask(&cluster, &stop(&[2])).safety(), Unsafe);
 }
 
+/// Losing a memory consumer's position blocks the stop with `keep_messages`, and is reported otherwise.
 #[test]
 fn memory_consumer_position_loss() {
     for (storage, mem_storage, is_lost) in
@@ -140,6 +143,7 @@ fn memory_stream_needs_complete_replica() {
     assert_eq!(in_use.safety(), Unsafe);
 }
 
+/// The quorum is based on Raft voters, not replicas. If the voters cannot be counted, the decision says so.
 #[test]
 fn quorum_counts_raft_voters() {
     let (four, none) = (Some([("ORDERS".to_owned(), 4)].into()), Some([].into()));
@@ -199,11 +203,12 @@ fn ignore_by_account_or_stream() {
     }
     let notes = ["APP/LAB2", "APP/LAB3"].map(|text| ignoring(&cluster, text).notes.concat());
     assert_eq!(notes, ["", "--ignore APP/LAB3 matches no stream"]);
-    // There HEALTHZ could reset a Raft node.
+    // On 2.11.4, `HEALTHZ` could reset a Raft node, so it is not used to explain the missing replica.
     let decision = ask(&FakeCluster { version: "2.11.4", ..cluster }, &stop(&[2]));
     assert_eq!(decision.blocking[0].quorum.because, ["s3 has not created its replica"]);
 }
 
+/// A change during the evaluation is either recognized as harmless or results in "cannot tell".
 #[test]
 fn changes_between_snapshots() {
     type Change = fn(&mut FakeCluster);
@@ -297,6 +302,7 @@ fn last_non_observer_replica_blocks_stop() {
     assert_eq!(refusal.blocking[0].quorum.because[0], "s2 is an observer and cannot become leader");
 }
 
+/// A server must not be called unknown while no leader provides the peer list.
 #[test]
 fn name_lookup_without_meta_leader() {
     let frozen = ask(&FakeCluster { mute: [1].into(), ..orders() }, &stop(&[9]));
@@ -420,6 +426,8 @@ fn servers(count: std::ops::RangeInclusive<usize>) -> impl Strategy<Value = Vec<
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: crate::support::tries(64, 256) as u32, rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
+    /// A stop is safe exactly if every quorum survives and an R2 memory stream keeps a complete replica,
+    /// unless both of its replicas are stopped on purpose.
     #[test]
     fn random_stops_match_quorum_model(
         members in servers(1..=5), dead in servers(0..=2), behind in servers(0..=1), stopped in servers(1..=2),

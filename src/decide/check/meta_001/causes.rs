@@ -1,4 +1,4 @@
-//! The most likely cause of what happened to a peer. The first row that matches gives it, with its reasons.
+//! The table of likely causes for an offline peer. The first matching row gives the cause and its reasons.
 
 use super::examine::ExaminedPeer;
 use super::facts::{Fact, Fact::*, Facts};
@@ -10,70 +10,71 @@ use crate::observe::view::{Answer, ROUTE_TIMEOUT_MIN, Route};
 
 #[rustfmt::skip]
 pub(super) const CAUSES: &[CauseRule] = &[
-    //    probable cause                     needs all of                           unless one of
+    //    probable cause                     needs all of                            unless one of
     //        reasons
-    cause(Plain(Kind::DamagedId),            &[InvalidId],                          &[],
+    cause(Plain(Kind::DamagedId),            &[InvalidId],                           &[],
               &[invalid_id]),
-    cause(ProbableCause::CannotWrite,        &[CannotWrite],                        &[],
+    cause(ProbableCause::CannotWrite,        &[CannotWrite],                         &[],
               &[failed_write, still_leads, contact_lost]),
-    cause(ProbableCause::ListDisputed,       &[LeaderRepliesConflict],              &[],
+    cause(ProbableCause::ListDisputed,       &[LeaderRepliesConflict],               &[],
               &[conflicting_responses, responds]),
-    cause(Plain(Kind::Unlisted),             &[RunsUnlisted],                       &[],
+    cause(Plain(Kind::Unlisted),             &[RunsUnlisted],                        &[],
               &[follows_leader, not_in_list]),
-    cause(ProbableCause::LameDuck,           &[LameDuck],                           &[],
+    cause(ProbableCause::LameDuck,           &[LameDuck],                            &[],
               &[lame_duck, responds]),
-    cause(Plain(Kind::FlagContradicted),     &[FlagContradicted],                   &[],
+    cause(Plain(Kind::FlagContradicted),     &[FlagContradicted],                    &[],
               &[flagged_in_contact, responds]),
     cause(Plain(Kind::JetstreamDisabled),    &[RespondsAsDisabled],                  &[],
               &[jetstream_off, storage_full, contact_lost, off_since_restart]),
     cause(ProbableCause::Renamed,            &[NewNamesRespond],                     SIGNS_OF_LIFE,
               &[silence, new_names]),
-    cause(ProbableCause::WatcherIsolated,         &[OwnServerIsolated],                  &[StopAnnounced],
+    cause(ProbableCause::WatcherIsolated,    &[OwnServerIsolated],                   &[StopAnnounced],
               &[silence, own_server_isolated]),
-    cause(ProbableCause::WithoutRoutes,      &[RespondsDirectly],                &[RespondsToJsz],
+    cause(ProbableCause::WithoutRoutes,      &[RespondsDirectly],                    &[RespondsToJsz],
               &[responds_directly, no_route_to_it]),
-    cause(Plain(Kind::Ghost),                &[LongGone],                           SIGNS_OF_LIFE,
+    cause(Plain(Kind::Ghost),                &[LongGone],                            SIGNS_OF_LIFE,
               &[long_gone]),
-    cause(Plain(Kind::Replaced),             &[HasSuccessor],                       SIGNS_OF_LIFE,
+    cause(Plain(Kind::Replaced),             &[HasSuccessor],                        SIGNS_OF_LIFE,
               &[silence, successors]),
-    cause(Plain(Kind::Stopping),             &[OrderlyStop],                        &[],
+    cause(Plain(Kind::Stopping),             &[OrderlyStop],                         &[],
               &[stop_announced]),
-    cause(Plain(Kind::DownBeforeTerm),       &[FlaggedOffline, NeverHeard],         &[RespondsToJsz],
+    cause(Plain(Kind::DownBeforeTerm),       &[FlaggedOffline, NeverHeard],          &[RespondsToJsz],
               &[before_term, silence]),
-    cause(ProbableCause::Overloaded,         &[OverloadedLeader],                   &[],
+    cause(ProbableCause::Overloaded,         &[OverloadedLeader],                    &[],
               &[silence, routes_held, message_flood]),
-    cause(ProbableCause::CutOffFromLeader,   &[RespondsToStatsz, RespondsButCutOff],    &[RespondsToJsz],
+    cause(ProbableCause::CutOffFromLeader,   &[RespondsToStatsz, RespondsButCutOff], &[RespondsToJsz],
               &[only_statsz, contact_lost]),
-    cause(Plain(Kind::MonitoringStuck),      &[RespondsToStatsz],                      &[RespondsToJsz],
+    cause(Plain(Kind::MonitoringStuck),      &[RespondsToStatsz],                    &[RespondsToJsz],
               &[silence, leader_hears, only_statsz]),
     cause(ProbableCause::Busy,               &[SlowToRespond],                       &[LeaderLostContact],
               &[silence, leader_hears, routes_held, traffic_on_routes]),
-    cause(Plain(Kind::HiddenFromUs),         &[OtherSignOfLife],                    &[RespondsToJsz],
+    cause(Plain(Kind::HiddenFromUs),         &[OtherSignOfLife],                     &[RespondsToJsz],
               &[silence, leader_hears, has_routes]),
-    cause(Plain(Kind::PartlyCutOff),         &[LeaderLostContact, TrafficOnRoutes], &[RespondsToJsz],
+    cause(Plain(Kind::PartlyCutOff),         &[LeaderLostContact, TrafficOnRoutes],  &[RespondsToJsz],
               &[silence, contact_lost, traffic_on_routes]),
-    cause(Plain(Kind::FrozenOrPartitioned),  &[RoutesHeld],                         &[RespondsToJsz],
+    cause(Plain(Kind::FrozenOrPartitioned),  &[RoutesHeld],                          &[RespondsToJsz],
               &[silence, contact_lost, routes_held, no_heartbeats]),
-    cause(Plain(Kind::FrozenOrPartitioned),  &[RoutesWentStale],                    &[RespondsToJsz],
+    cause(Plain(Kind::FrozenOrPartitioned),  &[RoutesWentStale],                     &[RespondsToJsz],
               &[silence, contact_lost, routes_went_stale]),
-    cause(Plain(Kind::Crashed),              &[RoutesClosed, ClosingMeansCrash],    &[RespondsToJsz],
+    cause(Plain(Kind::Crashed),              &[RoutesClosed, ClosingMeansCrash],     &[RespondsToJsz],
               &[silence, closed_unannounced]),
-    cause(Plain(Kind::CrashedOrUnreachable), &[RoutesClosed],                       &[RespondsToJsz],
+    cause(Plain(Kind::CrashedOrUnreachable), &[RoutesClosed],                        &[RespondsToJsz],
               &[silence, routes_closed]),
-    cause(Plain(Kind::CrashedOrUnreachable), &[],                                   &[RespondsToJsz],
+    cause(Plain(Kind::CrashedOrUnreachable), &[],                                    &[RespondsToJsz],
               &[silence, no_stop_announced, contact_overdue, flagged_by_peers]),
-    cause(Plain(Kind::Unknown),              &[ComingBack],                         &[RespondsButCutOff],
+    cause(Plain(Kind::Unknown),              &[ComingBack],                          &[RespondsButCutOff],
               &[coming_back]),
-    cause(ProbableCause::CutOffFromLeader,   &[LeaderLostContact],                  &[],
+    cause(ProbableCause::CutOffFromLeader,   &[LeaderLostContact],                   &[],
               &[responds_without_leader_contact, own_view_of_leader]),
-    cause(ProbableCause::CrashLoop,          &[InCrashLoop],                        &[],
+    cause(ProbableCause::CrashLoop,          &[InCrashLoop],                         &[],
               &[restarts_too_often]),
 ];
 const OTHERWISE: CauseRule = cause(Plain(Kind::Unknown), &[], &[], &[|_| sentence("the cause is unknown")]);
-/// A peer with a sign of life is never gone for good: the advice for that is to remove it.
+/// Any of these facts rules out that a peer is permanently gone, because the advice would then be to remove a
+/// live peer.
 const SIGNS_OF_LIFE: &[Fact] = &[RespondsToJsz, OtherSignOfLife, TrafficOnRoutes];
 
-/// A row of the table.
+/// A row of [`CAUSES`].
 pub(super) struct CauseRule {
     pub(super) probable_cause: ProbableCause,
     pub(super) needs: Facts,
@@ -90,8 +91,8 @@ const fn cause(
     CauseRule { probable_cause, needs: Facts::of(needs), unless: Facts::of(unless), reasons }
 }
 
-/// Returns the probable cause of a peer that there is evidence against, the reasons, and a headline if
-/// the usual one of its cause would mislead.
+/// Returns the probable cause for a suspected or offline peer, the reasons, and a custom headline if the
+/// default one would mislead.
 pub(super) fn most_likely(examined: &ExaminedPeer<'_>) -> (ProbableCause, Vec<String>, Option<String>) {
     let facts = examined.facts | cause_facts(examined);
     let rule = CAUSES.iter().find(|rule| facts.matches(rule.needs, rule.unless)).unwrap_or(&OTHERWISE);
@@ -102,7 +103,7 @@ pub(super) fn most_likely(examined: &ExaminedPeer<'_>) -> (ProbableCause, Vec<St
     (rule.probable_cause, because, headline)
 }
 
-/// Returns the facts that only tell causes apart. A healthy peer is spared the work.
+/// Returns the facts that are only needed to distinguish causes. They are not computed for healthy peers.
 fn cause_facts(examined: &ExaminedPeer<'_>) -> Facts {
     let ExaminedPeer { group, peer, context, .. } = *examined;
     let (symptoms, history) = (&*peer.symptoms, context.history);
@@ -138,7 +139,8 @@ fn cause_facts(examined: &ExaminedPeer<'_>) -> Facts {
 
 fn closing_means_crash(examined: &ExaminedPeer<'_>) -> bool {
     let ExaminedPeer { group, peer, context, .. } = *examined;
-    // If we missed its last moments, we go by the leader, which flags every peer that announces a stop.
+    // If we weren't watching when the peer went down, rely on the leader, which flags every peer that
+    // announces a stop.
     let is_unflagged = peer.row.as_ref().is_some_and(|row| !row.offline);
     let unannounced = peer.watched_since_heard || (is_unflagged && !may_have_timed_out(examined));
     unannounced
@@ -171,7 +173,8 @@ fn headline(probable_cause: ProbableCause, examined: &ExaminedPeer<'_>) -> Optio
         }
         ProbableCause::LameDuck if examined.has(StopAnnounced) => sentence("is stopping (lame duck mode)"),
         ProbableCause::LameDuck => sentence("is stopping (probably in lame duck mode)"),
-        // What answers may be another server of the same name.
+        // The response may come from another server with the same name, so don't claim that the peer is
+        // running.
         ProbableCause::CutOffFromLeader
             if examined.has(RespondsButCutOff) && !examined.has(RespondsAsPeer) =>
         {

@@ -26,7 +26,8 @@ pub(super) struct ExaminedPeer<'a> {
 }
 
 impl<'a> ExaminedPeer<'a> {
-    /// `has_majority` is [`GroupView::has_majority`], which reads all peers and so is computed once per group.
+    /// `has_majority` is [`GroupView::has_majority`], which reads all peers and so is computed once per
+    /// group.
     pub(super) fn new(
         group: &'a GroupView,
         peer: &'a PeerView,
@@ -47,7 +48,7 @@ impl<'a> ExaminedPeer<'a> {
     }
 }
 
-/// Returns what the peer itself shows, by what it says and sends or by its silence.
+/// Returns the facts that follow from the peer's own responses, announcements and silence.
 fn own_facts(group: &GroupView, peer: &PeerView, context: &Context<'_>) -> Facts {
     let symptoms = &*peer.symptoms;
     let belongs_to_group = peer.row.is_some() || peer.member;
@@ -72,7 +73,7 @@ fn own_facts(group: &GroupView, peer: &PeerView, context: &Context<'_>) -> Facts
         .with(InCrashLoop, is_in_crash_loop(group, peer, context))
 }
 
-/// Returns what the leader's contact to the peer shows. `own` is the result of [`own_facts`].
+/// Returns the facts about the leader's contact with the peer. `own` is the result of [`own_facts`].
 fn contact_facts(
     group: &GroupView,
     peer: &PeerView,
@@ -97,7 +98,7 @@ fn contact_facts(
         .with(WithinAllowedPause, pause > rules.lost_contact && away.is_some_and(|away| away <= pause))
 }
 
-/// Returns what the servers' lists of peers show. `own` is the result of [`own_facts`].
+/// Returns the facts that follow from the servers' peer lists. `own` is the result of [`own_facts`].
 fn list_facts(group: &GroupView, peer: &PeerView, own: Facts, context: &Context<'_>) -> Facts {
     let symptoms = &*peer.symptoms;
     let announced_lame_duck = own.has(LameDuck) && own.has(StopAnnounced);
@@ -109,15 +110,16 @@ fn list_facts(group: &GroupView, peer: &PeerView, own: Facts, context: &Context<
         .with(RemovedFromList, symptoms.absent_epochs >= STANDING_EPOCHS_MIN)
 }
 
-/// Returns what holds for all peers of the group alike.
+/// Returns the facts that are the same for all peers of the group.
 fn group_facts(group: &GroupView) -> Facts {
-    // Members give up a leader that is gone. If they still follow one, they hear it, and it has a majority.
+    // Followers abandon a dead leader. If they still follow one, it is reaching them and has a majority, even
+    // if we cannot reach it.
     Facts::default()
         .with(Leaderless, has_lasted(group.leaderless, LEADERLESS_MIN) && !group.followed)
         .with(QuorumGone, group.quorum_gone())
 }
 
-/// Returns what is known of the path between us and a peer that does not answer.
+/// Returns the facts about the network path between metawatch and a peer that doesn't respond.
 fn path_facts(group: &GroupView, peer: &PeerView, context: &Context<'_>) -> Facts {
     if peer.answer != Answer::None {
         return Facts::default();
@@ -133,7 +135,7 @@ fn path_facts(group: &GroupView, peer: &PeerView, context: &Context<'_>) -> Fact
         history.is_within_reach(group, peer) && disconnected_own_server(group, peer, context).is_none();
     Facts::default()
         .with(OwnServerIsolated, history.started_alone(group).is_some() && !was_down)
-        // META_104 reports the route, in the same words from every server.
+        // Leave the missing route to META_104, whose text is the same whichever server the watcher uses.
         .with(OwnRouteMissing, lacks_route && leader_hears && meta_104::CHECK.is_chosen(context.rules))
         .with(SlowToRespond, (sends || peer.has_other_sign_of_life()) && is_reachable)
         .with(DelayedByCatchUp, is_behind_a_catch_up(group, peer, context))
@@ -144,7 +146,7 @@ fn has_lasted(streak: Option<Streak>, at_least: Duration) -> bool {
     streak.is_some_and(|streak| streak.duration() >= at_least)
 }
 
-/// Returns for how long the leader has had no contact to a peer that it does not call current.
+/// Returns for how long the leader has had no contact with a peer that it does not list as `current`.
 fn out_of_contact_for(peer: &PeerView) -> Option<Duration> {
     match peer.contact {
         Contact::Away(away) => Some(away),
@@ -160,7 +162,8 @@ fn is_silence_brief(peer: &PeerView, context: &Context<'_>) -> bool {
 
 fn is_in_contact(peer: &PeerView, context: &Context<'_>) -> bool {
     let is_unflagged = peer.row.as_ref().is_some_and(|row| !row.offline && !row.offline_unreadable);
-    // A leader calls a peer current for 10 s after the last contact, even if that seems older than its term.
+    // A leader lists a peer as `current` for 10 s after the last contact, even if that contact seems to
+    // predate its term.
     let last_contact = peer.leader_heard.or_else(|| peer.row.as_ref()?.last_contact());
     let is_recent = last_contact.is_none_or(|ago| ago <= context.rules.lost_contact_silent);
     peer.leader || (is_unflagged && peer.contact == Contact::Fresh && is_recent)
@@ -169,7 +172,8 @@ fn is_in_contact(peer: &PeerView, context: &Context<'_>) -> bool {
 fn is_flagged_by_peers(group: &GroupView, peer: &PeerView, is_silent: bool, context: &Context<'_>) -> bool {
     let (flags, lists) = peer.hearsay;
     let half_flag_it = flags > 0 && flags * 2 >= lists;
-    // A server that starts alone flags all that it has not met. Its routes, asked for next, tell more.
+    // A server that starts in isolation flags every peer that it has not met yet. Wait for the next epoch,
+    // which requests its routes.
     let started_since = |other: &PeerView| {
         other.answer == Answer::Member && context.history.restarted_at(group, other.id) > peer.last_heard
     };
@@ -178,14 +182,14 @@ fn is_flagged_by_peers(group: &GroupView, peer: &PeerView, is_silent: bool, cont
     group.authority.is_none() && peer.answer == Answer::None && half_flag_it && !is_too_early()
 }
 
-/// Whether the peer has an open alert that its next crash would open again.
+/// Whether the peer's open alert should be held open, because the peer is likely to crash again.
 fn is_in_crash_loop(group: &GroupView, peer: &PeerView, context: &Context<'_>) -> bool {
     context.history.restarts(group).is_some_and(|restarts| restarts.is_unstable(peer.id, context.now))
         && meta_103::CHECK.is_chosen(context.rules)
         && context.is_open(&Finding::new(&super::CHECK, group, Some(peer.id), Verdict::Unknown))
 }
 
-/// Returns the error with which the peer says that it cannot write its meta log. The text may be empty.
+/// Returns the meta log write error that the peer reports, if any. The text may be empty.
 pub(in crate::decide::check) fn write_error<'a>(
     group: &GroupView,
     peer: &PeerView,
@@ -195,28 +199,31 @@ pub(in crate::decide::check) fn write_error<'a>(
     context.history.meta_health(group, peer.id).filter(|_| responds && peer.member)?.write_error()
 }
 
-/// Whether a peer that answers us has been out of contact with its leaders for too long.
+/// Whether a peer that responds to us has been out of contact with its leaders for too long.
 fn responds_but_is_cut_off(group: &GroupView, peer: &PeerView, context: &Context<'_>) -> bool {
     let limit = context.rules.lost_contact;
-    // No list shows the contact if the leader is hidden from us, but a server without JetStream has none.
+    // If we cannot reach the leader, no peer list shows the last contact. But a server with JetStream
+    // disabled cannot be in contact.
     if group.followed && peer.member && peer.answer == Answer::Disabled {
         let off_for = peer.symptoms.down_since.map(|since| context.now.since(since));
         return off_for > Some(limit * LOST_CONTACT_ALONE_FACTOR) && !peer.symptoms.said_removed;
     }
-    // A peer that has only just returned is heard with the next heartbeat, however old the last contact is.
+    // A peer that has only just returned still shows an old last contact, so allow time for the next
+    // heartbeat.
     let watched = context.history.unheard_for(group, peer.id).filter(|watched| *watched >= STANDSTILL_MIN);
     let Some(watched) = watched else { return false };
     let away = out_of_contact_for(peer).unwrap_or_default();
     let back = peer.back_since.max(context.history.restarted_at(group, peer.id));
     if back.is_some_and(|back| context.now.since(back) < away) {
-        // The leader's figure includes its absence, and a server that starts says itself that it has no leader.
+        // For a peer that has returned, count only the time that we observed. The leader's figure includes
+        // the downtime, and it is normal for a starting server to report no leader.
         return watched > limit * LOST_CONTACT_ALONE_FACTOR;
     }
     let factor = if denies_following_leader(group, peer, context) { 1 } else { LOST_CONTACT_ALONE_FACTOR };
     watched.max(away) > limit * factor
 }
 
-/// Whether the peer itself says that it does not follow the leader, in `JSZ` or when it is asked.
+/// Whether the peer itself reports that it is not following the leader, in `JSZ`, `HEALTHZ` or `RAFTZ`.
 pub(super) fn denies_following_leader(group: &GroupView, peer: &PeerView, context: &Context<'_>) -> bool {
     let named = peer.name.as_ref().and_then(|name| group.named_leaders.get(name));
     let leader = group.authority.as_ref().map(|leader| &leader.name);
@@ -225,8 +232,8 @@ pub(super) fn denies_following_leader(group: &GroupView, peer: &PeerView, contex
         || context.history.meta_health(group, peer.id).is_some_and(MetaHealth::is_out)
 }
 
-/// Whether the peer still answers in lame duck mode. If we began to listen after the announcement, only the flag
-/// shows that, unless an earlier run has left it behind.
+/// Whether the peer is in lame duck mode and still responding. If we missed the announcement, the only
+/// evidence is the `offline` flag, which doesn't count if it may be left over from before a restart.
 fn is_lame_duck(group: &GroupView, peer: &PeerView, context: &Context<'_>) -> bool {
     let Some(load) = &peer.load else { return false };
     match peer.symptoms.announced {
@@ -239,9 +246,8 @@ fn is_lame_duck(group: &GroupView, peer: &PeerView, context: &Context<'_>) -> bo
     }
 }
 
-/// Whether a leader that does not answer us sends nothing to its followers either. So many followers must
-/// receive nothing that the others, together with the leader, are not a majority. No list reports a lost
-/// leader before the next one is elected.
+/// Whether a leader that doesn't respond to us has also stopped sending to so many followers that it has no
+/// majority left. This is needed because no peer list reports a lost leader until the next one is elected.
 ///
 /// Measured on 2.10.25 and 2.15.1 with 3 and 5 servers: while a leader is frozen or cut off, the number of
 /// messages that its followers have received from it over their routes does not grow. In a healthy system,
@@ -256,36 +262,36 @@ fn sends_no_heartbeats(group: &GroupView, peer: &PeerView, context: &Context<'_>
     group.silent_leader == Some(peer.id) && is_silent && hear_nothing as u64 > size.saturating_sub(quorum)
 }
 
-/// Whether the authoritative leader has had no contact to the peer for so long that this confirms a silence.
-/// The time counts only as far as we have seen the leader lead, because a 2.10 leader that also led before
-/// starts with ages from that earlier time. It also counts only if a majority backs the leader, which the
-/// caller checks.
+/// Whether the leader has been out of contact with a silent peer for long enough to confirm the outage. Only
+/// the time for which we have seen it lead counts, because a re-elected 2.10 leader starts with contact ages
+/// from its earlier term. The caller must also check that a majority backs the leader.
 ///
 /// Measured on 216 recordings of 2.10.25, 2.12.8 and 2.15.1 with pauses, starved CPUs, load, slow networks
-/// and stalled disks: such a contact never counted against a live peer, nor against one that paused for less
-/// than 3.5 s.
+/// and stalled disks: this rule never counted against a live peer, nor against one that paused for less than
+/// 3.5 s.
 fn leader_confirms_silence(group: &GroupView, peer: &PeerView, context: &Context<'_>) -> bool {
     let limit = context.rules.lost_contact_silent;
     let led_for = |least| group.led_for.is_none_or(|led| led.at_least > least);
-    // The last contact is up to a heartbeat older than the peer's absence. It is older still if the leader
-    // paused before, and asked nobody. So we must have missed the peer for the rest of the time ourselves.
+    // The last contact can precede the peer's failure by a heartbeat, or by more if the leader itself paused
+    // and sent none. So the peer must also have been silent to us for the limit minus one heartbeat.
     let is_brief = unresponsive_for(peer).is_some_and(|unanswered| unanswered + LEADER_HEARTBEAT < limit);
     let is_old = |ago| ago > limit && led_for(limit) && !is_brief;
     match (peer.leader_heard, peer.contact) {
         (Some(ago), _) => is_old(ago),
-        // The leader has not heard the peer in this term at all. Then our own clock counts, once the leader
-        // has led for long enough to have heard every live peer.
+        // The leader has not heard from the peer in this term at all. Use our own measurement, once the
+        // leader has led for long enough to have heard from every live peer.
         (None, Contact::Away(away)) => away > limit && led_for(LED_MIN),
-        // The leader was hidden from us when its term began, and still calls an older contact current.
+        // We could not reach the leader when its term began, and it still lists the peer as `current` despite
+        // an older contact.
         (None, Contact::Fresh) => peer.row.as_ref().and_then(Row::last_contact).is_some_and(is_old),
         (None, Contact::Unknown) => false,
     }
 }
 
-/// Returns for how long a silent peer has given us no answer as a member; `None` if it never answered.
+/// Returns how long a silent server has not responded as a working peer; `None` if it never responded.
 fn unresponsive_for(peer: &PeerView) -> Option<Duration> {
     let (silence, heard) = (peer.symptoms.silence?, peer.last_heard?);
-    // Its last answers do not count if it had JetStream off or was flagged by then.
+    // The peer's last responses don't count if it had JetStream disabled or was flagged offline by then.
     let down_earlier = peer.symptoms.down_since.filter(|down| !down.has_reached(heard));
     let since = down_earlier.into_iter().chain(peer.symptoms.stalled_since).fold(silence.since, Stamp::min);
     Some(silence.until.since(since))

@@ -9,150 +9,163 @@ use crate::decide::check::Witness;
 
 /// Something that is true or false of one peer in one epoch.
 ///
-/// To *answer* means to answer our `JSZ` request, and *the leader* is the one whose list of peers counts.
+/// Below, *respond* means to reply to our `JSZ` request, and *the leader* is the server whose peer list is
+/// authoritative.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Fact {
-    // The witnesses. Each is an independent piece of evidence against the peer.
+    // Independent pieces of evidence against the peer, which events list as `witnesses`.
     /// The leader lists the peer as `offline`.
     FlaggedOffline,
     /// The leader has not heard from the peer for `--lost-contact` (10 s). `--lost-contact-silent` (4 s) is
-    /// enough if it is [`NoSignOfLifeOrDisabled`] and a majority backs the leader. [`RespondsButCutOff`] implies
-    /// this fact.
+    /// enough if it is [`NoSignOfLifeOrDisabled`] and a majority backs the leader. [`RespondsButCutOff`]
+    /// implies this fact.
     LeaderLostContact,
-    /// The peer is a member, and has not answered for two epochs and 2 s while other members did. This says
-    /// only that we do not hear it; [`NoSignOfLife`] says more.
+    /// The peer belongs to the group, and has not responded for two epochs and 2 s while other peers did. It
+    /// may still be running; [`NoSignOfLife`] is the stronger fact.
     Silent,
     /// The peer is [`Silent`], and for two epochs no server of its cluster has had a route to it.
     AllRoutesLost,
-    /// The peer belongs to the group, and answers that its JetStream is off.
+    /// The peer belongs to the group, and reports JetStream as disabled.
     JetStreamDisabled,
     /// The peer belongs to the group, has announced a shutdown or lame duck mode, and has not come back.
     StopAnnounced,
-    /// There is no leader, the peer does not answer, and at least half of the other members' lists flag it.
+    /// There is no leader, the peer does not respond, and at least half of the other peers' lists flag it.
     FlaggedByPeers,
-    /// The peer answers and follows the leader, whose complete list has lacked it for 10 s.
+    /// The peer responds and follows the leader, but has been missing from the leader's complete list for
+    /// 10 s.
     RunsUnlisted,
-    /// The peer is the leader that the members name, is [`Silent`], and has sent nothing for 3 s to so many
-    /// followers that the rest is no majority. It does not hold together with [`QuorumGone`].
+    /// The peer is the leader that the other peers report, is [`Silent`], and has sent nothing for 3 s to so
+    /// many followers that it has no majority left. This never holds together with [`QuorumGone`].
     SendsNoHeartbeats,
     /// The peer is [`JetStreamDisabled`], and has reported that its storage is full.
     OutOfStorage,
 
-    // What the peer itself shows.
-    /// The peer answers with JetStream on, as a member of the group.
+    // Facts from the peer's own responses.
+    /// The server responds as a peer of the group, with JetStream enabled.
     RespondsAsPeer,
-    /// The peer answers `STATSZ`, or the leader has heard it since it stopped answering us.
+    /// The peer responds to `STATSZ`, or the leader has heard from it since it stopped responding to us.
     OtherSignOfLife,
-    /// The peer has stopped answering, but no longer ago than `--lost-contact-silent`. An answer to `STATSZ`
-    /// starts that time again.
+    /// The peer has been silent for at most `--lost-contact-silent`. A `STATSZ` response restarts that timer.
     SilenceIsBrief,
-    /// The peer still answers in lame duck mode.
+    /// The peer still responds in lame duck mode.
     LameDuck,
-    /// The peer is a member that answers `JSZ` or `STATSZ`, and has reported a failed write to its meta log.
+    /// The peer belongs to the group, responds to `JSZ` or `STATSZ`, and has reported a failed write to its
+    /// meta log.
     CannotWrite,
     /// The peer has an open alert, has crashed three times, and has not yet run for twice the time between
-    /// those restarts. It holds only if META_103, which reports the loop, is chosen.
+    /// those restarts. This holds only if META_103, which reports the loop, is enabled.
     InCrashLoop,
 
-    // What the leader and the group show.
-    /// The peer leads, or the leader lists it without a flag and has heard it within `--lost-contact-silent`.
+    // Facts from the leader and the rest of the group.
+    /// The peer leads, or the leader lists it without a flag and has heard from it within
+    /// `--lost-contact-silent`.
     InContactWithLeader,
-    /// The peer answers `JSZ` or `STATSZ`, but no leader with a majority has heard it for twice
-    /// `--lost-contact`. Half of that is enough if the peer itself says that it does not follow the leader.
+    /// The peer responds to `JSZ` or `STATSZ`, but no leader with a majority has heard from it for twice
+    /// `--lost-contact`. Half of that is enough if the peer itself reports that it does not follow the
+    /// leader.
     RespondsButCutOff,
-    /// The last leader that reported on the peer had lost contact, and the peer has shown no life since.
+    /// The last leader that reported on the peer had lost contact, and the peer has shown no sign of life
+    /// since.
     LastLeaderLostContact,
-    /// The leader hears the peer, and we have not watched all the time since its last answer. So a stop that
-    /// it announced may be over.
+    /// The leader hears from the peer, and monitoring was interrupted since the peer's last response, so the
+    /// peer may have restarted after its announced stop.
     MayHaveRestarted,
-    /// The leader's contact is no older than `--lost-contact-silent`, which is set above `--lost-contact`.
+    /// `--lost-contact-silent` is set above `--lost-contact`, and the leader's last contact is still within
+    /// that longer limit.
     WithinAllowedPause,
-    /// No offline flag has stood for two epochs, or it may be meant for another server of the same name. An
-    /// announced [`LameDuck`] mode confirms a flag at once.
+    /// The `offline` flag has not persisted for two epochs, or may be meant for another server with the same
+    /// name. An announced [`LameDuck`] mode confirms the flag at once.
     FlagUnconfirmed,
-    /// The leader's complete list has lacked the peer for two epochs in which it did not answer as a member.
-    /// One is enough if the peer has reported its removal.
+    /// The server has been missing from the leader's complete list for two epochs in which it did not respond
+    /// as a peer. One epoch is enough if it has reported its own removal.
     RemovedFromList,
-    /// The group has had no leader for 10 s, and its members follow none that is hidden from us.
+    /// The group has had no leader for 10 s, and its peers are not following a leader that we merely cannot
+    /// reach.
     Leaderless,
-    /// Fewer members answer than a quorum needs.
+    /// Fewer peers respond than a quorum needs.
     QuorumGone,
 
-    // Why a peer that runs may not answer us. None of these holds for a peer that answers.
-    /// The server that we ask through has had no route since it started, and the peer was not known to be down.
+    // Reasons why a running peer may not respond to us. None of these holds for a peer that responds.
+    /// The server that metawatch is connected to has had no route since it started, and the peer was not
+    /// known to be down.
     OwnServerIsolated,
-    /// The server that we ask through has no route to the peer, which the leader has heard within 2 s. It
-    /// holds only if META_104, which reports the route, is chosen.
+    /// The server that metawatch is connected to has no route to the peer, but the leader has heard from the
+    /// peer within 2 s. This holds only if META_104, which reports the route, is enabled.
     OwnRouteMissing,
-    /// A member has returned within 2 minutes, and the peer's answers may wait behind the data that it fetches.
+    /// A server of the group has returned within 2 minutes, and this peer's responses may be queued behind
+    /// the catch-up traffic.
     DelayedByCatchUp,
-    /// Other servers receive messages from the peer, which stopped answering at most 15 s ago. Its replies to
-    /// the leader's heartbeats may be delayed like its answers.
+    /// Other servers receive messages from the peer, which stopped responding at most 15 s ago. Its replies
+    /// to the leader's heartbeats may be delayed like its responses to us.
     StillSending,
     /// Our requests can reach the peer, and it sends on its routes or gives an [`OtherSignOfLife`].
     SlowToRespond,
 
-    // What follows from the facts above; see `Facts::with_derived`.
+    // Facts that `Facts::with_derived` derives from those above.
     /// The peer is [`Silent`], and gives no [`OtherSignOfLife`]. Messages on its routes do not count here.
     NoSignOfLife,
-    /// [`NoSignOfLife`] and [`SilenceIsBrief`] hold, so the peer may only be slow. A missing quorum is too
-    /// weak a second witness against such a peer.
+    /// [`NoSignOfLife`] and [`SilenceIsBrief`] hold, so the peer may only be slow. A lost quorum is not
+    /// enough to confirm that such a peer is offline.
     BrieflyNoSignOfLife,
     /// [`NoSignOfLife`] or [`JetStreamDisabled`] holds: either way the peer takes no part in the group.
     NoSignOfLifeOrDisabled,
     /// [`RespondsAsPeer`] and [`FlagUnconfirmed`] hold, so a flag may be left over from before a restart.
     FlagUncertain,
-    /// There is a second witness that needs no present leader: [`FlaggedByPeers`], [`StopAnnounced`] or
-    /// [`LastLeaderLostContact`].
+    /// There is a second piece of evidence that doesn't need a current leader: [`FlaggedByPeers`],
+    /// [`StopAnnounced`] or [`LastLeaderLostContact`].
     OutageCorroborated,
-    /// There is a witness other than [`FlaggedOffline`].
+    /// There is evidence against the peer other than [`FlaggedOffline`].
     HasEvidence,
-    /// [`Silent`] is the only witness.
+    /// [`Silent`] is the only evidence against the peer.
     OnlySilent,
 
-    // What only tells causes apart. `causes` examines these after a bad verdict, so no rule can use them.
-    /// The peer has answered in this epoch, even if the answer cannot be read.
+    // Facts that only distinguish causes. `causes` computes them after the verdict, so the rule table cannot
+    // use them.
+    /// The peer has responded in this epoch, even if the response is unreadable.
     RespondsToJsz,
-    /// The peer answers that its JetStream is off. Unlike [`JetStreamDisabled`], it need not belong to the group.
+    /// The peer reports JetStream as disabled. Unlike [`JetStreamDisabled`], it need not belong to the group.
     RespondsAsDisabled,
-    /// The peer has answered `STATSZ` in this epoch.
+    /// The peer has responded to `STATSZ` in this epoch.
     RespondsToStatsz,
-    /// The peer answers when it is asked at its own address, and no server reports a route to it.
+    /// The peer responds on a direct connection, and no server reports a route to it.
     RespondsDirectly,
-    /// The peer does not answer us, but other servers have received messages from it within 2 s.
+    /// The peer does not respond to us, but other servers have received messages from it within 2 s.
     TrafficOnRoutes,
-    /// No server can have the peer's id.
+    /// The peer ID is malformed, so it cannot belong to any server.
     InvalidId,
-    /// The peer is flagged offline, although it answers and is in contact with the leader.
+    /// The peer is flagged offline, although it responds and is in contact with the leader.
     FlagContradicted,
     /// The peer has given no sign of life for `--ghost-after` (24 h).
     LongGone,
     /// A peer that is online joined the group after this one went down.
     HasSuccessor,
-    /// The peer announced its stop, or it does not answer and was flagged sooner than servers notice a crash.
+    /// The peer announced its stop, or it does not respond and was flagged sooner than servers notice a
+    /// crash.
     OrderlyStop,
-    /// The leader lists the peer, but has not heard from it in this term, and it has never answered us.
+    /// The leader lists the peer, but has not heard from it in this term, and it has never responded to us.
     NeverHeard,
-    /// A server held a route to the peer during this silence, so its process did not end at once.
+    /// A server still had a route to the peer after it went silent, so its process did not exit at that time.
     RoutesHeld,
     /// The routes to the peer stayed open for a while although it gave no sign of life.
     RoutesWentStale,
-    /// No server held a route to the peer at some time in this silence, even if one does again.
+    /// All routes to the peer were closed at some point since it went silent, even if one has reopened.
     RoutesClosed,
     /// Only a crash explains [`RoutesClosed`]: we would know of an announced stop, the routes cannot have
     /// timed out, they are still closed, and the evidence does not come from gateways.
     ClosingMeansCrash,
-    /// The peer answers again, but the leader has not heard from it since.
+    /// The peer responds again, but the leader has not heard from it since.
     ComingBack,
-    /// The peer is the leader that the members name and does not answer, but sends a flood of messages.
+    /// The other peers report this peer as their leader, and it doesn't respond but is sending a flood of
+    /// messages.
     OverloadedLeader,
-    /// The quorum is gone, and at least as many new, unlisted servers answer as members do not.
+    /// The quorum is lost, and the new, unlisted servers that respond are at least as many as the silent
+    /// peers.
     NewNamesRespond,
-    /// The peer answers as a member, and contradicting answers have lately come under the leader's name.
+    /// The server responds as a peer, and conflicting replies have recently arrived under the leader's name.
     LeaderRepliesConflict,
 }
 
-/// The facts that are witnesses against the peer itself, with their names in events.
+/// The facts that are evidence against the peer itself, with their names in events.
 const EVIDENCE: [(Fact, Witness); 10] = [
     (FlaggedOffline, Witness::Flag),
     (LeaderLostContact, Witness::Contact),
@@ -207,9 +220,10 @@ impl Facts {
             .with(OnlySilent, only_silent)
     }
 
-    /// Returns the witnesses against the peer, and those about its group that the matching row `needs`.
+    /// Returns the evidence to list in events: all evidence against the peer, and the group-level evidence
+    /// that the matching rule `needs`.
     pub(super) fn witnesses(self, needs: Self) -> Vec<Witness> {
-        // Events have one witness for lost contact, whether the present leader or the last one lost it.
+        // Events use the same name for lost contact, whether the current or the previous leader lost it.
         let last_leader_counts = needs.has(OutageCorroborated) && self.has(LastLeaderLostContact);
         let facts = self.with(LeaderLostContact, last_leader_counts);
         let own = EVIDENCE.into_iter().filter(|(fact, _)| facts.has(*fact));

@@ -1,4 +1,5 @@
-//! The sentences that explain a cause. Each [`Reason`] returns one, or `None` if it does not apply to the peer.
+//! The sentences that explain a cause. Each [`Reason`] returns one, or `None` if it does not apply to the
+//! peer.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -95,7 +96,7 @@ pub(super) fn long_gone(examined: &ExaminedPeer<'_>) -> Option<String> {
     {
         return last_contact(examined);
     }
-    // While no member of the group is heard, nothing shows how long the peer stays down.
+    // While the whole group is unreachable, there is no evidence that the peer is still down.
     let down = now.since(gone_since(examined).filter(|_| examined.group.heard)?);
     (down > limit).then(|| format!("it has been offline for {}", human_duration(down)))
 }
@@ -282,7 +283,7 @@ pub(super) fn conflicting_responses(examined: &ExaminedPeer<'_>) -> Option<Strin
 pub(super) fn new_names(examined: &ExaminedPeer<'_>) -> Option<String> {
     let group = Some(examined.group)
         .filter(|group| (1..=MESH_MAX).contains(&group.outsiders.len()) && group.quorum_gone())?;
-    // A server that answered beside the peer is another one.
+    // A server that was already responding while the peer was up cannot be the peer under a new name.
     let is_new =
         |other: &&PeerView| examined.context.history.first_heard(group, other.id) > examined.peer.last_heard;
     let new = group.peers.iter().filter(|other| other.outsider).filter(is_new).count();

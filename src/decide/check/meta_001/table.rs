@@ -1,4 +1,4 @@
-//! The rule of META_001. The first row that matches gives the verdict.
+//! The rule table of META_001. The first row that matches gives the verdict.
 
 use super::facts::{Fact, Fact::*, Facts};
 use crate::base::rules::Basis;
@@ -8,7 +8,7 @@ use crate::decide::check::Verdict::{self, Clear, Fault, Gone, Suspect, Unknown};
 #[rustfmt::skip]
 pub(super) const TABLE: &[Rule] = &[
     //   name                   needs all of                                               unless one of           verdict
-    rule("reported",            &[FlaggedOffline],                                         &[FlagUncertain],         Fault),
+    rule("reported",            &[FlaggedOffline],                                         &[FlagUncertain],       Fault),
     rule("removed",             &[RemovedFromList],                                        &[],                    Gone),
     rule("crashed",             &[NoSignOfLife, AllRoutesLost],                            &[],                    Fault),
     rule("stopped",             &[Silent, StopAnnounced],                                  &[MayHaveRestarted],    Fault),
@@ -18,19 +18,19 @@ pub(super) const TABLE: &[Rule] = &[
     rule("stopping",            &[StopAnnounced, LeaderLostContact],                       &[],                    Fault),
     rule("congested",           &[DelayedByCatchUp, StillSending],                         &[StopAnnounced],       Unknown),
     rule("unreachable",         &[NoSignOfLifeOrDisabled, LeaderLostContact],              &[WithinAllowedPause],  Fault),
-    rule("out_of_contact",      &[RespondsButCutOff],                                       &[WithinAllowedPause],  Fault),
-    rule("out_of_sight",        &[HasEvidence, OwnServerIsolated],                          &[StopAnnounced],       Suspect),
+    rule("out_of_contact",      &[RespondsButCutOff],                                      &[WithinAllowedPause],  Fault),
+    rule("out_of_sight",        &[HasEvidence, OwnServerIsolated],                         &[StopAnnounced],       Suspect),
     rule("lost_without_leader", &[Leaderless, NoSignOfLifeOrDisabled, OutageCorroborated], &[],                    Fault),
     rule("lost_with_quorum",    &[Leaderless, NoSignOfLifeOrDisabled, QuorumGone],         &[BrieflyNoSignOfLife], Fault),
     rule("route_missing",       &[OnlySilent, OwnRouteMissing],                            &[InCrashLoop],         Clear),
     rule("catching_up",         &[OnlySilent, DelayedByCatchUp],                           &[],                    Unknown),
-    rule("suspected",           &[HasEvidence],                                             &[],                    Suspect),
-    rule("crash_loop",          &[RespondsAsPeer, InCrashLoop],                           &[],                    Suspect),
-    rule("well",                &[RespondsAsPeer, InContactWithLeader],                   &[],                    Clear),
+    rule("suspected",           &[HasEvidence],                                            &[],                    Suspect),
+    rule("crash_loop",          &[RespondsAsPeer, InCrashLoop],                            &[],                    Suspect),
+    rule("well",                &[RespondsAsPeer, InContactWithLeader],                    &[],                    Clear),
 ];
 pub(super) const OTHERWISE: Rule = rule("unknown", &[], &[], Unknown);
 
-/// A row of the table.
+/// A row of [`TABLE`].
 pub(super) struct Rule {
     /// Events show this name in their field `rule`.
     pub(super) name: &'static str,
@@ -48,7 +48,8 @@ pub(super) fn first_match(facts: Facts) -> &'static Rule {
 }
 
 impl Rule {
-    /// Returns the verdict, and the grounds of a fault. On the basis `Reported`, only the flag makes a fault.
+    /// Returns the verdict, and the basis if it is a fault. With `--basis reported`, only the `offline` flag
+    /// confirms a fault.
     pub(super) fn verdict(&self, basis: Basis) -> (Verdict, Option<Grounds>) {
         match (self.verdict, basis) {
             (Fault, _) if self.needs.has(FlaggedOffline) => (Fault, Some(Grounds::Reported)),

@@ -5,7 +5,8 @@ use crate::base::rules::Basis;
 use crate::decide::check::attribution::Attribution;
 use crate::decide::check::{CauseKind, Grounds, Verdict};
 
-/// The facts that the rules depend on, apart from the derived ones and [`SPECIAL`]. The witnesses come first.
+/// The facts that the rules depend on, apart from the derived ones and [`SPECIAL`]. The first ten are the
+/// evidence against the peer.
 #[rustfmt::skip]
 const BASIC: &[Fact] = &[
     FlaggedOffline, LeaderLostContact, Silent, AllRoutesLost, JetStreamDisabled, StopAnnounced, FlaggedByPeers,
@@ -13,7 +14,7 @@ const BASIC: &[Fact] = &[
     FlagUnconfirmed, RemovedFromList, MayHaveRestarted, WithinAllowedPause, SilenceIsBrief, Leaderless, QuorumGone,
     LastLeaderLostContact,
 ];
-/// The facts about a peer that runs but is not well, or that runs but is not heard.
+/// The facts about a peer that is running but unhealthy or unreachable.
 #[rustfmt::skip]
 const SPECIAL: &[Fact] = &[
     OwnServerIsolated, OwnRouteMissing, DelayedByCatchUp, StillSending, InCrashLoop, CannotWrite, RespondsButCutOff,
@@ -33,7 +34,8 @@ fn for_each_combination(fixed: Facts, free: &[Fact], at_most: usize, test: &mut 
     }
 }
 
-/// The released rule, written as conditions that use neither the table nor the derived facts.
+/// A reference implementation of the released META_001 rules that uses neither the table nor the derived
+/// facts.
 fn released(facts: Facts, basis: Basis) -> (Verdict, Option<Grounds>) {
     let is = |fact| facts.has(fact);
     let witnesses = BASIC[1..10].iter().filter(|witness| is(**witness)).count();
@@ -73,6 +75,7 @@ fn released(facts: Facts, basis: Basis) -> (Verdict, Option<Grounds>) {
     }
 }
 
+/// Also checks that every row of the table is reachable.
 #[test]
 fn table_matches_released_rule() {
     let mut unmatched: Vec<_> =
@@ -94,7 +97,8 @@ fn table_matches_released_rule() {
 #[test]
 fn live_peer_is_never_dead_or_replaced() {
     for sign in [RespondsToJsz, OtherSignOfLife, TrafficOnRoutes] {
-        // A row that the sign excludes by itself cannot match, whatever the other facts are.
+        // If the sign of life excludes a row whose required facts all hold, no other fact can make that row
+        // match.
         for CauseRule { probable_cause, needs, unless, .. } in causes::CAUSES {
             let kind = probable_cause.kind();
             let facts = needs.with(sign, true);

@@ -1,8 +1,10 @@
-//! Finds the silent host behind a *bystander*: a healthy peer that is out of reach because of a gateway connection.
+//! Finds the silent host behind a *bystander*: a healthy peer that is unreachable because of a gateway
+//! connection.
 //!
 //! A server sends to another cluster over a single outbound gateway connection, to a random server there
-//! (nats-server `server/gateway.go`). If that host goes silent, everything that is sent over the connection is lost
-//! until its pings time out. `STATSZ` doesn't say where a connection leads, so the host is only a probable cause.
+//! (nats-server `server/gateway.go`). If that host goes silent, everything that is sent over the connection
+//! is lost until its pings time out. `STATSZ` doesn't say where a connection leads, so the host is only a
+//! probable cause.
 
 use std::time::Duration;
 
@@ -14,23 +16,23 @@ use crate::decide::check::attribution::{Attribution, NAMED_MAX};
 use crate::decide::check::clusters::{self, has_announced_stop, is_lost_to_leader};
 use crate::observe::view::{Answer, Contact, GroupView, PeerView};
 
-/// A silent host explains a bystander for this long. With the default pings, the connection timed out after 31 to
-/// 47 s (measured on 2.12.8 and 2.15.3).
+/// How long after a host goes silent it can still be blamed for cutting off a healthy peer. With the default
+/// pings, the connection timed out after 31 to 47 s (measured on 2.12.8 and 2.15.3).
 const GATEWAY_TIMEOUT_MAX: Duration = Duration::from_secs(60);
-/// A bystander may seem to have dropped out this much earlier than the host, because both times are only known to
-/// the last heartbeat or poll.
+/// A bystander may seem to have dropped out this much earlier than the host, because both times are only
+/// known to the last heartbeat or poll.
 const EARLIER_MAX: Duration = Duration::from_secs(5);
 
 pub(super) fn explain(group: &GroupView, peer: &PeerView, context: &Context<'_>) -> Option<Explanation> {
     let is_lost = is_lost_to_leader(peer);
-    // If the leader has not lost the peer, it is only our requests or its replies that don't arrive.
+    // If the leader is still in contact with the peer, the broken path is the one to the watcher's cluster.
     let far_end = if is_lost { clusters::of_leader(group) } else { clusters::of_watcher(group, context) }?;
     // Leaf nodes that extend the meta group have no gateways.
     let has_gateways = [far_end, &peer.cluster].into_iter().all(|it| context.history.has_gateways_to(it));
     if !is_alive(peer) || *far_end == peer.cluster || !has_gateways {
         return None;
     }
-    // The connection in the other direction cuts off the whole cluster at once.
+    // A dead gateway connection into the peer's cluster cuts off that whole cluster at once.
     let is_whole = if is_lost {
         clusters::is_cut_off_from_leader(group, &peer.cluster)
     } else {
@@ -64,7 +66,8 @@ pub(super) fn explain(group: &GroupView, peer: &PeerView, context: &Context<'_>)
     })
 }
 
-/// Returns the members of a cluster that can have cut off the peer, by name, each with the length of its silence.
+/// Returns the silent servers of a cluster whose failure may have cut off the peer, sorted by name, each with
+/// the length of its silence.
 fn silent_hosts<'a>(
     group: &'a GroupView,
     cluster: &'a Name,
@@ -89,7 +92,7 @@ fn silent_hosts<'a>(
     hosts
 }
 
-/// Returns for how long the leader or metawatch has missed the peer, at least.
+/// Returns a lower bound for how long the peer has been unreachable from the leader or from metawatch.
 fn unreachable_for(peer: &PeerView, context: &Context<'_>) -> Duration {
     let away = match peer.contact {
         Contact::Away(away) => Some(away),
