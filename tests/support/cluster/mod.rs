@@ -164,14 +164,6 @@ impl Cluster {
         }
     }
 
-    /// Sets the version of a server, from its next start on.
-    #[allow(dead_code, reason = "only a benchmark uses it")]
-    pub fn set_version(&mut self, name: &str, version: &str) {
-        for node in self.layout.nodes.iter_mut().filter(|node| node.name == name) {
-            node.version = Some(version.to_owned());
-        }
-    }
-
     /// Sets the JetStream domain of a server, from its next start on.
     pub fn set_domain(&mut self, name: &str, domain: &str) {
         for node in self.layout.nodes.iter_mut().filter(|node| node.name == name) {
