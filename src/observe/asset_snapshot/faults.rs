@@ -192,8 +192,9 @@ impl HealthCheck {
 }
 
 impl ReplicaHealthError {
-    /// Reads an error such as `JetStream stream 'APP > ORDERS' is not current: node write error:
-    /// …`. The texts are those of `isStreamHealthy` and `isConsumerHealthy` (nats-server, `server/jetstream_cluster.go`).
+    /// Reads an error such as `JetStream stream 'APP > ORDERS' is not current: node write error: …`.
+    /// The texts are those of `isStreamHealthy` and `isConsumerHealthy` (nats-server,
+    /// `server/jetstream_cluster.go`).
     fn of(error: &str) -> Option<Self> {
         let reason = error.split_once("' is not current: ").map_or(error, |(_, reason)| reason);
         match reason.split(": ").next().unwrap_or_default() {
