@@ -1,5 +1,6 @@
 //! Finds the previous state file after the servers or receivers have changed. The default file name depends
 //! on both, so adding a server to `--server` would otherwise lose the open incidents.
+//! A watcher recognizes its previous file only if it has a system name.
 //!
 //! The file is moved while both paths are locked, so two processes never use the same state.
 
