@@ -27,7 +27,8 @@ use crate::base::stamp::Stamp;
 use crate::observe::epoch::{EpochData, ServerKey};
 use crate::observe::wire::{Meta, Reply, Row};
 
-/// How long the leader's replies are distrusted after conflicting replies arrived under its name.
+/// How long the leader's replies are distrusted after conflicting replies arrived under its name, because a
+/// later single reply may come from the wrong server.
 const DISPUTED_FOR: Duration = Duration::from_secs(30);
 
 /// Makes the view of every group: those that responded, and those that are remembered. Also returns the keys
