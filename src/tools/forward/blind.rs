@@ -1,7 +1,7 @@
 //! Treats a blind watcher, which sees no meta group peer, as if it weren't running.
 //!
-//! Suppose that a watcher loses its permission to poll the servers. It still publishes heartbeats, and they
-//! list no alerts, so the system would look healthy while nobody monitors it. Such heartbeats therefore
+//! Suppose that a watcher loses its permission to poll the servers. It still publishes heartbeats but cannot
+//! detect a fault, so nobody would be paged although the system is unmonitored. Such heartbeats therefore
 //! resolve nothing, and a minute of them fires `MetawatchQuiet`.
 
 use std::time::Duration;

@@ -52,8 +52,8 @@ impl Forward {
         }
     }
 
-    /// Resolves, at every receiver, the open alerts of systems that have sent no heartbeat for `--keep`.
-    /// `MetawatchQuiet` stays open in their place.
+    /// Resolves, at every receiver, the open alerts of systems that have sent no heartbeats, or only blind
+    /// ones, for `--keep`. `MetawatchQuiet` stays open in their place.
     pub(super) fn expire_alerts(&mut self, now: Stamp) -> Vec<Line> {
         let mut lines = Vec::new();
         let is_too_long = |since: Stamp| now.since(since) >= self.rules.keep;

@@ -148,7 +148,8 @@ impl Systems {
             && !last.has(&Objection::Listed(subject.in_any_system()))
     }
 
-    /// Whether a peer in this alert's meta group is silent or suspected, and so may be about to page.
+    /// Whether a peer in this alert's meta group may be about to page, because it is suspected, or is silent
+    /// and has no alert yet.
     pub(in crate::tools::forward) fn expects_a_peer_alert(&self, subject: &AlertSubject) -> bool {
         let last = self.last_of(&subject.system).zip(subject.group.as_ref());
         last.is_some_and(|(last, group)| last.groups_awaiting_a_verdict.contains(group))
