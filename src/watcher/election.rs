@@ -31,7 +31,7 @@
 //! # Guarantees
 //!
 //! **Invariants:** a watcher is active only while its own messages come back to it. So one that was frozen or
-//! partitioned stops before another takes over. Before the active watcher publishes an event, the standbys
+//! disconnected stops before another takes over. Before the active watcher publishes an event, the standbys
 //! have it (and all others, where that costs little). On a slow network, no event waits for that longer than
 //! two seconds. If two watchers are active, the one with the higher term stays active, as in Raft, and merges
 //! what the other announced. There is no vote: it would need a majority, and the few watchers on the small
