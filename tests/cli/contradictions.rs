@@ -74,7 +74,8 @@ fn truths(recording: &str) -> Vec<(i64, Truth)> {
     truths
 }
 
-/// Returns the interval that a recording contains, or else the median time between its epochs.
+/// Returns the poll interval stored in a recording. If none is stored, returns the median time between
+/// epochs.
 fn interval_ns(epochs: &[Value]) -> i64 {
     if let Some(millis) = epochs.iter().find_map(|epoch| epoch["interval_ms"].as_i64()) {
         return millis * 1_000_000;

@@ -222,9 +222,9 @@ fn alertmanager_routes_to_right_receiver() {
     }
 }
 
-/// Each Alertmanager in a cluster waits for those before it, and then sends the alerts as they were before
-/// the wait. If the first instance has sent a resolution in the meantime, that pages again.
-/// `bench alertmanagers` counts the pages of a real cluster.
+/// Each Alertmanager in a cluster waits its turn, and then sends the alerts that it had before waiting. If
+/// the first instance has resolved an alert in the meantime, the outdated copy pages again. `bench
+/// alertmanagers` counts the pages of a real cluster.
 #[test]
 fn group_interval_exceeds_alertmanager_peer_wait() {
     let mut alertmanager = Command::new("prometheus-alertmanager");
@@ -249,8 +249,8 @@ fn alertmanager_groups_by_flap_count() {
     assert!(!groups.is_empty() && groups.iter().all(|labels| labels.contains("flaps")), "{groups:?}");
 }
 
-/// Prometheus repeats a resolution for 15 minutes, which would delay a forwarder's next page if they shared
-/// an Alertmanager group.
+/// Prometheus re-sends a resolved alert for 15 minutes. If a forwarder's alerts were in the same Alertmanager
+/// group, their next page would be delayed.
 #[test]
 fn alertmanager_groups_by_alertname() {
     let route = shipped("alertmanager.yml");

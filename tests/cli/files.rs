@@ -135,7 +135,7 @@ fn reads_gzip_input() {
 }
 
 #[test]
-fn unsupported_or_corrupt_compression() {
+fn rejects_unsupported_or_corrupt_compression() {
     let whole = gzip(&timeline());
     let damaged = [&whole[..10], &[0xff; 40][..]].concat();
     let cases: [(&[u8], &str, &str); 5] = [
@@ -214,7 +214,7 @@ fn utf16(text: &str) -> Vec<u8> {
 }
 
 #[test]
-fn replies_in_other_encodings_and_layouts() {
+fn reads_replies_in_other_encodings_and_layouts() {
     let replies = one_offline("s3");
     let plain = check(&["check", "--from", "-"], &lines(&replies), 2, &["s3 is offline"], &[]);
     let list = serde_json::to_string_pretty(&replies).expect("JSON");
@@ -238,7 +238,7 @@ fn replies_in_other_encodings_and_layouts() {
 }
 
 #[test]
-fn recording_in_other_encodings_and_layouts() {
+fn reads_recording_in_other_encodings_and_layouts() {
     let plain = check(&["replay", "-"], &timeline(), 0, &[], &[]);
     let epochs = events(&timeline());
     let pretty = |epoch: &Value| format!("{}\n", serde_json::to_string_pretty(epoch).expect("JSON"));

@@ -11,7 +11,7 @@ fn json_of(text: &str) -> Value {
 }
 
 #[test]
-fn nagios_status_line_and_perfdata() {
+fn nagios_output_has_status_line_and_perfdata() {
     let output = check(&["check", "--from", "-"], &lines(&one_offline("s3")), 2, &[], &[]);
     let first = output.out.lines().next().expect("a line");
     let (words, data) = first.split_once(" | ").expect("performance data");
@@ -45,7 +45,7 @@ fn nagios_perfdata_prefixed_by_group() {
 }
 
 #[test]
-fn check_json_fields() {
+fn check_json_has_expected_fields() {
     let arguments = ["check", "--from", "-", "--format", "json"];
     let output = check(&arguments, &lines(&one_offline("s3")), 2, &[], &[]);
     let reported = json_of(&output.out);
@@ -132,7 +132,7 @@ fn control_characters_in_names_are_escaped() {
 }
 
 #[test]
-fn view_table_contents() {
+fn view_table_lists_peers_and_other_servers() {
     let disagreeing = row("s3", json!({"offline": true}));
     let mut replies = healthy();
     replies[1] = peer_reply("s2", Some("s1"), 3, &[row("s1", json!({})), disagreeing]);
@@ -152,7 +152,7 @@ fn view_table_contents() {
 }
 
 #[test]
-fn view_json_fields() {
+fn view_json_has_expected_fields() {
     let output = check(&["view", "--from", "-", "--format", "json"], &lines(&one_offline("s3")), 0, &[], &[]);
     let view = json_of(&output.out);
     let peers = view["groups"][0]["peers"].as_array().expect("peers");

@@ -74,7 +74,7 @@ fn remarks_about_b() -> Vec<(String, &'static str)> {
 }
 
 #[test]
-fn remarks_scoped_despite_same_server_names() {
+fn remarks_stay_in_their_group_when_server_names_collide() {
     for (recording, words) in remarks_about_b() {
         let output = |command, format, group| {
             run(&[command, "--from", "-", "--format", format, "--group", group], &recording)
@@ -106,7 +106,7 @@ fn warning_affects_only_own_group() {
 }
 
 #[test]
-fn selected_warning_survives_truncation() {
+fn warning_of_selected_group_survives_truncation() {
     let replies: Vec<Value> =
         (10..50).flat_map(|n| in_domain(&format!("d{n}"), with_duplicate_name())).collect();
     let output = run(&["check", "--from", "-", "--group", "d49"], &recording(&replies, &[]));

@@ -47,7 +47,7 @@ fn assert_response(response: &str, status: u16, parts: &[&str]) {
 }
 
 #[tokio::test]
-async fn status_page_routes_and_headers() {
+async fn status_page_is_served_with_security_headers() {
     let server = serve(&["page.example.org"]);
     let address = server.address();
     let before = get(address, "GET /status.json", "").await;
@@ -82,7 +82,7 @@ async fn status_page_routes_and_headers() {
 }
 
 #[tokio::test]
-async fn metrics_content_negotiation() {
+async fn metrics_format_follows_request_headers() {
     let server = serve(&[]);
     let address = server.address();
     let before = get(address, "GET /metrics", "").await;
@@ -119,7 +119,7 @@ async fn metrics_content_negotiation() {
 }
 
 #[tokio::test]
-async fn healthz_and_readyz() {
+async fn health_probes_reflect_watcher_state() {
     let server = serve(&[]);
     let address = server.address();
     assert_response(&get(address, "GET /healthz", "").await, 200, &["\r\n\r\nok\n"]);
@@ -175,8 +175,8 @@ async fn concurrent_scrapes_are_complete() {
         server.publish(None, Some(numbers.clone()));
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    // Parse only afterwards. The scrapers share this thread, so parsing would stall them until the server
-    // timed them out.
+    // Parse the responses only after all scrapes have finished. The scrapers run on this thread, so parsing
+    // earlier would stall them until the server timed them out.
     for scraper in scrapers {
         for response in scraper.await.unwrap() {
             let (head, page) = response.split_once("\r\n\r\n").unwrap();
@@ -428,7 +428,7 @@ async fn stalled_event_stream_is_dropped() {
 }
 
 #[tokio::test]
-async fn port_in_use_error() {
+async fn port_in_use_fails_with_hint() {
     let server = serve(&[]);
     let port = server.address().port();
     let failure = HttpServer::start(HttpOptions { listen: server.address(), hosts: Vec::new() }).unwrap_err();

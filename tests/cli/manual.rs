@@ -102,7 +102,7 @@ fn explain_prints_entry_or_cause() {
 }
 
 #[test]
-fn explain_crashed_action_on_first_screen() {
+fn explain_shows_crash_advice_on_first_screen() {
     let printed = check(&["explain", "META_001", "crashed"], "", 0, &[], &[]).out;
     let screen = printed.lines().take(23).collect::<Vec<_>>().join("\n");
     let at = |words| screen.find(words).unwrap_or_else(|| panic!("{words} is missing:\n{screen}"));
@@ -120,8 +120,8 @@ fn explain_keeps_released_procedures() {
     }
 }
 
-/// `ok-to-stop` can succeed although replicas differ, so its exit code alone does not protect the replica
-/// with the most messages.
+/// `ok-to-stop` can succeed although replicas differ. The procedures must warn about this, or an operator
+/// could discard the replica with the most messages.
 #[test]
 fn procedures_warn_of_differing_replicas() {
     for entry in ["evacuate", "rebuild", "remove", "scale-down", "stale-voters"] {

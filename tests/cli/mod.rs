@@ -20,8 +20,8 @@ use serde_json::{Value, json};
 
 use crate::fixtures::program::{CommandOutput, finish, metawatch, run};
 
-/// Runs `metawatch`, and asserts its exit code and that stdout and stderr contain the given texts and no
-/// control characters.
+/// Runs `metawatch` and asserts its exit code. Stdout must contain each text in `out`, stderr must contain
+/// each text in `err`, and neither may contain control characters.
 fn check(arguments: &[&str], input: &str, code: i32, out: &[&str], err: &[&str]) -> CommandOutput {
     let output = run(arguments, input);
     assert_eq!(output.code, Some(code), "{arguments:?}: {output:?}");

@@ -102,7 +102,7 @@ fn lame_duck_server_keeps_grace_period() {
 /// A server's third stop in a row pages, unless it is part of an upgrade or a rolling restart.
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn repeated_stops_page_unless_rollout() {
+fn repeated_stops_page_except_in_rolling_restart() {
     let restart = |name: &str, then: &str| {
         let stop = STOP.replace("s3", name);
         format!("{stop}+1s×3 {name} restarted; {name} well; {then}\n")

@@ -74,7 +74,8 @@ impl Surface {
         }
     }
 
-    /// Returns the lines that are in any release's file `list`, but not in this surface.
+    /// Returns the interface lines that an earlier release had but this surface is missing. `list` names the
+    /// file to read in each release's directory.
     pub(crate) fn missing(&self, list: &str) -> Vec<String> {
         let text = |release| std::fs::read_to_string(path(&format!("releases/{release}/{list}"))).unwrap();
         let all = RELEASES.map(text).concat();
@@ -84,7 +85,7 @@ impl Surface {
             .collect()
     }
 
-    /// Writes this surface to the file `list` of the release that `$RELEASE` names.
+    /// Writes this surface to a file named `list`, in the directory of the release given by `$RELEASE`.
     pub(crate) fn write(&self, list: &str) {
         let release = std::env::var("RELEASE").expect("RELEASE names a folder of tests/data/releases");
         let text: String = self.0.iter().map(|line| format!("{line}\n")).collect();

@@ -119,7 +119,7 @@ fn no_arguments_lists_commands() {
 }
 
 #[test]
-fn usage_error_exit_codes() {
+fn usage_errors_exit_with_expected_code() {
     let cases: [(i32, &[&str], &str); 19] = [
         (1, &["frobnicate"], "unrecognized subcommand"),
         (1, &["view", "--frob"], "unexpected argument '--frob'"),
@@ -149,7 +149,7 @@ fn usage_error_exit_codes() {
 }
 
 #[test]
-fn connection_flags_before_or_after_command() {
+fn connection_flags_work_before_or_after_command() {
     let refused = "cannot";
     for arguments in [
         ["--server", "nats://127.0.0.1:1", "--timeout", "1s", "view"],
@@ -248,7 +248,7 @@ fn secret_given_as_path_is_redacted() {
 }
 
 #[test]
-fn credential_file_encodings_and_size_limit() {
+fn credential_files_must_be_small_utf8_or_utf16() {
     let dir = tempfile::tempdir().expect("a folder");
     let [context, seed] = ["context.json", "seed"].map(|name| dir.path().join(name));
     let text = serde_json::json!({"url": "127.0.0.1:1", "nkey": seed}).to_string();
@@ -294,7 +294,7 @@ fn secrets_are_never_printed() {
 }
 
 #[test]
-fn json_log_format() {
+fn json_log_format_prints_one_object_per_line() {
     let unreachable = ["check", "-s", "nats://127.0.0.1:1", "--timeout", "1s"];
     let as_flag = metawatch(&[&unreachable[..], &["--log-format", "json"]].concat());
     let mut as_variable = metawatch(&unreachable);

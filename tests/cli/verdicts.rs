@@ -7,7 +7,7 @@ use super::{check, epoch, healthy, lines, metawatch, one_offline, peer_reply, ro
 const FROM: [&str; 3] = ["check", "--from", "-"];
 
 #[test]
-fn exit_code_and_summary_per_verdict() {
+fn each_verdict_has_expected_exit_code_and_summary() {
     let lost = row("s3", json!({"current": false, "active": 60_000_000_000_u64}));
     let out_of_contact = [
         peer_reply("s1", Some("s1"), 3, &[row("s2", json!({})), lost]),

@@ -126,7 +126,7 @@ fn describe_step(step: &Step) -> String {
     text
 }
 
-/// Checks that a single epoch never clears a peer that is down, or reports a running peer as offline. One
+/// Checks that a single epoch never reports a stopped peer as healthy, or a running peer as offline. The
 /// exception is the first second after a restart, when the servers themselves still flag the peer offline.
 #[track_caller]
 fn check_against_the_truth(file: &str, capture: &Capture, step: &Step) {

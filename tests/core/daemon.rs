@@ -32,7 +32,7 @@ struct Harness {
     disk_responds: bool,
     /// Whether sending the state to other watchers completes.
     replicates: bool,
-    /// How many events had been decided when the most recent hung write or send began.
+    /// How many events the daemon had created at the start of the most recent state write or send that hangs.
     decided_at_pending_write: usize,
     /// Whether epochs complete. If not, they stay in `open_epoch`.
     epochs: bool,
@@ -188,7 +188,8 @@ impl Harness {
         let (now, number, reply) = (stamp(self.now), plan.number, self.reply());
         let mut epoch = Epoch::open(plan, stamp(opened));
         epoch.receive(now, EpochInput::Jsz { epoch: number, payload: reply.as_bytes() });
-        // In a small system all online servers respond, and in a large one only the leader.
+        // With fewer than 10 followers, each online follower responds too. In larger systems, only the leader
+        // responds.
         for (name, _) in self.list.iter().filter(|(_, offline)| !offline && self.list.len() < 10) {
             let (id, size) = (PeerId::of_server("s1"), self.list.len() + 1);
             let follower = format!(
@@ -299,10 +300,10 @@ fn hung_disk_delays_only_first_alert() {
     assert!(harness.heartbeats.last().is_some_and(|(_, beat)| !beat.unsaved));
 }
 
-/// On a shared connection, only the replies to a later epoch confirm an event's delivery. Here the watcher's
-/// lease expires before each of those epochs.
+/// When alerts and polls share a connection, an event only counts as delivered once a later poll gets
+/// replies. In this test, the watcher's lease on the active role expires before each of those polls.
 #[test]
-fn delivers_when_epochs_outlast_lease() {
+fn alerts_are_delivered_when_lease_expires_between_polls() {
     let mut harness = Harness::without_alert_connection(3);
     harness.daemon = Daemon::new(Options { shared: true, ..options("i", None) }, None, stamp(0));
     let link = AlertLink { generation: 1, up: true, max_payload: 1 << 20 };
@@ -313,7 +314,8 @@ fn delivers_when_epochs_outlast_lease() {
     while harness.now < 60_000 {
         harness.pass(1_000);
         let Some((plan, opened)) = harness.open_epoch.take() else { continue };
-        // The epoch's request was sent just before the events of the same instant, so it cannot confirm them.
+        // Date the poll just before the events published at the same instant, so that its replies do not
+        // confirm their delivery.
         harness.epoch(plan, opened - 1);
         harness.now += 2_000;
     }
@@ -325,8 +327,8 @@ fn delivers_when_epochs_outlast_lease() {
     );
 }
 
-/// In a mass failure, the state changes again before it is written or sent, so an alert must not wait until
-/// the state stops changing.
+/// In a mass failure, the state changes faster than it can be saved or replicated. An alert must therefore
+/// wait for one write only, and not for the state to settle.
 #[test]
 fn alert_waits_only_for_first_state_write() {
     for disk_responds in [true, false] {
@@ -421,7 +423,7 @@ fn stuck_epoch_marks_watcher_blind() {
 
 /// A watcher that has never been able to publish alerts lets another watcher take over.
 #[test]
-fn no_alert_connection_marks_watcher_blind() {
+fn missing_alert_connection_marks_watcher_blind() {
     let mut harness = Harness::without_alert_connection(3);
     harness.pass(2_900);
     assert!(harness.last_message.as_ref().is_some_and(|message| message.sees_servers), "it may still come");
@@ -465,7 +467,8 @@ fn thousands_of_offline_peers_all_reported() {
     assert!(harness.longest_heartbeat_gap() <= 1_000);
     let last = &harness.heartbeats.last().expect("a heartbeat").1;
     assert_eq!((last.undelivered, last.overflow), (0, 0));
-    // Building an event is the costly part, so their number bounds the time of a call.
+    // Building events dominates the run time of `Daemon::handle`, so limiting the events per call limits how
+    // long a call blocks.
     assert!((1..=256).contains(&harness.most_at_once), "{} events in one call", harness.most_at_once);
 }
 

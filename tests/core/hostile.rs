@@ -216,7 +216,8 @@ fn invented(count: usize, random: &mut Random) -> Vec<String> {
     (0..count).map(|index| one(index, random)).collect()
 }
 
-/// Returns a leader's reply with random peer names, whose number never matches the cluster size.
+/// Returns a leader's reply that lists random peers. The length of the list never matches the reported
+/// cluster size.
 fn evil_leader(rows: usize, random: &mut Random) -> String {
     let rows: Vec<Value> =
         (0..rows).map(|_| json!({"name": format!("r{:x}", random.next()), "offline": true})).collect();
@@ -284,7 +285,7 @@ fn crash_reported_during_flood() {
 
 /// Only the first few unreadable replies are kept as examples, but every sender still counts as responding.
 #[test]
-fn unreadable_reply_in_flood_is_not_silence() {
+fn unreadable_reply_counts_as_response_during_flood() {
     let mut script = crate::core::scenarios::Script::default();
     assert!(script.header("group s1 s2 s3 leader s1 version 2.14"));
     let mut pipeline = pipeline(Duration::from_secs(1));

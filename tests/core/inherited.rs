@@ -93,7 +93,8 @@ fn successor_expects_same_servers() {
     assert_eq!(expected(&second, on_other_host(60_000)).len(), 27);
 }
 
-/// The successor needs as long as a watcher that has polled throughout: two epochs and two seconds.
+/// The new watcher must detect the crash as fast as one that was polling all along: in two epochs plus two
+/// seconds.
 #[test]
 fn crash_during_takeover_fires_promptly() {
     for gap in [500, 5_000, 60_000] {
@@ -191,7 +192,7 @@ fn single_peer_group_round_trips() {
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn history_size_for_10000_servers() {
+fn history_of_10000_servers_fits_size_limit() {
     let world = fleet(1_112);
     let mut first = pipeline(INTERVAL);
     epoch(&mut first, &world, 1, at(0));

@@ -75,7 +75,8 @@ impl Sources {
         sources
     }
 
-    /// Returns the module that defines what `path` means in `from`; `None` if that is in another crate.
+    /// Resolves `path`, as written in the module `from`, to the module that defines the item. Returns `None`
+    /// for items of other crates.
     fn resolve(&self, from: &Module, path: &[String]) -> Option<Module> {
         let mut at = from.clone();
         for (index, name) in path.iter().enumerate() {

@@ -1,6 +1,6 @@
-//! Systems with many servers. Anyone who may reply can invent servers, so epochs must not wait for unknown
-//! ones. With many real servers, the output has to be truncated, but the verdicts must still use all the
-//! evidence.
+//! Tests with many servers. Any client with permission to reply can invent servers, so an epoch must not wait
+//! for unknown servers. With many real servers, the output is truncated, but the verdicts must still use all
+//! the evidence.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -211,10 +211,11 @@ fn truncated_heartbeat_lists_quorum_first() {
     assert_eq!(held, 26);
 }
 
-/// Only the last of a hundred servers still has a route to the silent one: it has not crashed.
+/// Of a hundred servers, only the last still has a route to the silent server. That one route proves that the
+/// silent server has not crashed.
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn one_route_among_100_rules_out_crash() {
+fn single_remaining_route_rules_out_crash() {
     let names: Vec<String> = (1..=100).map(|number| format!("s{number:03}")).collect();
     let servers = names.iter().map(|name| server(name, "c1", "", 14)).collect();
     let (peers, leader) = (names.iter().cloned().collect(), Some("s001".to_owned()));
@@ -329,7 +330,7 @@ fn many_groups_summarized_worst_first() {
 }
 
 #[test]
-fn nagios_group_labels_only_while_they_fit() {
+fn nagios_omits_per_group_perfdata_when_too_long() {
     for (groups, named, summed) in [(2, true, false), (5, true, true), (16, true, true), (40, false, true)] {
         let page = nagios::page(&CheckReport::new(&fleet_without(groups, &[]), 8, &AlertTable::default()));
         let labels = (0..groups).filter(|group| page.contains(&format!(" d{group}.online=9;;;0;9 ")));

@@ -117,7 +117,7 @@ fn check_golden_events(recording: &str, played: &[Played]) {
     golden(&path(&format!("recordings/{recording}.events.txt")), &text);
 }
 
-/// Returns when META_001 was published for a server, and with which state.
+/// Returns the time and state of each META_001 event about a server.
 fn states_of(played: &[Played], server: &str) -> Vec<(i64, State)> {
     let events =
         played.iter().flat_map(|epoch| epoch.events.iter().map(move |event| (epoch.closed_ns, event)));
@@ -128,7 +128,7 @@ fn states_of(played: &[Played], server: &str) -> Vec<(i64, State)> {
     of_server.map(|(at, outgoing)| (at, outgoing.event.state)).collect()
 }
 
-/// Returns when META_001 was first published for a server with this state, from `from` on.
+/// Returns the time of the first META_001 event with this server and state, ignoring events before `from`.
 fn first_published(played: &[Played], server: &str, from: i64, state: State) -> Option<i64> {
     let reported = states_of(played, server);
     reported.into_iter().find(|(at, reported)| *at >= from && *reported == state).map(|(at, _)| at)

@@ -74,7 +74,7 @@ fn assert_screens(name: &str, viewer: &Viewer, now_ns: i64) {
 }
 
 #[test]
-fn screen_when_healthy_and_in_outage() {
+fn healthy_and_outage_screens_match_golden() {
     let mut test_watcher = TestWatcher::new(Limits::SCREEN);
     test_watcher.watch(&healthy(), 3);
     assert_screens("healthy", &test_watcher.viewer(), test_watcher.wall_ns());
@@ -88,7 +88,7 @@ fn screen_when_healthy_and_in_outage() {
 }
 
 #[test]
-fn screen_when_stale_or_waiting() {
+fn stale_and_waiting_screens_match_golden() {
     let test_watcher = outage();
     let mut viewer = test_watcher.viewer();
     viewer.set_trouble(Some("no connection to a server".to_owned()));

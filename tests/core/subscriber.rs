@@ -20,7 +20,7 @@ fn assert_round_trip<T: DeserializeOwned + Serialize>(document: &Value) {
     assert!(is_json_superset(&read, document), "published: {document}\nread: {read}");
 }
 
-/// Returns a message that has each field which a release has published on a subject.
+/// Builds a sample message with every field that `release` published on `subject`.
 fn published_by(release: &str, subject: &str) -> Value {
     let mut document = Value::Null;
     for line in read_to_string(path(&format!("releases/{release}/watchers.txt"))).unwrap().lines() {
@@ -158,8 +158,8 @@ fn heartbeat(words: &str) -> Heartbeat {
     serde_json::from_value(beat).unwrap()
 }
 
-/// Sends each heartbeat once a second until the second that it is paired with. Returns when each page opened
-/// (`+`) and resolved (`-`).
+/// Feeds a `Pager` one heartbeat per second. Each entry of `story` is a heartbeat and the last second at
+/// which to send it. Returns the times at which pages opened (`+`) and resolved (`-`).
 fn pages(story: &[(&str, u64)]) -> String {
     let (mut pager, mut changes, mut second) = (Pager::default(), Vec::new(), 0);
     for (words, until) in story {

@@ -153,7 +153,7 @@ fn cache_does_not_change_recording_results() {
     assert!(unchanged > 1_000, "hardly anything was unchanged: {unchanged}");
 }
 
-/// Returns a system of groups of which some share domains and names.
+/// Returns a system with several meta groups, some of which have the same domain or the same server names.
 fn world(random: &mut Random) -> World {
     let mut world = World::default();
     for (number, domain) in ["", "d1", "d2", "d2"].into_iter().enumerate() {
@@ -358,7 +358,8 @@ fn many_domains(random: &mut Random) -> World {
     World { groups: (0..25).map(group).collect(), ..World::default() }
 }
 
-/// Does one of four kinds of damage to a group.
+/// Injects the fault that `kind` selects: a follower is silent, has JetStream disabled or is flagged offline,
+/// or the group has no leader.
 fn damage(group: &mut Group, kind: u64) {
     let leader = group.leader.clone().expect("a leader");
     let follower = group.peers.iter().find(|name| **name != leader).cloned().expect("a follower");

@@ -35,7 +35,7 @@ fn write_samples() {
 
 libfuzzer_sys::fuzz_target!(init: write_samples(), |input: &[u8]| {
     let (target, samples) = &*CHOSEN;
-    // The sample nearest in length is most likely the one that the input comes from.
+    // Guess which sample the fuzzer mutated, by picking the one closest in length to the input.
     let sample = samples.iter().min_by_key(|sample| sample.len().abs_diff(input.len())).expect("a sample");
     (target.run)(sample, input);
 });

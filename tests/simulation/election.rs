@@ -11,9 +11,9 @@ use metawatch::election::{Notice, PeerMessage, Role};
 
 use fleet::{Fleet, INTERVAL, stamp};
 
-/// Returns the maximum deliveries per second in a healthy system. The active watcher sends one message a
-/// second to every watcher. The reserves together send two keepalives a second, which reach three watchers
-/// each, as do the standbys' messages.
+/// Returns the maximum message deliveries per second in a healthy system. The active watcher sends one
+/// message a second to every watcher. All reserves together send two keepalives a second. Each keepalive, and
+/// each message from a standby, reaches three watchers.
 fn healthy_rate(count: u64) -> u64 {
     count + count / 8 + 30
 }
@@ -21,11 +21,11 @@ fn healthy_rate(count: u64) -> u64 {
 /// One watcher is active, up to two are standbys, and the message rate grows linearly with the number of
 /// watchers.
 #[test]
-fn roles_and_message_rate_at_scale() {
+fn election_settles_with_linear_message_rate() {
     let fleets = [(1, 1), (2, 2), (3, 3), (4, 8), (5, 30), (6, 150), (7, 400)];
     for (seed, count) in crate::support::one_in(4, fleets) {
-        // All watchers start at once, as after an upgrade. This costs as much as the same number of reserves
-        // joining.
+        // All watchers start at once, as after an upgrade. This must not take more messages than if they
+        // joined a running system as reserves.
         let mut fleet = Fleet::new(seed, count, 50);
         fleet.pass(30_000);
         assert_eq!(fleet.active().len(), 1, "{count}");
@@ -72,8 +72,8 @@ fn reserve_takes_over_if_standbys_fail() {
             let mut fleet = Fleet::new(seed + round, count, 500);
             fleet.pass(40_000);
             fleet.lose_electors();
-            // The bound is 3 lease units, the reserves' random delay, 1 more unit, and the candidate's wait
-            // for a better one.
+            // Allow 3 intervals to notice the failure, plus the reserves' random delay, 1 more interval, and
+            // the time that a candidate waits for better candidates.
             let (took, delivered) = fleet.takeover(4 * INTERVAL + spread + 400);
             assert!(delivered <= 60 * count as u64 + 1_000, "{count}: {delivered} deliveries, {took} ms");
             fleet.pass(60_000);
@@ -215,7 +215,8 @@ fn forged_standbys_do_not_block_takeover() {
     let begin = fleet.now;
     while fleet.active().is_empty() {
         send_forged_messages(&mut fleet);
-        // The same bound as if all standbys were lost, for as many watchers as there seem to be.
+        // The takeover may be as slow as if all standbys had failed, in a system whose size includes the
+        // forged watchers.
         assert!(fleet.now - begin <= 8 * INTERVAL + 400, "nobody for {} ms", fleet.now - begin);
     }
 }

@@ -32,8 +32,8 @@ struct Consumer {
     leader: usize,
     /// The consumer has acknowledged all its messages up to this sequence.
     ack_floor: u64,
-    /// Whether the consumer reads as fast as messages arrive, however far behind it is. Otherwise its backlog
-    /// grows.
+    /// Whether the consumer reads at the publish rate, which keeps its backlog constant. Otherwise the
+    /// backlog grows.
     keeps_up: bool,
 }
 
@@ -48,7 +48,7 @@ struct Queue {
     last: u64,
     /// How many messages are published each second.
     rate: u64,
-    /// By how many messages the reply of one server can be ahead of another's.
+    /// The maximum number of messages that are published between the replies of two servers.
     skew: usize,
     consumers: Vec<Consumer>,
     /// The sequences that each replica has skipped.
@@ -61,15 +61,16 @@ struct Queue {
 enum Outcome {
     Allowed,
     RefusedForGap,
-    /// With `--strict`, the stopping replica has more messages than both others.
+    /// `--strict` did not allow the stop, because the stopping replica has more messages than both others.
     FullestKept,
     /// A consumer's leader is missing the same messages. This and the next three variants are the
     /// undetectable gaps that the manual lists.
     GapOnLeader,
     /// The replica keeps messages that no consumer needs, which offset the gap in its count.
     GapOffsetByLeftovers,
-    /// No counted backlog includes the missing messages, because they have no consumer yet, or their
-    /// consumer's filter overlaps that of a larger backlog.
+    /// The missing messages are not in any consumer backlog that `ok-to-stop` counts. Either they have no
+    /// consumer yet, or their consumer is skipped because its filter overlaps with a consumer that has a
+    /// larger backlog.
     GapOutsideBacklogs,
     /// The gap is smaller than the traffic between two replies.
     GapWithinTraffic,
@@ -114,8 +115,9 @@ impl Queue {
         queue
     }
 
-    /// Picks a range of messages for each of up to two replicas, often the same range for both. `is_awaited`
-    /// selects messages that a consumer still needs, or messages that none needs.
+    /// Picks a random range of sequences for up to two replicas, often the same range for both. If
+    /// `is_awaited` is true, only messages that a consumer still needs are picked, and otherwise only
+    /// unneeded messages.
     fn damage(&self, is_awaited: bool, random: &mut Random) -> [BTreeSet<u64>; 3] {
         let (mut runs, mut run): ([BTreeSet<u64>; 3], _) = (Default::default(), BTreeSet::new());
         for replica in runs.iter_mut().take(random.below(3)) {
@@ -250,7 +252,7 @@ impl Queue {
         let are_apart = self.consumers.iter().any(|consumer| consumer.topic == Some(1));
         let counted = if are_apart { sizes.sum() } else { sizes.max().unwrap_or(0) };
         let uncounted = (1..=self.last).filter(|seq| self.is_awaited(*seq)).count() - counted;
-        // Each reason can hide a number of messages, and together they must cover the gap.
+        // Each reason explains a limited number of missing messages. Their sum must cover the whole gap.
         let reasons = [
             (self.consumers.iter().map(on_leader).sum(), Outcome::GapOnLeader),
             (self.leftovers[server].len(), Outcome::GapOffsetByLeftovers),
@@ -263,17 +265,18 @@ impl Queue {
         reasons.into_iter().max().filter(|_| is_hidden).map_or(Outcome::FalseOk, |(_, reason)| reason)
     }
 
-    /// Classifies a decision. An OK has missed a gap if any remaining replica is missing a needed message
-    /// that the stopping replica has. One complete copy is not enough, because either remaining replica can
-    /// be elected.
+    /// Compares a decision of `ok-to-stop` with the true state. An OK has overlooked a gap if the stopping
+    /// replica has a needed message that either remaining replica is missing. One complete copy is not
+    /// enough, because either replica can become the leader.
     fn judge(&self, strict: bool, decision: &GateDecision) -> Outcome {
-        // The messages outside the backlogs change over time, so consider both the first and the last sample.
+        // Which messages are in a consumer's backlog changes while `ok-to-stop` runs, so evaluate the queue
+        // at both its first and its last sample.
         let sampled = [1_200, 1_500].map(|ms| self.after(self.rate * ms / 1_000));
         let undetected_gap =
             |server| sampled[0].undetected_gap(server).min(sampled[1].undetected_gap(server));
         let is_complete = |server: usize| self.gaps[server].is_empty();
-        // Consumers advance during the call. A difference at any moment justifies a refusal, but only a
-        // lasting difference makes an OK wrong.
+        // Message counts change while `ok-to-stop` runs. It may refuse if the replicas differ at any moment,
+        // but an OK is only wrong if they differ throughout.
         let fewer_at = |server: usize| {
             [self, &sampled[0], &sampled[1]]
                 .map(|it| it.stored(STOPPING).len().saturating_sub(it.stored(server).len()))
@@ -340,7 +343,7 @@ fn orders(topics: &[usize], last: u64, rate: u64, leader: usize) -> Queue {
 }
 
 #[test]
-fn gaps_block_despite_growing_backlog() {
+fn gaps_block_stop_despite_growing_backlog() {
     for rate in [10, 100, 1_000] {
         let gaps = [BTreeSet::new(), (300..405).collect(), (300..405).collect()];
         assert_eq!(
@@ -352,12 +355,13 @@ fn gaps_block_despite_growing_backlog() {
 }
 
 #[test]
-fn lagging_consumer_blocks_until_past_gap() {
+fn stop_is_blocked_until_consumer_passes_gap() {
     for limit in LIMITS {
         let mut queue = Queue { limit: Some(limit), ..orders(&[0], 800, 10, 0) };
         queue.consumers[0].keeps_up = true;
         queue.gaps[2] = (100..200).collect();
-        // The consumer is before the gap, reaches it during the call, is inside it, and has passed it.
+        // Try four consumer positions: before the gap, reaching it while `ok-to-stop` runs, inside it, and
+        // past it.
         let results =
             [0, 95, 150, 210].map(|read| queue.after(read).ok_to_stop(false, &mut Random::new(0)).safety());
         assert_eq!(results, [Safety::Unsafe, Safety::Unsafe, Safety::Unsafe, Safety::Safe], "{limit:?}");
@@ -365,7 +369,7 @@ fn lagging_consumer_blocks_until_past_gap() {
 }
 
 #[test]
-fn gap_detected_if_complete_replica_leads_consumer() {
+fn gap_is_detected_if_consumer_leader_has_all_messages() {
     let unwanted: BTreeSet<u64> = [1, 3, 5].into();
     let queue = |leader, gap: &[u64]| Queue {
         has_numbered_subjects: false,

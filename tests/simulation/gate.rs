@@ -137,7 +137,8 @@ fn entry<'a>(result: &'a Value, list: &str, topic: &str) -> Option<&'a Value> {
     result[list].as_array()?.iter().find(|entry| entry["what"] == topic)
 }
 
-/// Extracts what the result admits that it did not check, so that it is not judged on that.
+/// Reads from an `ok-to-stop` result how recently routes were checked, and whether write errors were checked.
+/// The test excuses faults outside these stated limits.
 fn stated_limits(result: &Value, now: u64) -> StatedLimits {
     let age = entry(result, "checked", "routes").and_then(|entry| entry["age_ms"].as_u64()).unwrap_or(0);
     let is_unchecked = |topic| entry(result, "not_checked", topic).is_some();
@@ -196,8 +197,8 @@ fn faulty_server_may_be_restarted() {
         // An R2 memory stream has no quorum after the fault, so the remaining replica cannot be shown to be
         // complete.
         domain.streams.retain(|stream| !stream.in_memory || stream.peers.len() != 2);
-        // The last replica is the leader. It must not be the one that is behind, or its followers would count
-        // as lagging.
+        // The last replica is the stream leader, so never pick it for the `behind` fault. Otherwise its
+        // followers would count as lagging.
         let faulty = dice.pick(&domain.streams[0].peers[..if seed % 7 == 5 { 2 } else { 3 }]);
         let (server, stream) = (&mut domain.servers[faulty], &mut domain.streams[0]);
         match seed % 7 {

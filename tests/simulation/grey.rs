@@ -130,7 +130,8 @@ fn for_each_seed(versions: &[&str], trial: fn(Story)) {
     assert!(failed.is_empty(), "these seeds fail: {failed:?}");
 }
 
-/// Modelled on `grey-02-restarted-without-routes`. In the control, the routes come up after a moment.
+/// Modelled on the recording `grey-02-restarted-without-routes`. In the control scenario, the routes come up
+/// after a moment.
 #[test]
 fn isolated_server_does_not_blame_peers() {
     for_each_seed(VERSIONS, |mut story| {
@@ -158,7 +159,7 @@ fn isolated_server_does_not_blame_peers() {
     });
 }
 
-/// Modelled on `emptied-all-volumes`. In the control, the servers keep their stores.
+/// Modelled on the recording `emptied-all-volumes`. In the control scenario, the servers keep their stores.
 #[test]
 fn emptied_volumes_raise_one_warning() {
     fn restart_all(mut story: Story, store: &str) -> Outcome {
@@ -182,7 +183,8 @@ fn emptied_volumes_raise_one_warning() {
     });
 }
 
-/// Modelled on `grey-06-overloaded-leader`. In the control, the leader sends as much but soon responds again.
+/// Modelled on the recording `grey-06-overloaded-leader`. In the control scenario, the leader has the same
+/// traffic, but is only briefly silent.
 #[test]
 fn overloaded_leader_is_diagnosed() {
     fn flood(mut story: Story, silent_for: usize) -> Outcome {
@@ -211,8 +213,8 @@ fn overloaded_leader_is_diagnosed() {
     });
 }
 
-/// Modelled on `emptied-while-another-is-down`. In the control, the servers keep their stores and elect a
-/// leader.
+/// Modelled on the recording `emptied-while-another-is-down`. In the control scenario, the servers keep their
+/// stores and elect a leader.
 #[test]
 fn stuck_election_names_missing_server() {
     for_each_seed(SINCE_2_12, |mut story| {
@@ -239,9 +241,9 @@ fn stuck_election_names_missing_server() {
     });
 }
 
-/// Modelled on `store-deleted`. The control is an ordinary election.
+/// Modelled on the recording `store-deleted`. The control scenario is an ordinary election.
 #[test]
-fn deleted_stores_advise_checking_disks() {
+fn alert_for_deleted_stores_advises_disk_check() {
     for_each_seed(SINCE_2_12, |mut story| {
         let (leader, followers) = (story.leader, story.all_but(story.leader));
         let late = &followers[..story.pick(0..=followers.len() / 2)];
@@ -261,8 +263,8 @@ fn deleted_stores_advise_checking_disks() {
     });
 }
 
-/// Modelled on `grey-catch-up`. In the control, the server never responds again, so its alert must keep
-/// firing.
+/// Modelled on the recording `grey-catch-up`. In the control scenario, the server never responds again, so
+/// its alert must keep firing.
 #[test]
 fn late_replies_in_catch_up_raise_no_alert() {
     for_each_seed(VERSIONS, |mut story| {

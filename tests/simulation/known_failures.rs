@@ -22,7 +22,8 @@ pub(super) fn listed_seeds(known: &[KnownFailure]) -> impl Iterator<Item = u64> 
     known.iter().flat_map(|it| it.seeds).copied()
 }
 
-/// Returns a report if a seed fails that is not listed, or if a listed seed passes or fails in another way.
+/// Compares a seed's result with the known failures. Returns an error message if an unlisted seed fails, a
+/// listed seed passes, or a listed seed fails differently than expected.
 pub(super) fn unexpected_result(known: &[KnownFailure], seed: u64, report: Option<String>) -> Option<String> {
     match (known.iter().find(|it| it.seeds.contains(&seed)), report) {
         (None, report) => report,

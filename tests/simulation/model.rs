@@ -34,8 +34,8 @@ pub(crate) struct Server {
     pub(crate) reply_mode: ReplyMode,
     /// Whether the server has lost all its routes.
     pub(crate) isolated: bool,
-    /// The servers whose route counters for this server grow in every epoch. With `None`, the counters are
-    /// omitted.
+    /// The servers that keep receiving traffic from this server, so that their route message counters grow in
+    /// every epoch. With `None`, the counters are omitted.
     pub(crate) heard_by: Option<BTreeSet<String>>,
     /// How many messages this server has received over its route to each server, if a script sets them one by
     /// one.

@@ -1,5 +1,6 @@
-//! A watcher restarts, and a meta group from its saved state appears in no reply. After a power cut, for
-//! example, a site that stays down must page although the restarted watcher has never seen it.
+//! Tests in which a restarted watcher gets no reply from a meta group that is in its saved state. For
+//! example, a site that stays down after a power cut must page, although the new watcher process has never
+//! seen it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -48,7 +49,7 @@ fn pages_after_a_restart(outsider: Option<Server>, change: fn(&mut Server)) -> b
 }
 
 #[test]
-fn jetstream_disabled_on_all_peers_pages() {
+fn disabling_jetstream_on_all_peers_opens_page() {
     assert!(pages_after_a_restart(None, |it| (it.reply_mode, it.run) = (ReplyMode::Disabled, 9)));
     assert!(pages_after_a_restart(None, |it| (it.reply_mode, it.run, it.domain) =
         (ReplyMode::Disabled, 9, String::new())));
@@ -136,7 +137,7 @@ impl Sites {
 }
 
 #[test]
-fn site_stays_down_after_power_cut() {
+fn site_still_down_after_power_cut_opens_page() {
     let same_names = "group e1 e2 e3 leader e1 version 2.15 domain north cluster edge";
     let no_domain = "group h1 h2 h3 leader h1 version 2.10 cluster hub";
     for headers in [[HUB, EDGE], [same_names, EDGE], [no_domain, EDGE], [no_domain, EDGE_WITHOUT_DOMAIN]] {
@@ -155,7 +156,7 @@ fn site_stays_down_after_power_cut() {
 }
 
 #[test]
-fn only_jetstream_site_stays_down() {
+fn losing_sole_jetstream_site_opens_page() {
     let mut sites = Sites::new([HUB, EDGE]);
     sites.change(0, |it| (it.reply_mode, it.domain) = (ReplyMode::Disabled, String::new()));
     sites.watcher = new_watcher();
@@ -175,7 +176,7 @@ fn saved_site_expires_after_one_week() {
 
 /// The site returns under another domain, either before or after the watcher's second restart.
 #[test]
-fn new_domain_resolves_page() {
+fn page_resolves_when_site_returns_in_new_domain() {
     for (edge, restarts_again) in
         [(EDGE, false), (EDGE, true), (EDGE_WITHOUT_DOMAIN, false), (EDGE_WITHOUT_DOMAIN, true)]
     {

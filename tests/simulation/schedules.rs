@@ -40,8 +40,8 @@ fn stamp(millis: i64) -> Stamp {
     Stamp::new(millis * 1_000_000, (START + millis) * 1_000_000)
 }
 
-/// Starts a watcher whose auxiliary state files are empty. `sidecars` tests their contents, and the
-/// inventory.
+/// Starts a watcher with empty auxiliary state files and no stream inventory. The `sidecars` simulation tests
+/// both features.
 fn start(options: &Options, saved: Option<ReplicatedState>, now: i64) -> Daemon {
     let inventory = InventoryOptions { every: None, names: true };
     let files =
@@ -307,11 +307,11 @@ impl Schedule {
         }
     }
 
-    /// Kills and restarts the watcher. Events that it had not saved must not have been published, and are
-    /// decided again.
+    /// Kills and restarts the watcher. Checks that no unsaved event was published, because the restarted
+    /// watcher creates those events again.
     fn restart(&mut self) {
         let (now, dropped) = (self.now, self.daemon.outbox().dropped());
-        // Writes that are not complete now never will be.
+        // Discard the writes that were still in progress when the watcher was killed.
         self.written.retain(|(at, _)| *at <= now);
         let saved = self.written.last().map_or_else(ReplicatedState::default, |(_, state)| state.clone());
         let document = serde_json::to_value(&saved).unwrap();

@@ -78,13 +78,13 @@ fn check_story(seed: u64) -> i64 {
 #[test]
 fn faults_are_published_once_despite_watcher_failures() {
     let longest = seeds(2, 24).map(check_story).max().expect("a story");
-    // A takeover needs two silent lease units, the settling time and one poll, which is at most three
-    // intervals.
+    // A takeover needs two missed lease renewals, the election's settling time and one poll, which add up to
+    // at most three intervals.
     assert!(longest <= 3 * INTERVAL, "nobody spoke for {longest} ms");
 }
 
-/// Checks that subscribers receive the resolution of every incident: its last event, or the last event of the
-/// incident that it was merged into, is a resolution.
+/// Checks that every incident ends with a resolution. If an incident was merged into another, a resolution of
+/// the other incident counts too.
 fn check_resolved(story: &Story) {
     let seed = story.seed;
     let mut last: BTreeMap<&str, (u64, State)> = BTreeMap::new();

@@ -27,7 +27,7 @@ impl Input {
 
 /// At most this many examples of one contradiction are shown.
 const SHOWN_MAX: usize = 3;
-/// `check` and `view` are not run on larger inputs, which take long and reveal nothing new.
+/// The size limit for running `check` and `view` on an input. Larger inputs are slow and reveal nothing new.
 const REPORTED_BYTES_MAX: usize = 300_000;
 
 /// Returns the event once with its description and once with its summary, because the rules apply to both.

@@ -210,7 +210,8 @@ fn advises_removing_responding_peer(statement: &Statement, truth: Option<&Truth>
 
 fn advises_starting_responding_peer(statement: &Statement, truth: Option<&Truth>) -> Option<&'static str> {
     let again = format!("start {}", statement.name.as_deref().unwrap_or_default());
-    // This does not match `restart s3`, which is meant for a running server.
+    // Look for advice to start a stopped server. `restart s3` does not count, because it is valid advice for
+    // a running server.
     let starts = |advice: &String| {
         let advice = format!(" {advice} ");
         advice.contains("start it again") || advice.contains(&format!(" {again} "))
@@ -261,7 +262,8 @@ fn announced_and_unannounced(statement: &Statement, _: Option<&Truth>) -> Option
     (announced && has_match(&text, &NO_ANNOUNCEMENT)).then_some("it announced its stop, and did not")
 }
 
-/// A watcher that received nothing for a while cannot claim that nothing was announced in that time.
+/// Rejects the claim that a peer stopped without an announcement if the watcher received nothing at the time,
+/// and so could have missed the announcement.
 fn unannounced_while_blind(statement: &Statement, truth: Option<&Truth>) -> Option<&'static str> {
     let (last_heard, since) = (statement.last_heard?, statement.since?);
     let blind = truth?.blind.iter().any(|(from, to)| *to > last_heard && *from <= since);
@@ -269,15 +271,16 @@ fn unannounced_while_blind(statement: &Statement, truth: Option<&Truth>) -> Opti
         .then_some("nothing was announced while nobody could hear it")
 }
 
-/// Routes only connect servers in the same cluster, so no other server can show that a route was lost. A
-/// cause that was reported earlier is exempt, because a restarted watcher no longer has the evidence for it.
+/// A claim that a peer lost its routes needs evidence from the peer's own cluster, because routes never cross
+/// clusters. A cause that repeats an earlier report is exempt, because a restarted watcher no longer has the
+/// evidence.
 fn routes_lost_without_evidence(statement: &Statement, truth: Option<&Truth>) -> Option<&'static str> {
     let (evidence, truth) = (statement.evidence.as_ref()?, truth?);
     let text = statement.text();
     let reported_earlier = has_match(&text, &REPORTED_EARLIER);
     let claims = statement.cause == "crashed" || has_match(&text, &NO_ROUTE);
     let own = statement.name.as_ref().and_then(|name| truth.clusters.get(&statement.server(name)));
-    // The cluster of a peer that has never responded is only known from its routes.
+    // If the peer has never responded, its cluster is unknown, so accept evidence from any server.
     let of_it =
         |name: &String| own.is_none_or(|own| truth.clusters.get(&statement.server(name)) == Some(own));
     let reports_lost_route = |(name, route): (&String, &String)| route == "lost" && of_it(name);
@@ -291,8 +294,9 @@ fn no_route_but_route_held(statement: &Statement, _: Option<&Truth>) -> Option<&
     (held && has_match(&statement.text(), &NO_ROUTE)).then_some("a route is held, and none is")
 }
 
-/// The cause `down_before_term` means that the peer has never responded. The leader's `contact_ns` does not
-/// contradict it, because that contact can be from an earlier term.
+/// Rejects the claim that a peer was never seen if the evidence shows otherwise. Only a response from the
+/// peer contradicts the cause `down_before_term`, because the leader's `contact_ns` can be from an earlier
+/// term.
 fn never_seen_but_had_contact(statement: &Statement, _: Option<&Truth>) -> Option<&'static str> {
     let contact =
         statement.evidence.as_ref().is_some_and(|evidence| evidence.contact_ns.is_some_and(|ago| ago > 0));

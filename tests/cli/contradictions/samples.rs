@@ -24,7 +24,7 @@ fn truth() -> Truth {
     Truth { responded: ["s2", "s3"].map(server).into(), clusters: clusters.into(), blind: Vec::new() }
 }
 
-/// Returns what the rules find after these values were put into the event.
+/// Applies the changes (JSON pointer and new value) to the sample event, and returns its contradictions.
 fn found(changes: &[(&str, Value)], truth: &Truth) -> Vec<String> {
     let mut event = crash();
     for (pointer, value) in changes {
@@ -42,7 +42,8 @@ fn valid_events_have_no_contradictions() {
     for file in crate::support::files("events/v1", ".json") {
         let event: AlertEvent =
             serde_json::from_slice(&std::fs::read(&file).expect("an event")).expect("an event");
-        // The first release reported `lost its quorum` although enough peers responded.
+        // Ignore one known contradiction: the first release reported `lost its quorum` although enough peers
+        // responded.
         let found = contradictions(&event, None);
         let others: Vec<&String> =
             found.iter().filter(|found| !found.starts_with("the quorum is lost")).collect();

@@ -43,7 +43,7 @@ fn curl_and_nats_cli_files_agree() {
 }
 
 #[test]
-fn status_from_http_jsz_output() {
+fn check_reads_http_jsz_output() {
     let led = |third: Value| peer_reply("s1", Some("s1"), 3, &[row("s2", json!({})), row("s3", third)]);
     let flags = [row("s1", json!({})), row("s3", json!({"offline": true}))];
     for (replies, code, words) in [
@@ -80,7 +80,7 @@ fn newer_leader_wins_across_election() {
         let file: Vec<_> = before().take(earlier).chain([led_by_s2(json!({}))]).collect();
         check(CHECK, &jsz(&file), 0, &["leader s2"], &[]);
     }
-    // s2 has had no contact since before s1's response, so it may be a partitioned former leader.
+    // s2's last contact with its peers is older than s1's response, so s2 may be a partitioned former leader.
     let stale = led_by_s2(json!({"active": 9_000_000_000_u64}));
     let file: Vec<_> = before().take(1).chain([stale]).collect();
     check(CHECK, &jsz(&file), 3, &["claim to be the leader (s1, s2)"], &[]);

@@ -97,7 +97,7 @@ fn ignores_surrounding_text_and_encoding() {
 }
 
 #[test]
-fn json_excerpt_without_outer_object() {
+fn reads_json_excerpt_without_outer_object() {
     let text = sample("offline.json");
     let bare = &text[text.find("\"meta_cluster\"").unwrap()..text.rfind("\n}").unwrap()];
     for excerpt in [
@@ -146,7 +146,7 @@ fn domain_without_meta_table_is_not_ok() {
 }
 
 #[test]
-fn incomplete_or_unrelated_input_errors() {
+fn rejects_incomplete_or_unrelated_input() {
     let (healthy, leader) = (sample("healthy.txt"), sample("leader.json"));
     let until = |end: &str| healthy[..healthy.rfind(end).unwrap()].to_owned();
     let varz = r#"{"server":{"name":"s1","id":"N1"},"data":{"server_id":"N1","connections":1}}"#;
@@ -204,8 +204,8 @@ fn without_timestamp(is_down: bool) -> Vec<String> {
     vec![report, format!("\"meta_cluster\": {meta:#}"), format!("{meta:#}")]
 }
 
-/// Checks the exit code for a mail that contains one report from each list, in both orders, with and without
-/// quoting the lower report.
+/// Checks the exit code of `check` on emails that contain one report from each list. Each pair is tried in
+/// both orders, with and without `> ` quoting of the second report.
 fn check_mails(ones: &[String], others: &[String], code: i32) {
     for (one, other) in ones.iter().flat_map(|one| others.iter().map(move |other| (one, other))) {
         for (upper, lower, quote) in
@@ -252,14 +252,14 @@ fn partial_outage_evidence_is_not_ok() {
 }
 
 #[test]
-fn report_in_oversized_input_is_not_ok() {
+fn warns_of_possible_outage_in_oversized_input() {
     let mut large = replies(false, 10)[0]["data"].take();
     large["account_details"] = json!([{"name": "x".repeat(300 << 10)}]);
     check(CHECK, &format!("{large}\n{}", sample("down.txt")), 1, &["may show an outage", "250 KiB"], &[]);
 }
 
 #[test]
-fn oversized_paste_error_names_limit() {
+fn error_for_oversized_paste_states_size_limit() {
     for paste in ["down.txt", "offline.json"].map(sample) {
         let padded_to = |bytes: usize| format!("{paste}{}", " ".repeat(bytes - paste.len()));
         check(CHECK, &padded_to(250 << 10), 2, &["is offline"], &[]);

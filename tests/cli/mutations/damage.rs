@@ -84,8 +84,8 @@ fn pointers(value: &Value, at: &str, found: &mut Vec<String>) {
     }
 }
 
-/// Returns other values for a field: odd ones, and the values of fields with the same name elsewhere in the
-/// reply.
+/// Returns replacement values for a field: the `odd_values`, plus the values of all fields with the same name
+/// in the reply.
 fn others(reply: &Value, pointer: &str, all: &[String]) -> Vec<Value> {
     let key = pointer.rsplit('/').next();
     let elsewhere = all.iter().filter(|other| *other != pointer && other.rsplit('/').next() == key);

@@ -27,9 +27,9 @@ fn run_public_stages(table: &mut AlertTable, step: &Step, settings: &Settings) -
     transitions.iter().filter_map(|transition| event::alert_event(transition, &context)).collect()
 }
 
-/// Whether the advice points to another part of a supercluster. A plain finding does not identify that part,
-/// so the public stages give the general advice for its cause, and send no update when only that attribution
-/// changes.
+/// Whether the advice blames another cluster or a gateway in a supercluster. The public `Finding` does not
+/// carry that information, so the public stages give generic advice instead, and send no update when only the
+/// blame changes.
 fn has_supercluster_advice(outgoing: &Outgoing) -> bool {
     outgoing.event.advice.iter().any(|advice| {
         let command = advice.command.as_deref().unwrap_or_default();
@@ -109,7 +109,8 @@ fn stale_findings_do_not_affect_crash_verdict() {
     let (mut last, mut judged) = (Vec::new(), [0, 0]);
     for (line, number) in lines(&read(&path(&format!("recordings/{NAME}.ndjson.gz")))).iter().zip(1..) {
         let Step { view, .. } = line.play(&mut pipeline, number);
-        // The caller claims that no group has changed, which is wrong at each crash and each return.
+        // Always pass `true` for "the group is unchanged", even in the epochs in which a server crashes or
+        // returns.
         last = check::evaluate_after(&view, &rules, known, last, &[true]);
         let faults = last.iter().filter(|finding| finding.verdict == check::Verdict::Fault);
         let offline: Vec<String> =

@@ -80,8 +80,8 @@ fn line(epoch: &RecordedEpoch<'_>) -> Line {
 
 /// Plays the epochs through a pipeline that is configured with this poll interval.
 pub(crate) fn play_lines(lines: &[Line], interval: Duration) -> Vec<Played> {
-    // Each fault of a recording is timed on its own. Crash loops and flapping, which hold alerts open, are
-    // tested elsewhere.
+    // Disable crash loop and flap detection, which hold alerts open, so that each fault can be timed
+    // separately. Both are tested elsewhere.
     let checks =
         CHECKS.iter().filter(|check| check.usual && check.code != "META_103").map(|check| check.code);
     let rules = Rules { interval, checks: Some(checks.collect()), ..Rules::default() };

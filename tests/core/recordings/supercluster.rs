@@ -26,7 +26,7 @@ fn assert_says(event: &Value, headline: &str, first_step: &str, topic: &str) {
 }
 
 #[test]
-fn cluster_unreachable_until_server_responds() {
+fn alerts_blame_whole_cluster_until_one_server_responds() {
     let about = notifications("super-lost_cluster-2.15.3");
     for server in ["w1", "w2", "w3"] {
         let (first, headline) = (&about(server)[0], format!("cluster west is unreachable ({server})"));
@@ -38,7 +38,7 @@ fn cluster_unreachable_until_server_responds() {
 }
 
 #[test]
-fn bystander_alerts_name_silent_host() {
+fn alerts_about_healthy_servers_blame_silent_host() {
     for (recording, host, bystanders) in [
         ("super-silent_bystander-2.15.3", "e1", ["w1", "s1"]),
         ("super-answering_bystander-2.12.8", "w1", ["e2", "s2"]),

@@ -75,8 +75,8 @@ fn add_noise(lines: &mut [Line], random: &mut Random) {
     }
 }
 
-/// Returns the epochs that a watcher with this interval would have collected, each with all events since the
-/// one before.
+/// Thins out a recording to simulate a longer poll interval. The server events of skipped epochs move to the
+/// next epoch that is kept.
 fn sampled(lines: &[Line], interval: Duration, offset: usize) -> Vec<Line> {
     let mut sampled: Vec<Line> = Vec::new();
     let mut next = i64::MIN;

@@ -101,7 +101,8 @@ pub(super) fn pasted() -> Samples {
     files("files/pasted", "").into_iter().map(|file| std::fs::read(file).expect("a sample")).collect()
 }
 
-/// Returns the steps of the recordings that have events, each with the state after it.
+/// Replays the recordings, and returns each step that produced events, together with the replicated state
+/// after that step.
 fn eventful() -> impl Iterator<Item = (Step, ReplicatedState)> {
     let mut player = Player::new(settings(), None, 0);
     epochs().filter_map(move |epoch| {

@@ -1,5 +1,5 @@
 //! A system of watchers in virtual time: only the pure state machine, with delayed messages. It counts the
-//! deliveries that the servers of a real system would make, and which watchers poll each server.
+//! message deliveries that the servers of a real system would make.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -37,8 +37,6 @@ pub(crate) struct Fleet {
     pub(crate) in_transit: BTreeMap<(i64, u64), (usize, std::rc::Rc<PeerMessage>)>,
     pub(crate) wakes: BTreeSet<(i64, usize)>,
     pub(crate) delivered: u64,
-    /// How often watchers polled the servers, at most once each per interval.
-    pub(crate) asked: u64,
     /// The election events to log, each with the index of its watcher.
     pub(crate) notices: Vec<(usize, Notice)>,
     /// Every state merge: the time, the merging watcher, the sender's name and the state.
@@ -60,7 +58,6 @@ impl Fleet {
             in_transit: BTreeMap::new(),
             wakes: BTreeSet::new(),
             delivered: 0,
-            asked: 0,
             notices: Vec::new(),
             merges: Vec::new(),
         };
@@ -150,11 +147,9 @@ impl Fleet {
             let next_wake = self.wakes.first().map_or(until, |(at, _)| *at);
             self.now = next_mail.min(next_wake).min(until).max(self.now);
             if self.now >= beat {
-                // Once per interval, send the active watcher's heartbeat and count the watchers that poll.
+                // Once per interval, send the active watcher's heartbeat.
                 beat = self.now + INTERVAL;
                 self.heartbeats();
-                let looks = |watcher: &&Watcher| watcher.runs && watcher.election.collects(stamp(self.now));
-                self.asked += self.watchers.iter().filter(looks).count() as u64;
             }
             while let Some(entry) = self.in_transit.first_entry()
                 && entry.key().0 <= self.now
@@ -213,14 +208,15 @@ impl Fleet {
         }
     }
 
-    /// Partitions the watchers for which `is_other` returns true from the rest.
+    /// Splits the network in two. `is_other` selects the watchers on the second side by index.
     pub(crate) fn part(&mut self, is_other: impl Fn(usize) -> bool) {
         for (at, watcher) in self.watchers.iter_mut().enumerate() {
             watcher.side = u8::from(is_other(at));
         }
     }
 
-    /// Returns how long it takes until a watcher is active, and the deliveries until then and shortly after.
+    /// Runs until a watcher is active, and then for four more intervals. Returns the takeover time in
+    /// milliseconds, and the number of messages delivered during the whole call.
     pub(crate) fn takeover(&mut self, limit: i64) -> (i64, u64) {
         let (begin, delivered) = (self.now, self.delivered);
         while self.active().is_empty() {

@@ -31,7 +31,7 @@ fn stop(server: &str) -> StopRequest {
 
 /// If s1 and s2 cannot reach each other, either of them may stop, but s3 may not.
 #[test]
-fn partitioned_pair_blocks_third_server() {
+fn partitioned_pair_blocks_stop_of_third_server() {
     for (drops_packets, statsz_allowed, knows_addresses) in
         [(false, true, false), (true, true, false), (true, false, true)]
     {
@@ -57,7 +57,7 @@ fn unchecked_routes_are_reported() {
 }
 
 #[test]
-fn lame_duck_given_as_reason() {
+fn refusal_names_peer_in_lame_duck_mode() {
     let mut system = system(1);
     system.domains[0].servers[0].failure = Some((Failure::LameDuck, CALLED_AT - 1_000));
     let result = ok_to_stop(&mut system, &stop("s2"));
@@ -77,7 +77,7 @@ fn blocked_domain_does_not_block_others() {
 }
 
 #[test]
-fn five_domains_are_fast_and_ok_expires() {
+fn five_domains_are_checked_before_evidence_expires() {
     let mut system = system(5);
     let decision = evidence(&mut system, &stop("s1")).unwrap().decision(&stop("s1"));
     assert!(system.now < CALLED_AT + 3_000, "{}", system.now);

@@ -30,8 +30,8 @@ pub(super) enum Failure {
     /// The server keeps responding, but the leader flags it offline.
     LameDuck,
     Restart,
-    /// The server cannot write its meta log. It keeps responding, with the leader from the time of the
-    /// failure.
+    /// The server cannot write its meta log. It keeps responding, but still reports the leader that it knew
+    /// when the disk failed.
     BrokenDisk,
 }
 
@@ -91,7 +91,7 @@ pub(super) struct System {
     pub(super) domains: Vec<Domain>,
     pub(super) entry: usize,
     pub(super) watcher: Watcher,
-    /// A server of the first domain that crashes again and again, which only a watcher knows.
+    /// A server in the first domain that is in a crash loop. `ok-to-stop` can only learn this from a watcher.
     pub(super) crash_loop: Option<usize>,
     pub(super) statsz_allowed: bool,
     pub(super) knows_addresses: bool,
@@ -135,7 +135,8 @@ impl Server {
 }
 
 impl Domain {
-    /// Returns when the partition between two servers began, if they are partitioned at `time`.
+    /// Returns the start time of the partition between two servers, or `None` if they are connected at
+    /// `time`.
     fn partitioned_since(&self, one: usize, other: usize, time: u64) -> Option<u64> {
         let partition =
             self.partition.as_ref().filter(|partition| partition.ends == [one.min(other), one.max(other)]);
@@ -208,7 +209,8 @@ impl Domain {
             let is_open = (peer.responds(time) || peer.has(Failure::Freeze, time))
                 && (partition.is_none()
                     || self.partition.as_ref().is_some_and(|partition| partition.drops_packets));
-            // Only the meta leader's routes carry traffic unless `ok-to-stop` requests a heartbeat.
+            // Routes to and from the meta leader always carry traffic. The others only carry the heartbeats
+            // that `ok-to-stop` requests.
             let is_busy =
                 self.leader(&all, CALLED_AT).is_some_and(|leader| [server, other].contains(&leader));
             let until = partition.or(peer.failure.map(|(_, since)| since)).unwrap_or(time).min(time);

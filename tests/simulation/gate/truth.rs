@@ -7,7 +7,7 @@ use super::system::{CALLED_AT, Domain, Stream, System, Watcher};
 /// `ok-to-stop` is allowed to miss a failure that is more recent than this.
 pub(super) const GRACE: u64 = 2_000;
 
-/// What a result says that it did not check.
+/// The limits that an `ok-to-stop` result reports for its own checks.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct StatedLimits {
     /// The result only covers partitions that began by this time.

@@ -38,8 +38,7 @@ pub(crate) struct Script {
     /// Whether metawatch restarts before the epoch and keeps only its saved state.
     pub(crate) restarts: bool,
     pub(crate) keeps_history: bool,
-    /// Each lost contact: the reporting server, the peer that it no longer hears from, and the time since it
-    /// did.
+    /// Each lost contact, as the reporting server, the silent peer, and the time since their last contact.
     lost_contacts: Vec<(String, String, Duration)>,
     step: Option<Duration>,
 }

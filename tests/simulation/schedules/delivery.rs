@@ -19,7 +19,7 @@ impl Schedule {
         self.link();
     }
 
-    /// Closes the connection. What the client accepted and the server has not received is lost.
+    /// Closes the connection, and drops the events that are still in flight to the server.
     pub(super) fn disconnect(&mut self) {
         self.up = false;
         self.in_flight.clear();

@@ -12,8 +12,8 @@ use crate::publish::history::HistoryQuery;
 
 const OUTAGE_DURATION: i64 = 25_000;
 
-/// Returns a healthy simulation that has run long enough for the watchers' replicated record of the server
-/// runs to be old.
+/// Returns a healthy simulation that has run for 30 s, so that the server history which the watchers
+/// replicated at startup is no longer recent.
 fn healthy_story(seed: u64, watchers: usize) -> Story {
     let mut story = Story::new(seed, watchers);
     story.io_faults = false;
@@ -62,8 +62,8 @@ impl Story {
         events
     }
 
-    /// Asserts that exactly one total outage was reported, with this severity and a duration that is at most
-    /// `excess` milliseconds too long.
+    /// Asserts that exactly one total outage was reported, with this severity. The reported duration may
+    /// exceed the real one by up to `excess` milliseconds.
     #[track_caller]
     fn assert_one_blackout(&mut self, severity: Severity, excess: i64) {
         let events = self.events_after_takeovers();

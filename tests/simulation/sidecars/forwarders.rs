@@ -31,7 +31,7 @@ pub(super) struct Forwarder {
     pub(super) reaches_pagers: bool,
 }
 
-/// An incident that went from closed to critical at a pager.
+/// A page that a receiver opened for a critical incident.
 #[derive(Debug)]
 pub(super) struct Page {
     pub(super) at: i64,

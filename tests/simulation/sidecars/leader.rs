@@ -115,9 +115,10 @@ fn watcher_without_publish_permission_steps_down() {
     }
 }
 
-/// Each watcher tries to publish, and then one stays active until another gets the permission.
+/// Each watcher takes a turn at publishing and is denied. After that, the active role must stay with one
+/// watcher until another is granted permission.
 #[test]
-fn active_watcher_is_stable_when_all_are_denied() {
+fn active_watcher_is_stable_when_none_may_publish() {
     for seed in 0..crate::support::tries(1, 4) {
         let mut story = Story::new(seed, 3);
         story.io_faults = false;
@@ -166,8 +167,8 @@ fn restored_permission_works_without_reconnect() {
 #[test]
 fn watcher_sending_no_heartbeats_is_replaced() {
     for seed in 0..crate::support::tries(1, 4) {
-        // Missing heartbeats are noticed after three intervals, but at least six seconds. The replaced
-        // watcher stays active until it learns of its successor.
+        // Missing heartbeats are noticed after three intervals or six seconds, whichever is longer. The
+        // replaced watcher stays active until it learns of its successor.
         let (story, leader) = assert_takeover(seed, 9 * INTERVAL, |story, at| {
             story.nodes[at].without_heartbeats = true;
             story.partitions = true;

@@ -74,8 +74,8 @@ fn check_many(seed: u64, links: Links) {
     story.end();
     if links == Links::Good {
         check_published_once(&story);
-        // Allow for three silent lease units, the reserves' staggered start, one failed candidate and the
-        // settling time.
+        // Allow for three missed lease renewals, the reserves' staggered start, one failed candidate and the
+        // election's settling time.
         let longest = story.longest_without_active;
         assert!(longest <= 5 * INTERVAL, "seed {seed}: nobody spoke for {longest} ms");
     } else {

@@ -1,8 +1,8 @@
-//! Planned stops and crashes of servers, seen by one to five watchers with a grace period for planned stops
-//! and an inventory.
+//! Simulates planned stops and crashes of servers. One to five watchers monitor them, with `--planned-grace`
+//! and the stream inventory enabled.
 //!
-//! Meanwhile the watchers crash, stop, freeze and go blind, alone or all at once. Their auxiliary state
-//! writes fail, hang or are lost. [`super::promises`] checks the result.
+//! Meanwhile the watchers crash, stop, freeze and lose sight of the servers, alone or all at once. Their
+//! auxiliary state writes fail, hang or are lost. [`super::promises`] checks the result.
 //!
 //! `SEEDS=300 tests/run --core outages::pages` must pass.
 
@@ -18,9 +18,9 @@ use crate::simulation::known_failures::{KnownFailure, listed_seeds, unexpected_r
 use crate::simulation::model::{PeerRow, announcement};
 
 pub(super) const GRACE: i64 = 30_000;
-/// How long after a disk recovers all failed writes have been retried. The retry interval is 5 s.
+/// All failed writes are retried within this time after a disk recovers. The retry interval is 5 s.
 const REWRITTEN_WITHIN: i64 = 6_500;
-/// The seeds whose [`random_trial`] breaks a promise.
+/// The seeds whose [`random_trial`] is known to fail a check in `promises`.
 const KNOWN_FAILURES: &[KnownFailure] = &[
     KnownFailure {
         seeds: &[63, 282],
@@ -154,7 +154,7 @@ impl Trial {
         self.pass(12_000);
     }
 
-    /// Returns the first outage that is the third crash of its server.
+    /// Returns the earliest outage in which a server crashes for the third time.
     pub(super) fn third_crash(&self) -> Option<&Outage> {
         let crashes = || self.outages.iter().filter(|outage| !outage.is_announced);
         crashes().find(|last| {

@@ -36,13 +36,13 @@ const OUTAGES_IN_A_STORY: usize = 4;
 const REPORTED_MAX: usize = 3;
 /// The largest acceptable fraction of outages that page more often than their faults justify.
 const SURPLUS_MAX: f64 = 0.07;
-/// Regression seeds, whose [`plain_story`] broke a promise in the past.
+/// Regression seeds, whose [`plain_story`] violated a delivery guarantee in the past.
 const FAILED_ONCE: &[u64] = &[
     6, 9, 16, 32, 34, 47, 56, 60, 85, 88, 194, 195, 202, 203, 205, 254, 259, 264, 272, 289, 311, 346, 347,
     579, 633, 749, 949, 950, 1045, 1232, 1293, 1336, 1557, 1795, 1893, 2236, 2281, 2707, 2933, 3716, 3937,
     4041, 4336, 4518, 4637, 5752, 6542, 6885,
 ];
-/// The seeds whose [`complicated_story`] breaks a promise.
+/// The seeds whose [`complicated_story`] is known to violate a delivery guarantee.
 const KNOWN_FAILURES: &[KnownFailure] = &[
     KnownFailure {
         seeds: &[30902],
@@ -117,7 +117,8 @@ fn complicated_story(seed: u64) -> Outages {
     (complications.setup, outages)
 }
 
-/// Runs the outages in order. Stops at the first broken promise, and returns its report.
+/// Runs the outages in order. Stops at the first violation of a delivery guarantee, and returns a report of
+/// it.
 fn play((setup, outages): Outages, counts: &mut Counts) -> Result<(), String> {
     let mut site = Site::new(setup);
     outages.iter().try_for_each(|faults| site.outage(faults, counts))

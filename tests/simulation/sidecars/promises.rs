@@ -49,8 +49,9 @@ fn is_unwatched(trial: &Trial, time: &Range<i64>) -> bool {
     trial.blackouts.iter().any(|blackout| blackout.start <= time.start && time.end <= blackout.end)
 }
 
-/// Checks when each outage pages. A planned stop pages only if it outlasts its grace period, and a crash
-/// pages immediately. So does a server's third stop, unless failing watchers missed an earlier one.
+/// Checks that each outage pages at the right time. A crash pages immediately, and a planned stop only after
+/// its grace period. A server's third stop also pages immediately, unless the watchers missed one of the
+/// earlier stops.
 pub(super) fn pages(trial: &Trial) -> Verdict {
     for outage in trial.outages.iter().filter(|outage| !is_unwatched(trial, &outage.time)) {
         let (mut pages, mut is_paging, mut has_fired) = (Vec::new(), false, false);
@@ -86,8 +87,8 @@ pub(super) fn pages_resolve(story: &Story) -> Verdict {
     })
 }
 
-/// Counts the streams that an outage really affects, and returns whether all are old enough to be in the
-/// inventory.
+/// Returns the true number of streams that an outage affects, and whether all of those streams are old enough
+/// to be in the watchers' inventory.
 fn true_impact(trial: &Trial, outage: &Outage) -> (ImpactCounts, bool) {
     let streams = trial.story.streams.iter();
     let held = streams.filter(|it| it.peers.contains(&outage.server) && it.created <= outage.time.start);
@@ -97,8 +98,8 @@ fn true_impact(trial: &Trial, outage: &Outage) -> (ImpactCounts, bool) {
     (ImpactCounts { unavailable: count(1..3), no_margin: count(3..4) }, is_listed)
 }
 
-/// Checks that an impact marked as complete is correct, and that firing events have one once the streams are
-/// in the inventory.
+/// Checks the stream counts in firing events. Counts marked as complete must be correct, and they are
+/// required once all affected streams are in the inventory.
 pub(super) fn impact(trial: &Trial) -> Verdict {
     for outage in &trial.outages {
         let (truth, is_listed) = true_impact(trial, outage);

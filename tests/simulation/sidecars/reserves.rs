@@ -9,8 +9,8 @@ use super::story::Story;
 use super::{INTERVAL, TICK};
 use crate::simulation::model::ReplyMode;
 
-/// The time from a crash until it is critical for a watcher that polls all the time: two epochs and two
-/// seconds of silence.
+/// How long an already active watcher needs to report a crash as critical: two epochs plus two seconds of
+/// silence.
 const USUAL: i64 = 3_500;
 /// The longest time that a reserve needs to take over (`election::timing`), at an interval of one second.
 const TAKEOVER: i64 = 3 * INTERVAL + 250 + INTERVAL + 300;
@@ -47,8 +47,8 @@ impl Story {
     }
 }
 
-/// Stops the active watcher and all standbys together with a server. Returns when the fault is critical, and
-/// which watcher published it.
+/// Stops the active watcher and all standbys, and crashes a server at the same moment. Returns the
+/// milliseconds until the critical alert, and the index of the watcher that published it.
 fn lost_with_a_server(seed: u64, watchers: usize, known_for: i64) -> (i64, usize) {
     let mut story = Story::new(seed, watchers);
     story.io_faults = false;
@@ -81,7 +81,7 @@ fn lost_with_a_server(seed: u64, watchers: usize, known_for: i64) -> (i64, usize
 #[ignore = "slow: tests/run runs it"]
 fn reserve_reports_crash_promptly_after_takeover() {
     for (seed, watchers) in crate::support::one_in(4, [(1, 4), (2, 5), (4, 8), (5, 30)]) {
-        // Shortly after the start, and after a time without changes.
+        // Crash the server shortly after the watchers start, and in a second run after five quiet minutes.
         for known_for in [12_000, 300_000] {
             let (took, _) = lost_with_a_server(seed, watchers, known_for);
             assert!(took <= TAKEOVER + USUAL, "seed {seed}, {watchers} watchers: critical after {took} ms");

@@ -32,7 +32,7 @@ fn pass(story: &mut Story, millis: i64) -> BTreeSet<usize> {
 }
 
 #[test]
-fn missing_route_elects_fully_connected_watcher() {
+fn fully_connected_watcher_takes_over_if_route_is_missing() {
     for seed in seeds(1, 8) {
         let (mut story, active, other) = with_a_fault(seed, 3 + seed as usize % 4);
         story.unrouted = Some([active, other]);
@@ -65,7 +65,8 @@ fn lagging_watcher_does_not_duplicate_resolution() {
     for seed in seeds(1, 12) {
         let (mut story, _, other) = with_a_fault(seed, 3);
         story.lagging = Some((other, 3_000 + story.random.below(2_000) as i64));
-        // The lagging watcher sees the server's recovery late, just like the other watchers' messages.
+        // The lagging watcher receives the other watchers' messages late, so make it see the server's
+        // recovery late too.
         story.nodes[other].blind = true;
         story.set_down("s3", false);
         assert!(pass(&mut story, 5_000).contains(&other), "seed {seed}: {}", story.roles());

@@ -211,10 +211,10 @@ fn page_resolves_despite_reused_event_id() {
     }
 }
 
-/// A server that crashed before the quorum was lost keeps its page, and one that stays offline after the
-/// quorum returns gets its own.
+/// A server that crashed before the quorum was lost keeps its page. A server that is still offline after the
+/// quorum returns gets a new page.
 #[test]
-fn peer_pages_before_and_after_quorum_loss() {
+fn peer_offline_outside_quorum_loss_gets_own_page() {
     let mut story = healthy_story(1, 1, &[0]);
     let mut pages_after = |changes: &[(&str, bool)], millis| {
         changes.iter().for_each(|(server, is_down)| story.set_down(server, *is_down));

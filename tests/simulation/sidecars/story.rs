@@ -42,7 +42,7 @@ pub(super) struct Story {
     pub(super) faults: Vec<Fault>,
     /// The events that subscribers received: when, from which watcher.
     pub(super) arrived: Vec<(i64, usize, Outgoing)>,
-    /// The events that were announced in a log.
+    /// The IDs of the events that the watchers have logged.
     pub(super) announced: BTreeSet<String>,
     /// Since when no watcher has been active; `None` while one is.
     pub(super) no_active_since: Option<i64>,
@@ -51,7 +51,7 @@ pub(super) struct Story {
     /// The newest state of the active watcher.
     pub(super) newest: Option<StateVersion>,
     pub(super) partitions: bool,
-    /// Whether a watcher may be made to fail when only a reserve with the full state would remain.
+    /// Whether one healthy reserve with the full state is enough to allow faults in all other watchers.
     pub(super) reserve_suffices: bool,
     /// Whether connections break, disks hang and floods arrive.
     pub(super) io_faults: bool,
@@ -176,8 +176,8 @@ impl Story {
         }
     }
 
-    /// Makes a server other than the leader fail or come back, at least 15 s after its last change, so that
-    /// the change is published first.
+    /// Occasionally stops or restarts a follower. Each server's changes are at least 15 s apart, so that one
+    /// is published before the next happens.
     pub(super) fn inject_server_fault(&mut self) {
         if !self.random.one_in(120) {
             return;
@@ -197,8 +197,8 @@ impl Story {
             return;
         }
         let who = self.random.below(self.nodes.len());
-        // One watcher with the full state must stay, because nobody can continue from state that only stopped
-        // or frozen watchers have.
+        // Keep at least one healthy watcher with the full state. No takeover could recover state that exists
+        // only on stopped or frozen watchers.
         let side = self.nodes[who].side;
         let newest = if self.partitions { self.newest_of(side) } else { self.newest.clone() };
         let goes_on = |(at, node): &(usize, &Node)| {

@@ -6,15 +6,15 @@ use metawatch::event::AlertEvent;
 
 use super::system::{Ms, Process, System};
 
-/// When each condition last held for a server.
+/// For each condition below, the last time at which it was true of a server.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Past {
     stopped: Ms,
     disconnected: Ms,
     switched_off: Ms,
-    /// The server's process existed.
+    /// The last time at which the server's process existed.
     alive: Ms,
-    /// The server was not taking part in a group with a leader.
+    /// The last time at which the server was not taking part in a group with a leader.
     out: Ms,
 }
 
@@ -32,8 +32,8 @@ impl Past {
         }
     }
 
-    /// Returns why the event's cause is wrong, if nothing of that kind has happened to the server since
-    /// `since`.
+    /// Checks that the event's cause really happened to the server after the time `since`. Returns an
+    /// explanation if it did not.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the other causes claim nothing certain")]
     pub(super) fn wrong_cause(&self, event: &AlertEvent, since: Ms) -> Option<&'static str> {
         let (last, why) = match event.cause.as_ref()?.kind {
@@ -51,7 +51,8 @@ impl Past {
     }
 }
 
-/// Returns why the advice is missing or would do harm. `since` is the oldest time that the epoch may show.
+/// Returns an explanation if the event's advice is missing or harmful. The advice may rely on server state as
+/// old as `since`.
 pub(super) fn wrong_advice(event: &AlertEvent, peer: Option<&Past>, since: Ms) -> Option<&'static str> {
     let commands = || event.advice.iter().filter_map(|advice| advice.command.as_deref());
     let advises = |word: &str| commands().any(|command| command.to_lowercase().contains(word));

@@ -14,15 +14,15 @@ use super::system::{Ms, SERVERS_MAX, System, TICK};
 use super::trial::{Fault, FaultKind, Trial};
 use super::watcher::{EpochEvents, LATE_MAX};
 
-/// A leader hears from a returning peer within one Raft heartbeat, so a shorter return does not end an
-/// absence.
+/// A peer must be back for this long before its absence counts as over, because the leader needs up to one
+/// Raft heartbeat to notice the return.
 const RETURNS_AFTER: Ms = 1_100;
 /// How stale an epoch's data may be. The offline flag remains for up to 0.8 s after a peer returns.
 const OUTDATED_MAX: Ms = 1_500;
 /// A fault counts as a single fault if no other has been active for this long.
 const CALM_MIN: Ms = 60_000;
-/// A cause may refer to something this long before the alert, because a leader lists a peer as current for
-/// 10 s.
+/// How long before an alert its reported cause may have happened. A leader keeps listing a silent peer as
+/// current for 10 s.
 const CAUSE_AGE_MAX: Ms = 10_000;
 /// Once a group has had no leader for this long, the lost quorum is enough evidence to confirm a silent peer
 /// as offline.
@@ -88,8 +88,8 @@ struct Truth {
     least: Ms,
     /// The period in which the server has not responded as a working peer.
     silent: Period,
-    /// Whether the watcher has missed the server's responses while it was healthy, and has received none
-    /// since.
+    /// Whether the watcher missed the server's latest response although the server was healthy, for example
+    /// because the response was lost.
     unheard: bool,
     /// How long the server has been absent while the watcher could see the same leader.
     due: Ms,
@@ -102,7 +102,7 @@ struct Truth {
     /// Whether META_001 is firing for the server.
     is_critical: bool,
     past: Past,
-    /// When the last epoch before the server's open alert began, or `None` if no alert is open.
+    /// The start time of the last epoch before the server's alert opened, or `None` if no alert is open.
     alerted_after: Option<Ms>,
 }
 
@@ -122,11 +122,12 @@ pub(super) struct Judge {
     faults: Vec<Fault>,
     servers: [Truth; SERVERS_MAX],
     leaderless: Period,
-    /// When there was last a leader, as far as the watcher can see.
+    /// The last time at which the group had a leader that the watcher could know about.
     led_at: Ms,
     /// The last real leader, and until when it led.
     last_leader: (usize, Ms),
-    /// When the reachable peers last looked like a working group whose leader the watcher cannot reach.
+    /// The last time at which the group had no quorum but seemed to work, because the reachable peers still
+    /// followed a leader that the watcher could not reach.
     misled_at: Ms,
     disagreement: Period,
     /// The leader and the watcher's server at the previous tick, for detecting a change of either.
@@ -229,7 +230,7 @@ impl Judge {
                 truth.unheard = true;
             }
             let responds = system.runs(who) && server.jetstream && heard;
-            // Nothing shows a stopped Raft node until the leader's last contact has grown old.
+            // A stopped Raft node only becomes detectable once the leader has not heard from it for a while.
             let has_stopped = server.has_stopped_raft() && now > truth.away.began + LIMITS.single_fault;
             truth.silent.record(!responds || has_stopped, now, 0);
             let is_in_group = leader.is_some_and(|leader| system.servers[leader].raft.is_peer(who));
@@ -292,7 +293,8 @@ impl Judge {
     fn tick_quorum(&mut self, system: &System, leader: Option<usize>, from: Option<usize>) {
         let now = system.now;
         let reaches = |who| from.is_some_and(|from| system.runs(from) && system.is_open(from, who));
-        // A leader's list also shows the majority that it had just before the watcher reached it.
+        // If the watcher can reach the most recent leader, that server's peer list shows how recently it had
+        // a majority, even if the watcher could not reach it then.
         self.last_leader = leader.map_or(self.last_leader, |leader| (leader, now));
         if reaches(self.last_leader.0) {
             self.led_at = self.last_leader.1;
@@ -307,8 +309,9 @@ impl Judge {
             return;
         }
         self.quorum_due += TICK;
-        // Followers that still hear from their leader cannot know that it doesn't hear from them. Once its
-        // heartbeats stop, they keep reporting it until their election timeout.
+        // In a one-way partition, followers still receive the leader's heartbeats and cannot tell that their
+        // replies are lost. Even after the heartbeats stop, they report that leader until their election
+        // timeout.
         let misleads = |hidden: usize| {
             let follows =
                 |who: &usize| system.servers[*who].raft.leader == Some(hidden) && system.hears(*who, hidden);
@@ -402,8 +405,8 @@ impl Judge {
                 let truth = &self.servers[who];
                 // If the leader itself flags the peer offline, no minimum duration applies.
                 let least = if event.reason == Reason::Reported { 0 } else { truth.least };
-                // Slow responses that were in flight when the server failed are missed too, which lengthens
-                // its silence.
+                // The watcher also misses slow responses that were in flight when the server failed, so the
+                // outage looks longer than it is.
                 let least = least.saturating_sub(slow);
                 let healthy = !duration(truth.away, least);
                 healthy.then_some((Rule::NoFalseCritical, "it takes part"))

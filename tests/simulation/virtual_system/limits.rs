@@ -4,7 +4,8 @@ use std::sync::LazyLock;
 
 use super::system::Ms;
 
-/// Each field is the row of that name in `docs/internals/timing.md`.
+/// The documented time limits. Each field is read from the table row of the same name in
+/// `docs/internals/timing.md`.
 pub(super) struct Limits {
     pub(super) pause: Ms,
     pub(super) crash: Ms,

@@ -162,12 +162,12 @@ fn assert_no_violation(trial: &Trial) {
 
 /// The removal must not be reported as a lost quorum.
 #[test]
-fn peer_removal_during_watcher_pause() {
+fn peer_removal_during_watcher_pause_is_not_lost_quorum() {
     assert_no_violation(&Trial::new(35_696));
 }
 
 #[test]
-fn freeze_ending_while_blind_is_not_critical() {
+fn freeze_that_ends_unobserved_is_not_critical() {
     assert_no_violation(&Trial::new(67_005));
 }
 

@@ -163,8 +163,8 @@ impl System {
         self.servers[other].received[leader] += 1;
         self.servers[leader].received[other] += u64::from(responds);
         let Raft { term, log, peers, config, proposed, .. } = self.servers[leader].raft;
-        // From 2.12.12 and 2.14.3 on, followers apply a removal when they store it. Trials simulate patch
-        // release 1, so only 2.15 does.
+        // Since 2.12.12 and 2.14.3, followers apply a peer removal as soon as they store it. The simulated
+        // versions are all 2.x.1, so only 2.15 behaves this way here.
         let stored = if self.servers[other].minor >= 15 { proposed & !(1 << other) } else { 0 };
         let follower = &mut self.servers[other].raft;
         if follower.term > term {
@@ -288,7 +288,8 @@ impl System {
         let raft = &mut self.servers[who].raft;
         (raft.leads, raft.leader, raft.heard) = (true, Some(who), 0);
         (raft.beats_at, raft.quorum_check_at) = (self.now + TICK, self.now + QUORUM_LOST_AFTER);
-        // Up to 2.11, a leader that has led before reports the contact times from then (measured, 2.10.25).
+        // Up to 2.11, a re-elected leader keeps the contact times from its previous term (measured on
+        // 2.10.25). Later versions reset them.
         if forgets {
             raft.contact = [None; SERVERS_MAX];
         }

@@ -1,4 +1,4 @@
-//! The servers' replies. They equal those of [`crate::simulation::model`], which scenarios use, but are
+//! Builds the servers' replies. They are identical to the replies of [`crate::simulation::model`], but are
 //! written directly as text, because building JSON values would dominate a trial's run time.
 
 use serde_json::{Value, json};

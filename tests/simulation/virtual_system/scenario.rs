@@ -1,7 +1,7 @@
-//! Writes what a watcher received in the language of `tests/data/scenarios`, so that it can be kept there.
+//! Exports a watcher's inputs as a scenario script, which can be added to `tests/data/scenarios`.
 //!
-//! A scenario has no delays, and a server has routes to all others or to none. So its result may differ, and
-//! must be checked by a person.
+//! Scripts cannot express delays, and the export gives each server either all its routes or none. The script
+//! may therefore produce different events than the trial, so review it by hand.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -30,11 +30,12 @@ pub(super) struct EpochInputs {
     pub(super) reported: Vec<String>,
 }
 
-/// Writes a script. The script is played at the same time, so that only changes are written.
+/// Writes a scenario script. The writer also applies each clause to a model, so that it can omit clauses that
+/// would change nothing.
 pub(super) struct Writer {
     script: Script,
     text: String,
-    /// For each epoch, the time since the one before and the clauses with the changes.
+    /// For each epoch, the time since the previous epoch, and the script clauses that describe what changed.
     epochs: Vec<(Ms, String)>,
     /// All servers that exist at some time, in order. A script names them all in its header.
     servers: Vec<String>,

@@ -5,7 +5,8 @@ use super::run;
 use super::system::Ms;
 use super::trial::{BEGINS, Trial};
 
-/// Leaving something out changes all random choices after it, so this many other seeds are tried.
+/// How many seeds to try for each simplified trial. Removing a fault shifts all later random choices, so the
+/// original seed may no longer fail.
 const CHANCES: u64 = 6;
 /// The shrunk trial must fail at most this much later than the previous one.
 const LATER_MAX: Ms = 5_000;

@@ -97,7 +97,7 @@ struct Blocked {
 }
 
 impl Blocked {
-    /// Whether the connection still exists. It does until its pings have failed.
+    /// Whether the TCP connection is still open. A stalled connection stays open until its pings time out.
     fn is_connected(self, now: Ms) -> bool {
         self.how != Block::Closed && now < self.since + ROUTE_PINGS_FAIL
     }
@@ -189,7 +189,8 @@ impl System {
         self.reach.routes[one] & (1 << other) != 0
     }
 
-    /// Whether a route to a server has closed for another reason than pings that timed out.
+    /// Whether a route to this server was closed outright, for example by a crash, rather than by a ping
+    /// timeout.
     pub(super) fn is_reset(&self, who: usize) -> bool {
         let is_closed = |other: usize| {
             let Link { blocked, up_at } = self.links[who.min(other)][who.max(other)];
@@ -483,7 +484,8 @@ impl System {
 }
 
 impl Server {
-    /// Before 2.14, a leader that cannot write goes on sending heartbeats (measured, 2.10.25 and 2.12.8).
+    /// Whether a write error has stopped the server's Raft node. Before 2.14, a leader that cannot write
+    /// keeps sending heartbeats (measured on 2.10.25 and 2.12.8).
     pub(super) fn has_stopped_raft(&self) -> bool {
         self.write_failed && (self.minor >= 14 || !self.raft.leads)
     }

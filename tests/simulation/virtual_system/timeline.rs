@@ -17,7 +17,8 @@ pub(super) struct Timeline {
     pub(super) watcher_blind: bool,
     pub(super) watcher_paused: bool,
     pub(super) watcher_restarts: bool,
-    /// When the operator next removes servers that stopped for good. This needs a leader that can do it.
+    /// The next time at which the simulated operator tries to remove dead peers. The removal needs a working
+    /// leader.
     cleanup_at: Ms,
 }
 

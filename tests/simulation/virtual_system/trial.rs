@@ -1,5 +1,5 @@
-//! One trial: the servers, how they are monitored, and what happens to them when. Everything else follows
-//! from its seed.
+//! The description of one trial: its servers, the watcher's settings, and the schedule of faults. All other
+//! choices are derived from the seed.
 
 use std::fmt;
 
@@ -83,7 +83,7 @@ pub(super) struct Trial {
     pub(super) statsz: bool,
     /// Whether the watcher has the permission to receive announcements.
     pub(super) events: bool,
-    /// The watcher opens its epochs up to this much late.
+    /// The maximum random delay before the watcher opens an epoch.
     pub(super) late: Ms,
     /// Ends the trial early, at this time. Only shrinking sets it.
     pub(super) stops: Option<Ms>,
@@ -136,12 +136,13 @@ impl Trial {
         trial
     }
 
-    /// Returns when the last fault ends.
+    /// Returns the time at which the last fault ends.
     pub(super) fn calm_from(&self) -> Ms {
         self.faults.iter().map(|fault| fault.at + fault.lasts).max().unwrap_or(BEGINS)
     }
 
-    /// Returns when the last alert must have resolved: elections are over, and removed servers have returned.
+    /// Returns the time by which all alerts must have resolved. It allows for elections to finish and removed
+    /// servers to rejoin.
     pub(super) fn ends(&self) -> Ms {
         if let Some(stops) = self.stops {
             return stops;
@@ -234,7 +235,7 @@ fn lasts(what: &FaultKind, random: &mut Random) -> Ms {
     let short = 200 + random.below(3_300) as Ms;
     let medium = 3_000 + random.below(12_000) as Ms;
     let long = 15_000 + random.below(60_000) as Ms;
-    // Often long enough for the servers' sweep to flag a silent peer offline.
+    // This duration is often long enough for the servers' periodic check to flag a silent peer offline.
     let swept = 150_000 + random.below(150_000) as Ms;
     match what {
         FaultKind::StepsDown | FaultKind::WatcherRestarts | FaultKind::Added(_) => 0,

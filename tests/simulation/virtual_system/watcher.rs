@@ -223,7 +223,7 @@ impl Watcher {
         }
     }
 
-    /// Lets time pass until something may have happened, but not beyond `until`.
+    /// Advances the clock to the next moment at which something can happen, but not beyond `until`.
     fn pass(&mut self, timeline: &mut Timeline, until: Ms) {
         let next = until.min(timeline.system.now + TICK).max(self.now);
         self.now = next;

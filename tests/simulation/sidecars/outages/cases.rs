@@ -233,7 +233,7 @@ fn lost_files_are_restored_from_other_watcher() {
 }
 
 #[test]
-fn planned_stop_learned_late_is_not_crash() {
+fn late_report_of_planned_stop_does_not_count_as_crash() {
     for crashes_before in [0, 2] {
         let mut trial = Trial::new(8, 2);
         let crash = |trial: &mut Trial| {
@@ -245,8 +245,8 @@ fn planned_stop_learned_late_is_not_crash() {
         trial.pass(4_000);
         trial.outage("s1", true, 4_000);
         trial.pass(3_000);
-        // After the restart, watcher 0 polls before watcher 1 is active and can report the planned stop to
-        // it.
+        // Restart both watchers. Watcher 0 then polls first, and only learns of the planned stop later, once
+        // watcher 1 is active.
         trial.blackout(|_| ());
         trial.pass(6_000);
         (crashes_before..2).for_each(|_| crash(&mut trial));
@@ -267,7 +267,7 @@ fn takeover_does_not_invent_server_restart() {
 /// completes a crash loop.
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn crash_is_counted_when_all_watchers_restart() {
+fn server_crash_count_survives_restart_of_all_watchers() {
     super::random_trial(34).assert_promises_kept();
     let mut trial = super::random_trial_of(34, "s2");
     assert!(trial.third_crash().is_some());
@@ -275,7 +275,7 @@ fn crash_is_counted_when_all_watchers_restart() {
 }
 
 #[test]
-fn crash_is_counted_across_watcher_restart() {
+fn server_crash_count_survives_restart_of_sole_watcher() {
     for is_stopped in [false, true] {
         let mut trial = Trial::new(10, 1);
         for _ in 0..3 {

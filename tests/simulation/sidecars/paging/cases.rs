@@ -10,7 +10,7 @@ fn assert_promises_kept(seed: u64, hosts: usize, faults: impl IntoIterator<Item 
     assert_promises_kept_in(Setup::new(seed, hosts, 15), faults)
 }
 
-/// Simulates one outage, and asserts that it pages and breaks no promise.
+/// Simulates one outage, and asserts that it pages and that all delivery guarantees hold.
 #[track_caller]
 pub(super) fn assert_promises_kept_in(setup: Setup, faults: impl IntoIterator<Item = TimedFault>) -> Counts {
     let (faults, mut counts) = (Vec::from_iter(faults), Counts::default());
@@ -36,8 +36,8 @@ fn dead_host_pages_despite_closed_receiver_connection() {
     );
 }
 
-/// The server may win the election between the two partitions. It then reports itself as healthy, and its
-/// watcher believes it.
+/// The server may become the leader between the two partitions. During the second one, it then reports itself
+/// as healthy, which misleads the watcher on its host.
 #[test]
 fn repeated_partition_keeps_page_open() {
     for again in crate::support::one_in(4, [23_000, 22_000, 24_000, 25_000]) {

@@ -55,8 +55,8 @@ impl Complications {
             let from = faults.iter().map(TimedFault::last_change).max().unwrap() + 1_000;
             return faults.extend(return_without_jetstream(self.setup.hosts, from, NEVER));
         }
-        // The link faults that isolate a host share a start time, so this makes all of them permanent
-        // together.
+        // Make all faults with the chosen start time permanent, so that an isolated host loses all its links
+        // for good and not just one.
         let from = faults[self.random.below(faults.len())].from;
         faults.iter_mut().filter(|it| it.from == from && it.fault.may_last()).for_each(|it| it.to = NEVER);
     }

@@ -15,7 +15,7 @@ pub(super) struct Counts {
     /// Outages in which an in-flight resolution from an earlier fault closed the page, so that it had to be
     /// reopened.
     pub(super) with_a_racing_resolution: u64,
-    /// Outages for which a starting forwarder paged after they were over.
+    /// Outages that were already over when a newly started forwarder paged for them.
     pub(super) with_a_stale_page: u64,
     /// Outages in which PagerDuty responded with 429.
     pub(super) over_the_rate_limit: u64,

@@ -22,7 +22,7 @@ fn page_stays_open_if_all_state_files_are_lost() {
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn unreported_follower_write_error_pages_late() {
+fn page_is_late_if_follower_hides_write_error() {
     let faults = [
         // The first three faults make s3 the leader.
         Fault::ServerFreezes(1).during(700, 37_800),
@@ -53,9 +53,9 @@ fn partitioned_leader_crash_counts_toward_crash_loop() {
     assert_breaks(site, [third], "are in a crash loop");
 }
 
-/// The hosts that knew of the page lose their state. The third host knows an earlier resolution of the
-/// incident, which closes the page at PagerDuty. It doesn't match the alert at Alertmanager, because its
-/// `flaps` label differs.
+/// The two hosts that knew of the page lose their state. The third host sends an earlier resolution of the
+/// same incident. PagerDuty closes the page, but Alertmanager does not, because the resolution has a
+/// different `flaps` label.
 #[test]
 #[ignore = "slow: tests/run runs it"]
 fn lost_flap_count_leaves_alertmanager_alert_open() {

@@ -1,5 +1,5 @@
-//! Outages from which the forwarder must recover by itself: a page is discarded, waits for something that
-//! never happens, or is outdated.
+//! Outages in which the forwarder must correct a page without help: the receiver discarded the page, the
+//! event that it waits for never comes, or it is outdated.
 
 use super::cases::assert_promises_kept_in;
 use super::complications::return_without_jetstream;
@@ -17,13 +17,13 @@ fn two_servers_crash(from: i64, to: i64) -> impl Iterator<Item = TimedFault> {
 }
 
 #[test]
-fn lost_leaf_cluster() {
+fn lost_leaf_cluster_opens_page() {
     assert_promises_kept_in(Setup { leaves: 1, ..SITE }, [Fault::LeafIsUnreachable(0).during(0, 70_000)]);
 }
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn leaf_cluster_lost_while_watchers_are_down() {
+fn leaf_lost_during_watcher_downtime_opens_page() {
     let stops = on_all_hosts(|host| Fault::WatcherDies(host, StateFile::Kept), 0, 5_000);
     assert_promises_kept_in(
         Setup { leaves: 1, ..SITE },
@@ -34,15 +34,16 @@ fn leaf_cluster_lost_while_watchers_are_down() {
 /// PagerDuty discards the first trigger, so only a repetition can open the page.
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn leaf_cluster_lost_in_maintenance_window() {
+fn lost_leaf_opens_page_after_maintenance_window() {
     let faults = [Fault::LeafIsUnreachable(0).during(0, 140_000), Fault::MaintenanceWindow.during(0, 45_000)];
     assert_promises_kept_in(Setup { leaves: 1, ..SITE }, faults);
 }
 
-/// The open page for the leaf cluster must not hide that nobody sees the hub.
+/// The watchers lose sight of the hub, which must page even though a page about the leaf cluster is already
+/// open.
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn permissions_revoked_while_leaf_cluster_is_lost() {
+fn lost_leaf_does_not_hide_revoked_permissions() {
     let faults =
         [Fault::LeafIsUnreachable(0).during(0, NEVER), Fault::ServerCrashes(2).during(45_000, 150_000)];
     let blind = on_all_hosts(Fault::WatcherDenied, 40_000, 140_000);
@@ -61,7 +62,7 @@ fn quiet_alert_resolves_despite_unreachable_leaf() {
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn replaced_host_pages_resolve_despite_unreachable_leaf() {
+fn page_from_replaced_host_resolves_despite_lost_leaf() {
     let faults = [
         Fault::LeafIsUnreachable(0).during(0, NEVER),
         Fault::HostDies(0, StateFile::Lost).during(35_000, 45_000),
@@ -75,7 +76,7 @@ fn replaced_host_pages_resolve_despite_unreachable_leaf() {
 /// The page must open about a minute after the window ends, at the latest.
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn quorum_lost_in_maintenance_window() {
+fn lost_quorum_opens_page_after_maintenance_window() {
     assert_promises_kept_in(
         SITE,
         two_servers_crash(0, NEVER).chain([Fault::MaintenanceWindow.during(0, 40_000)]),
@@ -84,7 +85,7 @@ fn quorum_lost_in_maintenance_window() {
 
 /// The page must open about a minute after the window ends, at the latest.
 #[test]
-fn server_crash_in_maintenance_window() {
+fn server_crash_opens_page_after_maintenance_window() {
     let faults = [Fault::ServerCrashes(2).during(0, NEVER), Fault::MaintenanceWindow.during(0, 20_000)];
     assert_promises_kept_in(SITE, faults);
 }
@@ -109,7 +110,7 @@ fn healthy_leaf_does_not_hide_disabled_jetstream() {
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn denied_watchers_page_without_state_files() {
+fn missing_permissions_open_page_even_after_state_loss() {
     let watchers = on_all_hosts(|host| Fault::WatcherDies(host, StateFile::Lost), 0, 2_000);
     let forwarders = on_all_hosts(|host| Fault::ForwarderDies(host, StateFile::Lost), 0, 2_000);
     let blind = on_all_hosts(Fault::WatcherDenied, 0, 100_000);

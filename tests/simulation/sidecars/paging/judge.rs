@@ -50,8 +50,8 @@ const HEARTBEAT_CURRENT_FOR: i64 = 4_000;
 const BLIND_FOR: i64 = 60_000;
 /// How often an open page is re-triggered at PagerDuty.
 const REPEATED_EVERY: i64 = 60_000;
-/// How long a forwarder counts as starting, which is enough to hold its late notifications and then post
-/// them.
+/// How long a forwarder counts as newly started. This covers the time for which it holds back old
+/// notifications, and the time to post them.
 const STARTS_FOR: i64 = 20_000;
 /// After this long, every fault must have a page, unless PagerDuty has discarded it.
 pub(super) const PAGED_WITHIN: i64 = BLIND_FOR + DETECTED_WITHIN + OPENS_WITHIN;
@@ -60,7 +60,7 @@ pub(super) const PAGED_WITHIN: i64 = BLIND_FOR + DETECTED_WITHIN + OPENS_WITHIN;
 enum Subject {
     Server(String),
     Quorum,
-    /// The whole leaf cluster. Only the first one ever fails.
+    /// A whole leaf cluster. No index is needed, because only the first leaf cluster ever fails.
     Leaf,
     /// No watcher sees the servers.
     Watchers,
@@ -104,8 +104,8 @@ impl Listener {
         self.blind.is_some_and(|(_, end)| end.is_none())
     }
 
-    /// Returns when this forwarder should know of a fault that began at `since`, even if no watcher reports
-    /// it.
+    /// Returns the time by which this forwarder should know of a fault that began at `since`, even if no
+    /// watcher reports it.
     fn should_know_at(&self, since: i64) -> i64 {
         let since = since.max(self.started);
         let by_heartbeats = match self.blind {
@@ -122,7 +122,7 @@ impl Listener {
 #[derive(Default)]
 struct OngoingFault {
     since: i64,
-    /// Since when each host's forwarder could have known of the fault.
+    /// For each host, the earliest time at which its forwarder could have known of the fault.
     known: BTreeMap<usize, i64>,
     /// The receivers at which a page has named this fault. There, a page must stay open without interruption.
     paged: BTreeSet<Receiver>,
@@ -133,9 +133,9 @@ pub(super) struct Judge {
     faults: BTreeMap<Subject, OngoingFault>,
     /// When a page about each subject was last justified, from either side of a partition.
     true_at: BTreeMap<Subject, i64>,
-    /// Since when the watchers could have seen that the leaf cluster is unreachable.
+    /// The time from which the watchers could have seen that the leaf cluster is unreachable.
     leaf_unreachable_since: Option<i64>,
-    /// Since when a partition has kept a running server from the leaf cluster.
+    /// The time at which a partition separated a running server from the leaf cluster.
     leaf_hidden_since: Option<i64>,
     /// When a page about each subject was last resolved at each receiver.
     resolved_at: BTreeMap<(Subject, Receiver), i64>,
@@ -164,8 +164,9 @@ impl Judge {
             let critical = heartbeat.active.iter().filter(|it| pages(it.state, it.severity));
             listener.listed = critical.map(|it| (it.check.clone(), it.name.clone())).collect();
             let silence = now - listener.last_heartbeat_at.replace(now).unwrap_or(listener.started);
-            // The gap in the heartbeats was too short to require a page, and blind heartbeats are now allowed
-            // their own minute.
+            // Heartbeats resumed before their absence required a page, but come from a watcher that sees no
+            // servers. The forwarder tolerates such heartbeats for a minute, so cancel the paging deadlines
+            // that started during the gap.
             if is_blind && (QUIET_AFTER..QUIET_AFTER + OPENS_WITHIN).contains(&silence) {
                 for fault in self.faults.values_mut() {
                     fault.known.retain(|who, at| *who != host || *at <= now - silence);
@@ -335,8 +336,8 @@ impl Judge {
         })
     }
 
-    /// Returns when a page was last justified. Without a quorum or a watcher, every page is justified,
-    /// because nobody can know that its fault is over.
+    /// Returns the last time at which this page was justified. Any page is justified while the quorum is lost
+    /// or no watcher sees the servers, because no recovery can be observed then.
     pub(super) fn last_true(&self, page: &Page) -> i64 {
         let reasons = self.true_at.iter().filter(|(subject, _)| match subject {
             Subject::Server(_) | Subject::Leaf => subject.is_named_by(&page.check, &page.peer),
@@ -359,7 +360,8 @@ impl Judge {
             }
             let listener = &self.listeners[host];
             let is_starting = now < self.started_at[host] + STARTS_FOR;
-            // The watchers keep an alert that flaps open for longer, and a forwarder must believe them.
+            // Watchers keep a flapping alert open after its fault is over, so a forwarder may page as long as
+            // the heartbeat lists the alert.
             let could_know = listener.last_heartbeat_at.is_some_and(|at| now < at + HEARTBEAT_CURRENT_FOR)
                 && !listener.listed.iter().any(|(check, name)| subject.is_named_by(check, name));
             let was_resolved = self.resolved_at.get(&key).is_some_and(|at| *at > over_since);

@@ -122,7 +122,7 @@ impl Receivers {
         }
     }
 
-    /// Counts an event against PagerDuty's limit, unless that is used up.
+    /// Returns whether PagerDuty's rate limit allows another event, and if so, counts the event.
     pub(super) fn is_within_rate_limit(&mut self, now: i64) -> bool {
         self.accepted_at.retain(|at| now < at + 60_000);
         let is_within = self.accepted_at.len() < EVENTS_IN_A_MINUTE;

@@ -49,7 +49,8 @@ impl Setup {
         Self { seed, hosts, minor, leaves: 0, remind: 900_000, keep: 3_600_000 }
     }
 
-    /// Sends reminders every two minutes, which is still too rare to mask a missing once-a-minute re-trigger.
+    /// Makes the watchers send reminders every two minutes. The forwarder must re-trigger its pages every
+    /// minute, so reminders at this rate cannot hide a failure to do so.
     pub(super) fn with_quick_reminders(self) -> Self {
         Self { remind: 120_000, ..self }
     }
@@ -69,7 +70,7 @@ pub(super) struct Site {
     /// for `None`.
     pub(super) pending_failures: BTreeMap<(usize, Receiver), Option<u16>>,
     pub(super) judge: Judge,
-    /// How many times the current leader has crashed.
+    /// How many crashes and disk failures have hit a server while it was the meta leader.
     leader_crashes: usize,
     /// A log of the faults, events and posts, which is printed on failure.
     log: Vec<String>,
@@ -139,8 +140,8 @@ impl Site {
         format!("seed {seed}, {now} ms: {broken}\n{}\n{}\n", self.log.join("\n"), self.story.roles())
     }
 
-    /// Injects these faults, and runs until their pages have resolved. Returns a report if a promise is
-    /// broken.
+    /// Injects these faults, and runs until their pages have resolved. Returns a report if a delivery
+    /// guarantee is violated.
     pub(super) fn outage(&mut self, faults: &[TimedFault], counts: &mut Counts) -> Result<(), String> {
         counts.outages += 1;
         (self.judge.justified, self.receivers.opened) = (0, BTreeMap::new());
@@ -203,8 +204,8 @@ impl Site {
         self.story.now > self.judge.last_true(page).max(unhealthy_at + lasts) + PAGE_CLOSES_WITHIN
     }
 
-    /// Checks promise 2: every page is resolved. A webhook page whose key no running forwarder knows is only
-    /// counted, and is closed as a person would close it.
+    /// Checks promise 2: every page is eventually resolved. If no running forwarder knows the key of a
+    /// webhook page, the test counts the page as an orphan and closes it instead of failing.
     fn judge_open_pages(&mut self, unhealthy_at: i64, counts: &mut Counts) -> Result<(), String> {
         let overdue = self.receivers.open.iter().filter(|(_, page)| self.is_overdue(page, unhealthy_at));
         let (orphans, endless): (Vec<_>, Vec<_>) = overdue.partition(|((receiver, _), page)| {

@@ -30,7 +30,7 @@ pub(super) struct Watcher {
     pub(super) connection: Connection,
     /// Whether the watcher has started, and is waiting for its first connection.
     pub(super) is_starting: bool,
-    /// Since when a better server has been available to fail over to.
+    /// The time at which a better server became available for failover.
     misplaced_since: Option<i64>,
     epoch: Option<OpenEpoch>,
     last_replies: LastReplies,
@@ -43,7 +43,7 @@ pub(super) struct Watcher {
 struct OpenEpoch {
     epoch: Epoch,
     number: u64,
-    /// The servers that have yet to respond, each with whether `STATSZ` was requested from it.
+    /// The servers that have not responded yet. The flag is true if `STATSZ` was requested too.
     asked: Vec<(usize, bool)>,
     /// Whether `STATSZ` was requested from the leaf servers; `None` once they have responded.
     asked_leaves: Option<bool>,
