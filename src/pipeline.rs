@@ -174,8 +174,8 @@ impl Pipeline {
         self.system.id()
     }
 
-    /// Returns the ID that another watcher uses for the system, if this one was given a different ID. Each ID
-    /// is returned once.
+    /// Returns another watcher's system ID if it conflicts with the ID that this watcher was configured with.
+    /// Each conflicting ID is returned only once.
     pub fn take_other_system(&mut self) -> Option<SystemId> {
         self.system.take_other()
     }
@@ -237,8 +237,8 @@ impl Pipeline {
         (restored.waiting, self.count_rejected(restored.refused + invalid))
     }
 
-    /// Records the system IDs from a replicated state, and returns how many are invalid. Unless the state
-    /// `replaces` ours, its ID is only recorded as an alias.
+    /// Records the system IDs from a replicated state, and returns how many are invalid. If `replaces` is
+    /// false, the state's ID is only recorded as an alias of ours.
     fn learn_system(&mut self, state: &ReplicatedState, replaces: bool, now: Stamp) -> usize {
         let system = &mut self.system;
         let former = state.former_systems.iter();
@@ -462,7 +462,7 @@ impl Pipeline {
         transitions.iter().filter_map(event).collect()
     }
 
-    /// Returns the summary that an event about this open alert would have after the last step.
+    /// Returns the current summary of an open alert, as an event would show it after `step`.
     pub(crate) fn summary_of(&self, alert: &Alert, step: &Step) -> Option<String> {
         let Step { view, findings, .. } = step;
         let finding =
@@ -562,8 +562,8 @@ impl Pipeline {
         }
     }
 
-    /// Returns the events that follow from the replies to a follow-up. `step` is the last step, which may be
-    /// later than the one that the follow-up came from.
+    /// Handles the replies to follow-up requests, and returns the resulting events. `step` is the latest
+    /// step, which may be newer than the one that triggered the requests.
     pub fn answer(
         &mut self,
         follow_up: &FollowUp,

@@ -33,7 +33,7 @@ pub const PEER_ID_BYTES_MAX: usize = 16;
 pub struct PeerId([u8; PEER_ID_BYTES_MAX]);
 
 impl PeerId {
-    /// The hash of the empty name.
+    /// The ID that an empty server name hashes to. Servers send it to mean "no leader".
     const NOBODY: Self = Self(*b"fqA4S4SK\0\0\0\0\0\0\0\0");
     /// The length of the IDs that servers compute.
     const VALID_BYTES: usize = 8;
@@ -63,7 +63,7 @@ impl PeerId {
     /// names.
     pub fn is_valid(&self) -> bool {
         let (id, rest) = self.0.split_at(Self::VALID_BYTES);
-        // IDs are random, so a branch for each letter would be mispredicted half of the time.
+        // Uses `&` instead of `&&`: IDs are random, so a branch per letter would often be mispredicted.
         rest[0] == 0 && id.iter().fold(true, |valid, byte| valid & byte.is_ascii_alphanumeric())
     }
 
@@ -325,7 +325,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn byte_units() {
+    fn bytes_are_formatted_in_decimal_units() {
         let listed = [
             (0, "0 bytes"),
             (999, "999 bytes"),
@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn unparsable_peer_ids() {
+    fn parse_rejects_unusable_peer_ids() {
         assert_eq!(PeerId::of_server(""), PeerId::NOBODY);
         for text in ["", "fqA4S4SK", "3ahZoO2Q\0", "\0", "0123456789abcdef0", "éééééééé0"] {
             assert_eq!(PeerId::parse(text), None, "{text:?}");
@@ -378,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn subject_validation() {
+    fn malformed_and_wildcard_subjects_are_invalid() {
         assert!(["a", "_INBOX.metawatch", "$SYS.x"].into_iter().all(is_subject));
         assert!(!["", "a..b", ".a", "a.", "a.*", "a.>", "a>", "a b", "a\n"].into_iter().any(is_subject));
     }

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Which servers reject the credentials, while none accepts them.
+/// Whether all servers or only some reject our credentials. This applies only if no server accepts them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Rejection {
     /// Every server that is expected to respond rejects the credentials.
@@ -19,7 +19,8 @@ pub(crate) enum Rejection {
 pub(crate) enum Attempt {
     Accepted,
     Rejected,
-    /// Any other failure. `is_expected` is false at an address that may belong to a retired server.
+    /// The attempt failed for a reason other than the credentials. `is_expected` means that a server should
+    /// be running at this address; it is false if the server may have been retired.
     Failed {
         is_expected: bool,
     },
@@ -49,7 +50,8 @@ impl Rejection {
         }
     }
 
-    /// `client` comes last, because a long host name may be truncated in a notification.
+    /// Returns the headline that reports the rejection. The `client` name comes last, because a notification
+    /// may truncate a long host name.
     pub(crate) fn headline(self, client: &str) -> String {
         match self {
             Self::ByAll => format!("NATS rejected the credentials of {client}"),
@@ -79,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rejection_never_hides_a_silent_server() {
+    fn rejection_is_partial_if_a_server_is_down() {
         let (down, retired) = (Failed { is_expected: true }, Failed { is_expected: false });
         for (attempts, expected) in [
             (&[Rejected, Rejected][..], Some(Rejection::ByAll)),

@@ -1,5 +1,6 @@
-//! The thresholds of the checks: those that flags of `metawatch run` set ([`Rules`]), and constants that
-//! follow from how nats-server behaves, each with the measurement or the source that it is based on.
+//! The thresholds of the checks. [`Rules`] holds the configurable ones, which come from the flags of
+//! `metawatch run`. The constants follow from how nats-server behaves, and cite a measurement or its source
+//! code.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -45,10 +46,10 @@ pub struct Rules {
 /// check gives a number, that is the default.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// META_003: how often a group may change its leader within [`Self::leader_window`]. A change does not
-    /// count if the old leader had announced its stop.
+    /// META_003: how many times a group may change its leader within [`Self::leader_window`]. A change does
+    /// not count if the old leader had announced its stop.
     pub leader_changes: u64,
-    /// META_003: the time in which leader changes are counted.
+    /// META_003: the time window over which leader changes are counted.
     pub leader_window: Duration,
     /// META_004: how long a snapshot of the meta group may take without a warning.
     pub snapshot_warning: Duration,
@@ -58,10 +59,12 @@ pub struct Limits {
     pub assets: u64,
     /// META_008: how many API requests may wait at the leader.
     pub pending: u64,
-    /// META_102: how long a peer that responds may be behind its leader. Seconds are normal (measured: on a
-    /// busy meta layer, 30 to 45 % of polls show healthy peers that are not current).
+    /// META_102: how long a responding peer may lag behind its leader before the alert fires. A lag of a few
+    /// seconds is normal (measured: on a busy meta layer, 30 to 45 % of polls show healthy peers that are not
+    /// current).
     pub behind: Duration,
-    /// SERVER_008: whether a restart is critical, as in the published check, or a warning.
+    /// SERVER_008: whether a restart is critical, as the check's published definition says. If false, it is a
+    /// warning.
     pub restarts_critical: bool,
     /// SERVER_017 and SERVER_019: how much of the storage may be used without a warning, in percent.
     pub storage_warning: u64,
@@ -128,22 +131,22 @@ pub const LEADER_HEARTBEAT: Duration = Duration::from_secs(1);
 /// A peer counts as active if its leader has heard from it within this time. Raft heartbeats are sent every
 /// second.
 pub const HEARD_LATELY: Duration = Duration::from_secs(2);
-/// How long a leader must have led before it counts as evidence that it has never heard from a silent peer in
-/// its term. By then it has heard from every live peer (measured: within one heartbeat, 1 s).
+/// How long a new leader needs to hear from every live peer (measured: one heartbeat, 1 s). After this time,
+/// having had no contact with the leader counts as evidence against a silent peer.
 pub const LED_MIN: Duration = Duration::from_secs(2);
 /// If the followers of a leader have received nothing from it for this long, the leader has stopped sending
 /// heartbeats. They normally arrive every second (measured on 2.10.25 and 2.15.1: at most 1.0 s apart in a
 /// healthy group).
 pub const STANDSTILL_MIN: Duration = Duration::from_secs(3);
-/// A report that the storage of a server is full is valid for this long while its JetStream keeps running.
+/// How long a server's "storage is full" report stays valid if its JetStream keeps running.
 pub const STORAGE_SAID_MAX: Duration = Duration::from_secs(10);
 /// For this long after its start, a server may be catching up with its streams.
 pub(crate) const CATCH_UP_MAX: Duration = Duration::from_secs(120);
-/// During a catch-up, a running server may be silent to both metawatch and its leader for this long
-/// (measured: 8 s). Responses to metawatch alone can be delayed for longer (measured: 20 s).
+/// How long catch-up traffic can delay a running server's replies to both metawatch and the leader (measured:
+/// 8 s). Responses to metawatch alone can be delayed for longer (measured: 20 s).
 pub(crate) const CATCH_UP_DELAY_MAX: Duration = Duration::from_secs(15);
-/// A peer that still responds and reports no problem itself counts as offline once no leader has heard from
-/// it for this many times [`Rules::lost_contact`].
+/// A multiplier for [`Rules::lost_contact`]. The longer limit applies if lost contact with the leader is the
+/// only symptom, that is, the peer still responds to us and reports no problem.
 pub(crate) const LOST_CONTACT_ALONE_FACTOR: u32 = 2;
 /// The interval between `HEALTHZ` or `RAFTZ` requests to a server whose health is uncertain.
 pub(crate) const HEALTH_REQUEST_INTERVAL: Duration = Duration::from_secs(4);
@@ -155,9 +158,11 @@ pub const LEADERLESS_MIN: Duration = Duration::from_secs(10);
 /// How long a leader may be in contact with fewer peers than the quorum before that is a fault. After its
 /// election, it hears from every live peer within one heartbeat, 1 s.
 pub const SHORT_MIN: Duration = Duration::from_secs(2);
-/// A server that responds and follows the leader may be missing from the leader's list for this long.
+/// How long a server that responds and follows the leader may be missing from the leader's peer list before
+/// that counts as evidence of a fault.
 pub const UNLISTED_MIN: Duration = Duration::from_secs(10);
-/// Peers may name different leaders for this long (during an election, or after a frozen leader resumes).
+/// How long peers may report different leaders before that is a fault. A brief disagreement is normal during
+/// an election, or after a frozen leader resumes.
 pub const DISAGREEMENT_MIN: Duration = Duration::from_secs(15);
 /// If the `offline` flag appears within this time after the peer's last response, the stop was announced.
 /// Without an announcement the flag takes 140 s or more, and 120 s before 2.10.21 (nats-server
@@ -171,10 +176,11 @@ pub const NAMESAKE_FLAG_MAX: Duration = Duration::from_secs(35);
 /// Peers that go silent within this time of each other count as having failed together. That suggests a
 /// network partition, because servers rarely crash at the same time.
 pub const TOGETHER_MAX: Duration = Duration::from_secs(5);
-/// Peers may report different sizes of their group for this long, while a change reaches all of them.
+/// How long peers are allowed to disagree on the size of their group, because a membership change takes time
+/// to reach them all.
 pub const SIZES_DIFFER_MIN: Duration = Duration::from_secs(2);
-/// A whole group may be silent for this long while others respond. This is longer than a gateway or a leaf
-/// connection takes to reconnect (measured: 1.3 to 1.6 s for a gateway).
+/// How long the silence of a whole meta group is tolerated while other servers respond. This is longer than a
+/// gateway or a leaf connection takes to reconnect (measured: 1.3 to 1.6 s for a gateway).
 pub const UNHEARD_MIN: Duration = Duration::from_secs(10);
 /// An alert expires when no epoch has included its peer or group for this long, while other servers
 /// responded.
@@ -198,9 +204,9 @@ pub const STORAGE_BELIEVED_MAX: u64 = 1_000_000_000_000_000;
 pub const GROWTH_MIN: Duration = Duration::from_secs(60);
 /// The longest window over which the storage growth rate is measured.
 pub const GROWTH_MAX: Duration = Duration::from_secs(600);
-/// A leader without a peer list still counts as the leader for this long if a quorum of known peers follows
-/// it. It lists only the servers that it has heard of since its start (measured on 2.14.6 under a load of 60
-/// processes on two cores: up to 21 s).
+/// How long a leader that reports no peer list is still accepted, provided that a quorum of known peers
+/// follows it. The list can be late, because a leader lists only the servers that it has heard of since its
+/// start (measured on 2.14.6 under a load of 60 processes on two cores: up to 21 s).
 pub const WITHOUT_LIST_LEADS_MAX: Duration = Duration::from_secs(60);
 /// A leader may have no peer list for this long after its election (measured: 1.0 s, once, on 2.14.6).
 pub const CLAIM_SETTLES_MAX: Duration = Duration::from_secs(3);

@@ -52,7 +52,7 @@ impl Stamp {
         self.steady_ns
     }
 
-    /// Returns the stamp of a moment on the wall clock, placed on the steady clock by its distance to
+    /// Converts a wall-clock time to a stamp. The steady reading is derived from the time's offset from
     /// `reference`.
     ///
     /// This is how recorded times (from a recording or an event) enter the core.
@@ -84,7 +84,7 @@ pub fn parse_wall_ns(text: &str) -> Option<i64> {
     i64::try_from(since_1970.as_nanos()).ok()?.checked_sub(ahead_ns)
 }
 
-/// Splits the offset of a time zone (`+01:00`) from a time. Returns it as nanoseconds ahead of UTC.
+/// Splits a timestamp into the local time and its zone offset (`+01:00`), in nanoseconds ahead of UTC.
 fn split_offset(text: &str) -> Option<(&str, i64)> {
     let (moment, offset) = text.split_at_checked(text.len().checked_sub(6)?)?;
     let sign = match offset.as_bytes().first()? {

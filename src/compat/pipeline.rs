@@ -17,7 +17,7 @@ use crate::publish::event::heartbeat::ActiveIncident;
 use crate::publish::event::{AlertEvent, Outgoing};
 use crate::publish::replicated_state::ReplicatedState;
 
-/// Does the same as [`view::merge`]. No group is taken from the last view, so none is returned as unchanged.
+/// Does the same as [`view::merge`]. The previous view is ignored, so no group is ever reported as unchanged.
 pub fn merge_after(
     gathered: &EpochData,
     history: &mut History,

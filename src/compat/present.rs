@@ -42,8 +42,9 @@ impl CheckReport {
         with_assessment(step, alerts, |assessment| Self::brief(assessment, epochs))
     }
 
-    /// Returns the [`Self::of_problems`] report for a single epoch, but only if there are too many groups to
-    /// name and all are healthy, with no remarks.
+    /// Returns the [`Self::of_problems`] report for a single epoch of a large, healthy system. Returns `None`
+    /// if a group is not healthy, if there are warnings or notes, or if the groups are few enough to list by
+    /// name.
     #[deprecated(since = "0.2.0", note = "use `of_problems`")]
     pub fn of_healthy(gathered: &EpochData, settings: &Settings) -> Option<Self> {
         let mut pipeline = Pipeline::new(settings.clone());
@@ -79,7 +80,7 @@ impl Seen {
     }
 }
 
-/// Removes the groups that have no problem and are fully known.
+/// Keeps only the groups that have a problem, or whose state is partly unknown.
 pub fn only_problems(step: &mut Step) {
     let wanted: BTreeSet<String> = with_assessment(step, &AlertTable::default(), |all| {
         all.not_ok().map(|key| key.as_str().to_owned()).collect()

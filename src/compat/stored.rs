@@ -48,7 +48,7 @@ fn released_runs_file_round_trips() {
 }
 
 #[test]
-fn later_release_files_round_trip() {
+fn files_from_later_releases_round_trip() {
     for release in ["ceade69", "4849147", "61dccd4", "fa4bd9a", "294a590", "1b37eb2"] {
         let file =
             |name: &str| read_to_string(path(&format!("releases/{release}/run.state.{name}"))).unwrap();

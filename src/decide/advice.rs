@@ -37,7 +37,7 @@ impl Advice {
     #[must_use]
     pub fn with_login(mut self, login: &str) -> Self {
         if let Some(rest) = self.command.as_deref().and_then(|command| command.strip_prefix("nats ")) {
-            // A command for a different server already contains its address.
+            // If the command already has its own `--server`, drop that flag from the connection flags.
             let login = match login.split_once("--server ").filter(|_| rest.starts_with("--server ")) {
                 Some((before, after)) => {
                     format!("{before}{}", after.split_once(' ').map_or("", |(_, after)| after))
@@ -77,7 +77,8 @@ fn instruct(action: impl Into<String>) -> Advice {
 /// permitted to run most of these commands.
 fn run(action: impl Into<String>, command: impl Into<String>) -> Advice {
     let action = action.into();
-    // After several sentences, a parenthesis would seem to belong to the last one.
+    // If the action has several sentences, add the note as another sentence. In parentheses, it would seem to
+    // apply only to the last one.
     let action = if action.contains(". ") {
         format!("{action}. Run this as a system account admin")
     } else {

@@ -169,8 +169,8 @@ pub struct Alert {
     healthy_since: Option<Stamp>,
     /// Whether the incident had paged before it was reopened.
     has_paged_before: bool,
-    /// Whether the incident's last event is a resolution that one watcher published while another still held
-    /// the alert open. It is set when their states are merged.
+    /// Whether another watcher has already published this alert's resolution, although the alert is still
+    /// open here. It is set when the states of two watchers are merged.
     resolution_published: bool,
     /// When an epoch last had a finding for this alert.
     shown: Stamp,
@@ -190,9 +190,9 @@ impl Alert {
         self.state != State::Resolved
     }
 
-    /// Returns the sequence number under which heartbeats list this open alert. It excludes an already
-    /// published resolution, so that subscribers that received the resolution don't conclude that the alert
-    /// has reopened.
+    /// Returns the sequence number that heartbeats show for this open alert. If another watcher has already
+    /// published a resolution, that event is not counted. Otherwise its subscribers would think that the
+    /// alert had reopened.
     pub(crate) fn open_sequence(&self) -> u64 {
         self.sequence - u64::from(self.resolution_published)
     }
@@ -230,7 +230,7 @@ pub struct Transition {
 pub struct EpochCoverage<'a> {
     /// Whether the epoch was complete: it had usable replies and did not end early.
     pub whole: bool,
-    /// The keys of groups that continue under another key.
+    /// The old keys of groups whose key has changed.
     pub superseded: &'a BTreeSet<Name>,
 }
 
@@ -273,8 +273,8 @@ impl AlertTable {
         self.alerts.get(identity)
     }
 
-    /// Does the same as [`check::impact`], but does not count the peer of a firing alert as online before it
-    /// is known to be back, whatever the leader's peer list shows.
+    /// Like [`check::impact`], but a peer with a firing alert counts as offline until its recovery is
+    /// confirmed, even if the leader lists it as online.
     pub(crate) fn impact(&self, group: &GroupView, findings: &[Finding]) -> Impact {
         let is_held = |finding: &&Finding| {
             finding.verdict == Verdict::Unknown

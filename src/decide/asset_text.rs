@@ -85,7 +85,7 @@ pub(super) fn describe_condition(
     leader.into_iter().chain(parts).reduce(|all, part| all + "; " + &part)
 }
 
-/// Returns a clause about a stream whose replicas differ, with what that can mean.
+/// Describes how the replicas of a stream differ and what that may mean, as part of a sentence.
 pub(crate) fn describe_difference(difference: Difference) -> String {
     let (messages, meaning) = match difference {
         Difference::InQueue(messages) => (messages, "one may have kept messages that no consumer needs"),

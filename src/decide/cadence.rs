@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn lost_contact_polls_faster_for_30s() {
+    fn polling_speeds_up_for_30s_after_lost_contact() {
         let table = AlertTable::default();
         let mut cadence = Cadence::default();
         let mut next = |contact, millis| {

@@ -93,7 +93,8 @@ impl CatchUp {
             return (lacking.is_some() || lost_messages || inventory.in_doubt.contains(&peer.id))
                 .then_some(found);
         };
-        // Time since the last measurement is no evidence of a stall.
+        // Measure the stall only up to the peer's last stream listing, because it may have made progress
+        // since.
         let stalled = between(backlog.moved_ns, host.listed_ns);
         let made_up = backlog.peak.saturating_sub(backlog.messages);
         Some(Self {

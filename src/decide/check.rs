@@ -280,8 +280,8 @@ pub struct Context<'a> {
     history: &'a History,
     /// The streams and consumers of each group.
     inventories: &'a Inventories,
-    /// The inventories of a CLI command, which confirms a broken asset by checking it again instead of
-    /// waiting for the fault to persist.
+    /// The inventories that a CLI command collected. The command has confirmed each broken stream or consumer
+    /// with a second check, so the checks need not wait for the fault to persist.
     pub(crate) confirmed_inventories: Option<&'a Inventories>,
     /// Whether only leaders were queried, in which case a follower's silence is not evidence.
     pub(crate) asks_only_leaders: bool,
@@ -337,8 +337,8 @@ impl<'a> Context<'a> {
         found
     }
 
-    /// Whether the alert about this finding is open. If so, a value must fall well below its limit to resolve
-    /// the alert, and the alert stays as it is while there are no data.
+    /// Whether this finding has an open alert. Checks use this for hysteresis, and to keep an alert unchanged
+    /// while data is missing.
     pub(crate) fn is_open(&self, finding: &Finding) -> bool {
         (self.known.open)(finding)
     }
@@ -371,7 +371,7 @@ pub fn is_about_peers_online(check: &Check) -> bool {
     check.code == meta_001::CHECK.code
 }
 
-/// Returns the position in `findings` of the first finding about this group for which `is` holds.
+/// Returns the position in `findings` of the first finding about this group that matches the predicate `is`.
 pub fn position(findings: &[Finding], group: &Name, is: impl Fn(&Finding) -> bool) -> Option<usize> {
     let start = findings.partition_point(|finding| finding.group < *group);
     let within = of_group(findings, group).iter().position(is)?;
@@ -455,9 +455,8 @@ impl Impact {
     }
 }
 
-/// Counts the online peers of a group: those that its list shows as online, minus those that the findings
-/// count as lost for a reason that the list does not show yet. So the numbers never contradict the findings
-/// that they are shown with.
+/// Counts the online peers of a group. It starts from the leader's peer list, and subtracts the peers that
+/// the findings already consider lost. This keeps the counts consistent with the findings.
 pub fn impact(group: &GroupView, findings: &[Finding]) -> Impact {
     impact_of(group, of_group(findings, &group.key).iter())
 }
@@ -488,8 +487,8 @@ fn is_lost(finding: &Finding, peer: Option<&PeerView>) -> bool {
     let Some(peer) = peer else { return false };
     match finding.verdict {
         Verdict::Fault => !peer.contradicts_its_flag(),
-        // A suspicion counts if the peer announced its stop, responds with JetStream disabled, or is silent
-        // without any other sign of life.
+        // A suspected peer counts as lost if it announced its stop, responds with JetStream disabled, or is
+        // silent without any other sign of life.
         Verdict::Suspect => {
             let has = |witness| finding.problem.witnesses.contains(&witness);
             let silent = has(Witness::Silence) && !peer.has_other_sign_of_life();

@@ -179,8 +179,8 @@ pub fn questions(finding: &Finding, group: &GroupView, firing: bool) -> Vec<Ques
     if !finding.verdict.is_bad() {
         return Vec::new();
     }
-    // Closed routes reveal a lost quorum before the peers notice it. Wait, because the request is sent only
-    // once.
+    // Closed routes show us a lost quorum before the peers notice it. Delay the request until they have
+    // noticed, because it is sent only once.
     let is_early = group.leaderless.is_none_or(|streak| streak.duration() < LEADERLESS_MIN);
     if finding.check == code::META_006 && finding.problem.witnesses == [Witness::Disconnected] && is_early {
         return Vec::new();
@@ -402,10 +402,12 @@ fn sees_its_leader(raft: &Raft) -> bool {
     leader == raft.server.peer || seen.is_some_and(|seen| seen <= UNSEEN_MIN)
 }
 
-/// Returns two facts about the whole group from its `RAFTZ` replies, or `None` if no peer responded. The
-/// first is the set of expected peers if all servers agree on it and none of those peers responds, as after a
-/// rename; otherwise the set is empty. The second is whether every server names a leader that it no longer
-/// sees.
+/// Returns two facts about the whole group from its `RAFTZ` replies, or `None` if no peer responded.
+///
+/// The set holds the peers that the servers expect. It is empty unless all servers expect the same peers and
+/// none of those responds, as after a rename.
+///
+/// The flag is true if every server has lost contact with the leader that it reports.
 pub fn of_the_group(group: &GroupView, replies: &Replies) -> Option<(BTreeSet<PeerId>, bool)> {
     let raft: Vec<&Raft> = peer_reports(group, replies).collect();
     let first = raft.first()?;

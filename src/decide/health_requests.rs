@@ -17,7 +17,7 @@ use crate::observe::wire::hides_write_error_from_healthz;
 /// The longest interval between `RAFTZ` requests that get no response. It is long because a server logs every
 /// request that it rejects.
 const RAFTZ_BACKOFF_MAX: Duration = Duration::from_secs(300);
-/// How often a request is sent before its interval starts to back off.
+/// How many times a request is sent before its interval starts to back off.
 const TIMES_BEFORE_BACKOFF: u32 = 3;
 
 /// The health requests that are currently needed, and when each was last sent.
@@ -27,7 +27,7 @@ pub(crate) struct HealthRequests(BTreeMap<Question, RequestBackoff>);
 #[derive(Clone, Copy, Debug)]
 struct RequestBackoff {
     at: Stamp,
-    /// How often the request has been sent since its backoff was last reset.
+    /// How many times the request has been sent since its backoff was last reset.
     times: u32,
 }
 
@@ -75,8 +75,8 @@ impl RequestBackoff {
 }
 
 fn wanted(view: &ClusterView, findings: &[Finding]) -> BTreeSet<Question> {
-    // On these versions, a leader keeps sending heartbeats after a write error and `HEALTHZ` hides it, so
-    // `RAFTZ` is polled continuously.
+    // On some server versions, a leader keeps sending heartbeats after a write error and `HEALTHZ` hides it,
+    // so `RAFTZ` is polled continuously.
     let mut members = view.servers.iter().filter(|server| server.part == Part::Member);
     let needs_raftz = view.servers.len() <= MESH_MAX
         && members.any(|server| hides_write_error_from_healthz(server.version.as_str()));
@@ -107,8 +107,8 @@ fn without_routes(group: &GroupView, peer: &PeerView) -> Option<Question> {
     // has none.
     let is_reported = !routes.is_empty() || peer.cluster.is_empty();
     let is_lost = is_reported && routes.values().all(|route| *route == Route::Lost);
-    // The peer's current server ID is unknown, so the request uses its peer ID, which finds no responder over
-    // the routes.
+    // The peer's current server ID is unknown, so the subject contains its peer ID instead. No server
+    // subscribes to that subject, so only the direct connection can produce a reply.
     let is_asked =
         is_lost && peer.answer == Answer::None && peer.id.is_valid() && group.peers.len() <= MESH_MAX;
     is_asked.then(|| Question::Health(Name::new(peer.id.as_str())))

@@ -220,7 +220,8 @@ impl AssetReport {
         report
     }
 
-    /// Returns the report for a group that a command knows only from a watcher.
+    /// Returns the report for an unreachable group, from a watcher's inventory. All its peers count as
+    /// offline.
     pub(crate) fn of_unreachable(inventory: &Inventory, site: &Site, now: Stamp) -> Self {
         Self::new(
             inventory,
@@ -237,7 +238,7 @@ impl AssetReport {
         CatchUp::pending(peer, &self.inventory, outage_began.wall_ns(), self.names)
     }
 
-    /// Returns the impact with its numbers and its worst assets.
+    /// Computes the impact: the numbers of affected streams and consumers, and a list of the worst affected.
     fn counted(&self) -> AssetImpact {
         let (mut impact, mut worst) = (self.impact.clone(), Vec::new());
         for (placement, availability) in self.affected() {

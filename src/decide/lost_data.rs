@@ -1,5 +1,5 @@
-//! The streams that have lost messages or are gone, and the consumers that skip messages, as META_109 and
-//! `impact` name them.
+//! Describes data loss for META_109 and the `impact` command: streams that have lost messages or disappeared,
+//! and consumers that skip messages.
 
 use std::fmt;
 
@@ -63,8 +63,8 @@ pub(crate) fn list(inventory: &Inventory) -> Vec<LostData> {
         reason,
     };
     let streams = recent(inventory, inventory.taken_ns).flat_map(|loss| &loss.named).filter_map(|lost| {
-        // The account's name is read from the saved label, because the inventory drops it along with the
-        // account's last stream.
+        // The account's name is read from the saved label, because the inventory forgets an account once its
+        // last stream is gone.
         let (name, stream) = lost.label.rsplit_once('/')?;
         let account = lost.account.as_deref().unwrap_or(name);
         Some(LostData {

@@ -90,7 +90,7 @@ impl OpenAlert {
     }
 }
 
-/// Whether these alerts page for the lost quorum of a group.
+/// Whether these alerts include a critical alert about this group's lost quorum.
 pub(crate) fn has_lost_quorum(alerts: &[OpenAlert], group: &str) -> bool {
     alerts.iter().any(|alert| alert.check == code::META_006 && alert.is_critical() && alert.group == group)
 }
@@ -101,13 +101,15 @@ pub(crate) fn forbidding<'a>(
     group: &GroupView,
     stopping: &BTreeSet<PeerId>,
 ) -> Vec<&'a OpenAlert> {
-    // A restart (SERVER_008) is over when it is reported, and a rolling restart causes one for each server.
+    // SERVER_008 never blocks a stop: it reports a restart that has already finished, and a rolling restart
+    // raises it for every server.
     let counts = |alert: &&OpenAlert| {
         alert.is_critical() && alert.group == group.key.as_str() && alert.check != code::SERVER_008
     };
     let critical = || alerts.iter().filter(counts);
     let is_a_repair = critical().any(|alert| !alert.peers().is_disjoint(stopping));
-    // A peer that does not respond is already missing from every quorum.
+    // An alert about a silent peer need not block the stop, because the quorum counts already exclude that
+    // peer.
     let is_counted_on = |id: &PeerId| {
         !stopping.contains(id)
             && group.peer(*id).is_some_and(|peer| peer.member && peer.answer == Answer::Member)
@@ -115,13 +117,13 @@ pub(crate) fn forbidding<'a>(
     let forbids = |alert: &&OpenAlert| {
         let peers = alert.peers();
         match &alert.peer {
-            // Servers that cannot write are restarted one at a time, so META_107 allows any stop that is a
-            // repair. That includes a server that has since gone offline, which only its own alert still
-            // names.
+            // Servers that cannot write must be restarted one at a time, so META_107 doesn't block a stop
+            // that repairs one of them. This also applies to a server that has since gone offline, and so
+            // appears in its own alert but no longer in META_107.
             None if alert.check == "META_107" => !is_a_repair,
             None => peers.is_empty() || !peers.is_subset(stopping),
-            // Disks tend to fill on all servers at once, and one of them must be the first to get a larger
-            // one.
+            // Allow a repair despite other servers' alerts. Disks tend to fill on all servers at once, and
+            // some server has to be stopped first to get a larger disk.
             Some(_) if is_a_repair && alert.check != code::META_001 => false,
             Some(_) => peers.iter().any(is_counted_on),
         }
@@ -167,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn critical_alert_blocks_stop_except_repair() {
+    fn critical_alert_blocks_stop_unless_stop_is_a_repair() {
         for (alerts, servers) in [
             ("META_103+s2", "2"),
             ("META_103+s2 META_001/s2", "2"),
@@ -191,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn warnings_and_other_groups_do_not_block() {
+    fn warnings_and_alerts_of_other_groups_do_not_block_stop() {
         let others = [
             OpenAlert { severity: Severity::Warning, ..alert("META_103+s2") },
             OpenAlert { state: State::Suspected, ..alert("META_001/s2") },

@@ -107,8 +107,8 @@ impl StopRequest {
     }
 }
 
-/// Offers the full names that `given` is short for, or else lists the peers. A short name is never accepted,
-/// because it may be the full name of a server that did not respond.
+/// Returns a hint for an unknown server name: the full names that `given` abbreviates, or else the known
+/// peers. A short name is never accepted, because it may be the full name of a server that did not respond.
 fn suggest_names(given: &str, peers: BTreeSet<String>) -> String {
     let prefix = format!("{given}.");
     let full: Vec<String> = peers.iter().filter(|peer| peer.starts_with(&prefix)).cloned().collect();
@@ -119,7 +119,8 @@ fn suggest_names(given: &str, peers: BTreeSet<String>) -> String {
     }
 }
 
-/// Returns why a group may have peers that no reply names. On older servers, only the leader lists them.
+/// Returns the reason why the group's peer list is unavailable, if it is. On older servers, only the leader
+/// reports the list.
 fn missing_peer_list(group: &GroupView) -> Option<String> {
     match group.silent_leader {
         Some(leader) => Some(format!("the meta leader {} is not responding", group.label_of(leader))),

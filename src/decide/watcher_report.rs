@@ -41,9 +41,9 @@ pub(crate) struct KnownGroup {
 #[derive(Debug)]
 pub(crate) struct UnreachableGroups {
     names: BTreeSet<Name>,
-    /// Whether these groups prevent an OK, because the watcher can reach one of them or is paging for it. A
-    /// page for a lost site doesn't count, because a leaf site that is down for days must not block restarts
-    /// in the hub.
+    /// Whether these groups prevent an OK result. They do if the watcher can reach one of them, or has a
+    /// critical alert about one. An alert about an unreachable site is exempt, because a leaf site that is
+    /// down for days must not block restarts in the hub.
     pub(crate) forbids_ok: bool,
 }
 
@@ -116,7 +116,7 @@ mod tests {
     use crate::observe::view::{self, History};
 
     #[test]
-    fn group_known_only_to_watcher() {
+    fn group_known_only_to_watcher_can_prevent_ok() {
         let mut history = History::default();
         let gathered =
             FakeCluster::new(3, &[]).epoch(|number, now, timeout| history.plan(number, now, timeout));

@@ -14,13 +14,14 @@ pub(crate) struct ShortNames {
 }
 
 impl ShortNames {
-    /// Finds the suffix that all `peers` share. Leave out peer IDs that stand in for unknown names.
+    /// Shortens the names in `peers` by the suffix that they all share. Callers must leave out peers whose
+    /// name is unknown, instead of passing their IDs.
     pub(crate) fn of<S: AsRef<str>>(peers: impl IntoIterator<Item = S>) -> Self {
         Self::of_groups([peers])
     }
 
-    /// Finds a suffix for each group. If two peers would then look alike, only the suffix that all groups
-    /// share is dropped.
+    /// Shortens the names in each group by that group's shared suffix. If two peers would then look alike,
+    /// only the suffix that all groups share is dropped.
     pub(crate) fn of_groups<S: AsRef<str>, G: IntoIterator<Item = S>>(
         groups: impl IntoIterator<Item = G>,
     ) -> Self {
@@ -83,8 +84,8 @@ impl ShortNames {
     }
 }
 
-/// Limits a name that is not a peer's to `max` characters. The middle is elided, because related names
-/// usually differ at the start or at the end.
+/// Shortens a name to `max` characters. For peer names, use [`ShortNames::fit`] instead. The middle is
+/// elided, because related names usually differ at the start or at the end.
 pub(crate) fn elided(name: &str, max: usize) -> String {
     elided_after(name, max / 2, max)
 }
@@ -99,7 +100,7 @@ fn elided_after(name: &str, head: usize, max: usize) -> String {
     name.chars().take(head).chain(['…']).chain(name.chars().skip(length - tail)).take(max).collect()
 }
 
-/// Maps each name to what remains without the longest dotted suffix that all `names` share.
+/// Maps each name to its short form, by removing the longest dotted suffix that all `names` share.
 fn without_shared_suffix(names: &[String]) -> BTreeMap<String, String> {
     let first = names.first().map_or("", String::as_str);
     let suffix_bytes = first
@@ -145,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn suffix_per_group_unless_names_collide() {
+    fn group_suffix_is_dropped_unless_names_would_collide() {
         let hub = ["n0.hub.example", "n1.hub.example"];
         assert_eq!(ShortNames::of_groups([hub, ["e0.lyon.example", "e1.lyon.example"]]).get(hub[0]), "n0");
         let colliding = ShortNames::of_groups([hub, ["n1.lyon.example", "n2.lyon.example"]]);
@@ -153,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn fit_shortens_only_when_needed() {
+    fn names_are_shortened_only_if_too_long() {
         assert_eq!(fitted(PODS, 22), PODS);
         assert_eq!(fitted(PODS, 20), ["nats-1", "nats-10"]);
         assert_eq!(fitted(["production-nats-1", "production-nats-2"], 9), ["prod…ts-1", "prod…ts-2"]);
@@ -161,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn fit_keeps_peers_distinct() {
+    fn shortened_peer_names_stay_distinct() {
         for max in 0..45 {
             let [a, b] =
                 fitted(["production-europe-a-jetstream-server", "production-europe-b-jetstream-server"], max);
@@ -171,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn apply_keeps_commands_and_urls() {
+    fn names_in_commands_and_urls_are_not_shortened() {
         let ([one, ten], names) = (PODS, ShortNames::of(PODS));
         assert_eq!(
             names.apply(&format!("{one}: ({ten}), {one}'s, {ten}.")),
@@ -182,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn elided_counts_characters() {
+    fn length_limit_counts_characters_not_bytes() {
         assert_eq!([0, 1, 2, 5, 7].map(|max| elided("größe-1", max)), ["", "…", "g…", "gr…-1", "größe-1"]);
     }
 }

@@ -39,7 +39,7 @@ pub fn only_groups(step: &mut Step, names: &[String]) -> Result<(), UnknownGroup
     Ok(())
 }
 
-/// Returns the warnings of a view, once for each group that they seem to be about.
+/// Assigns each of the view's warnings to the groups that its text appears to refer to.
 pub(super) fn warnings_of(view: &ClusterView) -> Remarks {
     let mut remarks = Remarks::default();
     for text in &view.warnings {
@@ -50,8 +50,9 @@ pub(super) fn warnings_of(view: &ClusterView) -> Remarks {
     remarks
 }
 
-/// Returns the groups that a remark names; failing that, those of the server IDs in it; failing that, those
-/// of the peer names in it, which several groups may share. A remark about the whole system has none.
+/// Returns the groups that a warning or note refers to. Its text is searched for group names first, then for
+/// server IDs, and finally for peer names, which several groups may share. The result is empty for a remark
+/// about the whole system.
 fn groups_of<'a>(remark: &str, view: &'a ClusterView) -> BTreeSet<&'a Name> {
     let names = |before: &str, name: &Name| {
         let is_whole = |(at, name): (usize, &str)| {

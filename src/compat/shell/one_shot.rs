@@ -19,10 +19,11 @@ pub async fn observe(
         .map(|result| result.observation.into_observation())
 }
 
-/// Returns a result from the first epoch alone, if it can.
+/// A function that tries to produce the result from the first poll alone, so that further polls can be
+/// skipped.
 pub type Shortcut<T> = fn(&EpochData, &Settings) -> Option<T>;
 
-/// Does the same as [`observe`], unless `shortcut` has a result.
+/// Like [`observe`], but returns early if `shortcut` produces a result from the first poll.
 #[deprecated(since = "0.2.0", note = "use `observe`")]
 pub async fn observe_unless<T>(
     config: &ConnectConfig,

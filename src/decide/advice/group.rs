@@ -29,14 +29,14 @@ impl GroupCase<'_> {
         self.diagnosis.iter().any(|diagnosis| diagnosis.kind == Some(kind))
     }
 
-    /// Whether the group may never have been complete: it has had no leader since its servers started, and no
-    /// missing server is known.
+    /// Whether this may be a new group whose servers have not all started yet: it has had no leader since
+    /// startup, and no peer is known to be missing or to have JetStream disabled.
     fn may_never_have_been_complete(&self) -> bool {
         self.missing.is_empty() && self.off.is_empty() && self.is_diagnosed(DiagnosisKind::NeverHadLeader)
     }
 
-    /// Returns how to bring back the missing peers. `back` creates the advice for the peers that do not
-    /// respond. `fallback` is used in place of their names if those are unknown.
+    /// Returns the advice for bringing back the missing peers. `back` builds the text from the names of the
+    /// silent peers, or from `fallback` if their names are unknown.
     pub(super) fn bring_back(&self, fallback: &str, back: impl Fn(&str) -> String) -> Vec<Advice> {
         let off = join_some(self.off.iter().cloned());
         let restart = (!off.is_empty()).then(|| {
@@ -73,8 +73,9 @@ pub(super) fn with_partition_step(group: &GroupView, mut steps: Vec<Advice>) -> 
         members.map(|peer| &peer.cluster).collect()
     };
     let (theirs, ours) = (clusters(true), clusters(false));
-    // The cluster of a server that has never responded is unknown. Another cluster is then suspected only if
-    // several servers respond, because a single server is rarely a whole cluster.
+    // We don't know the cluster of a silent server that has never responded. In that case, suspect a
+    // partition between clusters only if several servers respond, because a single server is rarely a whole
+    // cluster.
     let is_unknown = theirs.iter().any(|cluster| cluster.is_empty());
     let (place, step) = match (theirs.is_disjoint(&ours), is_unknown) {
         (true, false) => {

@@ -54,8 +54,8 @@ fn on_any_version(check_result: &CheckResult, context: AdviceContext<'_>) -> Vec
     };
     match (&check_result.attribution, peer) {
         (Some(attribution), Some(_)) => return supercluster::for_peer(attribution, &name),
-        // If the silent peers may have a quorum, the watcher's own side is more likely to be cut off, so the
-        // other clusters are not blamed first.
+        // Start with the advice about the unreachable clusters, unless their peers may have a quorum. In that
+        // case, the watcher's own side is more likely to be the one that is cut off.
         (Some(attribution), None) if !may_work_elsewhere(context.group) => {
             return [supercluster::for_clusters(attribution.names()), by_cause()].concat();
         }

@@ -98,8 +98,8 @@ pub(super) fn for_full_memory(name: &str) -> Vec<Advice> {
     ]
 }
 
-/// Returns the advice for a group that has worked before and elects no leader although a quorum responds;
-/// `None` for any other.
+/// Returns the advice for a stuck election: the group has worked before and a quorum responds, but no leader
+/// is elected. Returns `None` in any other case.
 pub(super) fn for_stuck_election(
     cause: CauseKind,
     group: &GroupView,

@@ -49,7 +49,7 @@ fn names_are_shell_quoted() {
 }
 
 #[test]
-fn removal_only_for_dead_or_retired_peer() {
+fn removal_is_advised_only_for_dead_or_retired_peer() {
     use CauseKind as Kind;
     for cause in [
         Kind::Stopping,
@@ -84,7 +84,7 @@ fn removal_only_for_dead_or_retired_peer() {
 }
 
 #[test]
-fn removal_states_condition_and_cost() {
+fn removal_advice_includes_condition_and_cost() {
     for (cause, condition) in [(CauseKind::Ghost, "if you scaled down"), (CauseKind::DamagedId, "if ")] {
         let advice = for_peer(cause, &case());
         let removal = advice.iter().find(|advice| advice.command.is_some()).expect("a removal");
@@ -119,14 +119,14 @@ fn responding_peer_gets_network_advice() {
 }
 
 #[test]
-fn restoring_server_is_not_blamed_on_network() {
+fn advice_mentions_stream_restore_before_network_check() {
     let advice = for_peer(CauseKind::CrashedOrUnreachable, &case());
     let (before, _) = advice.iter().find_map(|step| step.action.split_once("check the network")).unwrap();
     assert!(before.contains("wait while its log shows `Starting restore`"), "{advice:?}");
 }
 
 #[test]
-fn unnamed_peer_is_not_started_by_id() {
+fn start_advice_does_not_use_peer_id_as_server_name() {
     for cause in [CauseKind::DownBeforeTerm, CauseKind::Crashed] {
         let advice = for_peer(cause, &PeerCase { name: None, ..case() });
         assert!(advice[0].action.starts_with("start the missing server under"), "{cause:?}");
@@ -156,7 +156,7 @@ fn commands_include_connection_flags() {
 }
 
 #[test]
-fn leaderless_group_advice_by_cause() {
+fn advice_for_leaderless_group_depends_on_cause() {
     let text = |cause, kind: Option<DiagnosisKind>| {
         let diagnosis = kind.map(diagnosed).unwrap_or_default();
         let case = GroupCase { diagnosis: &diagnosis, ..GroupCase::default() };
@@ -180,7 +180,7 @@ fn leaderless_group_advice_by_cause() {
 /// Restarting a removed server can delete its streams, so the advice is to copy its store or follow the
 /// rejoin procedure.
 #[test]
-fn removed_peer_with_jetstream_disabled() {
+fn removed_peer_gets_advice_that_protects_its_streams() {
     let (missing, off) = (vec!["s2".to_owned()], vec!["s3".to_owned()]);
     for cause in [CauseKind::TooFewMembers, CauseKind::RemovalNotAgreed] {
         let case = GroupCase { missing: missing.clone(), off: off.clone(), ..GroupCase::default() };

@@ -12,12 +12,12 @@ use crate::decide::check::CheckResult;
 use crate::decide::check::attribution::Attribution;
 use crate::observe::view::History;
 
-/// A new attribution is published once it has lasted this long. The servers of a cluster return a few polls
-/// apart, and a bystander just after the silent host, so an immediate update would blame a peer that is about
-/// to recover.
+/// How long a change of attribution must last before it is published. The servers of a cluster recover a few
+/// polls apart, as do a failed host and the peers that it cut off. An immediate update would blame a peer
+/// that is about to recover.
 const SETTLED_MIN: Duration = Duration::from_secs(5);
 
-/// What the last event of an alert about a peer attributed the outage to.
+/// The root cause that was published in the last event of a peer's alert.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct AnnouncedAttribution {
     pub(super) announced: Option<Attribution>,

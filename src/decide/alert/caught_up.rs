@@ -28,15 +28,15 @@ pub(crate) enum ReplicaProgress {
 }
 
 impl Alert {
-    /// Returns when the alert was resolved, if the peer's replicas had not caught up by then.
+    /// Returns the time at which the alert was resolved, if the peer's replicas had not caught up by then.
     pub(crate) fn recovered_at(&self) -> Option<Stamp> {
         self.awaits_replicas.then_some(self.last_event_at)
     }
 }
 
 impl AlertTable {
-    /// Marks the alerts that recovered in these transitions while their peer's replicas are still catching
-    /// up.
+    /// Marks each alert that these transitions resolve as waiting for a catch-up, if its peer's replicas are
+    /// still behind.
     pub(crate) fn await_replicas(
         &mut self,
         transitions: &[Transition],

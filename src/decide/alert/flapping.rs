@@ -19,13 +19,14 @@ use crate::observe::view::{GroupView, History};
 const HEALTHY_MIN: Duration = Duration::from_secs(30);
 
 impl Alert {
-    /// Whether the alert pages (or did, if resolved): it is critical and not part of a lost quorum's
-    /// incident.
+    /// Whether the alert pages separately: it is critical, and is not covered by the page for a lost quorum.
+    /// For a resolved alert, whether it did so while it was open.
     pub(super) fn has_own_page(&self) -> bool {
         self.severity() == Severity::Critical && self.quorum_incident().is_none()
     }
 
-    /// Returns when the peer or group became healthy, if the resolution was delayed because of flapping.
+    /// Returns the time at which the peer or group became healthy, if the resolution was delayed because of
+    /// flapping.
     pub(crate) fn settled_since(&self) -> Option<Stamp> {
         self.healthy_since.filter(|_| !self.is_open() && self.has_settled(self.last_event_at))
     }

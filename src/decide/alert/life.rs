@@ -27,7 +27,7 @@ enum EventTrigger {
 }
 
 /// The marker in `announced_causes` for a peer that is running between two crashes. It cannot be confused
-/// with a fault, because every fault has a basis.
+/// with a fault's entry, whose `Grounds` is never `None`.
 const RUNS_AGAIN: (Option<Grounds>, Option<CauseKind>) = (None, Some(CauseKind::Restarted));
 
 impl Alert {
@@ -110,8 +110,8 @@ impl Alert {
             Verdict::Clear if result.lacks_quorum && result.peer.is_some() && self.has_own_page() => None,
             Verdict::Clear if result.is_flapping && !self.has_settled(now) => None,
             Verdict::Clear | Verdict::Gone => {
-                // Only a flapping alert dates its recovery back. Any other alert stayed open because evidence
-                // was missing, so its outage counts until now.
+                // For a flapping alert, the outage ended at `healthy_since`. Any other alert stayed open
+                // because evidence was missing, so its outage counts until now.
                 self.healthy_since.take_if(|_| !result.is_flapping);
                 self.resolve(verdict)
             }
@@ -164,7 +164,8 @@ impl Alert {
 
     fn suspect(&mut self, result: &CheckResult, now: Stamp) -> Option<Reason> {
         if self.is_open() {
-            // A crash loop holds the alert open, but its last event must not call a running server offline.
+            // During a crash loop, the alert stays open while the server is up. Publish one update, so that
+            // the latest event no longer says that the server is offline.
             let needs_update = result.probable_cause == Some(ProbableCause::CrashLoop) && !self.runs_again();
             return needs_update.then(|| {
                 self.announced_causes = vec![RUNS_AGAIN];
@@ -220,8 +221,9 @@ impl Alert {
             Some(CauseKind::ElectionUnderWay) => None,
             None | Some(CauseKind::Unknown) => Some(EventTrigger::Unexplained),
             _ if announced.iter().all(|(_, earlier)| *earlier != cause) => Some(EventTrigger::OtherCause),
-            // Only the basis has changed. That needs an event if the servers now flag the peer themselves,
-            // but not if their flag disappears or a leader merely notices its lost quorum.
+            // The cause is unchanged, but the fault has switched between "observed" and "reported". Publish
+            // that only if the servers have started to flag a peer as offline, not if the flag disappears or
+            // a leader notices its lost quorum.
             _ => (grounds == Some(Grounds::Reported) && finding.peer.is_some())
                 .then_some(EventTrigger::NowReported),
         }

@@ -131,9 +131,10 @@ impl GroupShares {
         order.into_iter().map(|(_, index)| index).collect()
     }
 
-    /// Chooses the alert to evict from a full table to make room for an alert about `group`, if any. It
-    /// belongs to the group with the most alerts, or to the newest such group. Resolved alerts are evicted
-    /// first. A critical alert is evicted only if the new alert is `critical` and so are all others.
+    /// Chooses an alert to evict from the full table, to make room for a new alert about `group`. The victim
+    /// comes from the group with the most alerts (the newest group if there is a tie), and resolved alerts go
+    /// first. A critical alert is evicted only for another `critical` one, and only if the table holds
+    /// nothing less severe.
     pub(super) fn displaced(
         &mut self,
         group: &Name,

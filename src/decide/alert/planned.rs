@@ -131,7 +131,8 @@ impl AlertTable {
 }
 
 fn headline(state: PlannedStop, stop: &AnnouncedStop<'_>, check_result: &CheckResult) -> String {
-    // A server that responds again, or is overdue, may be offline for another reason by now.
+    // If the server responds again or its grace period has expired, the announced stop may no longer be the
+    // reason why it is offline.
     let has_other_cause = check_result.cause().is_some_and(|cause| match state {
         _ if cause == CauseKind::Stopping => false,
         PlannedStop::Overdue(_) => true,
@@ -190,9 +191,9 @@ impl AnnouncedStop<'_> {
         // epochs, because the peer list and the routes are not read at the same moment.
         let is_unflagged = self.peer.row.as_ref().is_some_and(|row| !row.offline)
             && self.planned.is_none_or(|alert| alert.grounds != Some(Grounds::Reported));
-        // A restart is proven by a new server ID, because the time of a response that another watcher
-        // received is only approximate. While the peer is still flagged, the first ID that we see may belong
-        // to the process in lame duck mode, so the ID must have changed.
+        // Detect a restart by a new server ID, because response times inherited from another watcher are only
+        // approximate. While the peer is flagged offline, we must have seen the ID change, because the first
+        // ID that we see may still be the old process in lame duck mode.
         let new_run = if self.peer.symptoms.flagged {
             self.history.restarted_at(self.group, self.peer.id)
         } else {

@@ -20,8 +20,8 @@ const OUTLASTS_MIN: Duration = Duration::from_secs(10);
 /// A peer pages separately if it is still not known to be healthy this long after the quorum has returned.
 const OUTLASTS_MAX: Duration = Duration::from_secs(60);
 
-/// The kinds of evidence that a peer is absent. A peer that still responds is not folded into a lost quorum,
-/// because its own page names its specific fault.
+/// The kinds of evidence that a peer is absent. Only absent peers are covered by the page for a lost quorum.
+/// A peer that still responds pages separately, so that its specific fault is named.
 const ABSENCE: [Witness; 4] = [Witness::Silence, Witness::Flag, Witness::Announced, Witness::Hearsay];
 
 /// How an alert relates to a lost quorum. When two watchers' states are merged, the variant that is declared
@@ -30,7 +30,8 @@ const ABSENCE: [Witness; 4] = [Witness::Silence, Witness::Flag, Witness::Announc
 pub(super) enum QuorumRelation {
     /// The alert is not firing as critical.
     Unpaged,
-    /// The alert is part of the lost quorum with this incident ID, which was last seen open at this time.
+    /// The alert is covered by the page for a lost quorum. The fields are the ID of that incident, and the
+    /// time at which it was last seen open.
     PartOf(String, Stamp),
     /// The alert has paged separately.
     Paged,

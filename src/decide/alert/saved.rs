@@ -20,7 +20,8 @@ const MERGED_MAX: usize = 8;
 const SAVED_SEQ_MAX: u64 = 1 << 48;
 /// The longest valid incident ID.
 const INCIDENT_MAX: usize = 64;
-/// How long after its last event an alert of an unknown check is kept for other watchers: one day.
+/// How long an alert of a check that this version doesn't know is kept for newer watchers: one day after its
+/// last event.
 const UNKNOWN_KEPT_NS: u64 = 86_400 * 1_000_000_000;
 
 /// One alert as it is saved and sent to other watchers. Times are nanoseconds since 1970.
@@ -92,7 +93,7 @@ pub enum InvalidAlert {
     /// An incident ID is invalid.
     #[error("its incident ID is invalid")]
     Incident,
-    /// A list is longer than an alert can have.
+    /// One of the alert's lists exceeds its maximum length.
     #[error("it has a list that is too long")]
     TooLong,
     /// The alert has had no event, so no subscriber can know of it.
@@ -294,11 +295,10 @@ impl Alert {
             (self.healthy_since, other.healthy_since) = (None, None);
         }
         if self.incident == other.incident {
-            // Both watchers published events of the same incident, and no event ID may ever be used twice.
-            // The state with more events is the newer one. But if the alert is open for any subscriber, it
-            // stays open for all, and only evidence from the servers resolves it. Subscribers on the other
-            // side of a partition may have missed a resolution that has a higher number than their last
-            // event.
+            // Both watchers published events of the same incident. Continue from the higher sequence number,
+            // so that no event ID is reused. If either watcher has the alert open, keep it open until the
+            // servers show a recovery, because that watcher's subscribers may have missed the other's
+            // resolution.
             let flaps = self.flaps.max(other.flaps);
             let sequence = self.sequence.max(other.sequence);
             let agrees =
@@ -325,7 +325,8 @@ impl Alert {
     fn record_merged(&mut self, id: String) {
         if id != self.incident && self.merged.len() < MERGED_MAX && !self.merged.contains(&id) {
             self.merged.push(id);
-            // The newly merged incident still needs a resolution, so the next one must get a new event ID.
+            // The newly merged incident still needs a resolution, so this alert's next resolution must get a
+            // new event ID.
             self.resolution_published = false;
         }
     }

@@ -64,7 +64,7 @@ fn merge_never_reuses_sequence_number() {
 }
 
 #[test]
-fn merge_ignores_other_resolved_incident() {
+fn merging_a_different_resolved_incident_keeps_alert_firing() {
     check_merge(Some(alert("A", 1, "firing")), alert("B", 2, "resolved"), ("A", 1, State::Firing, &[]));
 }
 
@@ -115,7 +115,7 @@ fn step(
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn fake_group_flood_does_not_delay_alert() {
+fn flood_of_fake_groups_does_not_delay_real_alert() {
     let (mut table, mut now) = (AlertTable::default(), Stamp::new(0, 0));
     let mut open = BTreeSet::new();
     let mut step = |table: &mut AlertTable, findings: &[Finding]| {

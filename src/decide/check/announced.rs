@@ -63,7 +63,7 @@ fn knows_less(peer: &PeerView, kind: CauseKind, now: Stamp) -> bool {
     peer.last_heard.is_none() || was_blind || peer.is_coming_back(now)
 }
 
-/// Whether a cause is of a kind that a watcher with less evidence would guess.
+/// Whether this cause may be only a guess by a watcher that missed part of the evidence.
 fn is_guess(kind: CauseKind) -> bool {
     matches!(
         kind,

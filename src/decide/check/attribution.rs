@@ -14,16 +14,16 @@ pub(crate) enum Attribution {
     /// No server of the peer's own cluster responds.
     #[serde(rename = "own_cluster")]
     OwnCluster(Name),
-    /// No server of these clusters responds. They are missing from a lost quorum, or probably include a peer
-    /// whose cluster is unknown.
+    /// No server of these clusters responds. This explains either a lost quorum, or an offline peer whose
+    /// cluster is unknown but is probably one of them.
     #[serde(rename = "clusters")]
     Clusters(Vec<Name>),
     /// The peer's cluster is running, but all of it is cut off from the cluster of the leader or of the
     /// watcher.
     #[serde(rename = "link")]
     Link { cluster: Name, from: Name },
-    /// The peer is running, but a gateway connection that it depends on probably leads to one of these
-    /// servers.
+    /// The peer is running, but is probably cut off because its traffic uses a gateway connection to one of
+    /// these silent servers.
     #[serde(rename = "silent_hosts")]
     SilentHosts(Vec<Name>),
 }

@@ -33,7 +33,7 @@ pub(crate) struct CheckResult {
     pub(crate) missing_gateways: Vec<[Name; 2]>,
     /// Set if the peer announced its stop, and a grace period is configured.
     pub(crate) stop: Option<PlannedStop>,
-    /// Whether there is evidence that nothing critical is left, although a lesser fault may be.
+    /// Whether the evidence shows that the fault is no longer critical. It may still deserve a warning.
     pub(crate) rules_out_critical: bool,
     /// Whether the alert paged again soon after resolving, so that its next resolution is delayed.
     pub(crate) is_flapping: bool,
@@ -120,8 +120,8 @@ impl DerefMut for CheckResult {
     }
 }
 
-/// The check results behind the findings of an epoch. Nearly all findings are clear and have no alert, and
-/// these are left out.
+/// The check results behind the findings of an epoch. Healthy findings without an alert, which are the vast
+/// majority, have no entry.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CheckResults(BTreeMap<(Name, &'static str, Option<PeerId>), CheckResult>);
 

@@ -17,8 +17,8 @@ pub(super) fn has_announced_stop(peer: &PeerView) -> bool {
     peer.symptoms.announced.is_some() || peer.symptoms.flag_announced
 }
 
-/// Whether the leader is out of contact with the peer, or at least has not heard from it since it went
-/// silent.
+/// Whether the leader has lost contact with the peer, or has received nothing since the peer stopped
+/// responding to us.
 pub(super) fn is_lost_to_leader(peer: &PeerView) -> bool {
     match peer.contact {
         Contact::Away(_) => true,
@@ -75,8 +75,9 @@ pub(super) fn is_cut_off_from_leader(group: &GroupView, cluster: &Name) -> bool 
         && holds_for_all_peers(group, cluster, is_lost_to_leader)
 }
 
-/// Returns the clusters that are known only from gateway connections, if there are enough peers that could be
-/// in them. This is all that a command or a watcher can know if it starts during the outage.
+/// Returns the clusters that appear in gateway connections but have no known peer, provided that the group
+/// has enough peers whose cluster is unknown. A command or watcher that starts while a cluster is down has no
+/// other way to learn its name.
 pub(super) fn known_only_from_gateways<'a>(
     group: &GroupView,
     context: &Context<'a>,

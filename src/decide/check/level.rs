@@ -46,8 +46,8 @@ pub(super) fn compare(
     fault(result, kind, words, because)
 }
 
-/// Returns the finding for a case without data. An open alert stays as it is, except that an alert about a
-/// removed peer resolves. If no alert is open, there is no finding.
+/// Returns the result for a check that has no data in this epoch; `None` if no alert is open. The verdict is
+/// `Unknown`, which leaves the alert unchanged, or `Gone` if the peer was removed.
 pub(super) fn without_data(
     check: &Check,
     group: &GroupView,

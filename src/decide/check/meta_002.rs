@@ -31,8 +31,8 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
         group.heard && streak.epochs >= STANDING_EPOCHS_MIN && streak.duration() > DISAGREEMENT_MIN
     });
     let mut result = CheckResult::new(check, group, None, Verdict::Unknown);
-    // If only a minority responds, it may be one side of the disagreement. That does not resolve an open
-    // alert.
+    // Agreement among a minority of the peers doesn't resolve an open alert, because the silent peers may
+    // still follow another leader.
     let is_one_side = group.quorum_gone() && context.is_open(&result);
     let agreed = group.authority.is_some() && disagreement.is_none() && !is_one_side;
     result.verdict = match (lasting, agreed) {

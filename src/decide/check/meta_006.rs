@@ -46,17 +46,17 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     let settles = group.claimed.is_some_and(|claim| claim.duration() < settles_within);
     let leaderless =
         group.leaderless.filter(|streak| streak.duration() >= LEADERLESS_MIN && !group.followed && !settles);
-    // The peers follow a leader that we cannot reach. Voters abandon a lost leader within an election
-    // timeout, but observers of a hub never do. Only the followers know whether they still hear from it, so
-    // this is just a suspicion.
+    // The peers follow a leader that we cannot reach. It may be dead, because leaf nodes that observe a hub's
+    // group never abandon a lost leader, as voters do. Only the followers know whether they still hear from
+    // it, so the verdict is `Suspect`.
     let hidden = group.leaderless.filter(|streak| {
         streak.duration() >= LEADERLESS_MIN && group.followed && group.unreadable_leader.is_none()
     });
     let leader = group.silent_leader.and_then(|id| group.peer(id));
     let hidden =
         hidden.filter(|_| !leader.is_some_and(|leader| is_behind_a_catch_up(group, leader, context)));
-    // A leader that was just elected has not heard from all its peers yet, so a shortage must last for a
-    // while to count. A leader that is the only peer has no others to hear from.
+    // A leader that was just elected has not heard from all its peers yet, so having too few peers online is
+    // a fault only if it persists. A leader that is the only peer has no others to hear from.
     let alone = group.size == Some(1);
     let short = group.short.filter(|streak| alone || (lasts(*streak) && streak.duration() >= SHORT_MIN));
     // If conflicting peer lists arrive under the leader's name, trust the quorum that follows the leader
@@ -65,7 +65,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     // Use the same count of online peers that alerts show, which includes the findings of META_001.
     let online = super::impact_of(group, results.iter().map(|it| &it.finding)).online;
     let enough = online.zip(group.quorum).is_some_and(|(online, quorum)| online >= quorum);
-    // A leader whose list cannot be counted still leads if a quorum follows it.
+    // If the number of online peers is unknown, it is enough that a quorum follows the leader.
     let can_work = group.led && (enough || group.online.is_none());
     let mut result = CheckResult::new(check, group, None, Verdict::Unknown);
     let can_work = can_work && !(needs_old_contacts(group) && context.is_open(&result));
@@ -118,9 +118,9 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     results.push(result.with(verdict));
 }
 
-/// Returns when the quorum was lost, if the routes to so many peers have closed that no majority is left. No
-/// election can succeed then, so the alert need not wait for one. Even if only our side is cut off, its
-/// clients have no JetStream.
+/// Returns the time at which the quorum was lost, if the routes to so many peers have closed that no majority
+/// is left. No election can succeed then, so the alert need not wait for one. Even if only our side is cut
+/// off, its clients have no JetStream.
 fn disconnected_since(group: &GroupView, context: &Context<'_>) -> Option<Stamp> {
     let (size, quorum) = group.size.zip(group.quorum).filter(|_| group.quorum_gone())?;
     let members = || group.peers.iter().filter(|peer| peer.member);
@@ -142,8 +142,8 @@ fn answering(group: &GroupView) -> String {
     format!("{} of {size} peers responding", group.answering)
 }
 
-/// Returns when the quorum was lost, if META_001 reports so many peers offline that no majority is left.
-/// META_006 must not fire later than their alerts, or each of them would page separately.
+/// Returns the time at which the quorum was lost, if META_001 reports so many peers offline that no majority
+/// is left. META_006 must not fire later than their alerts, or each of them would page separately.
 fn outnumbered_since(group: &GroupView, results: &[CheckResult], context: &Context<'_>) -> Option<Stamp> {
     let broken = unable_to_write(group, context);
     let is_short = |quorum: u64| group.quorum_gone() || group.answering < quorum + broken.len() as u64;
@@ -203,8 +203,9 @@ fn as_seen_from_our_server(
     cause
 }
 
-/// Reports a lost quorum early, for a `check` whose deadline is too short to wait for an election. The group
-/// must have had no leader for `least`, and too few responding peers to elect one.
+/// Reports a lost quorum early, when the deadline of `metawatch check` is too short to wait for an election.
+/// The group must have been leaderless for the duration `least`, with too few responding peers to elect a
+/// leader.
 pub(crate) fn conclude_early(
     finding: &Finding,
     group: &GroupView,
@@ -226,8 +227,9 @@ pub(crate) fn conclude_early(
     Some(check_result.since(Some(streak.since)))
 }
 
-/// Whether the quorum depends on silent peers that the leader has not heard from recently either, or has no
-/// route to. A leader lists them as `current` for 10 s, which is no evidence that a lost quorum is back.
+/// Whether the group reaches its quorum only by counting stale peers: silent ones that the leader has no
+/// route to or has not heard from recently. The leader lists such peers as `current` for 10 s, so they don't
+/// prove that a lost quorum is back.
 fn needs_old_contacts(group: &GroupView) -> bool {
     let is_old = |peer: &&PeerView| {
         let ago = peer.row.as_ref().and_then(Row::last_contact);

@@ -33,7 +33,8 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
         return;
     }
     let Some(shrunk) = &group.shrunk else {
-        // Showing that no peer has left takes a complete peer list and an earlier list to compare it with.
+        // To confirm that no peer was removed, we need a complete peer list and an earlier list to compare it
+        // with.
         let is_known = group.had_list && group.authority.as_ref().is_some_and(|authority| authority.complete);
         results.extend(if is_known { Some(result) } else { without_data(check, group, None, context) });
         return;

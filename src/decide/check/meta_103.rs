@@ -1,6 +1,6 @@
-//! META_103: servers of a meta group restart repeatedly without an announcement. Each restart may be over
-//! before META_001 can count a silence. The alert is about the group, because a loop may hit whoever leads.
-//! This check is specific to metawatch.
+//! META_103: servers of a meta group restart repeatedly without an announcement. Each restart may be too
+//! quick for META_001 to notice. The alert is about the group, because the crashes may move from one leader
+//! to the next. This check is specific to metawatch.
 
 use std::collections::BTreeSet;
 

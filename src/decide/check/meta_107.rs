@@ -17,8 +17,8 @@ use crate::observe::view::{Answer, GroupView};
 
 /// How many assets the evidence names.
 const NAMED_MAX: usize = 5;
-/// How long a write error must last. It never clears by itself, but the delay lets a server whose whole disk
-/// has failed get a single alert, from META_001.
+/// How long a write error must last before it is reported. Such an error never clears by itself, but if the
+/// whole disk has failed, the delay lets META_001 report it first, so that there is only one alert.
 const WRITE_ERROR_AFTER: Duration = Duration::from_secs(5);
 
 pub(super) const CHECK: Check = Check {

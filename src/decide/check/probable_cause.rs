@@ -66,8 +66,8 @@ pub(crate) enum ProbableCause {
 }
 
 impl ProbableCause {
-    /// The name of the META_001 rule and the runbook section for a peer that cannot write, for which there is
-    /// no public `CauseKind`.
+    /// The name of both the META_001 rule and the runbook section for a peer that cannot write. No public
+    /// `CauseKind` provides this name.
     pub(crate) const CANNOT_WRITE: &str = "cannot_write";
 
     /// Returns the cause that events carry.
@@ -106,8 +106,8 @@ impl ProbableCause {
         if self == Self::CannotWrite { Self::CANNOT_WRITE.to_owned() } else { self.kind().to_string() }
     }
 
-    /// Returns the probable cause of an offline peer of which only the public cause is known, as from another
-    /// watcher.
+    /// Infers the detailed cause for an offline peer from its public cause, such as one that another watcher
+    /// published.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the other kinds have one meaning")]
     pub(crate) fn of_reported(kind: CauseKind, peer: &PeerView) -> Self {
         match kind {

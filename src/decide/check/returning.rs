@@ -9,8 +9,8 @@ use super::Context;
 use crate::base::rules::{CATCH_UP_DELAY_MAX, CATCH_UP_MAX};
 use crate::observe::view::{GroupView, MESH_MAX, PeerView};
 
-/// Whether the peer first responded after a restart within this time, or has reconnected but not responded
-/// yet.
+/// Whether the peer has recently come back: its first response after a restart is within the given time, or
+/// it has reconnected but not responded yet.
 pub(super) fn has_returned(
     group: &GroupView,
     peer: &PeerView,
@@ -18,8 +18,8 @@ pub(super) fn has_returned(
     context: &Context<'_>,
 ) -> bool {
     let shown = &peer.symptoms;
-    // A quick restart may finish before its closed routes are noticed. It still shows, because the new routes
-    // clear the `offline` flag that the stop had set.
+    // A quick restart may finish before its closed routes are noticed. We can still detect the restart,
+    // because the new routes clear the `offline` flag that the stop had set.
     let is_unflagged = shown.announced.is_some() && !shown.flagged && shown.routes_held;
     (shown.routes_closed && shown.disconnected_epochs == 0)
         || is_unflagged

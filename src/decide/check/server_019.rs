@@ -85,9 +85,9 @@ fn judge(
     Some(measured)
 }
 
-/// Whether streams with `max_bytes` explain a usage above `warning` percent, which is harmless because they
-/// stop growing at their reservation. Unlimited streams become visible only as usage beyond the reservations,
-/// which is tolerated up to half of the unreserved space.
+/// Whether a usage above `warning` percent is harmless, because it comes from streams with `max_bytes`, which
+/// stop growing. Any usage beyond their reservations comes from unlimited streams, and may fill up to half of
+/// the unreserved space.
 fn is_bounded(usage: &Usage, limit: u64, warning: u64) -> bool {
     let (Some(stored), Some(reserved)) = (usage.storage.get(), usage.reserved_storage.get()) else {
         return false;

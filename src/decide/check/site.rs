@@ -7,7 +7,7 @@ use super::clusters;
 use crate::base::name::Name;
 use crate::observe::view::{GroupView, PeerView};
 
-/// The most peers that are named, to bound the reply on `<prefix>.alerts`.
+/// The maximum number of peers to list, which limits the size of the reply on `<prefix>.alerts`.
 const PEERS_MAX: usize = 32;
 
 /// The servers of a meta group. Watchers send this to commands, which cannot see a group that is unreachable.
@@ -36,7 +36,7 @@ impl Site {
         }
     }
 
-    /// Returns `cluster hub`, or the name of the group if only a saved alert is known of it.
+    /// Returns a label such as `cluster hub`, or `meta group NAME` if the group's clusters are unknown.
     fn label(&self, group: &Name) -> String {
         clusters::describe(&self.clusters).unwrap_or_else(|| format!("meta group {group}"))
     }

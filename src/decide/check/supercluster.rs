@@ -21,7 +21,8 @@ struct Explanation {
     because: Vec<String>,
 }
 
-/// Attributes the problems of one group, and marks its results if their impact may be only local.
+/// Sets the root cause on each of a group's problems, and marks the results if offline peers may still serve
+/// the clients of their own cluster.
 pub(super) fn attribute(results: &mut [CheckResult], group: &GroupView, context: &Context<'_>) {
     let mut is_impact_local = false;
     for result in results.iter_mut().filter(|result| result.verdict.is_bad()) {

@@ -22,7 +22,7 @@ pub(crate) fn silent(group: &GroupView) -> impl Iterator<Item = &PeerView> {
     group.peers.iter().filter(|peer| peer.member && peer.answer == Answer::None)
 }
 
-/// Whether enough silent peers for a quorum may still run, on the other side of a partition.
+/// Whether the silent peers could have a quorum of their own on the other side of a partition.
 pub(crate) fn may_work_elsewhere(group: &GroupView) -> bool {
     let may_run = silent(group).filter(|peer| !peer.is_known_to_be_down()).count() as u64;
     group.quorum_gone() && group.quorum.is_some_and(|quorum| may_run >= quorum)
@@ -48,13 +48,15 @@ pub(crate) fn our_side(group: &GroupView) -> Option<String> {
 pub(crate) fn absentees(group: &GroupView, lost: &[Name]) -> Option<String> {
     let known = clusters::all(group);
     let whole: BTreeSet<&Name> = clusters::silent(group).into_iter().chain(lost).collect();
-    // A cluster that has never responded stands for the peers whose cluster is unknown.
+    // If an unreachable cluster has no known peers, assume that it contains the peers whose cluster is
+    // unknown.
     let covers_unplaced = whole.iter().any(|cluster| !known.contains(cluster));
     let is_covered =
         |peer: &PeerView| whole.contains(&peer.cluster) || (covers_unplaced && peer.cluster.is_empty());
     let missing = |is_down: bool| {
         let peers = names(silent(group).filter(|it| !is_covered(it) && it.is_known_to_be_down() == is_down));
-        // Closed gateway connections don't show whether the servers behind them are down.
+        // Call the clusters in `lost` "unreachable" instead of "down", because closed gateway connections
+        // don't prove that their servers have stopped.
         let clusters = clusters::describe(whole.iter().copied().filter(|it| lost.contains(it) != is_down));
         peers.into_iter().chain(clusters).reduce(|peers, clusters| format!("{peers} and {clusters}"))
     };
@@ -64,8 +66,9 @@ pub(crate) fn absentees(group: &GroupView, lost: &[Name]) -> Option<String> {
     down.into_iter().chain(unreachable).reduce(|down, unreachable| format!("{down}, {unreachable}"))
 }
 
-/// Returns the server that metawatch is connected to, if it receives nothing from a silent peer while other
-/// servers do. A busy peer would be slow for all servers, so the route between these two is probably down.
+/// Returns the server that metawatch is connected to, if its route to this silent peer is probably down. That
+/// is the case if our server receives nothing from the peer while other servers do; a busy peer would be slow
+/// for all of them.
 pub(super) fn disconnected_own_server<'a>(
     group: &'a GroupView,
     peer: &PeerView,

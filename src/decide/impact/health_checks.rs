@@ -20,7 +20,7 @@ const RETRY: Duration = Duration::from_secs(10);
 /// A server doesn't respond to polls during its health check, so it is checked less often if a check takes
 /// this long.
 const SLOW: Duration = Duration::from_secs(2);
-/// The most consecutive rounds that a server is skipped, which amounts to five minutes.
+/// The maximum number of consecutive rounds that skip a server, which amounts to five minutes.
 const SKIPPED_MAX: u32 = 14;
 
 /// An instruction to open a new connection and request these servers' health checks over it.
@@ -44,8 +44,8 @@ pub(crate) struct HealthResponse {
 pub(super) struct HealthRounds {
     /// When the next round is due; `None` before the first epoch.
     next: Option<Stamp>,
-    /// Set while a round is in flight, to the key of the first responding group. A connection failure is
-    /// recorded against that group.
+    /// While a round is in flight: the key of the group that a connection failure would be reported for,
+    /// which is the first responding group.
     in_flight: Option<Name>,
     /// The last result and the backoff of each server, by server ID.
     servers: BTreeMap<Name, ServerHealthState>,

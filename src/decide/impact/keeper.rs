@@ -18,14 +18,15 @@ use crate::observe::view::{Answer, ClusterView, GroupView};
 
 /// The shortest pause between two refreshes, unless a peer has returned.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
-/// After assets were created or deleted, the refresh interval is this long per replica on the server with the
-/// most replicas. Listing a replica costs a server up to 70 µs, so constant churn costs it 0.2 % of a core.
+/// The base refresh interval is this time multiplied by the highest replica count of any server. It applies
+/// after streams or consumers were created or deleted. Listing a replica costs a server up to 70 µs, so
+/// constant churn costs it 0.2 % of a core.
 const PAUSE_PER_REPLICA: Duration = Duration::from_millis(35);
-/// During a catch-up or a fault, refreshes are this many times as frequent as after a change of assets. They
-/// slow down as the stall or fault gets older.
+/// During a catch-up or a fault, the base refresh interval is divided by this factor. The interval grows
+/// again as the stall or fault gets older.
 const CATCH_UP_FACTOR: u32 = 10;
-/// While a new stream is still empty, refreshes that look for its first messages use this multiple of the
-/// interval for changed assets.
+/// While a new stream is empty, the inventory is refreshed to detect its first messages. The base refresh
+/// interval is multiplied by this factor for those refreshes.
 const EMPTY_FACTOR: u32 = 3;
 /// The refresh interval for server versions on which only an inventory reveals a write error. The interval
 /// for empty streams applies instead if it is longer.
@@ -66,7 +67,7 @@ pub(crate) struct InventoryKeeper {
     refreshing: bool,
     health_rounds: HealthRounds,
     task_health: TaskHealth,
-    /// The peers, by group, that are offline although they respond.
+    /// The peers that respond to us but count as offline, each with the key of its group.
     cut_off: BTreeSet<(Name, PeerId)>,
 }
 
@@ -106,8 +107,8 @@ impl InventoryKeeper {
         self.schedules.clear();
         self.task_health = TaskHealth::default();
         for Inventory { taken_ns, hosts, continuity, .. } in self.inventories.values_mut() {
-            // If the inventory is this old, the peers that were online at the time may have been assigned new
-            // replicas unnoticed.
+            // After two missed refreshes, mark the peers that were online at the last one as outdated. They
+            // may have been assigned new replicas since.
             let unwatched = between(*taken_ns, now.wall_ns()) > every * 2;
             for host in hosts.values_mut().filter(|host| unwatched && host.listed_ns == *taken_ns) {
                 (host.outdated, host.run, *continuity) = (true, None, Default::default());

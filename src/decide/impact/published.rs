@@ -10,9 +10,9 @@ use crate::base::stamp::Stamp;
 use crate::decide::alert::{Alert, AlertTable, Identity, State, Transition};
 use crate::decide::check::{self, Finding, Verdict};
 
-/// Until an alert is this old, it is updated by the first complete inventory, or by one that shows more
-/// unavailable streams. After that, only another peer's failure updates the impact, so that short-lived
-/// consumers don't cause repeated notifications.
+/// While an alert is younger than this, it gets an update when the first complete inventory arrives, or when
+/// more streams turn out to be unavailable. Later, only another peer's failure updates the impact, so that
+/// short-lived consumers don't cause repeated notifications.
 const YOUNG: Duration = Duration::from_secs(30);
 
 /// Whether the events of this check carry the impact.

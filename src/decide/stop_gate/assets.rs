@@ -118,8 +118,9 @@ struct RemainingReplicas<'a> {
     /// A restart repairs such a replica, and if there are several, one has to go first.
     is_a_repair: bool,
     /// Whether every stopping replica has a gap, while a complete replica and a voting quorum remain. Such a
-    /// stop is allowed so that the replicas can be rebuilt. This also holds if no replica stops and all are
-    /// voting, so that one stream's gaps don't block rebuilding a stream on other servers.
+    /// stop is allowed so that the replicas can be rebuilt. It is also true if the stop affects none of this
+    /// stream's replicas and they are all voting. Otherwise this stream's gaps would block the repair of
+    /// other streams.
     stops_only_replicas_with_gaps: bool,
     /// A stopping server that persistently has more messages than every remaining in-sync replica.
     fullest: Option<PeerId>,

@@ -38,7 +38,7 @@ const STATSZ_SETTLE: Duration = Duration::from_millis(150);
 /// The successive waits between requesting heartbeats and comparing route counters. nats-server 2.10 may
 /// delay a heartbeat by a second.
 const HEARTBEAT_WAITS_MS: [u64; 5] = [20, 150, 400, 700, 1_000];
-/// How often the last poll is repeated because it missed a server, or took too long.
+/// The maximum number of times that the final poll is repeated if it misses a server or takes too long.
 const REPEATS_MAX: usize = 2;
 
 /// The next request to carry out. The caller stores the replies in the value that the variant borrows.
@@ -109,7 +109,7 @@ pub(crate) struct Polls {
     routes: RouteEvidence,
     /// The domains whose routes are requested.
     domains: BTreeSet<Name>,
-    /// How long the next epoch waits at least for servers that missed the last one.
+    /// The minimum time that the next poll waits for servers that missed the previous poll.
     least: Duration,
     /// Whether the assets have been listed, so that only the final polls remain.
     is_closing: bool,
@@ -130,8 +130,8 @@ impl Polls {
         self.view = Some(view::merge(epoch, &mut self.history, &Rules::default()));
     }
 
-    /// Whether the poll may first switch to the server through which most others respond. That takes too long
-    /// for the final polls.
+    /// Whether the client may reconnect before this poll, to the server that can reach the most others. The
+    /// final polls have no time for that.
     pub(crate) fn may_change_server(&self) -> bool {
         !self.is_closing
     }
@@ -245,8 +245,9 @@ impl EvidenceCollector {
         })
     }
 
-    /// Queues a second poll if the first was inconclusive. A silent peer may only be far away, or unknown to
-    /// the leader. A peer that has announced its stop may be in lame duck mode, which its routes show.
+    /// Queues a second poll if the first was inconclusive. A silent peer may just need longer to reply, or be
+    /// unknown to the leader. If a silent peer has announced its stop, the second poll checks its routes to
+    /// see whether it is still in lame duck mode.
     fn poll_again(&mut self) -> Option<CollectorPhase> {
         let view = self.polls.view.as_ref()?;
         let groups = self.groups_of(view);
@@ -373,8 +374,8 @@ impl EvidenceCollector {
             self.has_polled_through = true;
             self.queued.push_back(QueuedRequest::PollThroughEach(unseen));
         } else if (misses_a_server || is_old) && self.repeats < REPEATS_MAX {
-            // A longer wait may find a slow server. It uses up all repeats, so that a dead server in another
-            // group delays the decision only once.
+            // If a server is missing, poll again with a longer timeout in case it is just slow. That poll
+            // uses up all repeats, so that a dead server in another group delays the decision only once.
             self.repeats += if misses_a_server { REPEATS_MAX } else { 1 };
             least = if misses_a_server { DISTANT } else { least };
         } else {

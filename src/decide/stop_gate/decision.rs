@@ -43,7 +43,8 @@ pub(crate) struct GateDecision {
     pub(crate) unknown: Vec<String>,
     /// The assets that would block or could not be evaluated, but that match `--ignore`.
     pub(crate) ignored: Vec<AssetQuorum>,
-    /// Whether servers are too old to show voters that hold no replica.
+    /// Whether Raft voters could not be counted, because the servers are too old to report voters that hold
+    /// no replica.
     pub(crate) voters_unchecked: bool,
     /// For `--any`: the servers that are not safe to stop.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -59,7 +60,8 @@ pub(crate) struct GateDecision {
     /// For `--any`: the note about unreachable meta groups, which an OK does not cover.
     #[serde(skip)]
     pub(crate) unchecked_groups: Option<String>,
-    /// Empty if a server was not found, so that the suggested names are printed in full.
+    /// The shortened server names for display. Empty if a server was not found, so that the suggested names
+    /// are printed in full.
     #[serde(skip)]
     pub(crate) short_names: ShortNames,
 }
@@ -200,8 +202,8 @@ impl GateDecision {
         self.checked.retain(|checked| self.not_checked.iter().all(|missing| missing.what != checked.what));
     }
 
-    /// Adds the decision about another meta group, or about another server that may be the one to stop. An
-    /// entry that both decisions list is kept once, so that the report does not repeat it.
+    /// Merges in the decision for another meta group or, with `--any`, for another server. Duplicate entries
+    /// are dropped.
     pub(super) fn merge(&mut self, other: Self) {
         fn extend<T, K: Ord>(list: &mut Vec<T>, more: Vec<T>, key: impl Fn(&T) -> K) {
             let mut known: BTreeSet<K> = list.iter().map(&key).collect();

@@ -68,7 +68,8 @@ impl GateEvidence {
             list.push(unreachable.description());
             decision.unchecked_groups = stop.any.then(|| unreachable.description());
         }
-        // A group that missed the first poll has not listed its streams.
+        // If a group responded only after the first poll, its streams were never listed, so it cannot be
+        // evaluated.
         let late = stop
             .groups(&self.last)
             .unwrap_or_default()
@@ -144,7 +145,8 @@ impl GroupStop<'_> {
         self.judge_routes(&mut decision);
         self.judge_watcher_alerts(&mut decision);
         self.quote_failed_health_checks(&mut decision);
-        // Voters that were not counted could only raise a quorum, so they cannot make a refusal wrong.
+        // Missing voter counts matter only if the stop would otherwise be allowed. Extra voters can only
+        // raise the quorum, so a refusal stands either way.
         if let Some(why) = assets.uncounted.as_ref().filter(|_| !decision.is_refused()) {
             decision.unknown.push(format!("cannot count the streams' Raft voters, because {why}"));
         }

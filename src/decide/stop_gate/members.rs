@@ -16,7 +16,8 @@ pub(super) fn members(group: &GroupView) -> impl Iterator<Item = &PeerView> {
     group.peers.iter().filter(|peer| peer.member)
 }
 
-/// Whether a peer that has not responded may only be far away: no leader shows that it is gone.
+/// Whether a silent peer may just need longer to reply, because no leader reports it as offline or out of
+/// contact.
 pub(super) fn may_miss_a_distant_peer(group: &GroupView) -> bool {
     let may_run = |peer: &PeerView| {
         peer.answer == Answer::None
@@ -36,8 +37,8 @@ pub(super) fn has_stopped_following(peer: &PeerView) -> bool {
     peer.row.as_ref().is_some_and(|row| row.active_ns > 0 && !keeps_up(row.active_ns, 0))
 }
 
-/// Whether a peer follows another server that claims to lead. A former leader whose disk has failed goes on
-/// claiming that, but nobody follows it.
+/// Whether some peer follows a competing leader. A claim to lead is not enough, because a former leader whose
+/// disk has failed keeps claiming leadership without any followers.
 fn is_disputed(group: &GroupView, leader: &Name) -> bool {
     let competitors = || group.claimants.iter().filter(|claimant| *claimant != leader);
     group.named_leaders.iter().any(|(member, named)| {

@@ -23,7 +23,8 @@ use crate::observe::wire::Statsz;
 pub(crate) struct RouteEvidence {
     /// The last `STATSZ` reply of each server, and when it was requested.
     reports: BTreeMap<Name, (Statsz, Stamp)>,
-    /// For a server and a peer: a time after which the server has received a message from that peer.
+    /// Maps a (server, peer) pair to a time. The server is known to have received a message from the peer
+    /// since then.
     received: BTreeMap<(Name, PeerId), Stamp>,
     /// The routes that were listed in two reports, so that their counters could be compared.
     compared: BTreeSet<(Name, PeerId)>,
@@ -37,7 +38,7 @@ pub(super) enum RouteState {
     /// Messages have passed in both directions since this time.
     Works(Stamp),
     Broken,
-    /// Other servers report their routes, but one of these two has not.
+    /// One of the two servers has not reported its routes, although other servers have.
     Unreported,
     /// No route counter covers this connection, and no poll went through either server.
     Unseen,

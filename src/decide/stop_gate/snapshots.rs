@@ -7,7 +7,7 @@ use crate::base::stamp::{Stamp, between};
 use crate::observe::asset_snapshot::{AssetKey, AssetSnapshot, RaftzSupport, TargetServer};
 use crate::observe::replication::{self, Change, JudgedAsset, ReplicaState};
 
-/// At most this many missing replicas get a follow-up request for the reason.
+/// The maximum number of missing replicas for which the server is asked why the replica is missing.
 const EXPLAINED_MAX: usize = 20;
 /// A stream up to this age may be a temporary one that its application is about to delete.
 const SHORT_LIVED_MAX: Duration = Duration::from_secs(600);

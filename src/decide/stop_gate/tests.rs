@@ -51,7 +51,7 @@ fn out_of_sync_replica_blocks_stop() {
 }
 
 #[test]
-fn any_flag_matches_per_server_results() {
+fn result_for_any_server_matches_per_server_results() {
     type Fault = fn(&mut FakeCluster);
     let faults: [(Fault, &[&str]); 4] = [
         (|_| {}, &[]),
@@ -91,7 +91,7 @@ fn r1_and_r2_streams_block_only_when_strict() {
 
 /// Losing a memory consumer's position blocks the stop with `keep_messages`, and is reported otherwise.
 #[test]
-fn memory_consumer_position_loss() {
+fn losing_memory_consumer_position_blocks_stop_with_keep_messages() {
     for (storage, mem_storage, is_lost) in
         [("file", true, true), ("memory", false, true), ("file", false, false)]
     {
@@ -108,7 +108,7 @@ fn memory_consumer_position_loss() {
 }
 
 #[test]
-fn memory_stream_needs_complete_replica() {
+fn stop_must_leave_a_complete_replica_of_memory_stream() {
     let keeping = |servers| StopRequest { keep_messages: true, ..stop(servers) };
     let answers = |cluster: &FakeCluster, servers| {
         [stop(servers), keeping(servers)].map(|it| ask(cluster, &it).safety())
@@ -187,7 +187,7 @@ fn short_lived_consumers_do_not_block() {
 }
 
 #[test]
-fn ignore_by_account_or_stream() {
+fn ignored_account_or_stream_does_not_block_stop() {
     let mut cluster =
         FakeCluster::new(3, &[("LAB", &[1, 2, 3]), ("LAB/c", &[1, 2, 3]), ("LAB2", &[1, 2, 3])]);
     cluster.change(3, "LAB", "", Value::Null);
@@ -210,7 +210,7 @@ fn ignore_by_account_or_stream() {
 
 /// A change during the evaluation is either recognized as harmless or results in "cannot tell".
 #[test]
-fn changes_between_snapshots() {
+fn change_between_snapshots_is_harmless_or_inconclusive() {
     type Change = fn(&mut FakeCluster);
     let cases: [(&str, Change, Safety); 9] = [
         ("published to", |cluster| cluster.change(1, "ORDERS", "/state/last_seq", 2_000), Safe),
@@ -251,7 +251,7 @@ fn changes_between_snapshots() {
 
 #[test]
 #[expect(clippy::wildcard_enum_match_arm, reason = "the fixture answers all other requests")]
-fn leader_write_error_blocks_other_stops() {
+fn write_error_on_leader_blocks_stopping_other_servers() {
     let ask = |server| {
         let mut cluster = FakeCluster { version: "2.12.8", ..orders() };
         let evidence = fixture::gather(&mut cluster, &stop(&[server]), |cluster, request| match request {
@@ -278,7 +278,7 @@ fn leader_write_error_blocks_other_stops() {
 
 #[test]
 #[expect(clippy::wildcard_enum_match_arm, reason = "the fixture answers all other requests")]
-fn last_non_observer_replica_blocks_stop() {
+fn stop_is_refused_if_only_observer_replicas_remain() {
     let ask = |server, observers: &[&str]| {
         let evidence = fixture::gather(&mut orders(), &stop(&[server]), |cluster, request| match request {
             GateRequest::Lists(snapshot, targets, _) => {
@@ -302,9 +302,10 @@ fn last_non_observer_replica_blocks_stop() {
     assert_eq!(refusal.blocking[0].quorum.because[0], "s2 is an observer and cannot become leader");
 }
 
-/// A server must not be called unknown while no leader provides the peer list.
+/// Without a leader's peer list, a server that is not found may still be a peer, so the message must blame
+/// the missing leader.
 #[test]
-fn name_lookup_without_meta_leader() {
+fn failed_name_lookup_reports_missing_meta_leader() {
     let frozen = ask(&FakeCluster { mute: [1].into(), ..orders() }, &stop(&[9]));
     assert!(frozen.unknown[0].starts_with("the meta leader s1 is not responding, so s9"), "{frozen:?}");
     let leaderless = ask(&FakeCluster { leaderless: true, ..orders() }, &stop(&[9]));
@@ -324,7 +325,7 @@ fn short_name_suggests_full_name() {
 }
 
 #[test]
-fn offline_peers_named_without_meta_leader() {
+fn refusal_lists_offline_peers_even_without_meta_leader() {
     let cluster =
         FakeCluster { leaderless: true, dead: [2, 3].into(), ..FakeCluster::new(3, &[("S", &[1, 2, 3])]) };
     assert_eq!(ask(&cluster, &stop(&[1])).blocking[0].quorum.because, ["s2 is offline", "s3 is offline"]);
@@ -343,13 +344,13 @@ fn strict_refusal_calls_r1_stream_unavailable() {
 }
 
 #[test]
-fn silent_peer_in_contact_is_not_called_offline() {
+fn silent_peer_is_not_offline_while_leader_hears_from_it() {
     let decision = ask(&FakeCluster { mute: [3].into(), ..orders() }, &stop(&[2]));
     assert_eq!(decision.meta[0].because, ["s3 is not responding"]);
 }
 
 #[test]
-fn any_flag_headline_names_unchecked_group() {
+fn ok_for_any_server_mentions_unreachable_group() {
     let (mut cluster, any) = (orders(), StopRequest { any: true, ..StopRequest::default() });
     let mut evidence = fixture::gather(&mut cluster, &any, fixture::answer);
     let report = r#"{"alerts": [], "groups": [{"name": "edge", "domain": "edge", "answering": 0}]}"#;

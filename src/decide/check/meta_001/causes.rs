@@ -70,8 +70,8 @@ pub(super) const CAUSES: &[CauseRule] = &[
               &[restarts_too_often]),
 ];
 const OTHERWISE: CauseRule = cause(Plain(Kind::Unknown), &[], &[], &[|_| sentence("the cause is unknown")]);
-/// Any of these facts rules out that a peer is permanently gone, because the advice would then be to remove a
-/// live peer.
+/// The facts that show that a peer is alive. Each rules out the "permanently gone" causes, whose advice is to
+/// remove the peer.
 const SIGNS_OF_LIFE: &[Fact] = &[RespondsToJsz, OtherSignOfLife, TrafficOnRoutes];
 
 /// A row of [`CAUSES`].
@@ -149,7 +149,7 @@ fn closing_means_crash(examined: &ExaminedPeer<'_>) -> bool {
         && !context.history.routes_outlived_pings(group, peer)
 }
 
-/// Whether the peer has been gone for so long that the others would have closed its routes anyway.
+/// Whether the peer has been gone for so long that its routes would have timed out even without a crash.
 fn may_have_timed_out(examined: &ExaminedPeer<'_>) -> bool {
     let heard = last_sign_of_life(examined).map(|at| examined.context.now.since(at));
     heard.into_iter().chain(examined.peer.leader_heard).min().is_none_or(|ago| ago >= ROUTE_TIMEOUT_MIN)

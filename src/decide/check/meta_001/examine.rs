@@ -87,7 +87,7 @@ fn contact_facts(
     let confirms_outage = own.with_derived().has(NoSignOfLifeOrDisabled)
         && has_majority
         && leader_confirms_silence(group, peer, context);
-    // A server may pause for `--lost-contact-silent`, even if that is longer than `--lost-contact`.
+    // A pause of up to `--lost-contact-silent` is tolerated, even if `--lost-contact` is shorter.
     let pause = rules.lost_contact_silent;
     Facts::default()
         .with(InContactWithLeader, is_in_contact(peer, context))
@@ -112,8 +112,8 @@ fn list_facts(group: &GroupView, peer: &PeerView, own: Facts, context: &Context<
 
 /// Returns the facts that are the same for all peers of the group.
 fn group_facts(group: &GroupView) -> Facts {
-    // Followers abandon a dead leader. If they still follow one, it is reaching them and has a majority, even
-    // if we cannot reach it.
+    // The group is not leaderless while its peers follow a leader, even one that we cannot reach. They would
+    // abandon a leader that had died or lost its majority.
     Facts::default()
         .with(Leaderless, has_lasted(group.leaderless, LEADERLESS_MIN) && !group.followed)
         .with(QuorumGone, group.quorum_gone())
@@ -162,8 +162,8 @@ fn is_silence_brief(peer: &PeerView, context: &Context<'_>) -> bool {
 
 fn is_in_contact(peer: &PeerView, context: &Context<'_>) -> bool {
     let is_unflagged = peer.row.as_ref().is_some_and(|row| !row.offline && !row.offline_unreadable);
-    // A leader lists a peer as `current` for 10 s after the last contact, even if that contact seems to
-    // predate its term.
+    // Check the age of the last contact too. A leader lists a peer as `current` for 10 s, even if the contact
+    // seems to predate the leader's term.
     let last_contact = peer.leader_heard.or_else(|| peer.row.as_ref()?.last_contact());
     let is_recent = last_contact.is_none_or(|ago| ago <= context.rules.lost_contact_silent);
     peer.leader || (is_unflagged && peer.contact == Contact::Fresh && is_recent)
@@ -202,8 +202,8 @@ pub(in crate::decide::check) fn write_error<'a>(
 /// Whether a peer that responds to us has been out of contact with its leaders for too long.
 fn responds_but_is_cut_off(group: &GroupView, peer: &PeerView, context: &Context<'_>) -> bool {
     let limit = context.rules.lost_contact;
-    // If we cannot reach the leader, no peer list shows the last contact. But a server with JetStream
-    // disabled cannot be in contact.
+    // If we cannot reach the leader, its last contact with the peer is unknown. Use the time for which the
+    // peer has had JetStream disabled instead, because it cannot have been in contact since.
     if group.followed && peer.member && peer.answer == Answer::Disabled {
         let off_for = peer.symptoms.down_since.map(|since| context.now.since(since));
         return off_for > Some(limit * LOST_CONTACT_ALONE_FACTOR) && !peer.symptoms.said_removed;
@@ -263,8 +263,8 @@ fn sends_no_heartbeats(group: &GroupView, peer: &PeerView, context: &Context<'_>
 }
 
 /// Whether the leader has been out of contact with a silent peer for long enough to confirm the outage. Only
-/// the time for which we have seen it lead counts, because a re-elected 2.10 leader starts with contact ages
-/// from its earlier term. The caller must also check that a majority backs the leader.
+/// the time since we first saw this leader in office counts, because a re-elected 2.10 leader keeps the
+/// last-contact times of its earlier term. The caller must also check that a majority backs the leader.
 ///
 /// Measured on 216 recordings of 2.10.25, 2.12.8 and 2.15.1 with pauses, starved CPUs, load, slow networks
 /// and stalled disks: this rule never counted against a live peer, nor against one that paused for less than
@@ -281,14 +281,14 @@ fn leader_confirms_silence(group: &GroupView, peer: &PeerView, context: &Context
         // The leader has not heard from the peer in this term at all. Use our own measurement, once the
         // leader has led for long enough to have heard from every live peer.
         (None, Contact::Away(away)) => away > limit && led_for(LED_MIN),
-        // We could not reach the leader when its term began, and it still lists the peer as `current` despite
-        // an older contact.
+        // The leader still lists the peer as `current`, so check the last contact in its peer list. This
+        // happens if we could not reach the leader when its term began.
         (None, Contact::Fresh) => peer.row.as_ref().and_then(Row::last_contact).is_some_and(is_old),
         (None, Contact::Unknown) => false,
     }
 }
 
-/// Returns how long a silent server has not responded as a working peer; `None` if it never responded.
+/// Returns the time since a silent server last worked as a peer; `None` if it never responded.
 fn unresponsive_for(peer: &PeerView) -> Option<Duration> {
     let (silence, heard) = (peer.symptoms.silence?, peer.last_heard?);
     // The peer's last responses don't count if it had JetStream disabled or was flagged offline by then.

@@ -17,8 +17,8 @@ pub(super) enum Fact {
     /// The leader lists the peer as `offline`.
     FlaggedOffline,
     /// The leader has not heard from the peer for `--lost-contact` (10 s). `--lost-contact-silent` (4 s) is
-    /// enough if it is [`NoSignOfLifeOrDisabled`] and a majority backs the leader. [`RespondsButCutOff`]
-    /// implies this fact.
+    /// enough if the peer is [`NoSignOfLifeOrDisabled`] and a majority backs the leader.
+    /// [`RespondsButCutOff`] implies this fact.
     LeaderLostContact,
     /// The peer belongs to the group, and has not responded for two epochs and 2 s while other peers did. It
     /// may still be running; [`NoSignOfLife`] is the stronger fact.
@@ -34,8 +34,8 @@ pub(super) enum Fact {
     /// The peer responds and follows the leader, but has been missing from the leader's complete list for
     /// 10 s.
     RunsUnlisted,
-    /// The peer is the leader that the other peers report, is [`Silent`], and has sent nothing for 3 s to so
-    /// many followers that it has no majority left. This never holds together with [`QuorumGone`].
+    /// The other peers report this peer as their leader, but it is [`Silent`], and for 3 s its messages have
+    /// reached too few followers for a majority. This never holds together with [`QuorumGone`].
     SendsNoHeartbeats,
     /// The peer is [`JetStreamDisabled`], and has reported that its storage is full.
     OutOfStorage,
@@ -52,13 +52,13 @@ pub(super) enum Fact {
     /// The peer belongs to the group, responds to `JSZ` or `STATSZ`, and has reported a failed write to its
     /// meta log.
     CannotWrite,
-    /// The peer has an open alert, has crashed three times, and has not yet run for twice the time between
-    /// those restarts. This holds only if META_103, which reports the loop, is enabled.
+    /// The peer has an open alert, has crashed three times, and its uptime is still below twice the interval
+    /// between those crashes. This holds only if META_103, which reports the loop, is enabled.
     InCrashLoop,
 
     // Facts from the leader and the rest of the group.
-    /// The peer leads, or the leader lists it without a flag and has heard from it within
-    /// `--lost-contact-silent`.
+    /// The peer is the leader, or the leader has heard from it within `--lost-contact-silent` and doesn't
+    /// flag it as offline.
     InContactWithLeader,
     /// The peer responds to `JSZ` or `STATSZ`, but no leader with a majority has heard from it for twice
     /// `--lost-contact`. Half of that is enough if the peer itself reports that it does not follow the
@@ -67,8 +67,8 @@ pub(super) enum Fact {
     /// The last leader that reported on the peer had lost contact, and the peer has shown no sign of life
     /// since.
     LastLeaderLostContact,
-    /// The leader hears from the peer, and monitoring was interrupted since the peer's last response, so the
-    /// peer may have restarted after its announced stop.
+    /// The peer may have restarted unnoticed after its announced stop: the leader hears from it, and our
+    /// monitoring was interrupted after its last response.
     MayHaveRestarted,
     /// `--lost-contact-silent` is set above `--lost-contact`, and the leader's last contact is still within
     /// that longer limit.
@@ -79,8 +79,8 @@ pub(super) enum Fact {
     /// The server has been missing from the leader's complete list for two epochs in which it did not respond
     /// as a peer. One epoch is enough if it has reported its own removal.
     RemovedFromList,
-    /// The group has had no leader for 10 s, and its peers are not following a leader that we merely cannot
-    /// reach.
+    /// The group has had no leader for 10 s. This doesn't hold if the peers follow a leader that only we
+    /// cannot reach.
     Leaderless,
     /// Fewer peers respond than a quorum needs.
     QuorumGone,
@@ -139,8 +139,8 @@ pub(super) enum Fact {
     LongGone,
     /// A peer that is online joined the group after this one went down.
     HasSuccessor,
-    /// The peer announced its stop, or it does not respond and was flagged sooner than servers notice a
-    /// crash.
+    /// The peer announced its stop, or it is silent and was flagged offline too quickly for the flag to come
+    /// from a timeout.
     OrderlyStop,
     /// The leader lists the peer, but has not heard from it in this term, and it has never responded to us.
     NeverHeard,
@@ -158,8 +158,8 @@ pub(super) enum Fact {
     /// The other peers report this peer as their leader, and it doesn't respond but is sending a flood of
     /// messages.
     OverloadedLeader,
-    /// The quorum is lost, and the new, unlisted servers that respond are at least as many as the silent
-    /// peers.
+    /// The quorum is lost, and for every silent peer there is a new, unlisted server that responds, as after
+    /// a rename.
     NewNamesRespond,
     /// The server responds as a peer, and conflicting replies have recently arrived under the leader's name.
     LeaderRepliesConflict,

@@ -13,7 +13,8 @@ use crate::observe::wire::AnnouncementKind;
 
 pub(super) type Reason = fn(&ExaminedPeer<'_>) -> Option<String>;
 
-/// Whether routes to the peer are open, or have been closed too briefly to count.
+/// Whether a route to the peer is open. Routes that have been closed for fewer than two epochs still count as
+/// open.
 pub(super) fn has_reopened(peer: &PeerView) -> bool {
     peer.symptoms.disconnected_epochs < STANDING_EPOCHS_MIN
 }
@@ -96,7 +97,7 @@ pub(super) fn long_gone(examined: &ExaminedPeer<'_>) -> Option<String> {
     {
         return last_contact(examined);
     }
-    // While the whole group is unreachable, there is no evidence that the peer is still down.
+    // Skip this while the whole group is unreachable, because nothing then shows that the peer is still down.
     let down = now.since(gone_since(examined).filter(|_| examined.group.heard)?);
     (down > limit).then(|| format!("it has been offline for {}", human_duration(down)))
 }

@@ -87,8 +87,8 @@ fn table_matches_released_rule() {
             assert_eq!(rule.verdict(basis), released(facts, basis), "{}: {facts:?}", rule.name);
         }
     };
-    // All 2^28 combinations would take too long. No row needs more than three facts, so six make any two rows
-    // compete.
+    // All 2^28 combinations would take too long. No row requires more than three facts, so sets of up to six
+    // facts cover every pair of rows.
     for_each_combination(Facts::default(), &[BASIC, SPECIAL].concat(), 6, &mut compare);
     for_each_combination(Facts::default(), BASIC, BASIC.len(), &mut compare);
     assert!(unmatched.is_empty(), "no combination matches {unmatched:?}");
@@ -97,8 +97,8 @@ fn table_matches_released_rule() {
 #[test]
 fn live_peer_is_never_dead_or_replaced() {
     for sign in [RespondsToJsz, OtherSignOfLife, TrafficOnRoutes] {
-        // If the sign of life excludes a row whose required facts all hold, no other fact can make that row
-        // match.
+        // Testing each row's required facts plus one sign of life is enough: once a row is excluded, more
+        // facts cannot make it match.
         for CauseRule { probable_cause, needs, unless, .. } in causes::CAUSES {
             let kind = probable_cause.kind();
             let facts = needs.with(sign, true);

@@ -19,8 +19,8 @@ use crate::observe::view::{Answer, Contact, GroupView, PeerView};
 /// How long after a host goes silent it can still be blamed for cutting off a healthy peer. With the default
 /// pings, the connection timed out after 31 to 47 s (measured on 2.12.8 and 2.15.3).
 const GATEWAY_TIMEOUT_MAX: Duration = Duration::from_secs(60);
-/// A bystander may seem to have dropped out this much earlier than the host, because both times are only
-/// known to the last heartbeat or poll.
+/// A healthy peer can appear to drop out up to this long before the failed host that cut it off, because both
+/// times are only accurate to a heartbeat or a poll.
 const EARLIER_MAX: Duration = Duration::from_secs(5);
 
 pub(super) fn explain(group: &GroupView, peer: &PeerView, context: &Context<'_>) -> Option<Explanation> {
