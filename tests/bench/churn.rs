@@ -203,7 +203,7 @@ impl Tally {
         )
     }
 
-    /// Returns how many orderly stops were not reported.
+    /// Returns the number of graceful shutdowns for which no alert fired.
     fn unreported(&self, seen: &[Seen], scene: &Scene) -> usize {
         let reported = |name: &str, from: Instant, until: Instant| {
             seen.iter().any(|seen| {

@@ -29,8 +29,8 @@ enum Fault {
     ReadOnly,
     WriteError,
     Full,
-    /// The server's messages to the leader are lost, or its messages to one follower if it is the leader
-    /// itself.
+    /// A one-way partition drops the server's messages to the leader. If the server is the leader, its
+    /// messages to one follower are dropped instead.
     OneWay,
 }
 

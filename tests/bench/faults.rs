@@ -1,4 +1,5 @@
-//! Measures the time from a fault to the alert, and until the nats CLI reports it as critical.
+//! Measures how long after a fault metawatch alerts, and how long the nats CLI takes to report a critical
+//! state.
 
 use std::io;
 use std::path::Path;
@@ -30,7 +31,7 @@ const FILLED_VERSION: &str = "2.10.25";
 /// The suffix that a renamed server gets.
 const RENAMED: &str = "renamed";
 
-/// What is done to one server or to all of them.
+/// A fault that is injected into one server or into all servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
     StopFollower,
@@ -77,8 +78,8 @@ impl Fault {
         }
     }
 
-    /// Returns when the servers' own `offline` flag appears. This takes minutes, so it was measured once, on
-    /// 2.10 to 2.15.
+    /// Returns the table cell for how many seconds nats-server takes to set its own `offline` flag. Measuring
+    /// that takes minutes, so these values were measured once, on 2.10 to 2.15.
     fn flagged_after(self) -> &'static str {
         match self {
             Self::StopFollower => "< 0.6",
@@ -92,8 +93,8 @@ impl Fault {
         }
     }
 
-    /// Returns the check that reports the fault: for the offline peer, or for the group that has lost its
-    /// quorum.
+    /// Returns the code of the check that must fire: META_006 for a lost quorum, or META_001 for an offline
+    /// peer.
     fn check(self) -> &'static str {
         if self == Self::RenameAll { "META_006" } else { "META_001" }
     }
@@ -119,7 +120,7 @@ impl Fault {
         }
     }
 
-    /// Causes the fault. Returns its exact time if that differs from the time of the call.
+    /// Injects the fault. If the fault doesn't take effect immediately, returns the time at which it did.
     async fn make(self, cluster: &mut Cluster, victim: &str) -> io::Result<Option<Instant>> {
         match self {
             Self::FillDisk => return fill(cluster, victim).await.map(Some),
@@ -174,7 +175,7 @@ fn jsz_alone() -> User {
     }
 }
 
-/// Fills the disk of a server. Returns when the server first reported that its JetStream is off.
+/// Fills a server's disk. Returns the time at which the server first reported JetStream as disabled.
 async fn fill(cluster: &Cluster, victim: &str) -> io::Result<Instant> {
     let client = cluster.admin().await?;
     let filter = format!(r#"{{"server_name":"{victim}"}}"#);
@@ -191,7 +192,8 @@ async fn fill(cluster: &Cluster, victim: &str) -> io::Result<Instant> {
     };
     let (off, filled) = tokio::join!(tokio::time::timeout(LONG, is_off), cluster.fill(victim));
     filled?;
-    // Otherwise the data of the other servers would fill the new disk too.
+    // Delete the stream, or the restarted server would fill its new disk by catching up from the other
+    // replicas.
     let app = cluster.client("app").await?;
     app.publish("$JS.API.STREAM.DELETE.FILL", "".into()).await.map_err(io::Error::other)?;
     app.flush().await.map_err(io::Error::other)?;
@@ -212,7 +214,8 @@ fn rename_all(cluster: &mut Cluster, new: impl Fn(&str) -> String) -> io::Result
     Ok(())
 }
 
-/// Whether there is a server that switches its JetStream off, and a disk that can be filled.
+/// Whether the full-disk fault can run here. It needs permission to mount a disk, and nats-server
+/// `FILLED_VERSION`.
 fn can_be_filled() -> bool {
     can_mount() && binary::nats_server(Some(FILLED_VERSION)).is_ok()
 }
@@ -283,10 +286,11 @@ pub(crate) async fn run(rounds: usize, only: &str, nats: Option<&Path>) -> io::R
 
 async fn measure(fault: Fault, rounds: usize, nats: Option<&Path>) -> io::Result<Row> {
     progress(&format!("faults: {}: starting three servers …", fault.label()));
-    // The nats CLI would have to query a server that is renamed by this fault.
+    // Skip the nats CLI for `RenameAll`, which also renames the server that the CLI would query.
     let nats = nats.filter(|_| fault != Fault::RenameAll);
     let mut cluster = Cluster::start(fault.layout()).await?;
-    // All tools observe through one server, which never fails, unless that is the fault.
+    // metawatch and the nats CLI connect to the server `stays`, which is kept healthy unless the fault
+    // targets their own server.
     let mut stays = cluster.names().into_iter().next().unwrap_or_default();
     let servers = if fault == Fault::FreezeOwn { cluster.urls() } else { cluster.url(&stays) };
     let _watcher = start_watcher(fault, &cluster, &servers)?;
@@ -301,7 +305,7 @@ async fn measure(fault: Fault, rounds: usize, nats: Option<&Path>) -> io::Result
             wait_for_nats_code(nats, &cluster, &stays, 0).await?;
         }
         watch.expect_status(Status::Ok).await;
-        // The faults are spread over the time between two epochs.
+        // Vary the delay in each round, so that the faults are spread evenly over the poll interval.
         tokio::time::sleep(INTERVAL * (2 * round as u32 + 1) / (2 * rounds as u32)).await;
         let begun = Instant::now();
         let begun = fault.make(&mut cluster, &victim).await?.unwrap_or(begun);
@@ -358,7 +362,7 @@ async fn expect(fault: Fault, watch: &mut Watch, victim: &str, state: State) -> 
     watch.expect(&what, |event| event.check == fault.check() && event.state == state).await
 }
 
-/// Returns when the firing alert was first suspected, if it was.
+/// Returns the arrival time of the alert's first `suspected` event, or `None` if the alert fired without one.
 fn suspected(watch: &mut Watch, begun: Instant, firing: &Seen) -> Option<Instant> {
     let suspected = |seen: &&Seen| {
         let (seen_of, fired_of) = (&seen.event, &firing.event);
@@ -387,13 +391,13 @@ impl Row {
     }
 }
 
-/// Returns the server that the fault affects. It is never the one through which the tools observe, unless
-/// that is the fault.
+/// Chooses the server to inject the fault into. It avoids `stays`, to which the tools are connected, unless
+/// the fault targets their own server.
 async fn victim(fault: Fault, cluster: &Cluster, stays: &str) -> io::Result<String> {
     match fault {
         Fault::KillLeader | Fault::FreezeLeader => led_by_another(cluster, stays).await,
-        // Only s3 has the small disk. It must not be the leader, or only the stream would stop storing
-        // messages.
+        // Only s3 has the small disk. Move leadership away from it, because a leader with a full disk may
+        // stop storing messages without disabling JetStream.
         Fault::FillDisk => led_by_another(cluster, "s3").await.map(|_| "s3".to_owned()),
         Fault::FreezeOwn => {
             let own = cluster.server_of("metawatch").await?;

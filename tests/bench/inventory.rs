@@ -1,4 +1,5 @@
-//! What the inventory costs: with 10,000 assets on real servers, and with 100,000 simulated ones.
+//! Measures the cost of listing all streams and consumers (the inventory), with 10,000 on real servers and
+//! with 100,000 on simulated servers.
 
 use std::fs;
 use std::io::{self, Read};
@@ -26,7 +27,7 @@ const SLICE: Duration = Duration::from_secs(2);
 /// How long the load of three watchers is measured. This covers six health checks and one of Go's forced
 /// garbage collections.
 const WATCHED: Duration = Duration::from_secs(120);
-/// How often each of two programs runs a command.
+/// How many times each of the two compared builds runs each command.
 const TURNS: u32 = 30;
 const SERVERS: [&str; 3] = ["s1", "s2", "s3"];
 
@@ -65,7 +66,8 @@ pub(crate) async fn compare(versions: &[&str], percent: usize, other: &Path) -> 
             commands.map(|(index, words)| (index, words, Duration::ZERO, Samples::default())).collect();
         let mut random = Random::new(1);
         for _ in 0..TURNS {
-            // In a fixed order, the servers' garbage collections keep falling on the same command.
+            // Shuffle the commands, or the servers' periodic garbage collections would always hit the same
+            // command.
             random.shuffle(&mut commands);
             for (index, words, sum, times) in &mut commands {
                 let (used, took) = cost(&mut cluster, programs[*index], words, idle).await?;
@@ -90,8 +92,7 @@ pub(crate) async fn compare(versions: &[&str], percent: usize, other: &Path) -> 
     Ok(())
 }
 
-/// Returns the CPU time that a command costs a server beyond its `idle` share, and how long the command
-/// takes.
+/// Returns the CPU time that a command adds to a server's `idle` load, and the command's duration.
 async fn cost(
     cluster: &mut Cluster,
     program: &Path,
@@ -107,8 +108,8 @@ async fn cost(
     Ok((cpu(cluster)?.saturating_sub(before).saturating_sub(took.mul_f64(idle)), took))
 }
 
-/// Returns a server's mean CPU use as a share of a core, while three watchers that already have the inventory
-/// poll it.
+/// Returns a server's mean CPU use, as a fraction of a core, while three watchers poll it. The watchers'
+/// initial inventory is not included.
 async fn watched_by(cluster: &mut Cluster, program: &Path, number: usize) -> io::Result<f64> {
     let mut sidecars = Vec::new();
     for server in SERVERS {
@@ -197,7 +198,8 @@ async fn real(version: &str, percent: usize) -> io::Result<String> {
     ))
 }
 
-/// Returns the short reply of a simulated server, and the gzipped one with its assets.
+/// Returns a simulated server's two `JSZ` replies: a short one, and a gzipped one that lists its streams and
+/// consumers.
 fn replies(name: &str, streams: usize) -> io::Result<(String, Vec<u8>)> {
     let row = |other| json!({"name": other, "peer": PeerId::of_server(other), "current": true, "active": 1_000_000});
     let rows: Vec<Value> = SERVERS.into_iter().filter(|other| *other != name).map(row).collect();
@@ -219,8 +221,8 @@ fn replies(name: &str, streams: usize) -> io::Result<(String, Vec<u8>)> {
 
 /// Measures three simulated servers, which respond from an ordinary account on one real server.
 async fn simulated(count: usize) -> io::Result<String> {
-    // The simulated servers appear to be behind a leaf node connection, so their lists are only requested if
-    // they fit `max_payload`.
+    // Raise `max_payload`. The simulated servers appear to be behind a leaf node connection, so metawatch
+    // requests their stream lists only if they fit within that limit.
     let mut layout = Layout { extra: "max_payload: 32MB\n".to_owned(), ..Layout::cluster(1) };
     layout.nodes[0].jetstream = false;
     let (cluster, mut servers) = (Cluster::start(layout).await?, tokio::task::JoinSet::new());

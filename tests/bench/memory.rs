@@ -7,7 +7,7 @@ use crate::cluster::{Cluster, Layout};
 use crate::figures::{print_line, progress};
 use crate::tools::{self, Tool};
 
-/// After this time the first epochs are over.
+/// How long the watcher needs to start and complete its first polls.
 const START: Duration = Duration::from_secs(3);
 const LASTS: Duration = Duration::from_secs(30);
 /// The line in `/proc/<pid>/status` that shows resident memory.

@@ -28,9 +28,9 @@ use site::{FORWARDERS, Site, TRIES};
 const LASTS: [Duration; 2] = [Duration::from_secs(18), Duration::from_secs(10)];
 /// How long a partition between two hosts lasts. The servers would close their route after a minute.
 const PAIR_LASTS: Duration = Duration::from_secs(40);
-/// A page must be open this long after its receiver has returned.
+/// The time within which a receiver must have an open page, once that receiver is reachable again.
 const OPENS_WITHIN: Duration = Duration::from_secs(15);
-/// How long a host is back between two partitions.
+/// How long a host stays connected between two consecutive partitions.
 const BACK_FOR: Duration = Duration::from_secs(3);
 /// The pause after a trial. Each trial is timed on its own, so the watchers' flap window must have passed,
 /// and the Alertmanager must have dropped its groups. `bench alertmanagers` measures faults that return
@@ -72,7 +72,7 @@ const FAULTS: [(Fault, &str); 13] = [
     (Fault::PartitionedAndReplaced, "overlap: a host is cut off, and replaced without its state"),
 ];
 
-/// What a fault must be reported as.
+/// The notification that a fault must cause.
 enum Expected {
     /// A page about this host.
     Offline(usize),
@@ -80,8 +80,8 @@ enum Expected {
     QuorumLost,
     /// A warning about the route.
     RouteMissing,
-    /// The servers may elect another leader or lose one of these two hosts, so a page is neither wrong nor
-    /// needed.
+    /// A page is allowed but not required, because the servers may elect another leader, or either of these
+    /// two hosts may drop out.
     EitherOf([usize; 2]),
     Nothing,
 }
@@ -91,7 +91,7 @@ pub(crate) struct Plan<'a> {
     pub(crate) sizes: &'a [usize],
     pub(crate) rounds: usize,
     pub(crate) seed: u64,
-    /// Only faults whose name contains one of these comma-separated texts.
+    /// Comma-separated filters. A fault runs only if its name contains one of them.
     pub(crate) fault: &'a str,
     pub(crate) version: Option<&'a str>,
     /// A directory for the logs and for every request to the receivers.
@@ -168,7 +168,7 @@ pub(crate) async fn run(plan: &Plan<'_>) -> io::Result<()> {
     }
 }
 
-/// Returns the packets that a fault drops, and what it must be reported as.
+/// Returns the firewall rules that cause the fault, and the expected notification.
 fn choose(fault: Fault, size: usize, leader: usize, random: &mut Random) -> (Vec<Rule>, Expected) {
     let mut followers: Vec<usize> = (1..=size).filter(|host| *host != leader).collect();
     random.shuffle(&mut followers);

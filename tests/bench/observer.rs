@@ -16,9 +16,10 @@ const WAIT_LIMIT: Duration = Duration::from_secs(1);
 /// A server that has not responded for this long counts as down, whatever the reason. Shorter pauses must not
 /// page.
 pub(crate) const AWAY: Duration = Duration::from_millis(3_500);
-/// After this long without a leader, the reason is no longer an ordinary election.
+/// A period without a leader counts as an outage, rather than an ordinary election, if it lasts this long.
 const LEADERLESS: Duration = Duration::from_secs(9);
-/// An alert that arrives this long after the end of an outage may have been decided during it.
+/// How long after an outage ends an alert still counts as correct, because the watcher may have raised it
+/// during the outage.
 const SLACK: Duration = Duration::from_secs(2);
 /// How often this process checks whether it has been stalled.
 const TICK: Duration = Duration::from_millis(20);
@@ -68,8 +69,8 @@ impl Truth {
         self
     }
 
-    /// Whether an outage justifies an alert at this time about the server, or about the group if `about` is
-    /// `None`.
+    /// Whether a real outage justifies an alert at time `at`. `about` is the alert's server, or `None` for
+    /// the meta group.
     pub(crate) fn explains(&self, about: Option<&str>, at: Instant) -> bool {
         let covers = |from: Instant, until: Instant| from <= at && at <= until + SLACK;
         let mut away = self.away.iter().filter(|away| covers(away.from, away.until));

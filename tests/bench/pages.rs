@@ -104,7 +104,7 @@ async fn measure(situation: Situation, leads: bool) -> io::Result<Duration> {
         cluster.step_down().await?;
         cluster.wait_until_healthy().await?;
     }
-    // Right after a heartbeat, the next poll is furthest away.
+    // Crash right after a heartbeat. That is the worst case, because the wait for the next poll is longest.
     watch.expect_status(Status::Ok).await;
     watch.expect_status(Status::Ok).await;
     if situation == Situation::Second {

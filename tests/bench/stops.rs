@@ -42,12 +42,12 @@ enum Finding {
     NoQuorum,
     /// A stream accepted messages again while the server was down, but only after more than `GAP_MAX`.
     Slow,
-    /// `ok-to-stop` kept refusing on a healthy system.
+    /// `ok-to-stop` kept refusing the stop although the system was healthy.
     Closed,
     Impact,
     /// Messages were lost because of the injected fault, not because of a stop.
     LostByFault,
-    /// Streams did not recover although all servers ran.
+    /// Streams had to be replaced, because they did not recover although all servers were running.
     Replaced,
     /// The cluster did not recover from a fault, and was replaced.
     Abandoned,

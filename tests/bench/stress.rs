@@ -1,4 +1,4 @@
-//! What happens to a healthy cluster during a test: ordinary operation, or a stress under which no server is
+//! The workloads that are applied to a healthy cluster: ordinary operation, or a stress that takes no server
 //! offline.
 
 use std::io;
@@ -18,7 +18,7 @@ const BUSY: usize = 16;
 const PAUSE_MAX: u64 = 2_900;
 /// The longest time for which new routes are rejected, in milliseconds. Servers try again after a second.
 const FLAP_MAX: u64 = 500;
-/// After this time the servers have decided which routes they keep.
+/// How long new servers need to close their duplicate routes.
 const SETTLED: Duration = Duration::from_secs(10);
 /// The timeout of a step-down request. A later round tries again.
 const WAIT_LIMIT: Duration = Duration::from_secs(10);
@@ -156,8 +156,8 @@ impl Scene {
         Ok(version.unwrap_or("?").to_owned())
     }
 
-    /// Starts the continuous part of the stress. The servers must have connected before, because servers that
-    /// connect over slow routes close them as duplicates of each other (seen on 2.12.8).
+    /// Starts the continuous part of the stress. Call it only after the routes are established, because
+    /// servers close new routes as duplicates if they are slow (seen on 2.12.8).
     pub(crate) async fn begin(&mut self) -> io::Result<()> {
         match self.stress {
             Stress::Load => self.busy = Busy::start(BUSY)?,
@@ -254,7 +254,8 @@ impl Scene {
             self.cluster.freeze(name)?;
         }
         if self.round % 5 == 1 {
-            // When an earlier leader leads again, it still has the old contact times of its earlier term.
+            // Force an election, because a re-elected leader still has stale last-contact times for its peers
+            // from its previous term.
             self.elect().await;
         }
         tokio::time::sleep(length.saturating_sub(from.elapsed())).await;
@@ -266,7 +267,8 @@ impl Scene {
         Ok(())
     }
 
-    /// Resets the routes of one server. If the watcher is connected to it, that looks like a lost majority.
+    /// Resets one server's routes. To a watcher that is connected to that server, this looks like a lost
+    /// quorum.
     async fn flap(&mut self) {
         let names = self.cluster.names();
         let name = &names[self.durations.between(0, names.len() as u64).as_millis() as usize];
@@ -292,7 +294,8 @@ impl Scene {
         Ok(())
     }
 
-    /// Freezes or resumes a disk without delaying the observers.
+    /// Freezes or unfreezes a disk, on a blocking thread so that the tasks that poll the servers aren't
+    /// delayed.
     async fn set_frozen(&mut self, which: usize, frozen: bool) -> io::Result<()> {
         let mut disk = self.disks[which].1.take().ok_or_else(|| io::Error::other("there is no disk"))?;
         let set = tokio::task::spawn_blocking(move || (disk.set_frozen(frozen), disk));
@@ -313,7 +316,8 @@ impl Scene {
 
     async fn elect(&mut self) {
         let limit = match self.stress {
-            // A server is frozen during this request, and must be resumed on time.
+            // Use a short timeout, because a server is frozen during this request and must be resumed on
+            // time.
             Stress::Pauses => Duration::from_millis(500),
             Stress::None | Stress::Flaps | Stress::Load | Stress::Wan | Stress::Disk => WAIT_LIMIT,
         };
@@ -321,7 +325,7 @@ impl Scene {
         self.counts.elections += usize::from(matches!(asked, Ok(Ok(()))));
     }
 
-    /// Requests this many new streams and the deletion of those before them. This makes the meta layer busy.
+    /// Keeps the meta group busy by requesting `streams` new streams and deleting the previous batch.
     async fn create_streams(&mut self, streams: usize) {
         // Names are used again, so that streams whose deletion was lost in an election do not pile up.
         let first = self.streams.1 % (4 * streams);

@@ -19,8 +19,8 @@ pub(crate) fn metawatch() -> io::Result<PathBuf> {
     std::path::absolute(named.unwrap_or_else(|| env!("CARGO_BIN_EXE_metawatch").into()))
 }
 
-/// Returns the flags with which a watcher reports each fault by itself. Otherwise it would mistake a
-/// benchmark's rounds for a crash loop or for flapping, and hold the alert open.
+/// Returns the flags that make a watcher report each fault as a separate incident. Without them, it would
+/// treat the benchmark's repeated faults as a crash loop or flapping, and keep one alert open.
 pub(crate) fn flags_for_repeated_faults() -> [String; 2] {
     let checks = CHECKS.iter().filter(|check| check.usual && check.code != "META_103");
     let codes: Vec<&str> = checks.map(|check| check.code).collect();
@@ -51,8 +51,8 @@ impl Tool {
         Self { label, program: program.to_path_buf(), arguments }
     }
 
-    /// Returns the command, without output. `home` is an empty home directory, so that it finds no
-    /// configuration.
+    /// Builds the command, with its output discarded. `home` is an empty directory, so that the program finds
+    /// no user configuration.
     pub(crate) fn command(&self, home: &Path) -> Command {
         let mut command = Command::new(&self.program);
         command.args(&self.arguments);

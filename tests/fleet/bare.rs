@@ -8,7 +8,7 @@ use futures_util::StreamExt;
 
 const REQUEST: &str = "$SYS.REQ.SERVER.PING.JSZ";
 
-/// What the client does with a reply. It returns whether the reply counts.
+/// A function that processes a reply, and returns whether it counts towards the expected number of replies.
 pub(crate) type ReplyHandler = fn(&[u8]) -> bool;
 /// Does not look at the reply.
 pub(crate) const DROP: ReplyHandler = |_| true;

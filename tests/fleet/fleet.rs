@@ -49,8 +49,8 @@ pub struct Fleet {
 }
 
 impl Fleet {
-    /// Connects to the server at `address` (`host:port`) over `connections` connections, each for a share of
-    /// the servers, and announces the servers.
+    /// Opens `connections` connections to the real server at `address` (`host:port`), divides the simulated
+    /// servers among them, and announces those servers.
     pub fn start(
         address: &str,
         credentials: (&str, &str),

@@ -15,7 +15,7 @@ use tools::Tool;
 /// What is measured, and how often.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
-    /// The numbers of servers, with the size of their groups.
+    /// The fleet sizes to measure, as pairs of the number of servers and the meta group size.
     pub(crate) sizes: Vec<(usize, usize)>,
     pub(crate) epochs: u32,
     pub(crate) runs: usize,

@@ -220,7 +220,7 @@ impl Server<'_> {
         };
         let others = self.peers().filter(|other| *other != self.number && !self.dead[*other]);
         let routes: Vec<String> = others.map(route).collect();
-        // The real server that carries the replies is counted too.
+        // Add one to `active_servers` for the real server that the simulated servers connect to.
         let (routes, servers) = (routes.join(","), self.shape.servers + 1);
         format!(
             r#"{{{header},"statsz":{{"start":"2026-11-22T09:00:00Z","mem":18374656,"cores":2,"cpu":0,"connections":1,"total_connections":1,"active_accounts":1,"subscriptions":216,"sent":{{"msgs":19,"bytes":11142}},"received":{{"msgs":18,"bytes":10402}},"slow_consumers":0,"routes":[{routes}],"active_servers":{servers}}}}}"#

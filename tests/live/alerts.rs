@@ -67,7 +67,7 @@ async fn peer_remove_resolves_alert() {
 }
 
 #[tokio::test]
-async fn watcher_starts_before_servers() {
+async fn watcher_started_before_servers_connects_later() {
     let layout = Layout::cluster(3).version(tested_version().as_deref());
     let mut cluster = Cluster::prepare(layout).await.unwrap();
     // No server is running yet.
@@ -139,7 +139,7 @@ async fn crash_detected_with_minimal_permissions() {
 /// Missing permissions give the status `unknown` and no alerts. A user outside the system account gets an
 /// error.
 #[tokio::test]
-async fn missing_permissions_or_wrong_account() {
+async fn reports_missing_permissions_or_wrong_account() {
     let mut cannot_subscribe = restricted("deaf", &[]);
     cannot_subscribe.subscribe = vec!["_ELSEWHERE.>".to_owned()];
     let mut cannot_publish = restricted("mute", &[]);

@@ -86,8 +86,8 @@ async fn rolling_restart_keeps_memory_streams() {
     }
     let mut cluster = crate::fixtures::three().await;
     let (app, mut all) = (Application(cluster.client("app").await.unwrap()), assets(&[(3, 1)]));
-    // An R1 consumer with memory storage would lose its position, so `ok-to-stop` would never allow the
-    // restart.
+    // Leave out the R1 consumer. With memory storage it would lose its position, so `ok-to-stop` would never
+    // allow the restart.
     all.retain(|(_, replicas)| *replicas == 3);
     app.create(&all, "memory").await.unwrap();
     app.fill(&all, 2_000).await.unwrap();
@@ -152,7 +152,7 @@ async fn rolling_restart_keeps_memory_streams() {
 }
 
 #[tokio::test]
-async fn many_accounts_odd_names_oversized_response() {
+async fn ok_to_stop_handles_extreme_names_and_sizes() {
     let many: String = (0..1_100).map(|number| format!("A{number} {{ jetstream: enabled }}\n")).collect();
     let accounts = format!(
         "accounts {{\nSYS {{ users: [{{ user: admin, password: admin }}] }}\n{many}\
@@ -190,9 +190,10 @@ async fn many_accounts_odd_names_oversized_response() {
     .await;
 }
 
-/// Streams are evaluated across gateways, and during a partition the stop is not allowed from any side.
+/// `ok-to-stop` must check streams across gateways, and must not allow a stop from either side of a
+/// partition.
 #[tokio::test]
-async fn ok_to_stop_in_partitioned_supercluster() {
+async fn supercluster_partition_blocks_stop() {
     let mut layout = Layout::cluster(3).proxied();
     layout.nodes.extend(["e1", "e2"].map(|name| Node::new(name, "c2")));
     let cluster = Cluster::start(layout.version(tested_version().as_deref())).await.unwrap();

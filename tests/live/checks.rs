@@ -107,7 +107,7 @@ async fn change_leader(cluster: &Cluster) {
 /// By default, a rolling restart fires only META_001. With all checks enabled, leader changes, a restart and
 /// a smaller meta group each fire an alert.
 #[tokio::test]
-async fn leader_flapping_restart_and_shrink_checks() {
+async fn optional_checks_fire_only_when_enabled() {
     let mut cluster = three().await;
     let mut usual = cluster.watch(Watching::default()).await.unwrap();
     usual.expect_status(Status::Ok).await;
@@ -178,7 +178,7 @@ async fn server_version_mismatch_fires() {
 }
 
 #[tokio::test]
-async fn rescue_resolves_only_quorum_alert() {
+async fn lowering_quorum_resolves_only_quorum_alert() {
     if tested_version().is_some_and(|version| !version.starts_with("2.15")) {
         return crate::support::skipped("a lowered quorum, because only 2.15 has the request");
     }

@@ -33,13 +33,13 @@ async fn next(connection: &mut Link) -> LinkEvent {
     timeout(SOON, connection.events.recv()).await.expect("an event in time").expect("an event")
 }
 
-/// Waits for an event and skips others.
+/// Waits for the event `wanted`, and discards any others.
 async fn receive(connection: &mut Link, wanted: LinkEvent) {
     in_time(&format!("{wanted:?}"), async { while next(connection).await != wanted {} }).await;
 }
 
 #[tokio::test]
-async fn password_and_token_authentication() {
+async fn authenticates_with_password_or_token() {
     let server = Server::with("authorization { user: u, password: \"p@ss\" }").await;
     let user = |name: &str, password: &str| ConnectFlags {
         user: secret(name),
@@ -88,7 +88,7 @@ async fn nkey_file_reread_on_reconnect() {
     receive(&mut connection, LinkEvent::Connected).await;
 }
 
-/// Returns a signed JWT like those of nsc. The server does not check its id.
+/// Returns a signed JWT in the format that nsc uses. The server doesn't verify the JWT's ID.
 pub(super) fn jwt(
     issuer: &KeyPair,
     subject: &KeyPair,
@@ -155,7 +155,7 @@ impl Operator {
 }
 
 #[tokio::test]
-async fn operator_mode_creds_and_jwt() {
+async fn authenticates_with_creds_file_or_jwt() {
     let operator = Operator::new();
     let (user_jwt, seed) = (operator.user_jwt(0), operator.seed());
     let server = Server::with(&operator.config).await;
@@ -205,7 +205,7 @@ system_account: SYS"
 }
 
 #[tokio::test]
-async fn unreachable_server_errors_and_fallback() {
+async fn unreachable_servers_are_skipped_or_explained() {
     let unreachable = FailureKind::Unreachable;
     let nobody = Server::new();
     let refused = format!("nats://127.0.0.1:{}: connection refused", nobody.port);
@@ -309,7 +309,7 @@ async fn reports_denied_subjects_and_frozen_server() {
 }
 
 #[tokio::test]
-async fn inbox_prefix_and_connection_name() {
+async fn uses_configured_inbox_prefix_and_connection_name() {
     let server =
         Server::with("accounts { SYS { users: [{ user: s, password: p }] } }\nsystem_account: SYS").await;
     let flags = ConnectFlags {

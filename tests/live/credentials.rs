@@ -35,7 +35,7 @@ async fn get(address: SocketAddr, path: &str) -> String {
     send_raw(address, format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await
 }
 
-/// Waits until `read` returns a text with these words, and returns it.
+/// Waits until the text returned by `read` contains `words`, and returns that text.
 async fn wait_for(words: &str, read: impl AsyncFn() -> String) -> String {
     let waiting = async {
         loop {
@@ -56,7 +56,7 @@ fn last_request(receiver: &Mock) -> String {
     receiver.requests.lock().unwrap().last().cloned().unwrap_or_default()
 }
 
-/// Returns what the status page shows without scripts.
+/// Returns the text that the status page shows when JavaScript is disabled.
 async fn page_text(address: SocketAddr) -> String {
     let page = get(address, "/").await;
     page.split("<noscript><pre>")

@@ -272,7 +272,7 @@ async fn done(delivery: JoinHandle<()>) {
 }
 
 #[tokio::test]
-async fn jetstream_burst_survives_server_crashes() {
+async fn event_burst_reaches_stream_despite_server_crashes() {
     let mut alert_server =
         Cluster::prepare(Layout::cluster(1).version(tested_version().as_deref())).await.unwrap();
     alert_server.boot("s1").unwrap();
@@ -321,7 +321,7 @@ async fn subjects_without_stream_do_not_block_others() {
 }
 
 #[tokio::test]
-async fn core_burst_survives_connection_resets() {
+async fn core_nats_delivers_burst_despite_connection_resets() {
     let mut alert_server =
         Cluster::prepare(Layout::cluster(1).version(tested_version().as_deref())).await.unwrap();
     alert_server.boot("s1").unwrap();

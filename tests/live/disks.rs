@@ -48,12 +48,12 @@ async fn check_leader_write_error(version: &str) {
 }
 
 #[tokio::test]
-async fn write_error_only_in_raftz_pages() {
+async fn sends_page_for_write_error_visible_only_in_raftz() {
     check_leader_write_error("2.12.8").await;
 }
 
 #[tokio::test]
-async fn write_error_stopping_raft_node_pages() {
+async fn sends_page_when_write_error_stops_raft_node() {
     check_leader_write_error("2.15.1").await;
 }
 

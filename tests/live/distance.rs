@@ -55,7 +55,7 @@ async fn wrong_results(cluster: &Cluster, is_right: impl Fn(&str, i32, &Value) -
     wrong
 }
 
-/// Returns the items of `doctor` about the meta groups.
+/// Returns the items in `doctor`'s report that concern meta groups.
 fn group_items(report: &Value) -> Vec<&Value> {
     report["items"].as_array().into_iter().flatten().filter(|item| item["topic"] == "group").collect()
 }
@@ -132,7 +132,7 @@ async fn commands_report_unreachable_meta_group() {
 /// `check` and `impact` report the lost site in their headline, but `ok-to-stop` still allows restarts in the
 /// hub.
 #[tokio::test]
-async fn lost_leaf_site() {
+async fn lost_leaf_site_is_reported_without_blocking_hub_stops() {
     let mut cluster = two_regions(true).await;
     let url = &cluster.url("s1");
     let _watcher = Sidecar::start(&cluster, Path::new(BINARY), "one", url, &[]).unwrap();

@@ -60,8 +60,8 @@ async fn run_doctor_at(cluster: &Cluster, urls: &str, user: &str, more: &[&str])
     (output.status.code(), report)
 }
 
-/// Describes the report items that have one of these outcomes, by the suggested permission if there is one,
-/// or else by topic and text.
+/// Returns a line for each report item whose outcome is in `outcomes`. The line is the permission that the
+/// item suggests adding, or else the item's topic and text.
 fn found(report: &Value, outcomes: &[&str]) -> Vec<String> {
     let items = report["items"].as_array().expect("items").iter();
     let wanted = items.filter(|item| outcomes.contains(&item["outcome"].as_str().expect("an outcome")));
@@ -170,7 +170,7 @@ async fn credentials_checked_on_each_server() {
 
 #[tokio::test]
 async fn warns_of_forwarder_outside_system_account() {
-    // Of these two versions, only 2.15.1 reports a client's account to it.
+    // Test both versions, because 2.15.1 tells a client which account it is in, and 2.10.25 does not.
     for version in ["2.10.25", "2.15.1"] {
         let mut cluster = Cluster::prepare(Layout::cluster(1).version(Some(version))).await.unwrap();
         cluster.boot("s1").unwrap();
@@ -265,7 +265,8 @@ async fn reports_each_missing_permission() {
             let (code, report) = run_doctor(cluster, "s1", watching, &own).await;
             let reported = found(&report, &["failed", "warning", "unknown", "note"]);
             let healthy = (Some(0), vec![]);
-            // One line of the configuration may stand for several permissions, or be covered by another line.
+            // Work out what `doctor` should report. Removing one subject can remove several permissions, or
+            // none if another subject covers it.
             let missing: Vec<&str> = match (*operation, subject.as_str()) {
                 ("publish", "$SYS.REQ.SERVER.PING.STATSZ") => {
                     return assert_eq!((code, problems(&report)), healthy, "{name}");
@@ -309,8 +310,8 @@ async fn reports_each_missing_permission() {
                 .iter()
                 .any(|topic| reported.starts_with(topic))
             });
-            // These two can cause further findings: without an inbox, `doctor` gets no responses, and without
-            // `USER.INFO` it cannot look up the publish permissions.
+            // Removing either of these subjects can cause extra findings: without an inbox, `doctor` gets no
+            // responses, and without `USER.INFO` it cannot look up the publish permissions.
             let blind = ["_METAWATCH.>", "$SYS.REQ.USER.INFO"].contains(&subject.as_str());
             assert!(alone || blind || missing.len() > 1, "{name} lacks {line}: {reported:#?}");
             let optional = OPTIONAL.iter().any(|start| subject.starts_with(start));
@@ -324,7 +325,7 @@ async fn reports_each_missing_permission() {
 
 /// `doctor` must list all the missing permissions in one run.
 #[tokio::test]
-async fn user_without_permissions() {
+async fn lists_all_missing_permissions_in_one_run() {
     let none = || vec!["nothing.at.all".to_owned()];
     let user = crate::cluster::User { account: "SYS", name: "bare", publish: none(), subscribe: none() };
     let cluster = alone(Layout::cluster(1).user(user)).await;
@@ -369,7 +370,7 @@ async fn suggested_permissions_work_when_pasted() {
 }
 
 #[tokio::test]
-async fn detects_wrong_account_export_and_leaf_node() {
+async fn detects_wrong_or_indirect_system_account_access() {
     let mut layout = Layout::cluster(3).version(tested_version().as_deref());
     let version = tested_version();
     layout.nodes.push(Node {
@@ -390,7 +391,8 @@ async fn detects_wrong_account_export_and_leaf_node() {
         ],
         "{report:#}"
     );
-    // A new leaf node counts too few servers until their next heartbeats, and `doctor` relies on that count.
+    // Wait for the other servers' next heartbeats. Until then, a new leaf node undercounts the servers, and
+    // `doctor` relies on its count.
     cluster.wait_until_counted("leaf1", 4).await.unwrap();
     // Pass only the leaf node's address, or `doctor` might connect to another server if the leaf node is
     // slow.
@@ -456,7 +458,7 @@ async fn reports_wrong_inbox_prefix() {
 /// Every command falls back to the `_METAWATCH` inbox prefix, and a test alert reaches the application's
 /// account.
 #[tokio::test]
-async fn inbox_prefix_fallback_and_test_alert() {
+async fn commands_work_without_inbox_prefix_flag() {
     let cluster = with_accounts("user.conf").await;
     let mut watch = cluster.observe(Watching { user: "app", ..Watching::default() }).await.unwrap();
     let credentials = ["--user", "metawatch", "--password", "metawatch"];

@@ -17,7 +17,7 @@ use crate::fixtures::faults::{check, fired, move_leadership_from, watched, watch
 use crate::support::skipped;
 
 #[tokio::test]
-async fn leader_crash_fires_before_offline_flag() {
+async fn leader_crash_fires_before_nats_marks_it_offline() {
     let (mut cluster, mut watch) = watched(Layout::cluster(5)).await;
     let leader = cluster.leader().await.unwrap();
     cluster.kill(&leader).unwrap();
@@ -45,7 +45,7 @@ async fn frozen_leader_fires_then_resolves() {
 }
 
 #[tokio::test]
-async fn single_server_cluster_crash_seen_via_gateways() {
+async fn gateways_reveal_crash_of_only_server_in_cluster() {
     let nodes = (1..=3).map(|number| Node::new(&format!("s{number}"), &format!("c{number}")));
     let layout = Layout { nodes: nodes.collect(), ..Layout::default() };
     let layout = layout.version(tested_version().as_deref());
@@ -192,7 +192,7 @@ async fn removing_running_peer_does_not_fire() {
 }
 
 #[tokio::test]
-async fn rolling_restart_one_incident_per_server() {
+async fn rolling_restart_opens_one_incident_per_server() {
     let (mut cluster, mut watch) = watched(Layout::cluster(3)).await;
     for name in cluster.names() {
         cluster.stop(&name).await.unwrap();
@@ -242,7 +242,7 @@ fn hub_and_leaf() -> Layout {
 }
 
 #[tokio::test]
-async fn hub_without_jetstream_pages_after_watcher_restart() {
+async fn restarted_watcher_pages_when_hub_has_lost_jetstream() {
     let mut cluster = Cluster::start(hub_and_leaf().version(tested_version().as_deref())).await.unwrap();
     let on_leaf = Watching { servers: cluster.url("e1"), ..Watching::default() };
     let (program, hub) = (Path::new(env!("CARGO_BIN_EXE_metawatch")), ["s1", "s2", "s3"]);
@@ -302,9 +302,9 @@ async fn jetstream_disabled_by_reload_fires() {
 }
 
 #[tokio::test]
-async fn full_disk_fires_without_offline_flag() {
-    // Later versions switch JetStream off only sometimes or never. The test is skipped without such a server
-    // or without a disk that can be filled. The recordings contain the same fault.
+async fn full_disk_fires_although_peer_is_not_marked_offline() {
+    // Use 2.10.25, because later versions don't reliably disable JetStream on a full disk. Skip the test if
+    // that version or a small disk is unavailable; the recordings cover the same fault.
     let server = binary::nats_server(Some("2.10.25"));
     if server.is_err() || !crate::cluster::tiny_disk::can_mount() {
         return skipped("a full disk takes nats-server 2.10 and the rights to mount one");

@@ -46,7 +46,7 @@ async fn test_flag_reports_rejecting_receiver() {
 }
 
 #[tokio::test]
-async fn no_pings_without_heartbeat_permission() {
+async fn dead_mans_switch_not_pinged_if_heartbeats_are_denied() {
     let subscribe = vec!["metawatch.alert.>".to_owned()];
     let user = User { account: "SYS", name: "alerts", publish: Vec::new(), subscribe };
     let cluster = alone(Layout::cluster(1).user(user)).await;
@@ -87,7 +87,7 @@ pub(super) async fn https() -> (Mock, std::net::SocketAddr, String) {
 
 /// An HTTPS receiver is trusted only with its CA, and an unresponsive receiver doesn't block the others.
 #[tokio::test]
-async fn receiver_tls_timeout_and_proxy() {
+async fn https_delivery_verifies_ca_and_honours_proxy() {
     let cluster = alone(Layout::cluster(1)).await;
     let dir = tempfile::tempdir().unwrap();
     let (mock, address, certificate) = https().await;

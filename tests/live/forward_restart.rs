@@ -1,4 +1,4 @@
-//! `metawatch forward` restarted while a receiver is down, and the reaction of a real Alertmanager to unusual
+//! Tests restarting `metawatch forward` while a receiver is down, and how a real Alertmanager handles unusual
 //! events.
 
 use serde_json::{Value, json};

@@ -87,7 +87,7 @@ async fn missing_route_reported_from_every_server() {
 }
 
 #[tokio::test]
-async fn isolated_server_does_not_blame_peers() {
+async fn check_through_isolated_server_does_not_blame_peers() {
     let mut cluster = proxied().await;
     let own = cluster.follower("").await.unwrap();
     cluster.kill(&own).unwrap();
@@ -140,7 +140,7 @@ async fn restart_with_empty_volumes_warns() {
 /// This needs 2.12 or later. On older versions, a server with an empty store votes normally, so the election
 /// wouldn't get stuck.
 #[tokio::test]
-async fn stuck_election_advises_starting_stopped_server() {
+async fn advice_names_server_to_start_when_election_is_stuck() {
     let mut cluster = with_streams(Some("2.15.1")).await;
     let mut watch = watch_at(&cluster, "s1").await;
     cluster.stop("s2").await.unwrap();
@@ -206,7 +206,7 @@ fn has_open(beat: &Heartbeat, check: &str) -> bool {
 }
 
 #[tokio::test]
-async fn crash_loop_counted_across_watcher_crashes() {
+async fn server_crash_loop_detected_despite_watcher_crashes() {
     let mut cluster = three().await;
     let own = cluster.follower("").await.unwrap();
     let other = cluster.follower(&own).await.unwrap();
@@ -233,7 +233,7 @@ async fn crash_loop_counted_across_watcher_crashes() {
 }
 
 #[tokio::test]
-async fn missed_graceful_stops_are_not_crash_loop() {
+async fn unobserved_graceful_stops_do_not_count_as_crash_loop() {
     let mut cluster = three().await;
     let other = cluster.follower("s1").await.unwrap();
     let mut watch = cluster.observe(at(&cluster, "s1")).await.unwrap();

@@ -58,7 +58,7 @@ impl Store<'_> {
 }
 
 #[tokio::test]
-async fn release_artifacts_complete_and_report_crash() {
+async fn release_artifacts_are_complete_and_detect_server_crash() {
     let Ok(profile) = std::env::var("METAWATCH_TEST_IMAGE") else {
         return skipped("the image, because METAWATCH_TEST_IMAGE names no profile (dist) and no release");
     };

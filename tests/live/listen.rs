@@ -91,7 +91,7 @@ async fn prints_alerts_and_missing_heartbeats() {
 }
 
 #[tokio::test]
-async fn once_flag_output_and_exit_codes() {
+async fn once_flag_succeeds_only_after_printing_alert() {
     let mut cluster = three().await;
     let mut watch = cluster.watch(Watching::default()).await.unwrap();
     watch.expect_status(Status::Ok).await;

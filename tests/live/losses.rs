@@ -86,7 +86,7 @@ async fn reports_consumer_ahead_of_stream() {
 }
 
 #[tokio::test]
-async fn restore_reports_lost_but_not_deleted_stream() {
+async fn restoring_old_backup_reports_only_lost_streams() {
     let mut cluster = Cluster::start(Layout::cluster(3).version(tested_version().as_deref())).await.unwrap();
     let app = Application(cluster.client("app").await.unwrap());
     create(&app, "KEPT", 3, 1).await;

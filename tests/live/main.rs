@@ -1,5 +1,5 @@
-//! The tests with real clusters, except the few of `tests/stories`. They take minutes and download several
-//! versions of nats-server, so cargo builds them only when they are named: `cargo test --test live`.
+//! The tests that use real clusters, apart from a few in `tests/stories`. They take minutes and download
+//! several versions of nats-server, so they are built only on request: `cargo test --test live`.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

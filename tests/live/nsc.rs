@@ -16,7 +16,7 @@ use crate::readme::{commands, is_long_running};
 use crate::support::skipped;
 
 #[tokio::test]
-async fn manual_steps_grant_permissions_and_exports() {
+async fn documented_steps_set_up_permissions_and_exports() {
     let Some(mut cluster) = OperatorCluster::start().await else { return };
     cluster.run(&nsc_steps("docs/permissions.md"));
     let application = cluster.client("app.creds").await;
@@ -54,12 +54,12 @@ async fn manual_steps_grant_permissions_and_exports() {
 }
 
 #[tokio::test]
-async fn quick_start_with_credentials_file() {
+async fn quick_start_works_with_credentials_file() {
     follow_quick_start(&nsc_steps("docs/start.md")).await;
 }
 
 #[tokio::test]
-async fn quick_start_with_restricted_user() {
+async fn quick_start_works_with_restricted_user() {
     // docs/permissions.md tells readers who followed the quick start to edit their existing user.
     let restrict = nsc_steps("docs/permissions.md").replace("nsc add user", "nsc edit user");
     follow_quick_start(&(nsc_steps("docs/start.md") + &restrict)).await;

@@ -19,7 +19,7 @@ use crate::fixtures::three;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
 
-/// Returns the names of all peers that an event is about.
+/// Returns the peer name from each event that has one.
 fn alerted_peers(seen: &[Seen]) -> Vec<String> {
     seen.iter().filter_map(|seen| seen.event.peer.as_ref()?.name.clone()).collect()
 }
@@ -125,7 +125,7 @@ async fn run_one_shot(command: &str, servers: &str) -> (Output, String) {
 #[tokio::test]
 async fn check_and_view_skip_unresponsive_server() {
     let cluster = three().await;
-    // The operating system accepts connections to this port, as for a frozen process.
+    // Simulate a frozen server: the OS accepts connections to this port, but nothing responds.
     let frozen = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let servers = format!("{},{}", frozen.local_addr().unwrap(), cluster.url("s2"));
     for command in ["check", "view"] {

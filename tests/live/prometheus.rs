@@ -129,7 +129,8 @@ impl Prometheus {
         drawn
     }
 
-    /// Returns the values of the two panels that are green at 0.
+    /// Returns the values of the "Peers offline" and "Open incidents" panels, which are green when they show
+    /// 0.
     async fn dashboard_counts(&self) -> Vec<String> {
         let board: Value =
             serde_json::from_slice(&std::fs::read(deployed("grafana-dashboard.json")).unwrap()).unwrap();
@@ -184,7 +185,7 @@ fn filled(query: &str) -> String {
 }
 
 #[tokio::test]
-async fn rules_and_dashboard_follow_crash() {
+async fn rules_and_dashboard_show_crash_and_recovery() {
     let Some(binary) = program("prometheus") else { return };
     let mut cluster = three().await;
     let listen = free_address();
@@ -218,8 +219,8 @@ async fn rules_and_dashboard_follow_crash() {
     }
     let second = cluster.names().into_iter().find(|name| *name != follower).unwrap();
     cluster.kill(&second).unwrap();
-    // If the watcher was connected to that server, it briefly sees no servers, which also makes the online
-    // count NaN. So wait until one server responds.
+    // Wait for a NaN online count while exactly one server responds. NaN alone doesn't prove that there is no
+    // leader, because it also appears while the watcher fails over from the killed server.
     let leaderless = "metawatch_meta_online and metawatch_meta_answering == 1";
     let leaderless = format!("/api/v1/query?query={}", filled(leaderless));
     until(prometheus.address, &leaderless, "no leader", |_, body| body.contains("NaN")).await;
@@ -280,7 +281,7 @@ async fn rules_and_metrics_pass_promtool() {
 
 /// `/readyz` stays OK with one server down, and fails when all are down. `/healthz` stays OK even then.
 #[tokio::test]
-async fn health_probes_during_server_outage() {
+async fn readyz_fails_only_when_all_servers_are_down() {
     let mut cluster = three().await;
     let listen = free_address();
     let mut watch = cluster.watch(Watching { listen: Some(listen), ..Watching::default() }).await.unwrap();
@@ -312,7 +313,7 @@ async fn health_probes_during_server_outage() {
 /// One watcher is active, two are standbys and two are reserves. Reserves don't poll, so they export no meta
 /// group metrics.
 #[tokio::test]
-async fn role_metrics_with_five_watchers() {
+async fn metrics_show_role_of_each_watcher() {
     let cluster = three().await;
     let binary = Path::new(env!("CARGO_BIN_EXE_metawatch"));
     let urls = cluster.urls();

@@ -101,7 +101,7 @@ fn commands_in(text: &str) -> Vec<String> {
     found.into_iter().map(code).filter(|line| !line.is_empty() && !line.starts_with('#')).collect()
 }
 
-/// Returns a shell command with these contexts, in which `metawatch` is this binary.
+/// Returns a shell command that runs with these NATS contexts and the metawatch under test.
 pub(super) fn shell(dir: &Path, contexts: &[(&str, Value)], command: &str) -> Command {
     let home = dir.join("nats/context");
     fs::create_dir_all(&home).unwrap();
@@ -111,7 +111,7 @@ pub(super) fn shell(dir: &Path, contexts: &[(&str, Value)], command: &str) -> Co
     let binary = Path::new(env!("CARGO_BIN_EXE_metawatch"));
     let path = format!("{}:{}", binary.parent().unwrap().display(), std::env::var("PATH").unwrap());
     let mut shell = Command::new("sh");
-    // If the command is a single program, it replaces the shell, so that a signal reaches it.
+    // Use `exec` for a simple command, so that signals reach the program rather than the shell.
     let command =
         if command.contains(['|', ';', '&']) { command.to_owned() } else { format!("exec {command}") };
     shell.args(["-c", &command]).current_dir(dir).env("PATH", path).env("HOME", dir);
@@ -191,7 +191,7 @@ async fn documented_commands_succeed() {
                 needs_nats || command.starts_with("metawatch "),
                 "{file}: run `{command}`, or say why not"
             );
-            // Waiting up to five minutes for an alert is covered by the tests of `listen`.
+            // Shorten the five-minute wait for an alert. The `listen` tests cover waiting.
             let command = command.replace("--for 5m", "--for 1s --state resolved || test $? = 1");
             check(&cluster, dir.path(), &command).await;
             ran += 1;

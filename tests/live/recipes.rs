@@ -141,7 +141,7 @@ async fn alert_user_publishes_to_shipped_streams() {
 }
 
 #[tokio::test]
-async fn alert_user_confirms_core_delivery() {
+async fn core_nats_delivery_is_confirmed_for_alert_user() {
     let mut cluster = with_accounts("user.conf").await;
     let mut watch = cluster.observe(seen_by("app")).await.unwrap();
     let own = ["--alert-user", "alerts", "--alert-password", "alerts", "--alert-inbox-prefix", "_METAWATCH"];

@@ -53,7 +53,7 @@ async fn records_to_stdout_and_rotates_by_size() {
 }
 
 #[tokio::test]
-async fn reopens_on_sighup_and_replays_diagnosis() {
+async fn recording_rotated_by_sighup_replays_completely() {
     let mut cluster = three().await;
     let (leader, follower) = (cluster.leader().await.unwrap(), cluster.follower("").await.unwrap());
     let (file, moved) = (cluster.dir().join("epochs"), cluster.dir().join("moved"));

@@ -205,7 +205,7 @@ async fn small_max_payload_shortens_or_drops_events() {
 }
 
 #[tokio::test]
-async fn stays_active_during_watcher_subject_flood() {
+async fn stays_active_while_watcher_subjects_are_flooded() {
     let _core = Slot::whole_core().await;
     let cluster = three().await;
     let mut watch = cluster.observe(Watching::default()).await.unwrap();

@@ -74,7 +74,7 @@ async fn renew(server: &mut Server, config: &str) {
 }
 
 #[tokio::test]
-async fn token_password_and_nkey_rotation() {
+async fn reconnects_with_rotated_token_password_or_nkey() {
     let seeds = [(); 2].map(|()| KeyPair::new_user());
     let token = |secret: &str| format!("authorization {{ token: \"{secret}\" }}");
     let user = |secret: &str| format!("authorization {{ user: u, password: \"{secret}\" }}");
@@ -141,7 +141,7 @@ async fn expired_jwt_replaced_without_restart() {
 }
 
 #[tokio::test]
-async fn ca_and_client_certificate_rotation() {
+async fn reconnects_with_rotated_ca_and_client_certificate() {
     let mut server = Server::new();
     let tls = |certificates: &Certificates| {
         format!("tls {{ {}, ca_file: {:?}, verify: true }}", certificates.server, certificates.ca)

@@ -155,7 +155,7 @@ async fn shows_outage_and_handles_keys() {
 }
 
 #[tokio::test]
-async fn terminal_resize_and_hangup() {
+async fn redraws_on_resize_and_exits_on_hangup() {
     let cluster = three().await;
     let mut terminal = Terminal::start(&cluster, 80, 24);
     terminal.expect(&["meta group default", "q quit"]).await;
@@ -279,7 +279,7 @@ async fn plain_output_without_tty() {
     assert_eq!(in_time("view to exit", child.wait()).await.unwrap().code(), Some(0));
 }
 
-/// Returns the first document of `view --watch`, or the error message.
+/// Returns the first JSON document that `view --watch` prints, or its error message.
 async fn first_document(cluster: &Cluster, more: &[&str]) -> Result<Value, String> {
     use tokio::io::{AsyncBufReadExt, AsyncReadExt};
     let mut command = tokio::process::Command::new(BINARY);

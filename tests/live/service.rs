@@ -25,7 +25,7 @@ async fn call_endpoint(client: &Client, topic: &str, body: Vec<u8>) -> (Option<S
 }
 
 #[tokio::test]
-async fn view_alerts_and_check_endpoints() {
+async fn endpoints_report_current_status_and_alerts() {
     let mut cluster = three().await;
     let mut watch = cluster.watch(Watching::default()).await.unwrap();
     watch.expect_status(Status::Ok).await;
@@ -95,7 +95,7 @@ async fn request_all(client: &Client, subject: &str) -> Vec<Value> {
 
 /// Both watchers are discoverable, but only one responds to each endpoint request.
 #[tokio::test]
-async fn service_discovery_with_two_watchers() {
+async fn both_watchers_are_discoverable_but_only_one_responds() {
     let cluster = three().await;
     let mut watch = cluster.watch(Watching::default()).await.unwrap();
     let binary = std::path::Path::new(env!("CARGO_BIN_EXE_metawatch"));

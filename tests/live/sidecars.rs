@@ -20,7 +20,7 @@ fn alone(cluster: &Cluster) -> Sidecar {
     Sidecar::start(cluster, Path::new(BINARY), "alone", &cluster.urls(), &[]).unwrap()
 }
 
-/// Waits for an event that does not repeat one of these.
+/// Waits for an event in `state` whose ID is not among the `known` events.
 async fn expect_new(watch: &mut Watch, known: &[Seen], state: State) {
     let new = |event: &AlertEvent| event.state == state && known.iter().all(|seen| seen.event.id != event.id);
     if !watch.seen().iter().any(|seen| new(&seen.event)) {
@@ -49,7 +49,7 @@ async fn thawed_watcher_publishes_no_duplicates() {
 }
 
 #[tokio::test]
-async fn crash_of_active_watchers_server_fires_once() {
+async fn fires_once_when_active_watcher_loses_its_server() {
     let mut cluster = three().await;
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
     let _sidecars = beside_each(&cluster);
@@ -141,7 +141,7 @@ async fn restarted_watcher_resolves_open_incident() {
 }
 
 #[tokio::test]
-async fn repeated_watcher_crashes_publish_once() {
+async fn alert_is_published_once_despite_watcher_crashes() {
     let mut cluster = three().await;
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
     let mut sidecar = alone(&cluster);

@@ -172,7 +172,7 @@ fn missing_notify_socket_is_ignored() {
 }
 
 #[tokio::test]
-async fn ready_after_poll_and_watchdog_fed_in_outage() {
+async fn reports_ready_then_feeds_watchdog_through_outage() {
     let layout = Layout::cluster(3).version(tested_version().as_deref());
     let mut cluster = Cluster::prepare(layout).await.unwrap();
     let path = cluster.dir().join("notify");

@@ -72,7 +72,7 @@ async fn commands_agree_on_cause_and_advice_works() {
 }
 
 #[tokio::test]
-async fn setup_hints_for_single_server() {
+async fn explains_setup_mistakes_on_single_server() {
     let mut layout = Layout::cluster(1);
     layout.nodes[0].jetstream = false;
     let mut cluster = Cluster::prepare(layout).await.unwrap();

@@ -7,7 +7,7 @@ use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair as TlsKey};
 use crate::fixtures::server::{Certificates, Server, fails, works};
 
 #[tokio::test]
-async fn tls_handshake_and_failure_hints() {
+async fn tls_connects_or_explains_handshake_failure() {
     let mut server = Server::new();
     let certificates = Certificates::new(&server);
     let ca = |ca: &str| ConnectFlags { tlsca: Some(ca.into()), ..server.flags() };
@@ -41,7 +41,7 @@ async fn tls_handshake_and_failure_hints() {
 /// A self-signed certificate is trusted when passed as `--tlsca`. Without the flag, the error explains what
 /// is wrong.
 #[tokio::test]
-async fn self_signed_server_certificates() {
+async fn self_signed_certificate_is_trusted_only_with_tlsca() {
     let mut server = Server::new();
     let block = |name: &str, is_ca: IsCa| {
         let key = TlsKey::generate().expect("a key");
@@ -69,7 +69,7 @@ async fn self_signed_server_certificates() {
 }
 
 #[tokio::test]
-async fn mutual_tls_client_certificate() {
+async fn mutual_tls_requires_trusted_client_certificate() {
     let mut server = Server::new();
     let certificates = Certificates::new(&server);
     let with = |pair: &(String, String)| ConnectFlags {

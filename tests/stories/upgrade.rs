@@ -113,7 +113,7 @@ async fn add_commands(surface: &mut Surface, program: &Path, url: &str, running:
             "admin",
         ]);
         let output = run.env_clear().env("XDG_CONFIG_HOME", "/nowhere").output().await.unwrap();
-        // Earlier releases lack the command.
+        // Skip a command that prints no JSON, because earlier releases don't have every command.
         let Ok(json) = serde_json::from_slice(&output.stdout) else { continue };
         surface.json(&format!("{} ", command[0]), &json);
         surface.0.insert(format!("{} exits {} on a fault", command[0], output.status.code().unwrap()));

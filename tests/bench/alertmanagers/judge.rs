@@ -1,4 +1,4 @@
-//! Compares each outage with what a pager would show: one incident for each group of an Alertmanager.
+//! Compares each outage with what a pager would show, which is one incident per Alertmanager alert group.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -12,14 +12,14 @@ use crate::prometheus::Sources;
 
 const PAGE_WITHIN: Duration = Duration::from_secs(10);
 
-/// When an Alertmanager group notified as firing, and when it next resolved.
+/// One incident at the pager: the times at which an Alertmanager group fired and then resolved.
 struct Firing {
     at: Instant,
     resolved: Option<Instant>,
 }
 
-/// Returns the incidents between this crash and the server's next one, from every Alertmanager group that
-/// ever contained this alert about the server.
+/// Returns the incidents that opened between this crash and the server's next crash. It considers every
+/// Alertmanager group that ever contained `alertname` for this server.
 fn firings(notified: &[Page], outage: &Outage, alertname: &str, server_label: &str) -> Vec<Firing> {
     let is_alert =
         |page: &&Page| page.labels["alertname"] == alertname && page.labels[server_label] == outage.server;
@@ -36,7 +36,7 @@ fn firings(notified: &[Page], outage: &Outage, alertname: &str, server_label: &s
         .filter(|page| page.at >= outage.crashed && outage.next_crash.is_none_or(|next| page.at < next))
         .map(|page| Firing { at: page.at, resolved: resolution_of(page) })
         .collect();
-    // A further notification of an open incident wakes nobody.
+    // Repeated notifications for an open incident don't page again, so count the incident once.
     firings.dedup_by_key(|firing| firing.resolved);
     firings
 }
@@ -44,7 +44,8 @@ fn firings(notified: &[Page], outage: &Outage, alertname: &str, server_label: &s
 /// Returns the first problem with the pages from the forwarders or from the Prometheus rules.
 fn mistake(outage: &Outage, setup: &Setup, pages: &[Firing], by_rules: &[Firing]) -> Option<&'static str> {
     let Some(first) = pages.first() else { return Some("no page") };
-    // Both exceptions are documented in the manual.
+    // The manual documents two exceptions: a late page after a silenced resolution, and a second page when a
+    // clustered Alertmanager restarts.
     let may_be_late = outage.crash == Crash::AfterSilencedResolution;
     let may_page_again = outage.crash == Crash::AlertmanagerRestarts && setup.instances > 1;
     let due = if may_be_late { outage.returned } else { outage.crashed + PAGE_WITHIN };

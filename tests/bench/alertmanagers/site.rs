@@ -20,9 +20,11 @@ use crate::prometheus::{Prometheus, Sources};
 use crate::tools::{self, Tool};
 
 const MANUAL: &str = include_str!("../../../docs/planned-stops.md");
-/// The gossip of new Alertmanagers settles in this time, and Prometheus finds its targets.
+/// How long to wait after startup for the Alertmanagers' gossip to settle and for Prometheus to find its
+/// targets.
 const SETTLE: Duration = Duration::from_secs(20);
-/// Longer than a server's start, a `group_interval` and the third Alertmanager's peer wait together.
+/// How long to wait for the last notification. This covers a server's startup, one `group_interval`, and the
+/// time that the third Alertmanager waits for its peers.
 const LAST_NOTIFICATION_WITHIN: Duration = Duration::from_secs(80);
 
 pub(super) struct Setup {
@@ -45,7 +47,7 @@ pub(super) struct Outage {
     pub(super) next_crash: Option<Instant>,
 }
 
-/// The outages of a story, and the notifications that each setup's receiver got.
+/// The outages in one scenario, and the notifications that each Alertmanager setup sent.
 pub(super) struct Record {
     pub(super) outages: Vec<Outage>,
     pub(super) notified: Vec<Vec<Page>>,
@@ -123,7 +125,8 @@ impl Site {
         Ok(Record { outages, notified: self.pagers.iter().map(Pager::notifications).collect() })
     }
 
-    /// Runs the manual's command that begins with these words, for this server and every setup.
+    /// Finds the command in the manual that starts with `words`, and runs it for `server` against each
+    /// Alertmanager setup.
     async fn follow_manual(&self, words: &str, server: &str) -> io::Result<()> {
         let line = MANUAL.lines().find(|line| line.starts_with(words));
         let line = line.ok_or_else(|| io::Error::other(format!("the manual has no `{words}`")))?;

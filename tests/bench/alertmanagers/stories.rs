@@ -1,4 +1,5 @@
-//! What happens to each server, and when.
+//! The scenarios ("stories") of the benchmark, which schedule the crashes, restarts and silences for each
+//! server.
 
 use std::fmt;
 use std::time::Duration;
@@ -8,7 +9,8 @@ use Crash::{
     After, AfterSilencedResolution, AlertmanagerRestarts, First, SilenceEndsFirst, SilencedResolution,
 };
 
-/// The shipped `repeat_interval`, a `group_interval`, and the time that a page may take.
+/// The time within which Alertmanager repeats a notification: the shipped `repeat_interval`, plus one
+/// `group_interval`, plus the delay allowed for a page.
 const REPEATED_WITHIN: Duration = Duration::from_secs(15 * 60 + 35 + 10);
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,7 +40,7 @@ impl fmt::Display for Crash {
     }
 }
 
-/// What happens in one NATS system.
+/// A scenario of crashes, which runs on its own NATS system.
 pub(super) struct Story {
     pub(super) name: &'static str,
     /// The sequence of crashes for each affected server.
@@ -92,8 +94,8 @@ impl Story {
                 // Each action is paired with the pause before it.
                 let actions = match crash {
                     First => vec![(between(0, 20), kill), (between(25, 45), Boot)],
-                    // The longer pauses vary by up to a minute, which is how often Prometheus repeats a
-                    // resolution.
+                    // Vary the longer pauses by up to a minute, the interval at which Prometheus resends a
+                    // resolved alert.
                     After(pause) => {
                         vec![(between(pause, pause + (pause / 3).min(60)), kill), (between(15, 45), Boot)]
                     }

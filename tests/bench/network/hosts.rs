@@ -54,7 +54,7 @@ fn isolated_command() -> io::Result<Command> {
     Ok(command)
 }
 
-/// Runs [`isolated_command`], and fails if it does.
+/// Runs [`isolated_command`], and returns an error if the child process fails.
 pub(super) async fn run_isolated() -> io::Result<()> {
     if isolated_command()?.status().await?.success() {
         return Ok(());
@@ -137,7 +137,7 @@ impl Hosts {
         command
     }
 
-    /// Drops these packets from now on, and no others. They are dropped where they arrive, so that their
+    /// Replaces the firewall rules with `rules`. Packets are dropped at the receiving host, so that the
     /// sender gets no error.
     pub(super) async fn drop_packets(&self, rules: &[Rule]) -> io::Result<()> {
         let apply = async |host: usize| {

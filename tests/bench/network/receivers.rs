@@ -1,5 +1,5 @@
-//! Three pagers behind one HTTP server: PagerDuty's Events API, a plain webhook that drops repeated keys, and
-//! the receiver of a real Alertmanager.
+//! One HTTP server that mocks three pagers: PagerDuty's Events API, a plain webhook that deduplicates by
+//! idempotency key, and the receiver of a real Alertmanager.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -90,7 +90,8 @@ impl Receivers {
         open.retain(|(pager, key), _| *pager != PAGERS[1] || !lost_quorums.contains(key));
     }
 
-    /// Returns the pages since the last call and the keys of those that are open, and forgets both.
+    /// Returns the pages received since the last call and the keys of the pages that are still open, and
+    /// clears both lists.
     pub(super) fn take(&self) -> (Vec<Page>, Vec<(&'static str, String)>) {
         let mut received = lock(&self.received);
         let open = std::mem::take(&mut received.open).into_iter().filter(|(_, page)| page.is_critical);
@@ -151,7 +152,7 @@ impl Received {
         if !self.idempotency_keys.insert(idempotency_key) {
             return;
         }
-        // The alert about missing heartbeats has no incident.
+        // The alert about missing heartbeats has no incident ID, so use the system ID as its key.
         let key = (PAGERS[1], text(body.get("incident").unwrap_or(&body["system"])));
         self.lost_quorums.extend((body["check"] == "META_006").then(|| key.1.clone()));
         if body["state"] == "resolved" {

@@ -28,7 +28,7 @@ const CALM_FOR: Duration = Duration::from_secs(12);
 const CALM_WITHIN: Duration = Duration::from_secs(150);
 /// The timeout of a request to `metawatch.alerts`.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
-/// How many attempts the manual's recipe makes for such a request.
+/// How many times the manual's example tries a request to `metawatch.alerts`.
 pub(super) const TRIES: usize = 6;
 
 pub(super) struct Site {
@@ -205,8 +205,8 @@ impl Site {
         // requests.
         while began.elapsed() + REQUEST_TIMEOUT * (TRIES as u32) < time {
             let mut tries = 0;
-            // All endpoints share a queue group, so this one, which responds immediately, stands for all of
-            // them.
+            // All endpoints share a queue group, so it is enough to test `metawatch.alerts`, which responds
+            // immediately.
             while tries < TRIES
                 && timeout(REQUEST_TIMEOUT, client.request("metawatch.alerts", "".into())).await.is_err()
             {
@@ -219,8 +219,8 @@ impl Site {
         Ok(())
     }
 
-    /// Waits until heartbeats have reported `ok` and no page has been open for a while. Pages that stay open
-    /// are left to the judge.
+    /// Waits until the heartbeats have reported `ok`, with no page open, for `CALM_FOR`. A page that never
+    /// resolves is not an error here, because `judge` counts it later.
     pub(super) async fn wait_until_calm(&self) -> io::Result<()> {
         let client = self.client(1, "admin", "admin").await?;
         let mut heartbeats = client.subscribe("metawatch.heartbeat").await.map_err(io::Error::other)?;

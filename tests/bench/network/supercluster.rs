@@ -35,9 +35,10 @@ pub(crate) struct Plan<'a> {
     /// How many trials run at once.
     pub(crate) jobs: usize,
     pub(crate) seed: u64,
-    /// Only faults whose name contains one of these comma-separated texts.
+    /// Comma-separated filters. A fault runs only if its name contains one of them.
     pub(crate) fault: &'a str,
-    /// Another metawatch, which must not page sooner when both replay a trial's recording.
+    /// A second metawatch binary for comparison. When both binaries replay a trial's recording, ours must not
+    /// page later.
     pub(crate) against: Option<&'a Path>,
     /// A directory for each trial's logs, events and recording.
     pub(crate) record: Option<&'a Path>,
@@ -128,7 +129,7 @@ fn columns(outcomes: &[&Outcome]) -> String {
 
 /// Runs a trial in a child process. A trial that aborts counts as failed, and the others go on.
 async fn run_child(index: usize, trial: &Trial<'_>) -> (usize, Outcome) {
-    // Spreads the starts, which cost the most CPU.
+    // Stagger the trials, because starting one uses the most CPU.
     tokio::time::sleep(Duration::from_secs(index as u64 % 10)).await;
     let outcome: Outcome = hosts::run_trial(index)
         .await

@@ -27,14 +27,14 @@ use judge::Outcome;
 use system::System;
 use topology::{TOPOLOGIES, Topology};
 
-/// The shortest time between the starts of two rows, because starting costs the most CPU.
+/// The minimum delay between starting two test cases (rows), because startup uses the most CPU.
 const START_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Which rows to run, and how.
 pub(crate) struct Plan<'a> {
     /// The versions of nats-server. Every row runs on each of them.
     pub(crate) versions: &'a [&'a str],
-    /// Only rows whose name contains one of these comma-separated texts.
+    /// Comma-separated filters. A row of the results table runs only if its name contains one of them.
     pub(crate) filter: &'a str,
     /// How many rows run at once.
     pub(crate) jobs: usize,
@@ -59,7 +59,7 @@ fn rows<'a>(plan: &Plan<'a>) -> io::Result<Vec<Row<'a>>> {
             }
         }
     }
-    // Otherwise a renamed row would silently drop out of CI.
+    // Reject a filter that matches no row, or a renamed row would silently drop out of CI.
     if let Some(text) = plan.filter.split(',').find(|text| !rows.iter().any(|row| row.name.contains(text))) {
         let names: Vec<&str> =
             rows.iter().take(rows.len() / plan.versions.len()).map(|row| &*row.name).collect();

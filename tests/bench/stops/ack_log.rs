@@ -66,7 +66,7 @@ impl AckLog {
     pub(super) async fn audit(&self, app: &Application, stream: &str) -> Option<usize> {
         let mut lost = self.missing(app, stream).await?;
         if !lost.is_empty() {
-            // A new leader may not have applied its log yet.
+            // Wait and check again, because a new leader may not have applied its log yet.
             sleep(TIMEOUT).await;
             lost = &lost & &self.missing(app, stream).await?;
         }

@@ -30,7 +30,7 @@ use streams::Traffic;
 pub(crate) const VERSIONS: [&str; 3] = ["2.10.29", "2.12.8", "2.15.3"];
 /// How long `ok-to-stop` is called repeatedly before the restarts, and after them.
 const CALM: [Duration; 2] = [Duration::from_secs(900), Duration::from_secs(90)];
-/// The checks that are right to fire when servers are stopped and killed.
+/// The checks that are expected to fire when servers are stopped or killed.
 const OF_STOPS: [&str; 2] = ["META_001", "SERVER_008"];
 
 /// The number of successes and the number of attempts.
@@ -52,19 +52,19 @@ impl std::fmt::Display for Share {
 /// The results with one version.
 #[derive(Default)]
 struct Tally {
-    /// The single calls that returned OK, before the stops and after them.
+    /// How many `ok-to-stop` calls without `--wait` returned OK: `[before the restarts, after the restarts]`.
     calls: [Share; 2],
-    /// The calls with `--wait 30s` that returned OK, without a recent restart and right after one.
+    /// How many calls with `--wait 30s` returned OK: `[with no recent restart, right after a restart]`.
     waits: [Share; 2],
     waited: Samples,
-    /// The calls with `--wait` that rightly failed, because a restart had left a gap that the application
-    /// confirmed.
+    /// How many calls with `--wait` correctly refused the stop, because a restart had left a replica with
+    /// missing messages. The application confirmed each gap.
     gaps: usize,
     stops: usize,
     lost: usize,
     /// How often the limit of a stream was raised or lowered.
     limit_changes: Arc<AtomicUsize>,
-    /// The alerts that no stop explains, by check.
+    /// The number of alerts that were not caused by a server stop, by check code.
     alerts: BTreeMap<String, usize>,
     findings: Vec<String>,
 }
@@ -176,8 +176,8 @@ impl System<'_> {
         Ok(result)
     }
 
-    /// Whether the application finds a gap in a stream that blocks the stop. Such a stream is purged, so that
-    /// the benchmark can continue.
+    /// Whether a stream that `ok-to-stop` lists as blocking really has a replica with missing messages. Such
+    /// a stream is purged, so that the benchmark can continue.
     async fn confirm_gaps(&self, result: &Value) -> io::Result<bool> {
         let blocking = result["blocking"].as_array().map_or(&[][..], Vec::as_slice);
         let blocks = |it: &&Stream| {

@@ -23,11 +23,13 @@ pub(super) enum Fault {
     TwoCrashes,
     Move,
     Scale,
-    /// A replica is removed while its server is down, which can leave a voter that JSZ hides.
+    /// A replica is removed while its server is down. It may then still count towards the quorum, although
+    /// `JSZ` no longer lists it.
     RemoveReplica,
     /// A server is killed, removed from the meta group, and replaced by an empty one.
     ReplaceServer,
-    /// A killed server starts without a block file, with half of one, without a stream, or without its store.
+    /// A server is killed, and restarts after losing a block file, half a block file, a stream or its whole
+    /// store.
     Damage,
 }
 

@@ -30,7 +30,7 @@ async fn request_all(admin: &Client, endpoint: &str, request: Value, servers: us
     while replies.len() < servers
         && let Ok(Some(message)) = timeout(Duration::from_secs(1), messages.next()).await
     {
-        // 2.10.25 has no RAFTZ.
+        // There may be no replies, because nats-server 2.10.25 doesn't support `RAFTZ`.
         replies.push(serde_json::from_slice(&message.payload).ok()?);
     }
     Some(replies)
@@ -49,7 +49,7 @@ impl Snapshot {
         self.jsz.len()
     }
 
-    /// Whether a server holds a replica of a stream, or did not respond.
+    /// Whether `server` may hold a replica of `stream`: either it is known to, or it did not respond.
     pub(super) fn may_hold(&self, server: &str, stream: &str) -> bool {
         self.holders(stream).contains(server)
             || self.jsz.iter().all(|reply| reply["server"]["name"] != server)
@@ -83,7 +83,7 @@ impl Snapshot {
     pub(super) fn problem(&self, stream: &Stream) -> Option<String> {
         let states = self.replicas(&stream.name).into_iter().map(|(_, own)| {
             let number = |field: &str| own["state"][field].as_u64().unwrap_or(0);
-            // Only the leader of an empty mirror has a sequence.
+            // Ignore `last_seq` for an empty mirror, because only its leader reports a non-zero value.
             let is_empty_mirror = stream.kind == Kind::Mirror && number("messages") == 0;
             let last = if is_empty_mirror { 0 } else { number("last_seq") };
             (last, if stream.kind.drains() { 0 } else { number("messages") })

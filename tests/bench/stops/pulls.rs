@@ -1,5 +1,5 @@
-//! A pull consumer's client. It sends requests at a fixed rate, so that it continues if a server fails and
-//! loses one.
+//! A client for a pull consumer. It sends pull requests at a fixed rate, so that a request lost in a server
+//! failure doesn't stall it.
 
 use std::time::Duration;
 

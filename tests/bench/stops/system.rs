@@ -18,13 +18,13 @@ use crate::cluster::sidecar::Sidecar;
 use crate::support::Random;
 use crate::{assets, tools};
 
-/// The number is small, because with many streams one of them would block half of the stops, and hide a wrong
-/// decision about another.
+/// The number of streams. With many more, some stream would block half of the stops, which would hide wrong
+/// decisions about the other streams.
 const STREAMS: usize = 7;
 pub(super) const REPLICAS: [usize; 8] = [1, 2, 2, 3, 3, 3, 3, 5];
-/// A working asset serves a request in this time, unless the machine is overloaded.
+/// The time within which a working stream or consumer serves a request, unless the machine is overloaded.
 pub(super) const WINDOW: Duration = Duration::from_millis(1_500);
-/// A stream that is not healthy this long after all servers run is replaced.
+/// How long a stream may take to become healthy once all servers are running. After that, it is replaced.
 const RECOVERY: Duration = Duration::from_secs(20);
 
 pub(super) struct System<'a> {
@@ -86,7 +86,7 @@ impl<'a> System<'a> {
         self.tally.note(finding, text, &self.evidence, &self.cluster);
     }
 
-    /// Returns the streams and durable consumers that serve no request in this time.
+    /// Returns the streams and durable consumers that don't serve any request within `window`.
     pub(super) async fn unavailable(&self, window: Duration) -> BTreeSet<String> {
         let begun = Instant::now();
         let failing = || {
@@ -128,7 +128,7 @@ impl<'a> System<'a> {
         }
     }
 
-    /// Starts every server, replaces the streams that do not recover, and returns when all is healthy.
+    /// Starts every server, replaces the streams that do not recover, and waits until everything is healthy.
     pub(super) async fn settle(&mut self) -> io::Result<()> {
         for _ in 0..4 {
             self.boot_all()?;

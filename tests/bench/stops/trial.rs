@@ -14,10 +14,10 @@ use super::workload::Stream;
 use crate::assets::run_json;
 use crate::cluster::application::names;
 
-/// A stream of three or more replicas may be without an ack for this long.
+/// The longest acceptable time between publish acks for a stream with three or more replicas.
 pub(super) const GAP_MAX: Duration = Duration::from_secs(3);
-/// A stopped server stays down until its streams accept messages again, but at most this long, which is
-/// enough for an election.
+/// The longest time that a stopped server is kept down while waiting for its streams to accept messages
+/// again. It is enough for an election.
 const DOWN_MAX: Duration = Duration::from_secs(12);
 /// On a healthy system, `ok-to-stop` must succeed within this time.
 const OPENS_WITHIN: Duration = Duration::from_secs(30);
@@ -28,7 +28,7 @@ const IMPACT_SETTLES: Duration = Duration::from_secs(30);
 impl System<'_> {
     /// Injects one fault, and then restarts four servers as fast as `ok-to-stop` allows.
     pub(super) async fn round(&mut self, fault: Fault) -> io::Result<()> {
-        // The oldest streams make room for other kinds.
+        // Delete the two oldest streams, so that streams of other kinds can replace them.
         for _ in 0..self.streams.len().min(2) {
             self.delete(0).await?;
         }
@@ -53,8 +53,8 @@ impl System<'_> {
         self.settle().await
     }
 
-    /// Waits for the watcher to list the new streams, because only its inventory knows them once their
-    /// servers are down.
+    /// Waits until the new streams are in the watcher's inventory, which is the only record of a stream whose
+    /// servers are all down.
     async fn wait_for_inventory(&self) {
         let (file, begun) = (self.cluster.dir().join("watcher.state.inventory"), Instant::now());
         let has_all = |saved: String| self.streams.iter().all(|stream| saved.contains(&stream.name));
@@ -115,7 +115,8 @@ impl System<'_> {
             given_up = doomed;
         }
         words += &format!(" --wait {}s", wait.as_secs());
-        // An audit must not delay the stop.
+        // Check for lost messages only while `ok-to-stop` is running, so that the check cannot delay the
+        // stop.
         let audit = async {
             self.audit().await;
             std::future::pending().await
@@ -175,12 +176,14 @@ impl System<'_> {
         if self.random.one_in(5) { self.compare_impact().await } else { Ok(()) }
     }
 
-    /// Waits until `impact` lists exactly the assets that fail, twice in a row.
+    /// Waits until `impact` lists exactly the streams and consumers that the application finds unavailable,
+    /// in two consecutive comparisons.
     pub(super) async fn compare_impact(&mut self) -> io::Result<()> {
         let (begun, urls, mut agreed) = (Instant::now(), self.cluster.urls(), None);
         self.tally.impacts += 1;
         loop {
-            // Widen the window over time, so that a slow machine cannot cause a lasting difference.
+            // Allow more time for requests as the attempts go on, so that a slow machine doesn't keep making
+            // working streams look unavailable.
             let window = WINDOW.max(begun.elapsed() / 3);
             let (result, found) = tokio::join!(run_json(&urls, "impact"), self.unavailable(window));
             let result = result.unwrap_or_else(|error| json!({"failed": error.to_string()}));

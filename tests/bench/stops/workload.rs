@@ -238,7 +238,7 @@ async fn consume(app: Application, asset: String, kind: Kind, ack_log: AckLog) {
     }
 }
 
-/// Makes the short-lived consumers of clients that list or watch keys.
+/// Keeps creating ephemeral consumers, as KV clients do when they list or watch keys.
 async fn watch_keys(app: Application, stream: String) {
     let config = json!({"ack_policy": "none", "inactive_threshold": 1_500_000_000, "num_replicas": 1,
         "mem_storage": true, "deliver_subject": app.0.new_inbox()});

@@ -132,7 +132,7 @@ async fn expect_named(events: &mut async_nats::Subscriber, check: &str, stream: 
 /// An R2 memory stream keeps its messages through restarts that `ok-to-stop` allows. Streams that a server
 /// fails to load after its storage limit was lowered are reported.
 #[tokio::test]
-async fn r2_memory_restart_and_stream_load_failure() {
+async fn restarts_keep_r2_messages_and_load_failures_are_reported() {
     let mut site = Site::start(Layout::cluster(3), "2.10.25").await;
     let pair = site.stream("SCANS", json!({"num_replicas": 2, "storage": "memory"}), 20_000).await;
     // Read the count now: soon after the stop, the remaining replica steps down and the stream has no leader

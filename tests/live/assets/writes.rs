@@ -29,7 +29,7 @@ async fn with_a_stream(layout: Layout) -> (Cluster, Application, Vec<String>) {
     (cluster, app, servers)
 }
 
-/// Starts a watcher, and returns once it has its inventory.
+/// Starts a watcher, and waits until it has listed the streams.
 async fn watch(cluster: &Cluster, server: &str) -> (Sidecar, async_nats::Subscriber) {
     let url = cluster.url(server);
     let events = connect(&url, "admin").await.subscribe("metawatch.alert.>").await.unwrap();
@@ -69,7 +69,7 @@ async fn expect_check(urls: &str, credentials: &str, code: i32) -> Value {
 }
 
 #[tokio::test]
-async fn follower_write_errors_critical_until_restart() {
+async fn follower_write_errors_stay_critical_until_restart() {
     let (mut cluster, app, servers) = with_a_stream(Layout::cluster(3).version(Some("2.15.1"))).await;
     let (_watcher, mut events) = watch(&cluster, &servers[0]).await;
     let Some(acknowledged) = fail_writes(&mut cluster, &app, &servers[1..]).await else {

@@ -182,7 +182,7 @@ async fn no_password_sent_to_reassigned_address() {
 }
 
 #[tokio::test]
-async fn inventory_connection_follows_failover() {
+async fn inventory_is_fetched_from_new_server_after_failover() {
     let Some((cluster, port, relays)) = three_hosts(layout().proxied()).await else { return };
     let (silent, mut place) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Server::new());
     relays[0].lead_to(&silent.local_addr().unwrap().to_string());

@@ -150,7 +150,7 @@ async fn no_failback_to_foreign_cluster() {
 }
 
 #[tokio::test]
-async fn failover_to_another_cluster_pages() {
+async fn sends_page_when_failover_reaches_different_cluster() {
     let mut other = advertised();
     for node in &mut other.nodes {
         (node.name, node.cluster) = (node.name.replace('s', "x"), "other".to_owned());
@@ -175,7 +175,7 @@ async fn failover_to_another_cluster_pages() {
 
 /// As in a rolling change of the route password, each restarted server loses its route to `s1`.
 #[tokio::test]
-async fn failover_to_restarted_majority() {
+async fn fails_over_to_servers_that_have_restarted() {
     let mut cluster = Cluster::start(advertised().proxied()).await.unwrap();
     let watcher = Sidecar::start(&cluster, Path::new(BINARY), "watcher", &cluster.urls(), &[]).unwrap();
     wait_for_text(|| watcher.log(), "3 of 3 peers online").await;
@@ -198,7 +198,7 @@ async fn failover_to_restarted_majority() {
 }
 
 #[tokio::test]
-async fn failover_to_distant_server() {
+async fn fails_over_to_high_latency_server() {
     let cluster = Cluster::start(Layout { advertised: false, ..advertised() }.proxied()).await.unwrap();
     let own = cluster.follower("").await.unwrap();
     let (other, distance) = (cluster.follower(&own).await.unwrap(), Distance::start().unwrap());
@@ -259,8 +259,8 @@ async fn leaves_isolated_server_behind_load_balancer() {
     let url = format!("nats://{}", balancer.local_addr().unwrap());
     let (partition, is_partitioned) = tokio::sync::watch::channel(false);
     tokio::spawn(async move {
-        // During the partition, only every third connection goes to the healthy server, so probing and then
-        // reconnecting would land on the isolated one.
+        // During the partition, only every third connection reaches the healthy server. A watcher that found
+        // it with a probe and then opened a new connection would get the isolated server again.
         for turn in 0_u32.. {
             let (mut client, _) = balancer.accept().await.unwrap();
             let address = if *is_partitioned.borrow() && turn % 3 == 0 { &good } else { &bad };
@@ -339,7 +339,7 @@ async fn doctor_warns_without_failover_server() {
 }
 
 #[tokio::test]
-async fn fails_back_then_leaves_frozen_server() {
+async fn returns_to_preferred_server_and_leaves_when_it_freezes() {
     let mut cluster = Cluster::start(advertised()).await.unwrap();
     let beyond = Watching { servers: cluster.url("s2"), ..Watching::default() };
     let mut watch = cluster.observe(beyond).await.unwrap();

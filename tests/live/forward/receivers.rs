@@ -94,8 +94,8 @@ async fn vendor_payloads_valid_and_escaped() {
     for (before, event) in events.iter().enumerate() {
         publish(&cluster, event).await;
         slack.0.sent(before + 1).await;
-        // Wait for each delivery, because PagerDuty gets only the latest of several queued events. Its count
-        // is one lower because it doesn't get the warning.
+        // Wait for each delivery, because PagerDuty gets only the latest of several queued events. It is one
+        // request behind Slack, because it doesn't get the initial warning.
         pagerduty.0.sent(before).await;
     }
     for (chat, _) in [&slack, &discord, &teams] {
@@ -158,7 +158,8 @@ async fn custom_header_overrides_default() {
     );
 }
 
-/// Checks that `--receiver-tlsca` adds to the system's certificates, which may be missing.
+/// Checks that `--receiver-tlsca` is trusted in addition to the system's CA certificates, and also works if
+/// the system has none.
 pub(super) async fn check_authorities(hook: &str, ca: &Path) {
     let (ca, other) = (ca.to_str().unwrap(), tempfile::NamedTempFile::new().unwrap());
     std::fs::write(&other, rcgen::generate_simple_self_signed(["other".to_owned()]).unwrap().cert.pem())
@@ -189,7 +190,7 @@ pub(super) async fn check_proxy(address: &str, ca: &Path) {
     };
     let both = tokio::join!(run_forward_test(&flags, &variables[..1]), tokio::time::timeout(LONG, tunnel));
     assert_eq!(both, (Ok(()), Ok(())));
-    // The proxy is gone now.
+    // The proxy has stopped, so delivery now fails unless the receiver is exempt from it.
     let printed = run_forward_test(&flags, &variables[..1]).await.unwrap_err();
     assert!(printed.contains("through the proxy"), "{printed}");
     assert_eq!(run_forward_test(&flags, &variables).await, Ok(()));

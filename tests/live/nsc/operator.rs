@@ -95,7 +95,7 @@ impl OperatorCluster {
         self.home.path().join(name)
     }
 
-    /// Returns a shell command with its own home directory and this metawatch.
+    /// Returns a shell command that has a temporary home directory and runs the metawatch under test.
     fn shell(&self, script: &str) -> Command {
         let (mut command, home) = (Command::new("sh"), self.home.path());
         let programs = Path::new(env!("CARGO_BIN_EXE_metawatch")).parent().unwrap();

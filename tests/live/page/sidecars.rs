@@ -170,7 +170,8 @@ async fn check_reports_lost_quorum_by_deadline() {
     cluster.boot("s1").unwrap();
     cluster.client_soon("app").await;
     let hurried = printed(&cluster.url("s1"), "check --deadline 9s").await;
-    // A server that has had no route since its start cannot know that the others are down.
+    // s1 has had no routes since it started, so `check` can report the other servers only as unreachable, not
+    // as down.
     assert!(
         hurried.starts_with("CRITICAL metawatch meta group default is unreachable from metawatch's server"),
         "{hurried}"

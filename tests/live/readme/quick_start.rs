@@ -64,7 +64,7 @@ async fn quick_start_delivers_crash_notification() {
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
     let (pager, dir) = (Mock::default(), tempfile::tempdir().unwrap());
     let (hook, port) = (pager.listen_on("127.0.0.1:0").await, free_port().unwrap().to_string());
-    // The tests of nsc run the variant with a credentials file.
+    // Skip the steps that use a credentials file, which the `nsc` tests cover.
     let mut steps =
         commands(GUIDE).into_iter().filter(|step| !step.contains("--creds") && !step.starts_with("nsc "));
     // Skip the reload, which `add_user` has done. The command must match the one in docs/permissions.md,

@@ -10,7 +10,7 @@ use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
 
 #[tokio::test]
-async fn grace_survives_takeover_until_second_failure() {
+async fn planned_stop_stays_warning_until_another_server_fails() {
     let mut cluster = crate::fixtures::three().await;
     let leader = cluster.leader().await.unwrap();
     let stopped = cluster.follower("").await.unwrap();
@@ -41,7 +41,7 @@ async fn grace_survives_takeover_until_second_failure() {
 }
 
 #[tokio::test]
-async fn expired_grace_reports_disabled_jetstream() {
+async fn planned_stop_pages_if_server_returns_without_jetstream() {
     let mut cluster = crate::fixtures::three().await;
     let url = cluster.url(&cluster.leader().await.unwrap());
     let stopped = cluster.follower("").await.unwrap();

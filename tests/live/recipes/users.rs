@@ -121,7 +121,7 @@ async fn reloaded_permissions_block_forged_alerts() {
 }
 
 #[tokio::test]
-async fn token_cluster_monitored_via_extra_server() {
+async fn cluster_with_token_auth_is_monitored_via_extra_server() {
     let accounts = Some("authorization { token: secret }\n".to_owned());
     let layout = Layout { accounts, ..Layout::cluster(2).version(tested_version().as_deref()) };
     let mut cluster = Cluster::prepare(layout).await.unwrap();

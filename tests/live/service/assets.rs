@@ -37,7 +37,7 @@ async fn until(client: &Client, subject: &str, body: Value, is_expected: impl Fn
     response
 }
 
-/// Returns the JSON of a command.
+/// Runs a metawatch command, and returns its JSON output.
 pub(super) async fn command(url: &str, words: &str) -> Value {
     let words = format!("{words} --user admin --password admin --server {url} --format json");
     let output = Command::new(BINARY).args(words.split(' ')).env_clear().output().await.unwrap();
@@ -65,7 +65,7 @@ pub(crate) async fn check_crash_loop(cluster: &mut Cluster, victim: &str) {
 }
 
 #[tokio::test]
-async fn impact_and_ok_to_stop_through_exports() {
+async fn impact_and_ok_to_stop_work_through_exports() {
     let mut cluster = with_accounts_of(&shipped("user.conf").replace("# { service:", "{ service:")).await;
     let app = Application(cluster.client("app").await.unwrap());
     let host = app.request_with_retry("$JS.API.STREAM.CREATE.LOGS", &json!({"name": "LOGS"})).await.unwrap();
@@ -90,7 +90,7 @@ async fn impact_and_ok_to_stop_through_exports() {
 }
 
 #[tokio::test]
-async fn impact_and_ok_to_stop_endpoints() {
+async fn impact_and_ok_to_stop_endpoints_return_fresh_results() {
     // Give the user `alerts` the permissions from release 0.2.0, which had neither endpoint.
     let conf = shipped("user.conf");
     let (system, rest) = conf.split_once("user: alerts").unwrap();

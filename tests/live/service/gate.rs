@@ -54,7 +54,7 @@ async fn partition_between_followers_blocks_leader_stop() {
 
 /// The manual's script succeeds only on an explicit OK, and a frozen watcher makes the result unknown.
 #[tokio::test]
-async fn ok_to_stop_script_and_frozen_watcher() {
+async fn ok_to_stop_is_unknown_while_watcher_is_frozen() {
     let cluster = three().await;
     let url = cluster.url("s1");
     assert_eq!(allowed(&url, "s2").await["watcher_heard"], false);
@@ -94,7 +94,7 @@ async fn ok_to_stop_script_and_frozen_watcher() {
 /// Three things block a stop: an empty memory stream that has a mirror (with `--keep-messages`), a long-lived
 /// R1 consumer (with `--strict`), and another replica's server being at its storage limit.
 #[tokio::test]
-async fn mirror_origin_r1_consumer_full_storage_block_stop() {
+async fn risks_other_than_quorum_loss_block_stop() {
     let cluster = three().await;
     let (url, app) = (cluster.url("s1"), Application(cluster.client("app").await.unwrap()));
     // Leave out the R1 consumer. With memory storage it would block its server's stop, and that server might

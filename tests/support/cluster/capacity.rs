@@ -30,7 +30,7 @@ impl Slot {
         Self::acquire_many(1).await
     }
 
-    /// Waits for all slots of a core. A test that keeps a core busy calls this before it starts a cluster.
+    /// Reserves a whole CPU core's worth of slots. A CPU-heavy test calls this before it starts a cluster.
     pub async fn whole_core() -> Self {
         // The extra slot prevents two such tests from running at once on a two-core machine.
         Self::acquire_many((SLOTS_PER_CORE + 1).min(*CORES * SLOTS_PER_CORE)).await

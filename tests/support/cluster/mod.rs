@@ -53,7 +53,7 @@ pub fn tested_version() -> Option<String> {
 pub struct Cluster {
     layout: Layout,
     ports: Vec<(String, Ports)>,
-    /// The proxies, by the name of the connecting server and of the one it connects to.
+    /// The route proxies, keyed by the names of the source and destination servers.
     proxies: BTreeMap<(String, String), Proxy>,
     distance: Option<Distance>,
     processes: BTreeMap<String, Process>,
@@ -297,7 +297,8 @@ impl Cluster {
 
     /// Removes a peer from the meta group, by name, or by id if the name is unknown.
     pub async fn peer_remove(&self, name: &str) -> io::Result<()> {
-        // A leader that has started since the peer died knows only its id.
+        // Send the peer ID too, because a leader that started after the peer died doesn't know the peer's
+        // name.
         let id = metawatch::name::PeerId::of_server(name);
         let request = serde_json::json!({"peer": name, "peer_id": id}).to_string();
         let reply = self.api("$JS.API.SERVER.REMOVE", request).await?;

@@ -10,7 +10,7 @@ use super::layout::{CLUSTERS, EAST, Layout, SOUTH, WEST};
 use super::system::System;
 use crate::support::Random;
 
-/// Long enough for every page about a failed server.
+/// A fault duration that is long enough for all pages about a failed server to arrive.
 const SHORT: Duration = Duration::from_secs(25);
 /// Long enough for the servers to close a silent gateway connection, and for the alerts that follow from
 /// that.
@@ -66,7 +66,7 @@ impl Fault {
         if self == Self::ShortPings { "ping_interval: \"5s\"\n" } else { "" }
     }
 
-    /// Starts the watcher and injects the fault. Returns when it is time to repair the system.
+    /// Starts the watcher, injects the fault, and waits until it is time to repair the system.
     pub(super) async fn inject(
         self,
         system: &mut System<'_>,
@@ -136,14 +136,15 @@ impl Injector<'_, '_> {
         hosts[self.random.below(hosts.len())]
     }
 
-    /// Starts the watcher on any host but these, and returns its host at a random time between two polls.
+    /// Starts the watcher on a host that is not in `excluded`, waits until a random point between two polls,
+    /// and returns the host.
     async fn watch_except(&mut self, excluded: &[usize]) -> io::Result<usize> {
         let host = self.pick(&self.layout.hosts_except(excluded));
         self.system.watch_from(host, Duration::from_millis(self.random.below(2_000) as u64)).await?;
         Ok(host)
     }
 
-    /// Returns the follower in a cluster to which the most gateway connections lead.
+    /// Returns the follower in `cluster` that has the most inbound gateway connections.
     async fn busiest_follower(&self, cluster: usize) -> io::Result<usize> {
         let mut followers = Vec::new();
         for host in self.layout.hosts_in(cluster).into_iter().filter(|host| *host != self.leader) {
@@ -153,7 +154,7 @@ impl Injector<'_, '_> {
         busiest.ok_or_else(|| io::Error::other("the cluster has no follower"))
     }
 
-    /// Returns the host through which the leader sends to a cluster.
+    /// Returns the host in `cluster` to which the meta leader has its outbound gateway connection.
     async fn gateway_of_leader(&self, cluster: usize) -> io::Result<usize> {
         for host in self.layout.hosts_in(cluster) {
             if self.system.senders_through(host).await?.contains(&self.leader) {
@@ -184,12 +185,12 @@ impl Injector<'_, '_> {
     }
 
     async fn cut_link(&mut self, round: usize) -> io::Result<Expected> {
-        // What the watcher sees depends on its cluster, so it runs in each in turn.
+        // Run the watcher in a different cluster each round, because its location determines what it sees.
         let watched_from = round % self.layout.clusters();
         self.watch_except(&self.layout.hosts_except(&self.layout.hosts_in(watched_from))).await?;
         self.system.partition(&self.layout.hosts_in(EAST), &self.layout.hosts_in(WEST)).await?;
         sleep(LONG).await;
-        // From one end of the link, the other end looks like a lost cluster.
+        // To a watcher at one end of the broken link, the cluster at the other end appears to be down.
         let beyond: Vec<usize> = [EAST, WEST].into_iter().filter(|end| *end != watched_from).collect();
         Ok(Expected {
             causes: vec![beyond.iter().map(|end| CLUSTERS[*end].to_owned()).collect()],
@@ -206,8 +207,8 @@ impl Injector<'_, '_> {
         self.system.power_off(&[host]).await?;
         sleep(LONG).await;
         let mut expected = Expected::servers(self.layout.names(&[host]));
-        // Neither the leader nor the watcher then reaches the host's neighbors, so its whole cluster looks
-        // lost.
+        // If both the leader and the watcher reached the cluster through the dead host, the whole cluster
+        // appears to be down, so the alert may name the cluster instead.
         if senders.contains(&self.leader) && senders.contains(&watcher) {
             expected.causes.push(vec![CLUSTERS[self.layout.cluster_of(host)].to_owned()]);
         }
@@ -229,7 +230,8 @@ impl Injector<'_, '_> {
     async fn lose_second_host(&mut self) -> io::Result<Expected> {
         let first = self.busiest_follower(EAST).await?;
         let senders = self.system.senders_through(first).await?;
-        // A bystander is the hardest case, because its alert already blames the first host.
+        // Prefer a server whose gateway connection leads to the first host. That is the hardest case, because
+        // it will already have an alert that blames the first host.
         let second =
             self.pick(&if senders.is_empty() { self.layout.hosts_in(WEST) } else { senders.clone() });
         self.watch_except(&[first, second]).await?;
@@ -241,12 +243,12 @@ impl Injector<'_, '_> {
         Ok(Expected::servers(self.layout.names(&[first, second])))
     }
 
-    /// Partitions one server from the other clusters. It keeps its routes, so it looks just like a healthy
-    /// bystander.
+    /// Partitions one server from the other clusters. It keeps its routes, so it looks like a healthy server
+    /// whose gateway connection leads to a dead host.
     async fn partition_server(&mut self) -> io::Result<Expected> {
         let west = self.layout.hosts_in(WEST);
-        // If the leader sent through this server, west could elect a leader, which would hear it over a
-        // route.
+        // Avoid the server through which the meta leader reaches west. Otherwise west could elect a new
+        // leader, which would still reach the partitioned server over a route.
         let gateway = self.gateway_of_leader(WEST).await?;
         let host = self.pick(&west.iter().copied().filter(|host| *host != gateway).collect::<Vec<_>>());
         self.watch_except(&[host]).await?;

@@ -15,11 +15,13 @@ use crate::tools;
 /// What the watcher must report. The default expects no notification.
 #[derive(Default)]
 pub(super) struct Expected {
-    /// A notification names the fault if it contains all the names of one of these lists.
+    /// The acceptable ways to name the fault. A notification must contain every name in at least one of these
+    /// lists.
     pub(super) causes: Vec<Vec<String>>,
     /// The servers that must be reported offline at the time of the repair, unless the quorum is lost.
     pub(super) offline: Vec<String>,
-    /// Whether these servers failed on their own, so that their last alerts must not blame anything else.
+    /// Whether the `offline` servers are themselves the cause. If so, their final alerts must not blame
+    /// anything else.
     pub(super) are_to_blame: bool,
     pub(super) loses_quorum: bool,
     pub(super) link_is_down: bool,
@@ -183,7 +185,8 @@ fn timeline(history: &History) -> Vec<String> {
     lines.iter().map(|(at, line)| format!("{:5.1} s {line}", (*at - history.began).as_secs_f64())).collect()
 }
 
-/// Replays the recording with both programs, so that they see the same polls, and compares the true pages.
+/// Replays the same recording with our binary and with `other`, and compares how soon each pages for the real
+/// failures.
 pub(super) async fn compare(
     recording: &Path,
     other: &Path,
@@ -202,7 +205,8 @@ pub(super) async fn compare(
     Ok(())
 }
 
-/// Returns when each failed server, and a quorum that was really lost, first paged in a replay.
+/// Replays the recording, and returns the time of the first page for each real failure (a failed server or a
+/// lost quorum).
 async fn true_pages(
     program: &Path,
     recording: &Path,

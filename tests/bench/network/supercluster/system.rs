@@ -19,7 +19,7 @@ use crate::network::client::{WAIT_LIMIT, connect, request, retry};
 use crate::network::hosts::{Hosts, Rule, address};
 use crate::tools;
 
-/// The watcher's flags that a replay needs too.
+/// A watcher flag that must also be passed to `metawatch replay`.
 pub(super) const PLANNED_GRACE: &str = "--planned-grace=5m";
 /// The stream of each cluster, which has a replica on each of its servers.
 const STREAMS: [&str; 3] = ["ORDERS", "CLICKS", "AUDIT"];
@@ -161,7 +161,7 @@ impl<'a> System<'a> {
         }
         let admin = connect(host, "admin", "admin").await?;
         let mut heartbeats = admin.subscribe("metawatch.heartbeat").await.map_err(io::Error::other)?;
-        // The watcher would append to the recording of an earlier run.
+        // Truncate the file, or the watcher would append to the recording of an earlier run.
         File::create(self.recording())?;
         let mut command = self.hosts.command(host, tools::metawatch()?);
         command.args(["run", PLANNED_GRACE, "--system=prod", "--state=watcher.state", "--record"]);
@@ -230,11 +230,11 @@ impl<'a> System<'a> {
         let id = server.id().ok_or_else(|| io::Error::other("the server has exited"))?;
         Command::new("sh").args(["-c", &format!("kill -USR2 {id}")]).status().await?;
         timeout(WAIT_LIMIT, server.wait()).await??;
-        // A restart takes long enough for the watcher to see the server missing.
+        // Keep the server down long enough for the watcher to notice.
         sleep(Duration::from_secs(3)).await;
         self.boot(host)?;
         self.wait_for_all_peers().await?;
-        // Like `ok-to-stop`, the next restart waits until the watcher has seen this server return.
+        // Before the next restart, wait until the watcher has seen this server return, as `ok-to-stop` would.
         let is_resolved = async || {
             let events = self.events();
             let last = events.iter().rfind(|(_, event)| event["peer"]["name"] == self.layout.name(host));

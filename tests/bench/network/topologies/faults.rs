@@ -11,11 +11,12 @@ use super::topology::{Link, Site, Topology};
 
 /// How long most faults last.
 const OUTAGE: Duration = Duration::from_secs(65);
-/// Long enough for the servers to close a silent route or gateway, and for a restarted watcher to drop an
-/// alert.
+/// An outage that is long enough for the servers to close a silent route or gateway, and to reveal whether a
+/// restarted watcher drops an open alert.
 const LONG_OUTAGE: Duration = Duration::from_secs(90);
 const SHORT_DROP: Duration = Duration::from_secs(15);
-/// By this time an unreachable site has paged, so the restarted watchers must keep that page open.
+/// How long into the outage the watchers restart. The unreachable site has paged by then, so they must keep
+/// that page open.
 const WATCHERS_RESTART_AFTER: Duration = Duration::from_secs(45);
 
 #[derive(Clone, Copy)]
@@ -32,7 +33,7 @@ pub(super) enum Fault {
     RollingRestart,
     /// All watchers restart at once while the site's peers are down.
     WatcherRestart(&'static Site),
-    /// Every host loses power, and the site stays down, so no watcher has seen it fail.
+    /// Every host loses power, and all but this site come back, so no watcher saw the site fail.
     PowerCut(&'static Site),
 }
 
@@ -98,8 +99,7 @@ impl Fault {
     }
 }
 
-/// Kills everything on these hosts of a site. If that would leave no forwarder, only the servers are killed,
-/// because nothing but a dead man's switch could page.
+/// Kills all programs on `hosts`. If that would leave no forwarder to send a page, it kills only the servers.
 async fn crash(system: &mut System<'_>, site: &'static Site, hosts: &[usize]) -> io::Result<Expected> {
     if system.topology.watchers() == hosts {
         system.kill(&[Program::Server], hosts).await?;
@@ -122,7 +122,8 @@ async fn drop_link(system: &System<'_>, lasts: Duration) -> io::Result<Expected>
     } else if site.link == Link::LeafDomain {
         Expected::NoPage
     } else {
-        // Peers drop out briefly, or watchers lose sight of them, so a page is neither wrong nor required.
+        // A page is allowed but not required, because peers may briefly go offline or become unreachable for
+        // the watchers.
         Expected::Pages(Vec::new())
     })
 }

@@ -11,7 +11,7 @@ use super::system::System;
 use super::topology::{Site, Topology};
 use crate::network::receivers::Page;
 
-/// From this time into an outage until the repair, a page about it must be open.
+/// The deadline for a page, from the start of the outage. The page must then stay open until the repair.
 pub(super) const PAGE_WITHIN: Duration = Duration::from_secs(60);
 /// How long pages may stay open once every server is back. It covers the watchers' flap window.
 const RESOLVE_WITHIN: Duration = Duration::from_secs(150);
@@ -25,7 +25,8 @@ pub(super) enum Down {
     Peer(usize),
     /// A whole site. Pages that name each of its peers are accepted too.
     Site(&'static Site),
-    /// Every server whose address metawatch knows. Only in this case is `MetawatchQuiet` enough.
+    /// All the servers whose addresses metawatch knows are down. This is the only case in which
+    /// `MetawatchQuiet` counts as a correct page.
     AllKnownServers,
 }
 
@@ -54,7 +55,8 @@ impl Down {
 }
 
 pub(super) enum Expected {
-    /// Open pages must name each of these. Other pages are counted, and must resolve too.
+    /// Each listed failure must be named in an open page. Additional pages are counted, and must also
+    /// resolve.
     Pages(Vec<Down>),
     NoPage,
 }

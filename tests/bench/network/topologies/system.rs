@@ -40,8 +40,8 @@ impl Program {
         }
     }
 
-    /// Only a server's name contains its site, so that a page about a watcher can't pass for one about a
-    /// peer.
+    /// Returns the process's name. Only server names include the site, so that a page about a watcher isn't
+    /// mistaken for a page about a peer.
     fn name(self, topology: &Topology, host: usize) -> String {
         match self {
             Self::Server => topology.server_name(host),
@@ -99,7 +99,8 @@ impl<'a> System<'a> {
         retry("a new stream", async || request(&app, &subject, &stream).await?.get("config").map(drop)).await
     }
 
-    /// Starts these programs on those of the hosts where they belong and aren't running.
+    /// Starts each of `programs` on each of `hosts`, if the topology places it there and it isn't already
+    /// running.
     pub(super) fn boot(&mut self, programs: &[Program], hosts: &[usize]) -> io::Result<()> {
         for &program in programs {
             for host in program.hosts(self.topology) {
@@ -264,8 +265,7 @@ impl<'a> System<'a> {
             .await
     }
 
-    /// Waits until every server replies, and a heartbeat shows every peer online and no alert about an
-    /// offline one.
+    /// Waits until every server responds, and a heartbeat shows all peers online and no offline-peer alert.
     async fn wait_until_healthy(&self) -> io::Result<()> {
         self.wait_for_servers().await?;
         let admin = connect(1, "admin", "admin").await?;

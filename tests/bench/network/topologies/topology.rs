@@ -105,7 +105,7 @@ impl Topology {
         format!("{}{number}", site.name)
     }
 
-    /// Returns the hosts that run a watcher, which are also the only addresses that metawatch is given.
+    /// Returns the hosts that run a watcher. metawatch is configured with the addresses of these hosts only.
     pub(super) fn watchers(&self) -> Vec<usize> {
         self.sites
             .iter()
@@ -114,7 +114,8 @@ impl Topology {
             .collect()
     }
 
-    /// Returns the hosts that run a forwarder. They are in different clusters if the watchers are.
+    /// Returns the two hosts that run a forwarder. If the watchers span several clusters, the forwarders are
+    /// in different clusters.
     pub(super) fn forwarders(&self) -> [usize; 2] {
         let watchers = self.watchers();
         [watchers[0], watchers[watchers.len() - 1]]

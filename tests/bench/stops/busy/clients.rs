@@ -47,7 +47,8 @@ pub(crate) async fn start(app: &Application, account: &'static str) -> io::Resul
             }
         }
         if spec.traffic == Traffic::Sealed {
-            // A follower that learns of the seal before it has applied the last messages rejects them.
+            // Wait before sealing the stream, or a follower that hasn't applied the last messages yet would
+            // reject them.
             sleep(Duration::from_secs(2)).await;
             let mut sealed = spec.config.clone();
             sealed["sealed"] = json!(true);
@@ -87,7 +88,8 @@ async fn keep(app: Application, subject: String, number: u64, ack_log: AckLog) {
     let Some(sequence) = ack["seq"].as_u64() else { return };
     let mut entries = ack_log.entries();
     entries.worked.insert(String::new(), sent);
-    // Reading every payload back would double the load. The sequences of all are checked.
+    // Read back only every 12th payload, because reading all would double the load. Every sequence number is
+    // still checked.
     entries.acked.insert(number, Acked { sequence, expires: None, verified: !number.is_multiple_of(12) });
 }
 

@@ -27,13 +27,15 @@ const SECOND: u64 = 1_000_000_000;
 /// What the publisher of a stream sends.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Traffic {
-    /// Messages that must be kept until they are delivered, or for ever. One in ten has the subject `rare`.
+    /// Messages that the stream must keep: until they are consumed or indefinitely, depending on its
+    /// retention policy. One in ten has the subject `rare`.
     Kept,
     /// Like `Kept`, but only those on `rare` must be kept.
     RareKept,
     /// Messages on 50 subjects, which may expire.
     Passing,
-    /// A hot key, other keys that are also deleted and purged, and new keys that must be kept.
+    /// KV traffic: one frequently updated key, some keys that get deleted and purged, and new keys that must
+    /// be kept.
     Keys,
     /// Objects of two chunks, each of which replaces an older one.
     Objects,

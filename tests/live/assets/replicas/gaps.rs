@@ -42,7 +42,7 @@ const RAISED: &str = "RAISED";
 const BACKLOG: u64 = 50;
 
 #[tokio::test]
-async fn only_real_gaps_block_stops_and_alert() {
+async fn only_real_gaps_block_stops_and_raise_alerts() {
     let extra = "mqtt { host: 127.0.0.1, port: -1, stream_replicas: 3 }\n".to_owned();
     let mut site = Site::start(Layout { extra, ..Layout::cluster(3) }, "2.12.8").await;
     // Connect to s1, the only server that this test never stops.
@@ -68,8 +68,8 @@ async fn only_real_gaps_block_stops_and_alert() {
         "the servers made other holes: {complete}, {second}, {third}"
     );
 
-    // Starting the watcher now shows it the leftovers and the gaps at the same time, so a false alert would
-    // fire no later than the correct one.
+    // Start the watcher only now, so that it sees the harmless differences and the real gaps together. Any
+    // false alert would then fire no later than the correct one.
     let (_watcher, mut events) = site.watch("s1", orders).await;
     site.expect_blocking("s1", TRACKS, &format!("s3 is missing {} messages", complete - third)).await;
     site.expect_gaps("s1", &[orders, TRACKS, LEDGER]).await;
@@ -189,7 +189,8 @@ impl Site {
         let config = json!({"durable_name": "worker", "ack_policy": "explicit", "filter_subject": wanted});
         self.api(&format!("CONSUMER.CREATE.{name}.worker"), json!({"stream_name": name, "config": config}))
             .await;
-        // A replica that does not know the consumer yet would skip messages.
+        // Wait until every replica has the consumer, because a replica without it sees no interest and would
+        // skip the messages.
         eventually(async || {
             let states = self.states(name).await;
             (states.iter().all(|state| state["consumer_count"] == 1), json!(states))
@@ -239,8 +240,8 @@ impl Site {
                 self.update_and_delete(&format!("task.{number}")).await;
             }
             join_all([BUCKET, SESSIONS, TASKS].map(|stream| self.counts(stream))).await;
-            // Deleting a session doesn't advance the stream's sequence, so `counts` doesn't wait for it to
-            // replicate.
+            // Give the session deletions time to replicate. `counts` doesn't wait for them, because they
+            // don't advance the stream's sequence.
             sleep(Duration::from_secs(1)).await;
             self.cluster.kill("s2").unwrap();
             self.cluster.boot("s2").unwrap();
@@ -277,8 +278,8 @@ impl Site {
         self.stream(name, json!({"num_replicas": replicas, "max_bytes": 120_000}), 800).await;
     }
 
-    /// Writes two revisions of a task and deletes the second. A crash then brings back the first, because the
-    /// message that replaced it is gone.
+    /// Writes two revisions of a task and deletes the second. After a crash, the server restores the first
+    /// revision, because the message that replaced it is gone.
     async fn update_and_delete(&self, task: &str) {
         self.app.request_with_retry(task, &json!("queued")).await.unwrap();
         let ack = self.app.request_with_retry(task, &json!("running")).await.unwrap();
@@ -349,8 +350,8 @@ impl Site {
         panic!("no restart has emptied a replica");
     }
 
-    /// Moves the consumer's leadership away from s2. The leader counts pending messages in its own replica,
-    /// so it would hide a gap there.
+    /// Moves the consumer's leader off s2. A consumer leader counts pending messages in its local replica, so
+    /// on s2 it would hide s2's gap.
     async fn move_consumer_off_s2(&self, stream: &str) {
         eventually(async || {
             let info = self.api(&format!("CONSUMER.INFO.{stream}.worker"), json!({})).await;
