@@ -34,7 +34,7 @@ pub(crate) struct Assessment<'a> {
     pub(super) explanations: &'a WatcherExplanations,
     system_name: Option<&'a str>,
     /// The overall status. OK requires at least one group, and positive evidence for every part of every
-    /// group. If the epoch yielded no information, the status is unknown even while alerts are open.
+    /// group. If the poll yielded no information, the status is unknown even while alerts are open.
     pub(crate) status: Status,
     /// The groups, ordered by key.
     pub(super) groups: Vec<GroupAssessment<'a>>,
@@ -60,7 +60,7 @@ pub(super) struct GroupAssessment<'a> {
 pub(super) struct AssessedFinding<'a> {
     pub(super) finding: &'a Finding,
     pub(super) alert: Option<&'a Alert>,
-    /// The state of the alert, if that is worse than what this epoch shows.
+    /// The state of the open alert, if the alert is more serious than the latest poll's finding.
     pub(super) held: Option<State>,
     /// The effective verdict. An open alert overrides the finding's verdict until there is evidence of
     /// recovery.
@@ -181,8 +181,8 @@ impl<'a> Assessment<'a> {
         Some((group, group.judge(finding)))
     }
 
-    /// Returns the summary that a notification for this alert would have now, or `None` unless the alert is
-    /// firing and this epoch confirms the fault.
+    /// Returns the summary for a notification about this alert. Returns `None` unless the alert is firing and
+    /// the latest poll confirms the fault.
     pub(super) fn page_summary(&self, alert: &Alert) -> Option<String> {
         let (group, AssessedFinding { finding, .. }) = self.of_alert(alert)?;
         if alert.state != State::Firing || finding.verdict != Verdict::Fault {
@@ -250,7 +250,7 @@ impl<'a> Assessment<'a> {
     }
 }
 
-/// Returns the initial status, which findings and alerts can only make worse.
+/// Returns the status before findings and alerts are considered. They can only make the status worse.
 fn baseline_status(is_warned: bool, is_known: bool) -> Status {
     match (is_warned, is_known) {
         (true, _) => Status::Warning,

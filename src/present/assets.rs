@@ -95,7 +95,8 @@ impl AssetOverview {
             let worst =
                 worst.filter(|_| one.impact.streams.unavailable == 0 || except != Some(one.group.as_str()));
             let affected = [("impact", one.summary.clone())].into_iter().chain(worst);
-            // Skip peers that have lost messages but aren't behind, because META_109 reports data loss.
+            // Skip peers that have lost messages but aren't lagging. The META_109 check reports data loss
+            // separately.
             let behind = one.catch_up.iter().filter(|it| !it.numbers.is_only_a_loss());
             let behind = behind.map(|it| ("behind", Some(it.summary.clone())));
             affected.chain(behind).filter_map(move |(label, text)| Some((label, &one.group, text?)))

@@ -1,7 +1,7 @@
 //! The status page: a single file, and the data for its script.
 //!
-//! The script inserts all data as text, never as markup. Without scripts, the page shows the same as a
-//! terminal and reloads itself.
+//! The script inserts all data as text, never as markup. Without scripts, the page shows the text of the
+//! terminal view, and reloads itself.
 
 use crate::base::rejection::Rejection;
 use crate::present::report::words::{CAUSE_LABELS, EVIDENCE_LABELS, VERDICT_LABELS, WITHOUT_LEADER};
@@ -19,7 +19,7 @@ const PAGE: &str = include_str!("page/page.html");
 /// A runbook hint for browsers that have JavaScript disabled.
 const ALL_DOWN: &str = "<p>If no server is responding, read <code>metawatch explain all-down</code>.</p>";
 
-/// The size of the text that the page shows without scripts.
+/// The dimensions of the plain-text view that the status page shows when JavaScript is disabled.
 const SIZE: Size = Size { columns: 100, rows: 120 };
 
 /// Returns the document for `/status.json` and `/events`: one line, which is `null` if there is no status.

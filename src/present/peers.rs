@@ -13,7 +13,8 @@ use crate::present::text::line::{Line, Span, hard_wrapped};
 const GAP: usize = 2;
 /// The maximum width of a plain cell. Longer text is truncated.
 const CELL_MAX: usize = 34;
-/// A peer name is never elided to less than this width, even if the status must then be truncated.
+/// The minimum width of a shortened peer name. If there is still too little room, the status is truncated
+/// instead.
 const NAME_MIN: usize = 12;
 const EVIDENCE_INDENT: &str = "    ";
 
@@ -62,8 +63,8 @@ fn verdict(peer: &PeerStatus) -> String {
     format!("{}{cause}", display_text(&VERDICT_LABELS, &peer.verdict.to_string()))
 }
 
-/// Returns the `listed` peers of a group, with names that leave room for their status on a screen of this
-/// width.
+/// Returns the `listed` peers of a group. Their names are shortened so that the status column fits on the
+/// screen.
 pub(super) fn with_fitted_names(
     listed: &[&PeerStatus],
     group: &[PeerStatus],

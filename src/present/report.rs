@@ -161,7 +161,7 @@ impl CheckReport {
         self.findings.iter_mut().flat_map(|it| &mut it.advice).for_each(|advice| advice.add_own_flags(flags));
     }
 
-    /// Returns the reasons for an unknown verdict, without one that the summary already gives word for word.
+    /// Returns the reasons for an unknown verdict, omitting any reason that the summary already states.
     pub fn other_reasons(&self) -> impl Iterator<Item = &String> {
         self.unknown.iter().filter(|reason| **reason != self.summary)
     }
@@ -171,14 +171,14 @@ impl CheckReport {
         self.findings.iter().filter(|finding| finding.is_bad())
     }
 
-    /// Whether a watcher reports a problem in a group of which no server responded to this command.
+    /// Whether a watcher reports a problem in a meta group that this command couldn't reach.
     pub(super) fn has_unreachable_group(&self) -> bool {
         let groups: BTreeSet<&str> = self.groups.iter().map(|group| group.numbers.name.as_str()).collect();
         self.bad().any(|finding| !groups.contains(finding.group.as_str()))
     }
 
-    /// Whether the count of responding servers is worth printing. "1 of 1" would contradict a pasted report
-    /// that lists three peers, and "3 of 3" would contradict a lost site.
+    /// Whether to print how many servers responded. The count is omitted where it would mislead: "1 of 1" for
+    /// a saved reply that lists three peers, or "3 of 3" while a whole site is unreachable.
     pub(super) fn counts_all_servers(&self) -> bool {
         let peers = self.groups.iter().filter_map(|group| group.numbers.size).fold(0, u64::saturating_add);
         self.epoch.as_ref().is_some_and(|epoch| {

@@ -1,7 +1,7 @@
 //! The runbook and the procedures from the manual, as text for a terminal.
 //!
 //! An entry begins with `## CODE: title`. Below it, `### cause, cause` begins the section about those causes.
-//! An entry also covers the alerts of our Prometheus rules that it names between backticks.
+//! If an entry names one of our Prometheus alerts between backticks, it documents that alert too.
 
 mod markdown;
 
@@ -62,8 +62,8 @@ impl RunbookEntry {
         serde_json::from_value(cause.into()).is_ok_and(|kind: CauseKind| kind.to_string() == cause)
     }
 
-    /// Returns the entry, merged part by part with the section about this cause so that the action comes
-    /// first. If the entry has causes and none is given, a list of them takes the place of the action.
+    /// Renders the entry. Under each heading (Action first), the text for `cause` precedes the general text.
+    /// If the entry has per-cause sections but no cause is given, the causes are listed instead of an action.
     pub(crate) fn text(&self, cause: Option<&str>, style: Style, columns: usize) -> String {
         let block = |heading: &str, markdown: &str| {
             format!(
@@ -83,7 +83,8 @@ impl RunbookEntry {
         });
         for label in PARTS {
             let specific = section.and_then(|(_, text)| part(text, label));
-            // The general action of an entry with causes only points to their sections.
+            // If there are per-cause sections, omit the general Action text, which only refers the reader to
+            // them.
             let general = part(general, label).filter(|_| label != ACTION || self.causes().next().is_none());
             let texts: Vec<&str> = specific.into_iter().chain(general).collect();
             if !texts.is_empty() {
@@ -111,7 +112,8 @@ impl RunbookEntry {
         )
     }
 
-    /// Returns the arguments of `explain` for an anchor, if it belongs to this entry or one of its causes.
+    /// Converts a link anchor into the arguments of `metawatch explain`. Returns `None` if the anchor is
+    /// outside this entry.
     fn topic_at(&self, anchor: &str) -> Option<String> {
         if markdown::anchor(&format!("{}: {}", self.code, self.title)) == anchor {
             return Some(self.code.to_owned());

@@ -26,9 +26,9 @@ pub use keys::{Controls, Key, Reaction, Sort};
 const COLUMNS_MIN: usize = 20;
 /// The minimum height: a two-line header, one line of body, and the footer.
 const ROWS_MIN: usize = 4;
-/// The summary may use one line for every this many rows of the terminal.
+/// The terminal's height is divided by this number to limit how many lines the summary may use.
 const ROWS_PER_TITLE_LINE: usize = 5;
-/// The status is marked STALE after four intervals without an epoch, or after this time if that is longer.
+/// The minimum age at which the status is marked STALE. The status must also be four poll intervals old.
 const STALE_MIN: Duration = Duration::from_secs(10);
 
 /// The size of a terminal.

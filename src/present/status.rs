@@ -31,8 +31,9 @@ pub use build::StatusContext;
 pub(super) use build::group_status;
 pub use recent::{RECENT_MAX, RecentEvent, RecentEvents, Totals};
 
-/// The status of a system, from the last epoch and what is remembered. Unknown values are `null`. Fields are
-/// only ever added. Names are as reported by the servers, so they must be escaped before they are shown.
+/// The status of a system, based on the latest poll and on the state kept from earlier polls. Unknown values
+/// are `null`. Fields are only ever added. Names are as reported by the servers, so they must be escaped
+/// before they are shown.
 #[derive(Clone, Debug, Serialize)]
 pub struct SystemStatus {
     /// The version of this document.
@@ -48,8 +49,8 @@ pub struct SystemStatus {
     /// The selected groups, if the document does not cover all of them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub only: Vec<String>,
-    /// The approximate maximum time until the next status, in milliseconds. This status is stale after four
-    /// times as long, or after 10 s if that is longer.
+    /// The approximate maximum time until the next status, in milliseconds. A status is stale once it is
+    /// older than both four intervals and 10 s.
     pub interval_ms: u64,
     /// The statistics of the last epoch.
     pub epoch: EpochStatus,
@@ -140,21 +141,20 @@ pub struct PeerStatus {
     pub verdict: Verdict,
     /// The probable cause.
     pub cause: Option<CauseKind>,
-    /// A description of the peer's entry in the leader's list and its own response, such as
-    /// `offline, no reply`.
+    /// How the leader lists the peer and whether the peer responded, such as `offline, no reply`.
     pub state: String,
     /// How long ago the leader heard from the peer, as text; `–` if that is not known.
     pub contact: String,
-    /// How long ago the leader heard from the peer, in nanoseconds; `null` without a leader's list.
+    /// How long ago the leader heard from the peer, in nanoseconds; `null` if no leader reported a peer list.
     pub active_ns: Option<i64>,
-    /// How many operations the peer is behind; `null` without a leader's list.
+    /// How many operations the peer is behind; `null` if no leader reported a peer list.
     pub lag: Option<u64>,
     /// When the peer last responded to this watcher. RFC 3339, UTC.
     pub last_heard: Option<String>,
-    /// The evidence against the peer, such as `flag`, `contact` or `silence`.
+    /// The signals that suggest that the peer is offline, such as `flag`, `contact` or `silence`.
     pub witnesses: Vec<String>,
-    /// A description of what the other servers report about the peer, if they disagree, and of their routes
-    /// to it.
+    /// Describes how the other servers see the peer: any disagreement about its state, and which servers have
+    /// a route to it.
     pub says: String,
     /// How each reporting server lists the peer: `offline`, `online`, `current` or `not_current`. A large map
     /// is truncated.
@@ -217,9 +217,8 @@ pub struct WatcherStatus {
 /// A watcher's role and delivery statistics.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct PublishingStatus {
-    /// The watcher's role. The `active` watcher publishes, a `standby` has been chosen by it to take over,
-    /// and a `reserve` waits behind the standbys without polling. `joining` and `taking_over` are
-    /// transitional.
+    /// The watcher's role. The `active` watcher publishes, a `standby` is ready to take over, and a `reserve`
+    /// waits behind the standbys without polling. `joining` and `taking_over` are transitional.
     pub role: &'static str,
     /// The number of watchers, including this one.
     pub watchers: u64,

@@ -23,8 +23,8 @@ use crate::publish::history::HistoryReply;
 pub(crate) struct StatusDocument {
     pub(crate) status: Option<SystemStatus>,
     pub(crate) extra_fields: ExtraStatusFields,
-    /// The active watcher's status, which a reserve serves because it has none of its own. It is never used
-    /// for metrics.
+    /// A copy of the active watcher's status. A reserve watcher doesn't poll, so it serves this copy. The
+    /// copy is never used for metrics.
     pub(crate) relayed: Option<Arc<RelayedStatus>>,
     pub(crate) numbers: Option<Numbers>,
     /// The group and peer ID of each peer that has a critical META_001 alert.
@@ -84,8 +84,8 @@ impl StatusDocument {
         let Some((relayed, own)) = self.relayed.as_ref().zip(self.numbers.clone()) else {
             return serde_json::to_string(&self.own()).unwrap_or_else(|_| "null".to_owned());
         };
-        // `watcher` always describes the watcher that serves the request, so the active watcher moves to
-        // `source`.
+        // The `watcher` field must describe the watcher that serves the request, so move the active watcher's
+        // details to the `source` field.
         let Numbers { monitor, since, totals, publishing, .. } = own;
         let watcher =
             WatcherStatus { monitor, since: since.to_string(), totals, publishing: Some(publishing) };

@@ -1,5 +1,4 @@
-//! The output of `metawatch view`: the peers of each group as a table, and what went wrong; or the same as
-//! JSON.
+//! The output of `metawatch view`, as text or JSON: a table of each group's peers, and any problems.
 
 use serde::Serialize;
 

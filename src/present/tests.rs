@@ -87,7 +87,7 @@ fn remarks_filtered_by_group_not_text() {
 }
 
 #[test]
-fn recovery_texts_omit_word_again() {
+fn recovery_texts_do_not_contain_the_word_again() {
     // The resolution event adds "again" to this text, so the word would appear twice.
     assert!(crate::decide::check::CHECKS.iter().all(|check| !check.well.contains("again")));
 }

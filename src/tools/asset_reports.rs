@@ -20,8 +20,8 @@ Stream voters could not be checked, which requires nats-server 2.10.26 or later 
 and permission for RAFTZ. A stream that was scaled down or had a peer removed \
 may need more votes than its replica count suggests.";
 
-/// Printed when nothing is affected. A stream can reject messages for reasons that no replica shows, so an
-/// empty list must not imply that every stream is healthy.
+/// Printed when nothing is affected. A stream can reject messages even though its replicas look healthy, so
+/// an empty list must not imply that every stream is healthy.
 const WHAT_IS_CHECKED: &str = "\
 Checked: leaders, whether replicas are current, and reported write errors.
 Not checked: account and stream storage limits, consumer lag, and write \
@@ -43,7 +43,7 @@ pub(crate) struct ImpactList {
     unchecked: Vec<String>,
     #[serde(skip)]
     several_groups: bool,
-    /// A headline for each meta group of which no server is reachable.
+    /// A headline for each meta group whose servers are all unreachable.
     #[serde(skip)]
     lost_sites: Vec<String>,
 }
@@ -89,8 +89,8 @@ impl ImpactList {
         self.catch_up.extend(report.catch_up.values().cloned());
     }
 
-    /// Adds the groups that only a watcher knows. The streams of a lost site come from that watcher's
-    /// inventory.
+    /// Adds the groups that a watcher knows but this command couldn't reach. Their streams come from the
+    /// watcher's inventory.
     pub(crate) fn with_missing_groups(
         mut self,
         watcher: &WatcherReport,
@@ -134,7 +134,7 @@ impl ImpactList {
         let nothing =
             || format!("no unavailable or degraded streams or durable consumers found\n{WHAT_IS_CHECKED}");
         let mut lines = vec![self.sums.description().unwrap_or_else(nothing)];
-        // The servers of a lost site may still be running.
+        // The servers of an unreachable site may still be running, so don't describe them as down.
         let (down, up) = if self.lost_sites.is_empty() {
             ("offline", "online")
         } else {
@@ -157,8 +157,8 @@ impl ImpactList {
         }
         lines.extend(self.sums.voters_unchecked.then(|| VOTERS_UNCHECKED.to_owned()));
         lines.extend(self.unchecked.iter().cloned());
-        // Every peer of a stream carries the same data loss, so omit it here. The "Lost data" list shows it
-        // once.
+        // Omit data loss here, where it would be repeated for every peer of the stream. The "Lost data" list
+        // shows it once.
         let behind = self.catch_up.iter().filter(|it| !it.is_only_a_loss());
         lines.extend(behind.map(|it| CatchUp { lost_messages: false, ..it.clone() }.description()));
         for (title, assets) in [("Unavailable", &self.unavailable), ("Degraded", &self.no_margin)] {

@@ -146,11 +146,11 @@ struct AlertmanagerAlert {
     /// Whether this entry exists only to resolve an alert that another forwarder may have opened. Such a
     /// resolution is posted once, without repetitions.
     is_foreign: bool,
-    /// Until when an open alert from the state file is held back, because it may have resolved during the
-    /// restart.
+    /// For an open alert that was restored from the state file, the time before which it isn't posted. The
+    /// alert may have resolved during the restart.
     held_until: Option<Stamp>,
-    /// Until when the alert is not re-sent, because it has already resolved and its resolution is being
-    /// deferred.
+    /// Re-sending is paused until this time, because the alert has resolved and we are deferring the
+    /// resolution.
     paused_until: Option<Stamp>,
 }
 
@@ -159,8 +159,8 @@ struct AlertmanagerAlert {
 struct OpenIncident {
     identity: AlertIdentity,
     system: Option<String>,
-    /// Whether the last heartbeat listed this alert as firing independently, although we still have it folded
-    /// into a lost quorum.
+    /// Whether the last heartbeat listed this alert as a fault in its own right, while we still treat it as a
+    /// symptom of a lost quorum.
     is_listed_as_page: bool,
     /// When the incident was opened, or last re-triggered at PagerDuty.
     posted_at: Stamp,
@@ -201,12 +201,12 @@ pub struct Forward {
     watchers: u64,
     /// Notifications that arrived late and are being held, by incident ID.
     held: BTreeMap<String, HeldNotifications>,
-    /// Resolutions that are held back until the pages that replace them are open, by incident ID.
+    /// Resolutions that wait until every remaining fault has its own page, keyed by incident ID.
     deferred_resolutions: BTreeMap<String, DeferredResolution>,
     changes: u64,
     /// Incremented by every change that should be written to the state file.
     revision: u64,
-    /// Whether it was logged that there are too many alerts.
+    /// Whether the warning about too many alerts has been logged.
     logged_full: bool,
 }
 
@@ -255,8 +255,8 @@ impl Forward {
 
     /// Handles a received alert event. `raw` is its original payload.
     pub(crate) fn handle_event(&mut self, event: &AlertEvent, raw: &str, now: Stamp) -> Vec<Line> {
-        // A catch-up event must not resolve an open incident. A watcher that is partitioned again may report
-        // that a peer has caught up while that peer is offline for everyone else.
+        // An event that reports caught-up replicas must not resolve an open incident. A watcher that is
+        // partitioned again may publish such an event while the peer is offline for everyone else.
         let is_open = self.incidents.state_of(&event.incident).is_some_and(|state| state != State::Resolved);
         if is_open && Details::of_payload(raw.as_bytes()).recovered_at.is_some() {
             return Vec::new();
@@ -413,7 +413,7 @@ impl Forward {
         self.revision
     }
 
-    /// Returns when the next timer expires or the next post is due.
+    /// Returns the time at which the next timer expires or the next post is due.
     pub fn next_wake(&self, now: Stamp) -> Option<Stamp> {
         let resends = self.systems.iter().filter_map(|(_, system)| self.resend_at(system, now));
         let quiet = self.quiet_at().into_iter().chain(resends);
@@ -453,7 +453,7 @@ impl Forward {
         self.receivers.iter().filter_map(|receiver| receiver.backlog.queue()).map(|queue| queue.len()).sum()
     }
 
-    /// Whether an incident is open, critical and not folded into a lost quorum.
+    /// Whether an incident should page someone: it is open, critical and not just a symptom of a lost quorum.
     fn is_page(&self, incident: &str) -> bool {
         self.open_incidents.get(incident).is_some_and(OpenIncident::is_page)
     }
@@ -487,8 +487,8 @@ impl Forward {
     fn relevance(&self, notification: &Notification, before: Option<State>) -> Relevance {
         let (is_resolution, open) =
             (notification.state == State::Resolved, self.open_incidents.get(&notification.incident));
-        // If a resolution was missed, a firing alert can reappear as suspected. It then stays open until the
-        // next resolution. A catch-up event is only published for an alert that has fired.
+        // An alert that is open here counts as having fired, even if we missed its resolution and it has
+        // returned as suspected. An event about caught-up replicas also implies that the alert fired.
         let has_fired = before == Some(State::Firing) || open.is_some() || notification.is_catch_up;
         let is_confirmed = notification.state == State::Firing || (is_resolution && has_fired);
         // A resolution that is inferred from heartbeats has no `quorum_incident`, so check the open alert
@@ -518,9 +518,9 @@ impl Forward {
         if !resolution.identity.is_page() || resolution.is_catch_up {
             return;
         }
-        // Remember the resolution for `orphans` if another forwarder may have this page open. That is
-        // possible if we never opened it ourselves, or if the outage continues and a partitioned forwarder
-        // reopens it.
+        // If another forwarder may have this page open, keep the resolution for `orphans` to post later.
+        // There are two such cases: we never opened the page ourselves, or the outage continues and a
+        // partitioned forwarder could reopen the page.
         if !was_page || self.lasting_pages().next().is_some() {
             self.systems.entry(&resolution.system).orphans.record_resolution(resolution);
         } else {

@@ -141,7 +141,7 @@ impl RecordingClock {
 }
 
 impl RecordedEpoch<'_> {
-    /// Returns when the epoch opened, in nanoseconds since 1970, if recorded.
+    /// Returns the epoch's start time in nanoseconds since 1970, if recorded.
     pub fn opened_ns(&self) -> Option<i64> {
         parse_wall_ns(&self.opened)
     }

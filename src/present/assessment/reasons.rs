@@ -9,9 +9,10 @@ use crate::observe::view::{Answer, ClusterView, Contact, EpochFacts, GroupView, 
 use crate::publish::event;
 
 const REASONS_MAX: usize = 16;
-/// The maximum number of unreadable replies to quote. The same limit applies to contradictions.
+/// How many unreadable replies, and how many contradictions between replies, are quoted at most.
 const QUOTED_MAX: usize = 3;
-/// The reason when `--group` selects only groups that are known to a watcher, but did not respond.
+/// The message shown when a watcher knows the groups that `--group` selects, but none of their servers
+/// responded.
 pub(crate) const SELECTION_UNREACHABLE: &str = "no server in the selected meta group responded";
 
 /// Returns why some verdicts are unknown; empty if everything is known.
@@ -19,8 +20,8 @@ pub(super) fn reasons(view: &ClusterView, findings: &[Finding]) -> Vec<String> {
     let mut reasons: Vec<String> = epoch_reason(view).into_iter().collect();
     for (group, found) in by_group(view, findings) {
         reasons.extend(incomplete_list_reason(group));
-        // Skip findings about a peer's load. They are unknown whenever the peer doesn't respond, so they
-        // would only repeat that reason.
+        // Skip findings about a peer's load. The load is always unknown for a peer that doesn't respond, and
+        // the missing response is reported already.
         let unknown = |finding: &&Finding| {
             finding.verdict == Verdict::Unknown
                 && check::by_code(finding.check).is_some_and(|check| check.about == Subject::Membership)

@@ -65,7 +65,7 @@ impl Status {
     }
 
     /// Returns the status to display for an event. A resolution is UNKNOWN rather than OK if no server
-    /// reports the alert's subject any more, or if the alert was evicted to make room for another.
+    /// reports the affected peer or group any more, or if the alert was evicted to make room for another.
     pub(crate) fn of_event(reason: Reason, state: State, severity: Severity) -> Self {
         let is_lapsed = state == State::Resolved && matches!(reason, Reason::Forgotten | Reason::Displaced);
         if is_lapsed { Self::Unknown } else { Self::of_incident(state, severity) }

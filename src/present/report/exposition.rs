@@ -27,8 +27,8 @@ impl Format {
         }
     }
 
-    /// Returns the format for a client with this `Accept` header: OpenMetrics if it is accepted and no other
-    /// is preferred.
+    /// Chooses the format from an HTTP `Accept` header. OpenMetrics is chosen if the client accepts it and
+    /// doesn't prefer the Prometheus format.
     pub fn accepted(accept: &str) -> Self {
         let (mut open, mut plain) = (0, 0);
         for range in accept.split(',') {
@@ -200,7 +200,7 @@ fn escaped(value: &str) -> Cow<'_, str> {
     if !visible.contains(['\\', '"', '\n']) {
         return visible;
     }
-    // `printable` adds backslashes. They are part of the text now and must be escaped like all others.
+    // `printable` adds backslashes, which must be escaped too.
     Cow::Owned(visible.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n"))
 }
 

@@ -26,14 +26,14 @@ pub struct FindingReport {
     pub domain: String,
     /// The peer; `null` for a finding about the whole group.
     pub peer: Option<PeerReport>,
-    /// The verdict. A known fault or suspicion holds until there is evidence against it.
+    /// The verdict. A confirmed or suspected fault remains in effect until there is evidence of recovery.
     pub verdict: Verdict,
     /// The severity of a fault.
     pub severity: Severity,
     /// The measured value that the finding is based on; absent if there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub measure: Option<Measure>,
-    /// The state of the open alert, if that is worse than this epoch's verdict.
+    /// The state of the open alert, if the alert is more serious than the latest poll's verdict.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub held: Option<State>,
     /// Whether the servers reported the fault, or metawatch observed it.
@@ -138,9 +138,9 @@ impl FindingReport {
         self.check == code::META_006 && self.verdict == Verdict::Fault
     }
 
-    /// Whether this finding is about a silent peer in a group whose lost quorum is among `all`, and can be
-    /// shown as part of that finding. A peer that is still running is shown separately, because it needs
-    /// different advice.
+    /// Whether this finding is about an unresponsive peer, and `all` reports a lost quorum in the same group.
+    /// The peer is then listed under the lost quorum. A peer that is still running is shown separately,
+    /// because it needs different advice.
     pub(super) fn is_part_of_lost_quorum(&self, all: &[Self]) -> bool {
         use CauseKind::{
             Crashed, CrashedOrUnreachable, DownBeforeTerm, FrozenOrPartitioned, Stopping, Unknown,

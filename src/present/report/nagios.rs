@@ -7,8 +7,8 @@ use crate::base::name::{printable, shortened};
 pub use crate::compat::present::nagios_page as page;
 use crate::publish::event::GROUPS_NAMED_MAX;
 
-/// The maximum size in bytes of the summary, and of the per-group performance data before totals are put in
-/// front of it. Some monitoring systems keep only the first 1 kB of a line.
+/// The maximum size of the summary, in bytes. If the per-group performance data exceeds this size, totals are
+/// printed first. Some monitoring systems keep only the first 1 kB of a line.
 const LINE_PART_MAX: usize = 500;
 /// The maximum size in bytes of all per-group performance data. It keeps the first line below 4 kB.
 const GROUP_LABELS_MAX: usize = 3_000;

@@ -16,13 +16,13 @@ pub struct GroupNumbers {
     pub numbers: EventGroup,
     /// How many peers are offline.
     pub offline: u64,
-    /// How many peers may be offline.
+    /// How many peers are suspected to be offline.
     pub suspected: u64,
     /// How many peers did not respond.
     pub silent: u64,
-    /// How many peers respond but are not current.
+    /// How many peers respond, but are behind the leader.
     pub not_current: u64,
-    /// How many operations the slowest peer is behind; `null` without a leader's list.
+    /// How many operations the slowest peer is behind; `null` if no leader reported a peer list.
     pub lag: Option<u64>,
 }
 

@@ -59,7 +59,7 @@ impl CheckReport {
         if added.is_empty() {
             return self;
         }
-        // The alert of the unreachable group says the same in more detail.
+        // Drop the generic "no server responded" reason, because the watcher's alert gives more detail.
         self.unknown.retain(|reason| reason != reasons::SELECTION_UNREACHABLE);
         let key = |finding: &FindingReport| {
             (finding.check, finding.group.clone(), finding.peer.as_ref().map(|peer| peer.id.clone()))
@@ -70,7 +70,7 @@ impl CheckReport {
             let series =
                 self.checks.iter_mut().filter(|it| it.check == finding.check && it.group == finding.group);
             series.for_each(|it| it.verdict = Verdict::Fault);
-            // A lost site leads the report, ahead of any single peer.
+            // An unreachable site (META_101) is listed before other findings with the same status.
             let rank = |it: &FindingReport| (it.status(), it.check == code::META_101);
             let at = self.findings.iter().take_while(|own| rank(own) >= rank(&finding)).count();
             self.findings.insert(at, finding);
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn watcher_critical_alert_sets_status() {
+    fn critical_alert_from_watcher_sets_report_status() {
         let looping = report(Rules::default(), "META_103", None, "critical");
         assert_eq!((looping.status, looping.code, looping.bad().count()), (Status::Critical, 2, 1));
         assert!(looping.summary.starts_with("meta group default: NATS Crash Loop"), "{}", looping.summary);
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn lost_site_omits_server_counts() {
+    fn server_counts_are_omitted_if_site_is_unreachable() {
         for selected in [vec![], vec!["lyon".to_owned()]] {
             let chosen = ChosenGroups::new(&selected);
             let report = report_of_selection(&chosen, "lyon", Rules::default(), "META_101", None, "critical");

@@ -1,5 +1,5 @@
-//! The report for the textfile collector of the Prometheus node exporter, and the series of meta groups that
-//! it shares with `/metrics` ([`crate::status::metrics`]).
+//! Writes the report as metrics for the node exporter's textfile collector. The `/metrics` endpoint
+//! ([`crate::status::metrics`]) reuses the series about meta groups.
 //!
 //! Every series always exists and always has the same labels; an unknown number is `NaN`. Names can change,
 //! so they are in separate `_info` series.
@@ -194,7 +194,8 @@ pub(crate) fn of_peers(page: &mut Exposition, peers: &[PeerNumbers]) {
     }
 }
 
-/// Returns a value from the leader's list, or `of_leader` for the leader, which is not in its own list.
+/// Reads a value from the peer's entry in the leader's peer list. The leader has no entry, so it gets
+/// `of_leader`.
 fn of_row<T>(peer: &PeerNumbers, of_leader: T, value: impl Fn(&Row) -> Option<T>) -> Option<T> {
     if peer.leader { Some(of_leader) } else { peer.row.as_ref().and_then(value) }
 }

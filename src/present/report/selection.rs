@@ -32,7 +32,8 @@ pub struct UnknownGroup {
 #[derive(Clone, Debug, Default)]
 pub struct ChosenGroups {
     names: Vec<String>,
-    /// The groups that the names have matched so far. They stay selected even if an epoch does not show them.
+    /// The keys of the groups that have matched a requested name. A group stays selected even if a later poll
+    /// misses it.
     keys: BTreeSet<Name>,
 }
 

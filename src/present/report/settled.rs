@@ -36,8 +36,8 @@ pub enum More {
 #[derive(Debug, Default)]
 pub struct Settled {
     began: Option<Stamp>,
-    /// Since when every group has had a leader. The wait for evidence from the leader's peer list starts at
-    /// this time.
+    /// The time since which every group has had a leader. The timeout for evidence from the leaders' peer
+    /// lists counts from then.
     led_since: Option<Stamp>,
 }
 
@@ -73,9 +73,9 @@ impl Settled {
     }
 }
 
-/// Returns how long to wait for a suspected fault to be confirmed. The wait is doubled for a peer that still
-/// responds: unless that peer reports a fault itself, it counts as offline only after twice the lost-contact
-/// time.
+/// Returns how long to wait for a suspected fault to be confirmed. The wait is doubled if a peer responds to
+/// us but has lost contact with its leader, because lost contact alone must last twice as long to count as a
+/// fault.
 pub(crate) fn certain_within(step: &Step) -> Duration {
     let is_open = |finding: &&Finding| matches!(finding.verdict, Verdict::Unknown | Verdict::Suspect);
     let mut open = check::peers_of(&step.findings).filter(is_open);
@@ -86,8 +86,8 @@ pub(crate) fn certain_within(step: &Step) -> Duration {
     }
 }
 
-/// Whether the finding is about a peer that responds to us, although its leader, which has a majority, hasn't
-/// heard from it recently.
+/// Whether the peer responds to us, but the leader hasn't heard from it recently. Only a leader with a
+/// majority counts.
 fn responds_without_leader_contact(step: &Step, finding: &Finding) -> bool {
     let group = step.view.group(&finding.group).filter(|group| group.has_majority());
     finding.peer.and_then(|id| group?.peer(id)).is_some_and(|peer| {
@@ -96,9 +96,9 @@ fn responds_without_leader_contact(step: &Step, finding: &Finding) -> bool {
     })
 }
 
-/// Whether waiting longer can decide this finding. A peer is confirmed offline once the leader has had no
-/// contact with it, or hasn't listed it, for long enough. An offline flag that was meant for another server
-/// with the same name usually clears in that time.
+/// Whether more polls could confirm or clear this finding. A peer is confirmed offline after being out of
+/// contact with the leader, or missing from the leader's list, for long enough. Waiting also usually clears
+/// an `offline` flag that refers to another server with the same name.
 fn may_be_confirmed(step: &Step, finding: &Finding) -> bool {
     // A missing route becomes a fault only after several seconds.
     if finding.check == code::META_104 {

@@ -15,12 +15,13 @@ const SUMMARY_MAX: usize = 140;
 enum Form {
     Full,
     Brief,
-    /// The full form as a separate note, which names its group if there are several.
+    /// The full wording, printed as a separate note. It includes the group's name if there are several
+    /// groups.
     Note,
 }
 
-/// Returns the summary line, which has the worst problem and the peer counts, and notes with any counts that
-/// didn't fit. `findings` must be sorted worst first.
+/// Returns the summary line and its notes. The line gives the worst problem and the peer counts, and counts
+/// that don't fit go into the notes. `findings` must be sorted worst first.
 pub(super) fn of_system(assessment: &Assessment<'_>, findings: &[FindingReport]) -> (String, Vec<String>) {
     let problem = problem(assessment, findings);
     let worst = findings.iter().find(|finding| finding.is_bad() && finding.status() == assessment.status);

@@ -73,8 +73,8 @@ pub(crate) fn render_with_names(
     text
 }
 
-/// Returns the `because` and `detail` lines of a finding. For a lost quorum, whose summary already has the
-/// reasons, they list the missing peers in `parts` instead.
+/// Returns the `because` and `detail` lines of a finding. The summary of a lost quorum already gives the
+/// reasons, so its `because` line lists the missing peers (`parts`) instead.
 fn reasons(finding: &FindingReport, parts: &[&FindingReport], names: &ShortNames) -> String {
     let mut lines = Vec::new();
     if finding.is_lost_quorum() {

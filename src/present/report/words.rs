@@ -85,7 +85,7 @@ pub fn no_answer(named: &[String], expected: u64, heard: u64) -> String {
 /// The STATE and STATUS cells for a peer that responds while its group has no leader.
 pub(crate) const WITHOUT_LEADER: (&str, &str) = ("no leader", "running");
 
-/// Describes a peer's entry in the leader's list and its own response, such as `offline, no reply`.
+/// Describes how the leader lists a peer and whether the peer responded, such as `offline, no reply`.
 pub(crate) fn state_of(peer: &PeerView, was_polled: bool, is_leaderless: bool) -> String {
     let listed = match &peer.row {
         _ if peer.leader => "leader",
@@ -120,8 +120,8 @@ pub fn contact(peer: &PeerView) -> String {
     }
 }
 
-/// Describes which servers list the peer as offline, if they disagree, and which have a route to it, if
-/// known.
+/// Describes how the other servers see a peer: which of them list it as offline (only if they disagree), and
+/// which have a route to it.
 pub fn opinions(peer: &PeerView) -> String {
     let offline = peer.opinions.iter().filter(|(_, opinion)| *opinion == Opinion::Offline).count();
     let mut parts: Vec<String> = Vec::new();
@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn counts_unnamed_silent_servers() {
+    fn unresponsive_servers_without_names_are_counted() {
         let named = ["s1".to_owned(), "s2".to_owned()];
         assert_eq!(no_answer(&named, 5, 3), "no response from s1, s2");
         assert_eq!(no_answer(&named, 10_008, 8_968), "no response from s1, s2 and 1,038 more");

@@ -2,7 +2,8 @@
 
 use crate::present::text::style::wrapped;
 
-/// Replaces the spaces in a command while its paragraph is wrapped, so that the command can be copied.
+/// A non-breaking space. It keeps an inline command on one line during wrapping, so that the command can be
+/// copied.
 const UNBROKEN: &str = "\u{a0}";
 const MARGIN: usize = 2;
 

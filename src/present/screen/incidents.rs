@@ -13,8 +13,8 @@ use crate::present::text::names::in_explanation;
 use crate::present::text::style::Tone;
 use crate::publish::event::runbook_command;
 
-/// The first incident is shown with its advice, and so is one more for every this many rows of the terminal.
-/// The other incidents get one line each.
+/// The terminal rows needed for each additional incident that is shown with its advice. The first incident
+/// always shows its advice. Incidents beyond the limit get one line each.
 const ROWS_OF_DETAILS: usize = 25;
 /// The percentage of the terminal's height that one incident's reasons and advice may use, so that the peer
 /// table stays visible.
@@ -32,7 +32,8 @@ pub(super) fn lines(
 ) -> Vec<Line> {
     let room = if details { usize::MAX } else { size.rows * SHARE_PERCENT / 100 };
     let mut lines = Vec::new();
-    // Skip the silent peers of a lost quorum, because the peer table shows them.
+    // If the quorum is lost, skip the incidents of unresponsive peers, because the peer table shows those
+    // peers.
     let shown = status.incidents.iter().filter(|it| details || !status.is_part_of_lost_quorum(it));
     for (index, incident) in shown.enumerate() {
         lines.push(head(incident, index == 0, now_ns, names));

@@ -63,7 +63,8 @@ pub(super) fn body(status: &SystemStatus, controls: &Controls, size: Size, now_n
     lines.into_iter().map(|line| line.cut(columns)).collect()
 }
 
-/// Returns the body while the credentials are rejected. It has no tables of peers, because none was polled.
+/// Returns the screen's body for when the servers reject our credentials. Nothing could be polled, so there
+/// are no peer tables.
 pub(super) fn rejected(
     rejection: Rejection,
     status: Option<&SystemStatus>,

@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn host_header_allow_list() {
+    fn unlisted_host_names_are_rejected() {
         let names = ["page.example.org".to_owned()];
         for host in [
             "localhost",

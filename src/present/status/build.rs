@@ -67,8 +67,8 @@ impl SystemStatus {
         status
     }
 
-    /// Whether an incident is about a silent peer whose group has lost its quorum, and that lost quorum is
-    /// the worst incident.
+    /// Whether an incident is only a symptom of a lost quorum: the peer doesn't respond, and the first
+    /// incident in the list is the lost quorum of the peer's group.
     pub(crate) fn is_part_of_lost_quorum(
         &self,
         IncidentStatus { incident, evidence, .. }: &IncidentStatus,
@@ -161,8 +161,8 @@ impl SystemStatus {
     }
 }
 
-/// Returns the notification summary of the worst incident if that is firing. Otherwise, combines the worst
-/// incident (if any), the impact and the peer counts.
+/// Returns the status summary. If the worst incident is firing, the summary of its notification is used.
+/// Otherwise, the summary combines the worst incident (if any), the impact and the peer counts.
 fn summary(assessment: &Assessment<'_>, status: &SystemStatus) -> String {
     if let Some(explanations) = assessment.incidents.first().and_then(|worst| assessment.page_summary(worst))
     {

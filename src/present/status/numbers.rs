@@ -41,7 +41,7 @@ pub struct Numbers {
     pub totals: Totals,
     /// The total duration of all epochs.
     pub epochs_took: Duration,
-    /// When the last complete epoch ended.
+    /// The end time of the last poll that finished normally with usable data.
     pub complete: Option<Stamp>,
     /// How often the connection was re-established after a loss.
     pub reconnects: u64,

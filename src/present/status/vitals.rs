@@ -21,7 +21,7 @@ pub struct Vitals {
     pub interval: Duration,
     /// How long ago the last complete epoch ended; `None` if there was none.
     pub complete: Option<Duration>,
-    /// Whether this watcher is a standby or a reserve for an active watcher.
+    /// Whether another watcher is active, and this watcher is a standby or a reserve.
     pub follows: bool,
     /// Whether an epoch has failed to finish, so that the watcher is no longer monitoring.
     pub stuck: bool,

@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 
 use super::*;
 
-/// Returns the text of `check`, the status and the first notification after a fault. `s4` and `s5` are in
-/// another cluster than the leader, and `s4` has the only replica of a stream.
+/// Returns the text of `check`, the status and the first notification after a fault. `s4` and `s5` are
+/// outside the leader's cluster, and `s4` has the only replica of a stream.
 fn outputs(in_west: &[u8], fault: impl Fn(&mut FakeCluster)) -> (String, SystemStatus, Value) {
     let monitor = Monitor { name: "m".into(), version: "0".into(), instance: "i".into() };
     let settings =
@@ -44,18 +44,18 @@ fn assert_local((check, status, event): &(String, SystemStatus, Value)) {
 }
 
 #[test]
-fn silent_cluster_has_local_impact() {
+fn stream_in_unreachable_cluster_is_reported_down_only_locally() {
     let outputs = outputs(&[4, 5], |cluster| (cluster.mute, cluster.unheard) = ([4, 5].into(), Some(4)));
     assert_local(&outputs);
 }
 
 #[test]
-fn running_remote_peer_has_local_impact() {
+fn stream_on_running_remote_peer_is_reported_down_only_locally() {
     assert_local(&outputs(&[4, 5], |cluster| cluster.unheard = Some(4)));
 }
 
 #[test]
-fn global_impact_if_stopped_or_in_leader_cluster() {
+fn stream_is_down_everywhere_if_its_peer_is_dead_or_in_leaders_cluster() {
     for (check, status, event) in [
         outputs(&[4, 5], |cluster| cluster.dead = [4, 5].into()),
         outputs(&[3, 4, 5], |cluster| cluster.dead = [4, 5].into()),

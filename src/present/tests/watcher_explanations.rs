@@ -136,7 +136,7 @@ const TWO_CRASHES: &[(u32, &str)] =
     &[(9, "s3 crashed; s1 says s3 lost 11s"), (20, "s2 crashed; nobody leads")];
 
 #[test]
-fn check_and_view_adopt_watcher_cause() {
+fn check_and_view_report_same_cause_as_watcher() {
     for (lines, cause, expected) in [
         (FROZEN, "frozen_or_partitioned", "s3 is offline (frozen or partitioned)"),
         (REPLACED, "replaced", "s3 is offline (possibly replaced)"),
@@ -193,7 +193,7 @@ fn lost_quorum_reported_within_two_polls() {
 }
 
 #[test]
-fn rescue_advice_requires_2_15() {
+fn lowering_quorum_is_advised_only_from_nats_2_15() {
     for (version, is_offered) in [("2.12", false), ("2.14", false), ("2.15", true)] {
         let advice = System::on(version, TWO_CRASHES).alerts().remove(0).explanation.advice;
         assert!(
@@ -204,7 +204,7 @@ fn rescue_advice_requires_2_15() {
 }
 
 #[test]
-fn command_adopts_planned_stop_cause() {
+fn command_learns_of_planned_stop_from_watcher() {
     let mut system = System::after(FROZEN);
     let mut command = system.command(false);
     let mut alerts = system.alerts();
@@ -221,7 +221,7 @@ fn command_adopts_planned_stop_cause() {
 
 /// A command uses whichever parts of the explanation an older watcher sends.
 #[test]
-fn older_watchers_omit_explanation_fields() {
+fn partial_explanation_from_older_watcher_is_used() {
     let mut system = System::after(FROZEN);
     let mut command = system.command(false);
     let (alone, mut alerts) = (command.explanation_json(), system.alerts());

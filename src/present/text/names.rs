@@ -6,11 +6,11 @@ use crate::decide::check::{Cause, CauseKind};
 use crate::decide::watcher_report::WatcherReport;
 use crate::observe::view::ClusterView;
 
-/// A name fits if it takes up no more than this share of a line.
+/// The percentage of the terminal's width that a peer name may use before names are shortened.
 const NAME_PERCENT: usize = 25;
 
-/// Shortens all names if any of them is too long for `columns`, so that a peer has one name on the whole
-/// screen.
+/// Shortens all names if any of them is too long for `columns`, so that each peer is named consistently
+/// across the screen.
 pub(crate) fn for_width(groups: Vec<Vec<&str>>, columns: usize) -> ShortNames {
     let all_fit = groups.iter().flatten().all(|name| width(name) * 100 / NAME_PERCENT <= columns);
     if all_fit { ShortNames::default() } else { ShortNames::of_groups(groups) }
@@ -36,7 +36,8 @@ pub(crate) fn with_lost_sites(
     for_width(groups.chain(sites).collect(), columns)
 }
 
-/// Shortens the names in a reason or a step, unless the reader may have to restore an exact `server_name`.
+/// Shortens the peer names in an explanation or in advice. Full names are kept for causes such as a renamed
+/// server, where the operator may need the exact `server_name`.
 pub(crate) fn in_explanation(text: &str, cause: Option<&Cause>, names: &ShortNames) -> String {
     let about_names = [CauseKind::Renamed, CauseKind::Replaced, CauseKind::Ghost, CauseKind::Unlisted];
     if cause.is_some_and(|cause| about_names.contains(&cause.kind)) {

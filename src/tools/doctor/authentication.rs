@@ -5,7 +5,8 @@ use super::{Connection, Item, Outcome};
 /// The result of authenticating at one address.
 pub(crate) enum AuthResult {
     Accepted,
-    /// A server without users accepts any credentials, but not for the system account.
+    /// The connection succeeded, but not in the system account. For example, a server with no configured
+    /// users accepts any credentials.
     OtherAccount {
         address: String,
     },

@@ -1,7 +1,7 @@
 //! Checks that `forward` runs in the system account.
 //!
-//! In any other account, an application could forge or resolve an alert, because it can get a message to the
-//! forwarder even on a subject that its permissions don't let it publish to.
+//! In any other account, an application could forge or resolve an alert, because publish permissions can't
+//! fully stop a client from sending messages to a subscriber in the same account.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,8 +16,8 @@ pub(crate) const RISK: &str = "an application in its account can forge or resolv
 pub(crate) const REMEDY: &str =
     "run forward as a user of the system account, and let the watchers publish there";
 
-/// Returns a subject that identifies forwarders, because only they subscribe to it. The permission to
-/// subscribe to alerts covers it, but no alert is published on it.
+/// Returns a marker subject that only forwarders subscribe to, so that `doctor` can find them. The subject is
+/// covered by the permission to subscribe to alerts, but carries no alerts.
 pub(crate) fn marker(prefix: &str) -> String {
     format!("{prefix}.alert.forward")
 }
@@ -59,8 +59,8 @@ impl Subscribers {
     }
 }
 
-/// Warns of forwarders outside the system account. Each server's own subscription to [`PING_SUBSZ`] shows the
-/// name of that account, which can differ on a leaf node.
+/// Warns about forwarders that run outside the system account. A leaf node's system account can have a
+/// different name, so the name is read from each server's own subscription to [`PING_SUBSZ`].
 pub(crate) fn judge(forwarders: &Subscribers, system: &Subscribers) -> Option<Item> {
     if forwarders.0.is_empty() || system.0.is_empty() {
         let text = "the forwarder's account is unknown, because no server listed its subscriptions";

@@ -46,9 +46,9 @@ pub(crate) const SYSTEM_USER_HINT: &str = "connect as a user of the system accou
     \"Permissions\" in the manual, because a wrong edit can disable the server's authentication, or lock your \
     clients out";
 
-/// Replaces [`SYSTEM_USER_HINT`] for a server that requires no authentication. Only this hint has a
-/// configuration line to paste: on a server with credentials in its flags, that line lets anyone connect
-/// after a reload (measured, 2.10 and 2.15).
+/// Replaces [`SYSTEM_USER_HINT`] for a server that requires no authentication. This hint includes a
+/// configuration line that is unsafe elsewhere: if a server gets its credentials from command-line flags, the
+/// line lets anyone connect after a reload (measured, 2.10 and 2.15).
 pub(crate) const FIRST_SYSTEM_USER_HINT: &str = "connect as a user of the system account. If you have just \
     added one, look in the server's log for a failed reload. This server does not require authentication. \
     If its only flag is -c, and it has no accounts, authorization, mqtt or websocket block, add this line to \
@@ -92,8 +92,8 @@ pub fn account(facts: &AccountFacts<'_>) -> Item {
     }
 }
 
-/// Reports if we are connected to a leaf node. A leaf node without a cluster gives its own name as its
-/// cluster (measured, 2.10 to 2.15).
+/// Returns a report item if we are connected to a leaf node. A standalone leaf node is recognizable because
+/// its cluster name equals its server name (measured, 2.10 to 2.15).
 pub fn leaf(server_id: &str, servers: &[ServerView]) -> Option<Item> {
     let own = servers.iter().find(|server| server.id.as_str() == server_id)?;
     if own.cluster.is_empty() || own.cluster != own.name {
@@ -151,7 +151,8 @@ pub fn versions(servers: &[ServerView]) -> Option<Item> {
     })
 }
 
-/// Reports the servers whose version can deadlock in a full health check, which metawatch therefore skips.
+/// Reports the servers whose nats-server version can deadlock during a full health check. metawatch skips
+/// that check on those servers.
 pub(crate) fn deadlock(servers: &[ServerView]) -> Option<Item> {
     let can_hang = |server: &&ServerView| healthz_can_deadlock(server.version.as_str());
     let names =
@@ -243,8 +244,8 @@ impl ClockReading {
         Some(Self { server: printable(&name).into_owned(), asked_ns, heard_ns, told_ns })
     }
 
-    /// Returns the smallest clock offset that the round trip can't explain, in nanoseconds. It is positive if
-    /// the server's clock is ahead of ours.
+    /// Returns the server's clock offset in nanoseconds, after allowing for the round-trip time. The offset
+    /// is positive if the server's clock is ahead of ours.
     fn ahead_ns(&self) -> i64 {
         if self.told_ns > self.heard_ns {
             self.told_ns.saturating_sub(self.heard_ns)

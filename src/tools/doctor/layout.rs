@@ -1,4 +1,5 @@
-//! Layouts of a meta group that survive fewer failures than their number of servers suggests.
+//! Detects meta groups that tolerate fewer failures than their size suggests, such as a group with an even
+//! number of peers.
 
 use std::collections::BTreeMap;
 
@@ -63,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn notes_even_sizes_and_unbalanced_clusters() {
+    fn even_or_unbalanced_meta_group_gets_a_note() {
         let cases: [(&str, &[&str]); 11] = [
             ("aaa", &[]),
             ("aa?", &[]),

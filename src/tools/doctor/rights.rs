@@ -24,8 +24,8 @@ pub enum Trial {
     Subscribe,
     /// Send the same request as a watcher.
     Request,
-    /// Publish a message that no server delivers ([`trace_only`]), or else check the permissions that the
-    /// server reports for our user.
+    /// Publish a trace-only message, which is never delivered ([`trace_only`]). If tracing is unavailable,
+    /// check the permissions that the server reports for our user.
     Undelivered,
 }
 
@@ -217,8 +217,8 @@ pub fn of_alerts(
     permissions
 }
 
-/// Reports if this user may not reply to requests. This relies on the user info, because there is no subject
-/// with which to test that permission.
+/// Returns a report item if this user isn't permitted to reply to requests. That permission can't be tested
+/// directly, so it is read from the user info.
 pub fn replies(info: &UserInfo) -> Option<Item> {
     let text = "no permission to reply to requests, so the watchers' NATS service cannot respond";
     // Without an allow list, allow_responses would forbid the user to publish anything else.
@@ -263,8 +263,8 @@ impl Right {
         }
     }
 
-    /// Reports a denied inbox for a user that may subscribe to [`SHIPPED_INBOX`]. The fix is to set the inbox
-    /// prefix flag, not to add a permission.
+    /// Reports that the inbox subscription was denied, although this user may subscribe to [`SHIPPED_INBOX`].
+    /// The fix is to set the inbox prefix flag, not to add a permission.
     #[cfg(feature = "shell")]
     pub(crate) fn forgotten_flag(&self) -> Item {
         let next = format!(

@@ -114,7 +114,7 @@ fn clock_skew_allows_for_round_trip() {
 }
 
 #[test]
-fn missing_permission_severity_and_fix() {
+fn missing_permission_is_reported_with_severity_and_fix() {
     let rights = rights::of_watching("_METAWATCH", "metawatch", "NABC");
     let of = |subject: &str| {
         let permission = rights.iter().find(|permission| permission.grant.subject == subject);
@@ -146,7 +146,7 @@ fn missing_permission_severity_and_fix() {
 }
 
 #[test]
-fn notes_missing_allow_responses() {
+fn missing_allow_responses_is_reported() {
     let item = |permissions: &str| {
         let text = format!(r#"{{"server":{{"id":"N1"}},"data":{{"permissions":{permissions}}}}}"#);
         rights::replies(&UserInfo::decode(text.as_bytes(), "N1").expect("an answer"))
@@ -159,7 +159,7 @@ fn notes_missing_allow_responses() {
 }
 
 #[test]
-fn subscribers_read_from_message_trace() {
+fn subscribers_are_identified_from_message_trace() {
     let report = br#"{"server":{"name":"x"},"events":[
         {"type":"in","kind":0,"name":"admin","acc":"SYS","subj":"a"},
         {"type":"se","acc":"APP","to":"a"},
@@ -329,7 +329,7 @@ fn summary_lists_result_and_caveats() {
 }
 
 #[test]
-fn permissions_as_config_and_nsc_commands() {
+fn permissions_are_printed_as_config_or_nsc_commands() {
     let rights = rights::of_alerts(Connection::Alerts, "_METAWATCH", "metawatch", true);
     let block = permissions(Connection::Alerts, &rights, &Users::Configured);
     assert!(

@@ -45,7 +45,8 @@ pub fn end(report: &DoctorReport, style: Style) -> String {
     parts.fold(first, |text, part| text + part + "\n")
 }
 
-/// Whether this item is a granted permission, which the text output only counts in [`granted`].
+/// Whether this item is a granted permission. The text output doesn't list such items, but prints their
+/// number ([`granted`]).
 pub(crate) fn is_counted(item: &Item) -> bool {
     item.topic == "right" && item.outcome == Outcome::Ok
 }

@@ -66,9 +66,9 @@ struct Subjects {
 }
 
 impl UserInfo {
-    /// Decodes a response from the connected server, `server_id`, and returns `None` for any other server's.
-    /// Up to 2.11.6, any server in the cluster may respond, and the others report a route's permissions,
-    /// which are unlimited (measured, 2.10.25).
+    /// Decodes the user info, or returns `None` if it didn't come from the connected server, `server_id`. Up
+    /// to 2.11.6, another server in the cluster may respond, and would report the unlimited permissions of
+    /// its route instead of ours (measured, 2.10.25).
     pub fn decode(payload: &[u8], server_id: &str) -> Option<Self> {
         let fits = payload.len() <= BYTES_MAX;
         let Reply { server, data } = fits.then(|| serde_json::from_slice::<Reply>(payload).ok()).flatten()?;
@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn wildcard_subject_matching() {
+    fn permission_wildcards_match_subjects() {
         for (pattern, subject, expected) in [
             ("metawatch.>", "metawatch.alert.a.b", true),
             ("metawatch.>", "metawatch", false),

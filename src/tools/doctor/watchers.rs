@@ -91,7 +91,8 @@ impl Watchers {
         }
     }
 
-    /// Whether there is no need to wait longer: a heartbeat and a message of an active watcher have arrived.
+    /// Whether `doctor` can stop listening, because it has received both a heartbeat and an active watcher's
+    /// election message.
     pub fn tell_enough(&self) -> bool {
         !self.heartbeat_senders.is_empty() && !self.active().is_empty()
     }

@@ -16,7 +16,7 @@ use super::delivery_log::Delivered;
 use super::webhook::{Delivery, LANES_MAX};
 use crate::base::stamp::Stamp;
 
-/// The last post about one incident that the receiver accepted. `is_end` marks a resolution.
+/// An incident's most recent post that the receiver accepted. `is_end` is true for a resolution.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct AcceptedPost {
@@ -24,7 +24,8 @@ pub(super) struct AcceptedPost {
     pub(super) summary: String,
     /// When it was accepted, in nanoseconds since 1970.
     at_ns: i64,
-    /// Whether this post, or another since the last resolution, had a unique idempotency key.
+    /// Whether any post since the last resolution, including this post, had a unique idempotency key instead
+    /// of the plain event ID.
     has_own_key: bool,
     /// The highest event `seq` accepted since the last resolution.
     seq: u64,
@@ -74,7 +75,7 @@ impl AcceptedPosts {
         is_change.then(|| Delivered { is_resolution: delivery.is_end, summary: delivery.summary.clone() })
     }
 
-    /// Records a post that was accepted, and was not marked as already over.
+    /// Records an accepted post. Outdated posts go to [`Self::record_already_over`] instead.
     pub(super) fn record(&mut self, delivery: &Delivery, now: Stamp) {
         let last = self.0.remove(&delivery.lane);
         let earlier_seq = match &last {
@@ -110,9 +111,9 @@ impl AcceptedPosts {
         self.0.insert(delivery.lane.clone(), post);
     }
 
-    /// Records an accepted post that was marked as already over. Such a resolution closes no page, but the
-    /// webhook has now seen its key. A watcher that reverts to an older state reuses that key for the real
-    /// resolution.
+    /// Records an accepted post that was marked as outdated. An outdated resolution closes no page, but the
+    /// webhook has now seen its idempotency key. If a watcher reverts to an older state, the real resolution
+    /// will have the same key.
     pub(super) fn record_already_over(&mut self, delivery: &Delivery) {
         if delivery.is_end {
             let last = self.0.entry(delivery.lane.clone()).or_default();
@@ -121,17 +122,18 @@ impl AcceptedPosts {
     }
 
     /// Whether `delivery` must be posted again with a unique key, because the receiver may have dropped it as
-    /// a duplicate. For example, another forwarder delivered it first, and our previous post then undid it.
+    /// a duplicate. For example, another forwarder delivered the same resolution first, and our delayed alert
+    /// then reopened the page.
     pub(super) fn needs_own_key(&self, delivery: &Delivery) -> bool {
         let Some(last) = self.0.get(&delivery.lane) else { return false };
         let came_later = last.at_ns > delivery.written_ns;
         // A different watcher process may reuse the IDs of events that this forwarder missed.
         let may_be_outdated = !last.is_complete && last.writer != delivery.writer;
-        // An alert gets a unique key if its ID was used before, in which case its resolution's ID may have
-        // been too.
+        // Check whether the receiver may have seen this event ID before. If the alert needed a unique key,
+        // assume that its resolution does too.
         let may_be_used = last.has_own_key || (1..=last.seq).contains(&delivery.seq) || may_be_outdated;
-        // The watcher that used these IDs was lost in a partition, and another watcher is reusing them for a
-        // new page.
+        // After a partition, a different watcher may page with event IDs that the previous watcher had
+        // already used.
         let pages_with_used_id = !delivery.is_warning && (1..=last.earlier_seq).contains(&delivery.seq);
         !delivery.has_own_key
             && match (last.is_end, delivery.is_end) {

@@ -67,8 +67,8 @@ pub(super) struct PostedStates {
     posted_singly: BTreeSet<AlertIdentity>,
     /// The alerts whose individual rejection has been logged.
     logged_rejections: BTreeSet<AlertIdentity>,
-    /// Since when each undelivered critical alert has been due. If it resolves meanwhile, the wait goes on
-    /// until the resolution is accepted.
+    /// The time at which each undelivered critical alert became due. If the alert resolves before delivery,
+    /// its entry stays until the resolution is accepted.
     critical_since: BTreeMap<AlertIdentity, Stamp>,
     /// Whether the last post was not accepted.
     is_failing: bool,
@@ -96,8 +96,8 @@ impl PostedStates {
     }
 
     /// When to post an alert next; `None` if no post can be scheduled yet. A resolution is only repeated
-    /// after a new heartbeat. While we receive none, another forwarder may have reopened the alert, and our
-    /// old resolution would close it.
+    /// after a new heartbeat. While heartbeats are missing, another forwarder may have reopened the alert,
+    /// and our old resolution would close it.
     fn due_at(&self, alert: &AlertmanagerAlert, systems: &Systems, now: Stamp) -> Option<Stamp> {
         if waits_for_evidence(alert, systems, now) {
             return None;
@@ -129,18 +129,19 @@ impl PostedStates {
         };
         let since_resolution = at.since(resolved_at);
         if since_resolution < ENDS_TOLD && !alert.is_foreign {
-            // The Alertmanager's group must be gone when the flap window ends, because a later alert has no
-            // `flaps` label to give it a new one.
+            // Each repetition keeps Alertmanager's notification group alive, so stop before the flap window
+            // ends. An alert that fires after the window has no `flaps` label, and would be delayed by
+            // joining the old group.
             let again = at.plus(since_resolution.max(RESOLUTION_RESEND_MIN));
             return Some(again.clamp(resolved_at, resolved_at.plus(ENDS_TOLD)));
         }
-        // Both the alert and its resolution were rejected. Keep retrying, because only an accepted post lets
-        // the pings resume.
+        // Both the alert and its resolution were rejected. Keep retrying, because the dead man's switch isn't
+        // pinged again until a post is accepted.
         self.critical_since.contains_key(&alert.identity).then(|| at.plus(CRITICAL_RESEND_INTERVAL))
     }
 
-    /// Records since when each due critical alert has been waiting, for the dead man's switch. This must
-    /// happen even if nothing can be posted now.
+    /// Records the time at which each critical alert became due, so that the dead man's switch can detect
+    /// stalled deliveries. Call this even if nothing can be posted now.
     pub(super) fn start_waits(
         &mut self,
         alerts: &BTreeMap<AlertIdentity, AlertmanagerAlert>,
@@ -156,8 +157,9 @@ impl PostedStates {
         }
     }
 
-    /// Since when a critical alert has been waiting. While the Alertmanager works, an alert whose resolution
-    /// we hold back ourselves does not count.
+    /// Returns the time at which an undelivered critical alert became due. Returns `None` if the delay is
+    /// deliberate: Alertmanager is working, but we are waiting for heartbeats to confirm the alert's
+    /// resolution.
     pub(super) fn critical_waiting_since(
         &self,
         alert: &AlertmanagerAlert,

@@ -14,8 +14,9 @@ impl Forward {
     pub(super) fn identity_for(&self, notification: &Notification) -> AlertIdentity {
         let mut identity = notification.identity.clone();
         let Some(known) = self.open_incidents.get(&notification.incident) else { return identity };
-        // A peer's name may become known only later, and a system's ID may change. Alertmanager would treat
-        // changed labels as a new alert. An alert that is only now becoming a page gets new labels anyway.
+        // Keep the existing labels, because Alertmanager treats changed labels as a new alert. They could
+        // change when a peer's name is learned or the system gets a new ID. The peer label is updated only
+        // when the alert escalates to a page, which changes the labels anyway.
         let begins_page = !known.is_page() && identity.is_page();
         let keep = |new: &mut Option<String>, old: &Option<String>| *new = old.clone().or(new.take());
         keep(&mut identity.system, &known.identity.system);
@@ -125,8 +126,8 @@ impl Forward {
         true
     }
 
-    /// Detaches an incident that has resolved or changed its labels from its alert. The alert resolves when
-    /// its last incident is removed.
+    /// Removes an incident from its Alertmanager alert, after the incident has resolved or its labels have
+    /// changed. The alert resolves when its last incident is removed.
     pub(super) fn remove_incident(&mut self, incident: &str, now: Stamp) {
         let Some(open_incident) = self.open_incidents.remove(incident) else { return };
         self.revision += 1;
@@ -138,7 +139,7 @@ impl Forward {
         }
     }
 
-    /// Removes the resolved alerts that no Alertmanager needs to be sent again.
+    /// Removes each resolved alert once there is nothing left to post about it to any Alertmanager.
     pub(super) fn forget_resolved_alerts(&mut self, now: Stamp) {
         let Self { alerts, receivers, .. } = &*self;
         let is_done_everywhere = |receivers: &[Receiver], alert: &AlertmanagerAlert| {
@@ -172,8 +173,8 @@ impl Forward {
             })
     }
 
-    /// Removes the least urgent resolved alert. An Alertmanager that has not received the resolution, and may
-    /// never come back, expires the alert by itself.
+    /// Evicts the least urgent resolved alert. This is safe even if an unreachable Alertmanager hasn't
+    /// received the resolution, because Alertmanager expires alerts by itself.
     fn make_room(&mut self) {
         let resolved_at =
             self.alerts.values().filter_map(|alert| Some((alert.resolved_at?, &alert.identity)));

@@ -78,9 +78,9 @@ impl Receiver {
         (!is_end).then_some(summary)
     }
 
-    /// Returns the key by which the receiver knows a notification's incident. At PagerDuty, all lost quorums
-    /// of a group share one key, so that any forwarder can resolve the page. A page that release 0.4.0 opened
-    /// under its incident ID keeps that key.
+    /// Returns the key that identifies a notification's incident at the receiver. At PagerDuty, all lost
+    /// quorums of a group share one key, so that any forwarder can resolve the page. A page that release
+    /// 0.4.0 opened under its incident ID keeps that key.
     fn queue_key(&self, notification: &Notification) -> String {
         let is_shared = self.audience == ReceiverAudience::Pager
             && notification.identity.is_quorum()

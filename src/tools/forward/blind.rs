@@ -15,8 +15,9 @@ use crate::publish::event::Heartbeat;
 use crate::publish::event::heartbeat::BLIND_MAX;
 
 impl Forward {
-    /// Handles a heartbeat if its watcher is blind, and returns whether it is. A watcher isn't blind if
-    /// servers respond and their system has never had a meta group.
+    /// Handles a heartbeat from a blind watcher, which sees no meta group peer. Returns false for any other
+    /// heartbeat. A watcher doesn't count as blind if servers respond and their system has never had a meta
+    /// group.
     pub(super) fn handle_if_blind(
         &mut self,
         heartbeat: &Heartbeat,
@@ -38,8 +39,9 @@ impl Forward {
             let first = Blindness { cause, since: now, until: now };
             let blindness = system.blindness.get_or_insert(first);
             blindness.until = now.plus(BLIND_MAX.saturating_add(interval));
-            // An open page keeps its cause, because every change sends another notification. Rejected
-            // credentials are the exception, because they must not hide a later outage.
+            // Once `MetawatchQuiet` is open, don't change its cause, because every change sends another
+            // notification. The exception is a change to or from rejected credentials, which must not hide a
+            // later outage.
             if cause.rejection() != blindness.cause.rejection() {
                 (blindness.cause, blindness.since) = (cause, now);
             }

@@ -10,7 +10,8 @@ use crate::decide::alert::{Reason, State};
 use crate::decide::check::CauseKind;
 use crate::publish::event::AlertEvent;
 
-/// `is_over` means that the incident's resolution is queued behind `delivery`.
+/// Whether a chat message can be omitted because it adds no information. `is_over` means that the incident's
+/// resolution is already queued behind `delivery`.
 pub(super) fn is_redundant(delivery: &Delivery, is_over: bool, accepted: &AcceptedPosts) -> bool {
     let Ok(event) = serde_json::from_str::<AlertEvent>(&delivery.body) else { return false };
     // Only planned stops and suspected alerts are omitted once they are over. Any other alert may be the only

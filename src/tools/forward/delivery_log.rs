@@ -2,7 +2,8 @@
 
 use crate::base::log::Line;
 
-/// A post that opens or resolves a critical alert at a receiver. Updates and repetitions do neither.
+/// A delivery to log, because it opened or resolved a critical alert at a receiver. Updates and repeated
+/// posts aren't logged.
 #[derive(Clone, Debug)]
 pub(super) struct Delivered {
     pub(super) is_resolution: bool,

@@ -38,8 +38,8 @@ impl Forward {
         lines
     }
 
-    /// Stops requiring heartbeats to confirm a system's resolutions if the system was renamed or has expired,
-    /// or if the heartbeat subscription is denied.
+    /// Lets a system's resolutions be sent without a confirming heartbeat when none can be expected: the
+    /// system was renamed or has expired, or the heartbeat subscription is denied.
     pub(super) fn forget_evidence(&mut self, now: Stamp) {
         for (id, system) in self.systems.iter_mut() {
             let is_awaited = match system.silence {
@@ -52,8 +52,9 @@ impl Forward {
         }
     }
 
-    /// Resolves, at every receiver, the open alerts of systems that have sent no heartbeats, or only blind
-    /// ones, for `--keep`. `MetawatchQuiet` stays open in their place.
+    /// Resolves a system's open alerts at every receiver once the system has been unmonitored for the
+    /// `--keep` duration. Unmonitored means that there are no heartbeats, or that the watcher sees no peers.
+    /// `MetawatchQuiet` stays open.
     pub(super) fn expire_alerts(&mut self, now: Stamp) -> Vec<Line> {
         let mut lines = Vec::new();
         let is_too_long = |since: Stamp| now.since(since) >= self.rules.keep;
@@ -98,8 +99,8 @@ impl Forward {
 }
 
 /// Whether a silent system was renamed or removed. An unnamed system gets a new ID when all its servers and
-/// state files are replaced. The same clusters then appear under an ID whose first heartbeat came after the
-/// old ID's last.
+/// state files are replaced. We detect this when heartbeats with the old ID stop, and heartbeats with a new
+/// ID and the same cluster names then begin.
 fn is_gone(id: &SystemId, silent: &SystemState, live: &SystemState, keep: Duration, now: Stamp) -> bool {
     let Some(silence) = silent.silence else { return false };
     let is_replaced = id.as_deref().is_some_and(looks_generated)

@@ -16,8 +16,8 @@ use crate::base::stamp::Stamp;
 use crate::decide::alert::State;
 use crate::watcher::daemon::Line;
 
-/// How long a late notification waits for its resolution. Two heartbeats may already have passed, and a page
-/// is due within 15 s.
+/// How long a late notification is held in case its resolution follows. The limit allows a page to be sent
+/// within 15 s, even if two heartbeat intervals have already passed.
 pub(super) const LATE_WAIT: Duration = Duration::from_secs(10);
 
 /// How an event reached the forwarder, which determines whether it may be outdated.
@@ -40,7 +40,7 @@ pub(super) struct HeldNotifications {
 }
 
 impl HeldNotifications {
-    /// Whether the only held notification is a placeholder for `event` that was derived from heartbeats.
+    /// Whether the only held notification was inferred from heartbeats, and stands in for the real `event`.
     fn is_placeholder_for(&self, event: &Notification) -> bool {
         let [(only, _)] = &self.notifications[..] else { return false };
         only.id == event.id || only.id.starts_with(&format!("{}.", event.id))
@@ -61,7 +61,8 @@ impl Forward {
         notification.is_already_over = arrival == Arrival::AlreadyOver;
         notification.has_gap = arrival == Arrival::AfterGap || notification.is_already_over;
         let uptime = now.since(self.started);
-        // An event waits to be replicated to the standbys, so heartbeats can report its incident first.
+        // The watcher replicates an event to its standbys before publishing it, so a heartbeat that lists the
+        // incident can arrive first.
         if arrival == Arrival::InTime
             && self.held.get(&incident).is_some_and(|held| held.is_placeholder_for(&notification))
         {
@@ -73,13 +74,13 @@ impl Forward {
             // reopen it at once.
             Arrival::AfterGap if before == Some(State::Resolved) && notification.has_own_key => false,
             Arrival::Late | Arrival::AlreadyOver => true,
-            // If the incident is recent, we missed its events while failing over to another server. An older
-            // incident began across a partition or before we started. If it is about our own host, it may be
-            // about to resolve.
+            // A recent incident is not held: we merely missed its events while failing over to another
+            // server. An older incident began on the other side of a partition, or before we started. Hold
+            // that one, because it may concern our own host and be about to resolve.
             Arrival::AfterGap => now.since(notification.since) > LATE_WAIT.min(uptime),
         };
-        // Right after a start, an open page doesn't count: it comes from our state file, and another
-        // forwarder may have resolved it.
+        // Updates to an open page aren't held, except right after startup. At that point the page comes from
+        // our state file, and another forwarder may have resolved it.
         let has_paged = self.is_page(&incident) && uptime >= LATE_WAIT && !notification.is_already_over;
         let begins = may_be_outdated && !is_resolution && !has_paged && self.held.len() < LANES_MAX;
         if !begins && !self.held.contains_key(&incident) {
@@ -118,9 +119,9 @@ impl Forward {
     fn release(&mut self, incident: &str, now: Stamp) -> Vec<Line> {
         let mut notifications = self.held.remove(incident).map(|held| held.notifications).unwrap_or_default();
         let Some((last, before)) = notifications.pop() else { return Vec::new() };
-        // The page may have been open since before we started, and a watcher with an outdated state file may
-        // reuse the ID of an earlier resolution. `accepted` cannot detect that, because it doesn't record
-        // alerts that are already over.
+        // Shortly after startup, the receiver may have seen this resolution's ID already: the page may
+        // predate our start, and a watcher with an outdated state file reuses IDs. The `accepted` module
+        // can't detect the reuse, because it doesn't record alerts that were posted after they had resolved.
         let may_be_used = now.since(self.started) <= 2 * LATE_WAIT
             && notifications
                 .iter()
@@ -130,8 +131,8 @@ impl Forward {
         self.defer_resolution_after(notifications, last, before, now)
     }
 
-    /// Holds the pages from the state file like late notifications, because they may have resolved meanwhile.
-    /// Call this after [`Self::restore`].
+    /// Delays the pages that were restored from the state file, because they may have resolved while the
+    /// forwarder was down. Call this after [`Self::restore`].
     pub(crate) fn hold_restored_pages(&mut self, now: Stamp) {
         let until = now.plus(LATE_WAIT);
         self.alerts.values_mut().for_each(|alert| alert.held_until = Some(until));

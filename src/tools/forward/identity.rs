@@ -43,7 +43,8 @@ impl AlertCheck {
         }
     }
 
-    /// Whether this check's page also covers other faults, which have no page of their own while it is open.
+    /// Whether an alert of this check stands in for other faults, as a lost quorum does for its offline
+    /// peers. Those faults don't page separately while the alert is open.
     pub(super) fn covers_other_faults(&self) -> bool {
         match self {
             Self::LostQuorum | Self::MissingHeartbeats => true,
@@ -117,7 +118,7 @@ impl AlertIdentity {
         self.quorum_incident.is_some()
     }
 
-    /// Whether the alert pages someone: it is critical, and not folded into a lost quorum.
+    /// Whether the alert pages someone: it is critical, and not just a symptom of a lost quorum.
     pub(super) fn is_page(&self) -> bool {
         self.is_critical() && !self.is_folded()
     }

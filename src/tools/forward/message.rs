@@ -152,8 +152,8 @@ impl Message {
         message
     }
 
-    /// Whether this message has the same headline, unavailable streams and advice as `earlier`, in the same
-    /// outage.
+    /// Whether this message duplicates `earlier`: the outage, headline, unavailable streams and advice are
+    /// all the same.
     pub(super) fn repeats(&self, earlier: &Self) -> bool {
         self.headline == earlier.headline
             && self.down == earlier.down
@@ -161,8 +161,8 @@ impl Message {
             && self.event["flaps"] == earlier.event["flaps"]
     }
 
-    /// Returns the runbook topic for this alert. Some topics don't correspond to a public cause, so they
-    /// appear only in the event's `explain` field.
+    /// Returns the runbook topic for this alert. The topic can't always be derived from the event's `cause`,
+    /// so the `explain` field is read too.
     fn topic(&self) -> &str {
         let own = self.event["explain"].as_str().and_then(|command| command.rsplit(' ').next());
         own.filter(|topic| Attribution::TOPICS.contains(topic)).unwrap_or(&self.cause)
@@ -255,7 +255,8 @@ pub(super) fn advice_text(advice: &Advice) -> String {
         .map_or_else(|| action.to_string(), |command| format!("{action}: {}", printable(command)))
 }
 
-/// Returns what is down and what is degraded, as in `3 streams (APP/LOGS, APP/JOBS, …)`; empty for nothing.
+/// Describes the unavailable assets and the degraded assets, as in `3 streams (APP/LOGS, APP/JOBS, …)`. A
+/// description is empty if there are no such assets.
 fn affected(event: &Value, is_local: bool) -> [String; 2] {
     // Right after a recovery, healthy streams look down because they are still electing a leader.
     if event["state"] == "resolved" {

@@ -25,14 +25,16 @@ const QUERY_INTERVAL: Duration = Duration::from_secs(60);
 const QUERY_RETRY: Duration = Duration::from_secs(5);
 /// How far the history, or the clock, of one watcher may be behind that of another.
 const OVERLAP: Duration = Duration::from_secs(60);
-/// How long an incident that was already over when we learned of it fires at Alertmanager, which doesn't
-/// notify for an alert that arrives resolved. This exceeds the default `group_wait` of 30 s.
+/// How long to fire a warning at Alertmanager for an incident that we learned of only after it had resolved.
+/// Alertmanager doesn't notify for an alert that arrives resolved, so the warning must outlast the default
+/// `group_wait` of 30 s.
 const BRIEF_WARNING_DURATION: Duration = Duration::from_secs(60);
 
 /// Tracks when to query the watchers' history.
 #[derive(Clone, Debug, Default)]
 pub(super) struct HistoryCursor {
-    /// The missed events that last triggered a query, as incident ID and `seq`. They don't trigger another.
+    /// The incident ID and `seq` of the missed events that triggered the last query, so that the same gap
+    /// doesn't trigger a query twice.
     gaps: BTreeSet<(String, u64)>,
     next_query_at: Option<Stamp>,
 }
@@ -56,8 +58,8 @@ impl Forward {
         HistoryQuery { since: since.map(|wall_ns| Stamp::at_wall(wall_ns, now).to_string()), events: true }
     }
 
-    /// Handles the reply to a history query. Incidents that resolved before a system's first reply are not
-    /// reported.
+    /// Handles the reply to a history query. The first reply from a system sets the baseline: incidents that
+    /// had already resolved by then aren't reported.
     pub(crate) fn catch_up(&mut self, reply: &HistoryReply, now: Stamp) -> Vec<Line> {
         self.incidents.announced_interval = Duration::from_millis(reply.interval_ms.unwrap_or(0));
         let (Some(_), Some(reply_ns)) = (&reply.system, parse_wall_ns(&reply.timestamp)) else {
@@ -84,8 +86,8 @@ impl Forward {
         lines
     }
 
-    /// Remembers a page that resolved before our first start. A forwarder whose state is lost may have left
-    /// it open.
+    /// Remembers a page that resolved before this forwarder first started. A previous forwarder may have lost
+    /// its state and left the page open at the receivers.
     fn record_earlier_page(&mut self, record: &IncidentRecord, now: Stamp) {
         let Some(raw) = record.events.values().next_back() else { return };
         let event = serde_json::from_str::<AlertEvent>(raw.get()).ok();
@@ -93,8 +95,8 @@ impl Forward {
             event.filter(|event| event.state == State::Resolved && event.severity == Severity::Critical);
         if let Some(resolution) = resolution {
             let mut resolution = Notification::of_event(&resolution, raw.get(), now);
-            // An alert that was folded into a lost quorum may later have paged by itself, even if the
-            // watchers have no record of that.
+            // A forwarder may have paged for this alert separately, even if the history shows the alert only
+            // as a symptom of a lost quorum.
             resolution.identity.quorum_incident = None;
             self.systems.entry(&resolution.system).orphans.record_resolution(resolution);
         }
@@ -105,8 +107,8 @@ impl Forward {
         for raw in record.events.values() {
             let event = serde_json::from_str::<AlertEvent>(raw.get()).ok();
             let Some(event) = event.filter(|event| !self.incidents.is_past(event)) else { continue };
-            // An event can appear in the history before it is published. Telling whether it is that recent
-            // requires a heartbeat to compare timestamps with.
+            // The history can contain an event that is so new that it hasn't been published yet. We can
+            // recognize such an event only after receiving a heartbeat to compare timestamps with.
             let is_new =
                 self.systems.get(&event.system).is_some_and(|system| system.last_heartbeat_ms.is_some())
                     && now.since(self.started) > LATE_WAIT

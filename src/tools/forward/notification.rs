@@ -383,7 +383,8 @@ fn with_field(body: &Arc<str>, name: &str, value: &str) -> Arc<str> {
     Value::Object(fields).to_string().into()
 }
 
-/// Returns the incident ID of the lost quorum that a listed alert is folded into, if any.
+/// If an alert in the heartbeat is only a symptom of a lost quorum, returns the incident ID of that lost
+/// quorum.
 pub(super) fn lost_quorum<'a>(
     incident: &ActiveIncident,
     heartbeat: &'a Heartbeat,

@@ -84,9 +84,9 @@ impl Forward {
         for resolution in due {
             self.revision += 1;
             self.receivers.iter_mut().for_each(|receiver| receiver.enqueue_precaution(&resolution, now));
-            // Alertmanager expires an alert by itself within minutes, and a needless resolution delays its
-            // next page with the same labels. So send one only after a possible partition, not after our own
-            // start or a plain crash.
+            // Send the resolution to Alertmanager only after a possible partition, not after our own startup
+            // or a plain crash. Alertmanager expires alerts by itself within minutes, and a needless
+            // resolution delays the next page with the same labels.
             if orphans.possible_partition {
                 self.resolve_foreign_alert(resolution, now);
             }

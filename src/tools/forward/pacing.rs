@@ -1,6 +1,7 @@
 //! Keeps three forwarders within PagerDuty's limit of 120 events a minute for each key.
 //!
-//! A new page never waits. Each forwarder posts at most 30 other events a minute, which leaves 30 for pages.
+//! New pages are never rate-limited. Each forwarder posts at most 30 other events a minute, so three
+//! forwarders use 90, which leaves 30 for new pages.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use crate::base::stamp::Stamp;
 
 /// The interval between rate-limited posts once the burst is used up.
 const SPACING: Duration = Duration::from_secs(3);
-/// How many follow-ups can be posted at once after a pause.
+/// How many updates, re-triggers or resolutions can be posted in a burst after an idle period.
 const BURST: u32 = 10;
 
 /// How urgent a post is, the most urgent first.

@@ -1,9 +1,9 @@
 //! The dead man's switch: decides when to call `--ping-url`.
 //!
-//! An outside service pages when the pings stop, so a ping means "this forwarder can page". It is withheld
-//! while a critical notification has been waiting for a minute, and while the forwarder may not subscribe to
-//! heartbeats, without which it cannot report that all servers are down. A forwarder that has no NATS
-//! connection keeps pinging as long as its receivers accept the notification about that.
+//! An outside service pages when the pings stop, so a ping means "this forwarder can page". Pings stop if a
+//! critical notification has been undelivered for a minute. They also stop if the heartbeat subscription is
+//! denied, because the forwarder then can't detect that all servers are down. A forwarder that has no NATS
+//! connection keeps pinging as long as its receivers accept the notification about the lost connection.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ const INTERVAL: Duration = Duration::from_secs(60);
 /// How long a critical notification may wait before the pings stop.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 /// The delay of the first ping. A new forwarder needs about 15 s to report an open incident or missing
-/// heartbeats, so one that keeps crashing sooner cannot page, and must not ping.
+/// heartbeats. A forwarder in a faster crash loop can't page anyone, so it must never ping.
 const FIRST_AFTER: Duration = Duration::from_secs(30);
 
 /// Why the pings have stopped.
@@ -64,8 +64,8 @@ impl PingSchedule {
                     Line::error(text).hint("fix the receiver, and the pings will resume automatically");
                 return self.withhold(Withheld::NotificationWaiting, line);
             }
-            // Waiting times are not saved, so this notification may have been waiting since long before a
-            // restart.
+            // Don't send the first ping while a critical notification is undelivered. Waiting times aren't
+            // saved, so the notification may have been stuck since long before the restart.
             Some(_) if !self.has_pinged => return (false, None),
             Some(_) | None => {}
         }
@@ -109,8 +109,8 @@ pub(crate) fn outcome(status: u16, body: &[u8]) -> Result<(), String> {
 }
 
 impl Forward {
-    /// Returns since when the oldest undelivered critical notification has been waiting, and for which
-    /// receiver.
+    /// Finds the oldest undelivered critical notification. Returns the time at which it started waiting, and
+    /// the name of its receiver.
     fn longest_wait(&self, now: Stamp) -> Option<(Stamp, &str)> {
         let (mut waits, mut alertmanagers) = (Vec::new(), Vec::new());
         for receiver in &self.receivers {
@@ -122,8 +122,8 @@ impl Forward {
                 }
             }
         }
-        // Any member of an Alertmanager cluster can notify, so an alert waits only while it waits for all of
-        // them.
+        // Any member of an Alertmanager cluster can notify, so an alert counts as delivered once one member
+        // has accepted it.
         for alert in self.alerts.values() {
             let at_each: Option<Vec<Stamp>> =
                 alertmanagers.iter().map(|it| it.critical_waiting_since(alert, &self.systems, now)).collect();

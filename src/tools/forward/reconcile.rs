@@ -1,9 +1,8 @@
 //! Corrects the open alerts and the receivers from each fresh heartbeat.
 //!
 //! Core NATS delivers at most once, so a forwarder that only relayed events could miss a page or leave it
-//! open. This module compares the heartbeat with the open alerts, and those with what each receiver has
-//! accepted, and posts the difference. There is only a difference if an event was missed or dropped, or if a
-//! receiver is new.
+//! open. This module updates the open alerts from the heartbeat, and then posts whatever each receiver is
+//! missing. There is only a difference if an event was missed or dropped, or if a receiver is new.
 
 use super::notification::{Notification, lost_quorum};
 use super::receiver::ReceiverBacklog;
@@ -34,8 +33,8 @@ impl Forward {
                 lines.extend(self.upsert_alert(notification(), now));
             }
             if self.has_outlasted_quorum(listed, lost_quorum(listed, heartbeat, details).is_some()) {
-                // Use a unique ID, because a webhook may have seen this one while the alert was folded into
-                // the lost quorum.
+                // Use a unique ID, because a webhook may have received the original ID while the alert was
+                // still a symptom of the lost quorum.
                 lines.extend(self.defer_resolution(
                     notification().with_unique_id(now),
                     Some(State::Firing),
@@ -60,8 +59,8 @@ impl Forward {
         !is_known && !is_unwanted && self.incidents.state_of(id) == Some(listed.state)
     }
 
-    /// Whether two heartbeats in a row show that an alert is no longer part of a lost quorum. The first is
-    /// not enough, because it usually overtakes the event that says so.
+    /// Whether two heartbeats in a row show that an alert is no longer part of a lost quorum. Waiting for the
+    /// second heartbeat leaves time for the corresponding event, which usually arrives after the first.
     fn has_outlasted_quorum(&mut self, listed: &ActiveIncident, is_listed_as_part: bool) -> bool {
         let Some(open) = self.open_incidents.get_mut(&listed.incident) else { return false };
         let differs = open.identity.is_folded() && listed.state == State::Firing && !is_listed_as_part;
@@ -73,8 +72,9 @@ impl Forward {
     fn post_missing_page(&mut self, page: &Notification, has_quorum: bool, now: Stamp) {
         let Some(open) = self.open_incidents.get_mut(&page.incident) else { return };
         let page = Notification { identity: open.identity.clone(), ..page.clone() };
-        // A partitioned host keeps the alert of a server that may be back, and must not open its page again.
-        // A lost quorum and a lost site are exempt, because their group never shows a quorum while they last.
+        // Re-trigger a page only if its group has a quorum, because a partitioned watcher may still list a
+        // server that has recovered. Alerts about a lost quorum or an unreachable site are exempt, because
+        // their group has no quorum for as long as they are open.
         let is_group_outage = matches!(open.identity.check.code(), Some(code::META_006 | code::META_101));
         if (has_quorum || is_group_outage) && now.since(open.posted_at) >= RETRIGGER_INTERVAL {
             open.posted_at = now;

@@ -1,11 +1,13 @@
-//! Defers a resolution until the pages that replace it are open.
+//! Defers the resolution of a lost quorum or of `MetawatchQuiet` until every remaining fault has its own
+//! page.
 //!
 //! Suppose that two of three servers crash, which pages as a lost quorum, and then one returns. The quorum is
 //! back, but the other server's own page takes a few seconds. Resolving at once would leave the pager empty
 //! during an outage. `MetawatchQuiet` covers other faults in the same way.
 //!
-//! The resolution of these two alerts waits without a limit for the page of a known critical alert, but only
-//! for `VERDICT_WAIT` if a peer has no verdict yet. A lost quorum waits only for its own meta group.
+//! If a remaining fault is known to be critical, the resolution waits indefinitely for that fault's page. If
+//! a peer has no verdict yet, the resolution waits for at most `VERDICT_WAIT`. A lost quorum waits only for
+//! its own meta group.
 
 use std::time::Duration;
 
@@ -21,7 +23,7 @@ use crate::publish::event::heartbeat::Status;
 use crate::publish::event::{EventGroup, Heartbeat};
 use crate::watcher::daemon::Line;
 
-/// A resolution that is held back until the pages that replace it are open.
+/// A resolution that waits until every remaining fault has its own page.
 #[derive(Clone, Debug)]
 pub(super) struct DeferredResolution {
     pub(super) resolution: Notification,
@@ -121,9 +123,8 @@ impl Forward {
         lines
     }
 
-    /// Pauses the re-sending of alerts whose resolution is waiting for a held notification. A forwarder that
-    /// received that notification on time has already resolved them, so re-sending would page again through
-    /// Alertmanager.
+    /// While a resolution waits for a held notification, stops re-sending the resolved alert to Alertmanager.
+    /// Another forwarder may already have delivered the resolution, so re-sending the alert would page again.
     fn pause_repetitions(&mut self, now: Stamp) {
         for (incident, deferred) in &self.deferred_resolutions {
             if self
@@ -138,8 +139,9 @@ impl Forward {
         }
     }
 
-    /// Releases the deferred resolutions of systems from which no heartbeat is expected. The others wait for
-    /// a watcher's next message, because the quorum may have been lost again since the last one.
+    /// Releases the deferred resolutions of systems from which no heartbeat is expected. Other systems'
+    /// resolutions wait for the next message from a watcher, because the quorum may have been lost again
+    /// meanwhile.
     pub(super) fn send_unwatched_resolutions(&mut self, now: Stamp) -> Vec<Line> {
         let is_due = |forward: &Self, deferred: &DeferredResolution| {
             !forward.systems.expects_heartbeats(&AlertSubject::of(&deferred.resolution.identity))
@@ -181,7 +183,8 @@ impl Forward {
             && (!awaits_a_verdict || *waited >= VERDICT_WAIT)
     }
 
-    /// Whether a critical alert that is covered by the deferred page still has no page of its own.
+    /// Whether `deferred` must keep waiting, because a critical alert that it stands in for hasn't paged
+    /// separately yet.
     fn awaits_a_page(&self, deferred: &DeferredResolution, heartbeat: Option<&Heartbeat>) -> bool {
         let Some(heartbeat) = heartbeat else {
             let open = self
@@ -199,8 +202,9 @@ impl Forward {
         })
     }
 
-    /// Whether a group looks unhealthy, but its faults have no verdict yet. A watcher that has just started
-    /// needs a few seconds for that. A page about one server does not cover other silent servers.
+    /// Whether a group looks unhealthy, but the watcher hasn't reached a verdict yet, which takes a few
+    /// seconds after it starts. Each unresponsive server needs its own verdict, even if another server has
+    /// already paged.
     fn awaits_a_verdict(&self, heartbeat: &Heartbeat) -> bool {
         let is_undecided = |group: &EventGroup| {
             let has_lost_quorum = count_listed(heartbeat, group, code::META_006, State::Firing) > 0;
@@ -216,12 +220,13 @@ impl Forward {
         self.lasting_pages().any(|page| page.identity.group.as_ref() == Some(&group.name))
     }
 
-    /// Whether an alert has a page of its own, or is folded into a lost quorum whose page stays open.
+    /// Whether someone is being paged for this alert, either directly or through a lost quorum whose page
+    /// stays open.
     fn is_covered(&self, open: &OpenIncident) -> bool {
         open.is_page() || (open.identity.is_folded() && self.has_quorum_page(&open.identity.quorum_key()))
     }
 
-    /// Whether a lost quorum with this key has an open page with no deferred resolution.
+    /// Whether a lost-quorum page with this deduplication key is open, and is not waiting to be resolved.
     pub(super) fn has_quorum_page(&self, key: &str) -> bool {
         self.lasting_pages().any(|page| page.identity.is_quorum() && page.identity.quorum_key() == key)
     }

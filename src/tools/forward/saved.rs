@@ -38,7 +38,7 @@ pub struct SavedForward {
     /// The systems whose heartbeats have stopped, with the time of their last heartbeat in nanoseconds since
     /// 1970.
     quiet: Vec<(Option<String>, i64)>,
-    /// The systems whose heartbeats were arriving.
+    /// The systems that were still sending heartbeats when the state was saved.
     #[serde(default)]
     expected: Vec<(Option<String>, SavedSystem)>,
     #[serde(default)]
@@ -82,8 +82,8 @@ impl SavedForward {
         known.flatten().map(|id| id == system).max()
     }
 
-    /// Returns the receiver lists that the forwarder which saved this state may have had. Older files list
-    /// only the webhooks, which any contiguous slice of `alertmanagers` may have preceded.
+    /// Returns every list of receivers that could have produced this state file. Older files name only the
+    /// webhooks, so each contiguous slice of `alertmanagers` is tried in front of them.
     pub(crate) fn possible_receivers<'a>(&'a self, alertmanagers: &[&'a str]) -> Vec<Vec<&'a str>> {
         if !self.receivers.is_empty() {
             return vec![self.receivers.iter().map(String::as_str).collect()];
@@ -203,14 +203,16 @@ impl Forward {
         }
         for (id, last_heartbeat_ms) in saved.last_beats {
             let system = self.systems.entry(&id);
-            // Empty evidence makes the system's resolutions wait for its next heartbeat.
+            // Setting `evidence` to an empty value, rather than `None`, makes resolutions wait for the
+            // system's next heartbeat.
             (system.last_heartbeat_ms, system.evidence) =
                 (Some(last_heartbeat_ms), Some(LastHeartbeat::default()));
         }
         for (id, name) in saved.names {
             self.systems.entry(&id).name = Some(name);
         }
-        // If the file doesn't list the expected systems, use the systems that have open alerts.
+        // If the file doesn't list which systems were sending heartbeats, expect heartbeats from those that
+        // have open alerts.
         let unmonitored = self.systems.iter().filter(|(id, system)| id.is_some() && system.is_unmonitored);
         let alerted = unmonitored.map(|(id, _)| (id.clone(), SavedSystem::default())).collect();
         let expected = if saved.expected.is_empty() { alerted } else { saved.expected };
@@ -277,7 +279,7 @@ impl Forward {
             let successors: Vec<usize> =
                 free.filter(|number| self.receivers[*number].name == *name).collect();
             // If the number of receivers with this name has changed, queues can't be matched by position, so
-            // each receiver gets their union.
+            // each receiver gets the events of all the saved queues with that name.
             let shares = if successors.len() == queues.len() {
                 queues.clone()
             } else {

@@ -98,15 +98,16 @@ impl Forward {
         }
     }
 
-    /// When to report missing heartbeats, unless one arrives before.
+    /// Returns the time at which `MetawatchQuiet` fires unless a heartbeat arrives first.
     pub(super) fn quiet_at(&self) -> Option<Stamp> {
         let overdue = self.incidents.quiet_at().filter(|_| !self.deaf)?;
         Some(self.started.plus(overdue))
     }
 
-    /// Extends the heartbeat timeout while another watcher may be taking over on our side of a partition. Its
-    /// alert about the lost quorum is more informative, and would be a second page. With more than three
-    /// watchers, only a reserve may be left, which takes longer.
+    /// Extends the heartbeat timeout while another watcher may be taking over on our side of a partition.
+    /// That watcher will report the lost quorum, so `MetawatchQuiet` would be a redundant and less useful
+    /// page. With more than three watchers, our side may have only a reserve watcher, which needs longer to
+    /// take over.
     fn allow_for_takeover(&mut self) {
         self.incidents.extra_wait = Duration::from_secs(match self.watchers {
             _ if self.connection != ConnectionStatus::Up => 0,
@@ -116,9 +117,11 @@ impl Forward {
         });
     }
 
-    /// Returns why no usable heartbeats arrive from a system, and since when that has been the cause.
+    /// Returns the reason why a system sends no usable heartbeats, and the time at which that reason began to
+    /// apply.
     fn silence_cause(&self, blindness: Option<Blindness>, now: Stamp) -> (SilenceCause, Stamp) {
-        // A watcher that can't connect soon steps down, so its last heartbeat remains the best explanation.
+        // A watcher whose credentials are rejected soon steps down and stops sending heartbeats, so keep
+        // reporting the rejection as the cause.
         let holds = |it: &Blindness| it.cause.rejection().is_some() || !now.has_reached(it.until);
         match blindness.filter(|it| self.connection == ConnectionStatus::Up && holds(it)) {
             Some(blindness) => (blindness.cause, blindness.since.max(self.connection_changed_at)),

@@ -28,8 +28,8 @@ pub(super) struct SystemState {
     pub(super) blindness: Option<Blindness>,
     /// When the system's first heartbeat arrived; `None` if that was before our restart.
     pub(super) first_heartbeat_at: Option<Stamp>,
-    /// Whether the system has open alerts from before our restart, but no heartbeat from it is expected or
-    /// has arrived.
+    /// Whether open alerts were restored for this system, but the system isn't known to have a running
+    /// watcher.
     pub(super) is_unmonitored: bool,
     /// Incidents that resolved before this time are not replayed from history. In nanoseconds since 1970,
     /// by the watchers' clock.
@@ -67,11 +67,11 @@ impl Silence {
     }
 }
 
-/// A period in which a system's only heartbeats come from a blind watcher.
+/// A period in which heartbeats arrive, but their watcher sees no meta group peer (it is "blind").
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Blindness {
     pub(super) cause: SilenceCause,
-    /// When the first blind heartbeat arrived.
+    /// When the first heartbeat from the blind watcher arrived.
     pub(super) since: Stamp,
     /// When the blind watcher counts as stopped, unless it sends another heartbeat.
     pub(super) until: Stamp,
@@ -103,8 +103,8 @@ impl Systems {
         self.0.get_mut(id)
     }
 
-    /// Returns the state of a system, inserting it if it is new. A full table first evicts a system that has
-    /// neither expected heartbeats nor an open `MetawatchQuiet` alert.
+    /// Returns the state of a system, inserting it if it is new. If the table is full, an inactive system is
+    /// evicted first: one that isn't expected to send heartbeats and has no open `MetawatchQuiet` alert.
     pub(super) fn entry(&mut self, id: &SystemId) -> &mut SystemState {
         if self.0.len() >= ALERTS_MAX && !self.0.contains_key(id) {
             let least = self

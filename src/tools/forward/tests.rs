@@ -181,7 +181,7 @@ impl Harness {
 /// A critical alert is re-sent every 10 s with `endsAt` in the future, and its resolution is repeated for a
 /// minute.
 #[test]
-fn alertmanager_resend_schedule() {
+fn critical_alert_is_resent_to_alertmanager_every_ten_seconds() {
     let mut harness = Harness::new(&[ReceiverKind::Alertmanager]);
     harness.event("a", 1, State::Firing);
     let open = event("a", 1, State::Firing);
@@ -340,7 +340,7 @@ fn suspected_alert_escalates_to_critical() {
 }
 
 #[test]
-fn only_firing_survives_missed_resolution() {
+fn only_firing_flag_forwards_next_resolution_after_missed_one() {
     let rules = ForwardRules { only_firing: true, keep: Duration::from_secs(MINUTE) };
     let mut harness = Harness::with(&[ReceiverKind::Alertmanager, ReceiverKind::Webhook], rules);
     harness.event("a", 1, State::Firing);

@@ -5,8 +5,9 @@
 //! rejected one, the rejected event is retried once and then skipped. A queue that grows too long keeps only
 //! its newest event and its newest page.
 //!
-//! Open pages are posted first, then other critical events, and both are dropped last. Events that are
-//! dropped are counted. An event whose resolution is queued behind it is posted as already over.
+//! Critical alerts that are still firing have the highest priority, followed by other critical events. When
+//! the queues are full, warnings are dropped before critical events, and every dropped event is counted. If
+//! an event's resolution is already queued, the event is marked as "already over" when it is posted.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -61,7 +62,8 @@ pub(super) struct Delivery {
     /// Whether earlier events of its incident may have been missed.
     #[serde(default)]
     pub(super) has_gap: bool,
-    /// For a resolution that may close a page, the alert that heartbeats must confirm as resolved.
+    /// Set if this is a resolution that may close a page. It identifies the alert, so that the resolution can
+    /// be checked against heartbeats before it is sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) ends_page_about: Option<AlertSubject>,
     #[serde(default)]
@@ -81,12 +83,13 @@ struct IncidentQueue {
     order: u64,
     /// How many times the receiver has rejected the event at the front.
     rejections: u32,
-    /// Until when the front event waits, because it was rejected or was restored from the state file.
+    /// The earliest time to post the front event. Set if the event was rejected, or was restored from the
+    /// state file.
     delayed_until: Option<Stamp>,
     /// Whether the front event was superseded while it was in flight, and so must not be retried.
     is_replaced: bool,
-    /// Since when a critical alert has been waiting. If a newer event replaces it, the wait goes on until the
-    /// receiver accepts that one.
+    /// The time at which an undelivered critical alert started waiting. If a newer event replaces the alert,
+    /// this time is kept until the receiver accepts the newer event.
     critical_since: Option<Stamp>,
 }
 
@@ -127,8 +130,8 @@ impl IncidentQueue {
         }
     }
 
-    /// Whether the newest event is a resolution that heartbeats don't confirm yet. The earlier events wait
-    /// with it, because they are already over.
+    /// Whether the newest event is a resolution that heartbeats don't confirm yet. The incident's earlier
+    /// events wait too, because they describe a fault that has ended.
     fn waits_for_evidence(&self, systems: &Systems, now: Stamp) -> bool {
         let subject = self.waiting.back().and_then(|last| last.ends_page_about.as_ref());
         subject.is_some_and(|subject| !systems.allows_resolution(subject, now))
@@ -249,7 +252,8 @@ impl WebhookQueue {
         true
     }
 
-    /// Returns the next event of the most urgent incident that has waited longest, and marks it as in flight.
+    /// Returns the next event to post, and marks it as in flight. The most urgent incident goes first, and
+    /// ties go to the incident that has waited longest.
     pub(super) fn next(&mut self, systems: &Systems, now: Stamp) -> Option<Delivery> {
         let ready = |queue: &&IncidentQueue| now.has_reached(queue.ready_at(self.pacer, now));
         let queues =
@@ -359,9 +363,9 @@ impl WebhookQueue {
         queues().map(|queue| queue.ready_at(self.pacer, now)).min_by_key(|at| at.steady_ns())
     }
 
-    /// Since when the oldest undelivered critical alert has been waiting. While the receiver works, what we
-    /// hold back ourselves does not count: an incident whose resolution waits for evidence, or a paced
-    /// update.
+    /// Returns the time at which the oldest undelivered critical alert started waiting. Unless the receiver
+    /// is failing, deliberate delays are ignored: resolutions that await a confirming heartbeat, and
+    /// rate-limited updates.
     pub(super) fn critical_waiting_since(&self, systems: &Systems, now: Stamp) -> Option<Stamp> {
         let is_held_back = |queue: &IncidentQueue| {
             queue.waits_for_evidence(systems, now)
@@ -378,7 +382,8 @@ impl WebhookQueue {
         }
     }
 
-    /// Whether nothing waits that is worth delaying a shutdown for.
+    /// Whether the forwarder can shut down without waiting for this queue, which is the case if it holds at
+    /// most precautionary resolutions.
     pub(super) fn is_idle(&self) -> bool {
         self.queues.values().all(|queue| queue.priority() == Priority::Precaution)
     }

@@ -1,5 +1,5 @@
-//! Finds the JSON values in a text, and classifies them as recorded epochs or bare replies. This runs in
-//! linear time.
+//! Finds the JSON values in a text, and classifies them as recorded epochs or bare replies (server replies
+//! saved without an enclosing epoch). This runs in linear time.
 
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -10,7 +10,7 @@ use crate::base::name::parser_error;
 /// A JSON value from a recording, or from a file of saved replies.
 #[derive(Debug)]
 pub enum Item<'a> {
-    /// A recorded epoch, or a capture: any object with `replies`.
+    /// Any object with a `replies` field, such as a recorded epoch.
     Epoch(Box<RecordedEpoch<'a>>),
     /// A bare reply to `JSZ`.
     Jsz(&'a RawValue),
@@ -66,8 +66,9 @@ struct Kind<'a> {
 /// The beginning of every line that the `nats` command logs: the time of day. A 0 stands for any digit.
 const LOG_TIME: &[u8] = b"00:00:00 ";
 pub(crate) const NO_VALUE: &str = "expected a JSON object";
-/// A truncated value swallows the values after it, so the following lines are parsed again. After this many
-/// further failures within those lines, each value must fit on one line, which keeps parsing linear.
+/// Limits re-parsing, to keep the running time linear. A truncated JSON value consumes the lines after it, so
+/// those lines are parsed again. After this many further failures among them, each value must fit on one
+/// line.
 const RETRIES_MAX: u32 = 2;
 
 /// Parses the JSON values in `text`, which starts at line `first_line` of its file. The values may be

@@ -25,8 +25,8 @@ pub const SAMPLED_EPOCHS: usize = 200;
 const REQUESTS_APART_NS: u64 = 500_000_000;
 /// The assumed response timeout. It affects only which servers count as missing.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a follow-up stays pending. If the recorder sent the same requests, it has recorded the replies by
-/// then.
+/// How long to wait for the replies to a follow-up request during playback. If the recorder sent the same
+/// request, the replies appear in the recording within this time.
 const FOLLOW_UP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Reports unreadable lines without flooding the output.
@@ -76,8 +76,8 @@ pub struct RecordedEpochs<'a> {
 
 impl<'a> RecordedEpochs<'a> {
     /// Adds the next value of the file. A second bare reply from the same server starts a new epoch, unless
-    /// its time is nearly the same. In that case it is a duplicate, or comes from another server with the
-    /// same name.
+    /// the two timestamps are nearly equal. In that case the second reply is a duplicate, or comes from
+    /// another server with the same name.
     pub fn add(&mut self, item: Item<'a>) {
         let (reply, is_statsz) = match item {
             Item::Epoch(epoch) => {
@@ -107,9 +107,9 @@ impl<'a> RecordedEpochs<'a> {
         }
     }
 
-    /// Starts a new epoch for bare replies that were sent at `at`. Trailing replies of the previous epoch
-    /// with about the same time move to the new one, because a server that missed the previous request may be
-    /// the first to respond to this one.
+    /// Starts a new epoch for replies with the timestamp `at`. Replies at the end of the previous epoch are
+    /// moved to the new epoch if their timestamps are close to `at`. This happens when a server misses one
+    /// request and is the first to respond to the next.
     fn begin(&mut self, at: Option<i64>) {
         let (mut epoch, mut reply_times) = (RecordedEpoch::of_replies(), ReplyTimes::new());
         if let (Some(_), Some(last), Some(at)) = (&self.reply_times, self.epochs.last_mut(), at) {
@@ -180,7 +180,7 @@ pub struct Player {
     clock: RecordingClock,
     epochs: u64,
     next_number: u64,
-    /// When replies without a time are assumed to have arrived, in nanoseconds since 1970.
+    /// The arrival time to assume for replies that have no timestamp, in nanoseconds since 1970.
     seen_ns: i64,
     pending_follow_ups: Option<PendingFollowUps>,
 }
@@ -296,7 +296,7 @@ fn latest(epoch: &RecordedEpoch<'_>) -> Option<i64> {
     replies.filter_map(|reply| sender(reply)).map(|(_, at)| at).max()
 }
 
-/// Returns the name of the server that sent a reply, and the time that it wrote into it.
+/// Returns the server name and the timestamp in a reply.
 fn sender(reply: &RawValue) -> Option<(Cow<'_, str>, i64)> {
     #[derive(Deserialize)]
     struct Timed<'a> {
@@ -319,7 +319,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bad_line_reports_capped_per_reason() {
+    fn reports_of_unreadable_lines_are_limited_per_reason() {
         let (mut lines, mut reported) = (BadLines::default(), Vec::new());
         for number in 0..50 {
             lines.tell(&format!("r, line {number}: no JSON"), &mut |text| reported.push(text.to_owned()));

@@ -4,9 +4,9 @@
 //! connection, and meanwhile a forwarder on the other side of a partition reopens the page. The old
 //! resolution would close that page, and the other side would never notice.
 //!
-//! A resolution therefore waits while no heartbeats arrive, while they show no quorum, and while they list
-//! the same alert as critical or suspected. Without a critical alert, the last two delay it by at most
-//! `VERDICT_WAIT`.
+//! A resolution therefore waits in three cases: no heartbeats arrive, the heartbeats show no quorum, or they
+//! list the same alert as critical or suspected. In the last two cases, the wait is limited to `VERDICT_WAIT`
+//! unless a critical alert confirms the fault.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,8 +23,8 @@ use crate::publish::event::incidents::SYSTEMS_MAX;
 use crate::publish::event::{EventGroup, Heartbeat};
 use crate::tools::forward::identity::AlertIdentity;
 
-/// A heartbeat counts as fresh for this many heartbeat intervals. The other side of a partition takes longer
-/// than that to page.
+/// A heartbeat counts as fresh for this many heartbeat intervals. That is too short for a forwarder on the
+/// other side of a new partition to have paged.
 const CURRENT_FOR_INTERVALS: u32 = 2;
 /// How long a resolution waits for a verdict on a possible fault, counting only time with fresh heartbeats.
 pub(in crate::tools::forward) const VERDICT_WAIT: Duration = Duration::from_secs(30);
@@ -53,14 +53,15 @@ impl AlertSubject {
 /// The evidence from a system's latest heartbeat, not counting late heartbeats.
 #[derive(Clone, Debug, Default)]
 pub(in crate::tools::forward) struct LastHeartbeat {
-    /// When the heartbeat, or a later resolved event, arrived on time. `None` if that was before we started,
-    /// or if no peer responds to the watcher.
+    /// The arrival time of the latest heartbeat or resolved event, ignoring late ones. `None` if neither has
+    /// arrived since we started, or if no peer responds to the watcher.
     received_at: Option<Stamp>,
     current_for: Duration,
     /// The system's other IDs. They are needed because a page keeps the ID under which it was opened.
     aliases: BTreeSet<Option<String>>,
     groups_awaiting_a_verdict: BTreeSet<String>,
-    /// The reasons to hold resolutions back, each with how long it has lasted without a critical alert.
+    /// The reasons to delay resolutions. Each maps to how long it has applied without being confirmed by a
+    /// critical alert.
     objections: BTreeMap<Objection, Duration>,
 }
 
@@ -69,8 +70,8 @@ pub(in crate::tools::forward) struct LastHeartbeat {
 enum Objection {
     /// Fewer peers of this meta group respond than a quorum needs.
     NoQuorum(String),
-    /// The heartbeat lists this alert as critical, or as suspected, in which case it may already be paging
-    /// across a partition. The `system` field is always `None`.
+    /// The heartbeat lists this alert as critical or suspected. A suspected alert may already be paging on
+    /// the other side of a partition. The `system` field is always `None`.
     Listed(AlertSubject),
 }
 
@@ -90,7 +91,8 @@ impl LastHeartbeat {
     }
 }
 
-/// Returns a heartbeat's reasons to hold resolutions back, each with whether a critical alert backs it.
+/// Returns the reasons that a heartbeat gives to delay resolutions. The flag is true if a critical alert
+/// confirms the reason.
 fn objections(heartbeat: &Heartbeat) -> impl Iterator<Item = (Objection, bool)> {
     let is_critical = |it: &ActiveIncident| it.severity == Severity::Critical;
     let short = heartbeat.groups.iter().filter(|group| !heartbeat.calm && group.lacks_quorum());
@@ -105,8 +107,8 @@ fn objections(heartbeat: &Heartbeat) -> impl Iterator<Item = (Objection, bool)> 
 }
 
 impl Systems {
-    /// Records a heartbeat that arrived on time. Returns the time since the previous one, or zero if that was
-    /// no longer fresh.
+    /// Records a heartbeat that arrived on time. Returns the time since the previous heartbeat, or zero if
+    /// the previous heartbeat had become stale.
     pub(in crate::tools::forward) fn record_heartbeat(
         &mut self,
         heartbeat: &Heartbeat,
@@ -159,8 +161,8 @@ impl Systems {
         self.last_of(&subject.system).is_some()
     }
 
-    /// Whether a heartbeat is about `system`. If none is expected from that system, any heartbeat counts,
-    /// because the system may continue under an unknown ID.
+    /// Whether a heartbeat applies to `system`. If we expect no heartbeats from `system`, every heartbeat
+    /// applies, because the system may now have an ID that we don't know.
     pub(in crate::tools::forward) fn applies_to(
         &self,
         heartbeat: &Heartbeat,
@@ -180,8 +182,8 @@ impl Systems {
 
 /// Whether a peer is suspected, or is silent and has no alert yet.
 pub(in crate::tools::forward) fn has_peer_without_verdict(heartbeat: &Heartbeat, group: &EventGroup) -> bool {
-    // A peer that responds again keeps its alert for a while. That alert must not be counted for another peer
-    // that is silent.
+    // A recovered peer's alert stays open for a while. Don't mistake that alert for a verdict on a different
+    // peer that isn't responding.
     let is_silent = |it: &&ActiveIncident| {
         heartbeat.epoch.missing.is_empty() || heartbeat.epoch.missing.contains(&it.name)
     };

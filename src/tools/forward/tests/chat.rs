@@ -59,7 +59,7 @@ fn changed_diagnosis_is_posted() {
 }
 
 #[test]
-fn diagnosis_replaces_rejected_alert() {
+fn diagnosis_is_posted_if_chat_rejected_original_alert() {
     let mut harness = webhook_and_chat();
     harness.event("a", 1, State::Firing);
     harness.raw(&event_with(2, &json!({"reason": "diagnosed"})));

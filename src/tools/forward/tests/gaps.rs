@@ -7,8 +7,8 @@ use crate::publish::history::IncidentLog;
 const BOTH: [ReceiverKind; 2] = [ReceiverKind::Webhook, ReceiverKind::Alertmanager];
 
 impl Harness {
-    /// Simulates a history query. The reply lists these incidents, each with the second at which it resolved,
-    /// if it has.
+    /// Simulates a history query. The reply lists these incidents, each with its resolution time in seconds,
+    /// or `None` if it is still open.
     pub(super) fn query_history(&mut self, incidents: &[(&str, Option<u64>)]) {
         let mut log = IncidentLog::default();
         for (incident, ended) in incidents {

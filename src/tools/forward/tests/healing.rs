@@ -85,7 +85,7 @@ fn watching() -> Harness {
 }
 
 #[test]
-fn quorum_and_quiet_alerts_retrigger_every_minute() {
+fn lost_quorum_and_missing_heartbeats_retrigger_every_minute() {
     let (mut harness, lost) = (watching(), quorum("q", 1, State::Firing));
     harness.publish(&lost);
     harness.pass(130, Some(&heartbeat_with_groups(&[1], &[&lost])));
@@ -111,7 +111,7 @@ fn peer_alert_retriggers_only_with_quorum() {
 }
 
 #[test]
-fn reminders_pass_only_critical_filter() {
+fn reminders_are_forwarded_with_only_critical_flag() {
     let mut harness = with_audiences();
     harness.forward.set_only_critical();
     for (seq, reason) in [(1, Reason::Observed), (2, Reason::Updated), (3, Reason::Reminder)] {
@@ -211,7 +211,7 @@ fn expired_alerts_reopen_when_watcher_returns() {
 }
 
 #[test]
-fn restored_alert_expires_only_after_quiet_alert() {
+fn restored_alert_expires_only_after_missing_heartbeats_are_reported() {
     for (deaf, in_the_end) in [(false, QUIET), (true, "metawatch.a")] {
         let mut harness = watching();
         harness.publish(&event("a", 1, State::Firing));
@@ -227,7 +227,7 @@ fn restored_alert_expires_only_after_quiet_alert() {
 }
 
 #[test]
-fn denied_heartbeats_do_not_delay_resolution() {
+fn denied_heartbeat_subscription_does_not_delay_resolution() {
     let mut harness = watching();
     harness.reboot(0);
     harness.forward.deaf = true;
@@ -248,7 +248,7 @@ fn one_heartbeat_gap_does_not_extend_timeout() {
 }
 
 #[test]
-fn quiet_alert_expires_for_replaced_unnamed_system() {
+fn missing_heartbeat_alert_expires_after_generated_system_id_changes() {
     for (old, still_missed) in [("Q3vXk0aB7mZp1LcT", 0), ("prod", 1)] {
         let mut harness = with_audiences();
         harness.forward.rules.keep = Duration::from_secs(MINUTE);
@@ -262,7 +262,7 @@ fn quiet_alert_expires_for_replaced_unnamed_system() {
 }
 
 #[test]
-fn blind_watcher_pages_after_one_minute() {
+fn forwarder_pages_if_watcher_sees_no_peers_for_one_minute() {
     let mut denied = heartbeat_with_groups(&[0], &[]);
     (denied.epoch.ended, denied.epoch.heard) = ("denied".to_owned(), 0);
     let without_state = Heartbeat { system: None, ..heartbeat_with_groups(&[], &[]) };
@@ -286,7 +286,7 @@ fn blind_watcher_pages_after_one_minute() {
 }
 
 #[test]
-fn watcher_denied_from_start_pages() {
+fn forwarder_pages_if_watcher_never_had_permission_to_poll() {
     for (system, key) in [(Some("sys"), QUIET), (None, "metawatch.quiet.")] {
         for groups in [&[3][..], &[]] {
             let mut denied =
@@ -304,7 +304,7 @@ fn watcher_denied_from_start_pages() {
 }
 
 #[test]
-fn denied_watcher_has_normal_heartbeat_timeout() {
+fn heartbeat_timeout_also_applies_to_watcher_without_permissions() {
     for (system, key) in [(Some("sys"), QUIET), (None, "metawatch.quiet.")] {
         let mut denied = Heartbeat { system: system.map(String::from), ..heartbeat_with_groups(&[], &[]) };
         (denied.epoch.ended, denied.epoch.heard) = ("denied".to_owned(), 0);
@@ -316,7 +316,7 @@ fn denied_watcher_has_normal_heartbeat_timeout() {
 }
 
 #[test]
-fn blind_watcher_resolves_nothing() {
+fn watcher_that_sees_no_peers_resolves_no_alerts() {
     let mut harness = watching();
     harness.publish(&event("a", 1, State::Firing));
     harness.pass(20, None);
@@ -361,7 +361,7 @@ fn startup_does_not_page_for_resolved_incident() {
 }
 
 #[test]
-fn startup_pages_open_incident_after_ten_seconds() {
+fn incident_open_at_startup_pages_after_ten_seconds() {
     let (mut harness, lost) = (watching(), quorum("q", 1, State::Firing));
     harness.reboot(30);
     let history = harness.history_of(&[&lost]);
@@ -393,7 +393,7 @@ fn flapping_alert_gets_new_start_time() {
 }
 
 #[test]
-fn orphan_resolutions_require_possible_partition() {
+fn orphaned_alertmanager_alerts_are_resolved_only_after_possible_partition() {
     let mut harness = watching();
     for (cause, foreign_resolutions) in [("frozen_or_partitioned", 2), ("crashed", 0), ("stopping", 0)] {
         let mut page = json!(AlertEvent { timestamp: wall(harness.now), ..event(cause, 1, State::Firing) });
@@ -411,7 +411,7 @@ fn orphan_resolutions_require_possible_partition() {
 }
 
 #[test]
-fn healthy_leaf_alone_does_not_resolve_quiet_alert() {
+fn healthy_leaf_alone_does_not_resolve_missing_heartbeat_alert() {
     let mut harness = with_audiences();
     for (hub, is_resolved) in [(2, false), (3, true)] {
         harness.pass(4, Some(&heartbeat_with_groups(&[hub, 3], &[])));

@@ -109,7 +109,7 @@ fn late_event_waits_ten_seconds_for_resolution() {
 }
 
 #[test]
-fn briefly_listed_old_incident_does_not_page() {
+fn old_incident_seen_briefly_in_heartbeats_does_not_page() {
     let mut harness = with_audiences();
     harness.run(30, &[], |_| OK);
     harness.run(36, &[&event("a", 2, State::Firing)], |_| OK);
@@ -169,7 +169,7 @@ fn heartbeat_timeout_allows_for_takeover() {
 }
 
 #[test]
-fn event_overtaken_by_heartbeat_pages_at_once() {
+fn event_is_not_delayed_if_heartbeat_reported_it_first() {
     let mut harness = with_audiences();
     harness.run(30, &[], |_| OK);
     harness.run(34, &[&event("a", 1, State::Firing)], |_| OK);

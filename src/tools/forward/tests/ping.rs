@@ -44,7 +44,7 @@ impl Pinging {
         }
     }
 
-    /// Runs healthy until second 40, and then with a critical alert.
+    /// Simulates a healthy system until second 40, and then a critical alert.
     fn outage(&mut self, until: u64, answer: impl Fn(&Post) -> Answer) {
         self.run(40, &[], |_| OK);
         self.harness.event("a", 1, State::Firing);
@@ -95,7 +95,7 @@ fn pings_pause_while_receiver_fails() {
 }
 
 #[test]
-fn undelivered_short_outage_pauses_pings() {
+fn undelivered_alert_pauses_pings_even_after_it_resolves() {
     for (mut it, failure, case) in failing_receivers() {
         it.outage(50, |_| failure.clone());
         it.harness.event("a", 2, State::Resolved);
@@ -168,7 +168,7 @@ fn rejected_resend_pauses_pings() {
 }
 
 #[test]
-fn pings_without_nats_require_working_receiver() {
+fn disconnected_forwarder_pings_only_if_receiver_works() {
     for (answer, pings) in [(OK, every_minute(300)), (status(400), Vec::new())] {
         for receiver in RECEIVERS {
             let mut it = Pinging::new(&[receiver]);
@@ -205,7 +205,8 @@ fn held_notification_does_not_pause_pings() {
         it.outage(50, |_| down());
         it.harness.event("a", 2, State::Resolved);
         it.run(56, &[], |_| down());
-        // Without heartbeats the resolution waits for evidence, and the undelivered alert waits with it.
+        // Without heartbeats, the resolution can't be confirmed, so both it and the undelivered alert stay
+        // queued.
         it.receives_heartbeats = false;
         it.run(62, &[], |_| down());
         it.run(400, &[], |_| OK);

@@ -13,8 +13,8 @@ pub(super) fn quorum(incident: &str, seq: u64, state: State) -> AlertEvent {
 }
 
 impl Harness {
-    /// Returns the `dedup_key` of each page that is open at PagerDuty, and whether a resolution ever left no
-    /// page open.
+    /// Returns the `dedup_key` of each page that is open at PagerDuty, and whether the number of open pages
+    /// ever dropped to zero.
     pub(super) fn at_pagerduty(&self) -> (Vec<String>, bool) {
         let (mut open, mut was_empty) = (BTreeSet::new(), false);
         for (key, is_trigger) in self.pagerduty_posts() {
@@ -40,7 +40,7 @@ impl Harness {
         self.post(|_| OK);
     }
 
-    /// Advances by two seconds and delivers a heartbeat. The incidents in `parts` are folded into the lost
+    /// Advances by two seconds and delivers a heartbeat. The incidents in `parts` are symptoms of the lost
     /// quorum `q`.
     fn beat(&mut self, status: &str, active: &[&AlertEvent], parts: &[&str]) {
         self.now += 2;
@@ -101,7 +101,7 @@ fn catch_up_event_does_not_resolve_open_alert() {
 }
 
 #[test]
-fn quorum_resolution_waits_for_peer_pages() {
+fn lost_quorum_resolves_only_after_offline_peers_have_paged() {
     for receives_event in [true, false] {
         let mut harness = with_audiences();
         let (folded, own) = (event("a", 1, State::Firing), event("a", 2, State::Firing));
@@ -121,7 +121,7 @@ fn quorum_resolution_waits_for_peer_pages() {
 }
 
 #[test]
-fn quiet_alert_resolution_waits_for_verdict() {
+fn missing_heartbeat_alert_stays_open_until_watcher_has_verdict() {
     for is_healthy in [true, false] {
         let (mut harness, open) = (with_audiences(), event("a", 1, State::Firing));
         harness.beat("ok", &[], &[]);
@@ -170,7 +170,7 @@ fn start_without_state_resolves_earlier_pages() {
 }
 
 #[test]
-fn quorum_page_from_0_4_0_keeps_dedup_key() {
+fn lost_quorum_page_keeps_dedup_key_after_upgrade_from_0_4_0() {
     let mut harness = with_audiences();
     harness.publish(&quorum("q", 1, State::Firing));
     let mut saved = json!(harness.forward.save());
@@ -185,7 +185,7 @@ fn quorum_page_from_0_4_0_keeps_dedup_key() {
 }
 
 #[test]
-fn merged_quorum_incident_keeps_page_open() {
+fn page_stays_open_when_lost_quorum_incidents_merge() {
     let mut harness = with_audiences();
     for (incident, seq, state) in
         [("q", 1, State::Firing), ("r", 1, State::Firing), ("q", 2, State::Resolved)]
@@ -348,10 +348,10 @@ fn failed_resolution_is_dropped_if_alert_refires() {
     assert_eq!(harness.keys(), ["a.1", "a.3"]);
 }
 
-/// Another forwarder may have opened the page for the lost quorum, so its resolution waits for the peer
-/// alerts that it covers.
+/// We missed the lost-quorum alert, but another forwarder may have paged for it. Its resolution must
+/// therefore still wait for the alerts about the offline peers.
 #[test]
-fn missed_quorum_alert_still_defers_resolution() {
+fn lost_quorum_resolution_is_deferred_even_if_alert_was_missed() {
     let (mut harness, folded) = (with_audiences(), event("a", 1, State::Firing));
     harness.folded("a", 1, State::Firing);
     harness.publish(&quorum("q", 2, State::Resolved));
@@ -364,7 +364,7 @@ fn missed_quorum_alert_still_defers_resolution() {
 
 /// After a restart, a resolution waits for a heartbeat with a quorum, even if the system has been renamed.
 #[test]
-fn restored_resolution_accepts_system_alias() {
+fn heartbeat_from_renamed_system_confirms_restored_resolution() {
     for (answering, is_resolved) in [(1, false), (2, true)] {
         let (mut harness, open) = (Harness::new(&[ReceiverKind::Webhook]), event("a", 1, State::Firing));
         harness.beat("ok", &[], &[]);

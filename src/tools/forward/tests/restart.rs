@@ -94,7 +94,7 @@ fn restored_alert_expires_without_watcher() {
 }
 
 #[test]
-fn restored_quiet_alert_is_not_duplicated() {
+fn missing_heartbeat_alert_is_not_duplicated_after_restart() {
     let mut harness = Harness::new(&BOTH);
     harness.run(10, &[], |_| OK);
     for second in 11..60 {
@@ -147,7 +147,7 @@ fn webhooks_on_same_host_keep_own_queues() {
 }
 
 #[test]
-fn quiet_alert_resolves_after_system_rename() {
+fn missing_heartbeat_alert_resolves_after_system_rename() {
     let mut harness = Harness::new(&BOTH);
     harness.run(10, &[], |_| OK);
     while harness.now < 60 {

@@ -8,7 +8,7 @@ use crate::publish::event::heartbeat::ListDetails;
 use crate::tools::forward::ConnectionStatus;
 
 #[test]
-fn new_system_id_resolves_quiet_alert() {
+fn missing_heartbeat_alert_resolves_when_watcher_returns_with_new_system_id() {
     let mut harness = Harness::new(&[ReceiverKind::Webhook]);
     harness.run(10, &[], |_| OK);
     while harness.now < 40 {
@@ -94,7 +94,7 @@ fn host_suspend_causes_no_false_alert() {
 }
 
 #[test]
-fn missing_heartbeats_page_and_expire_open_alerts() {
+fn missing_heartbeat_alert_eventually_replaces_open_alerts() {
     let rules = ForwardRules { only_firing: false, keep: Duration::from_secs(10 * MINUTE) };
     let mut harness = Harness::with(&[ReceiverKind::Alertmanager, ReceiverKind::Webhook], rules);
     let open = event("a", 1, State::Firing);
@@ -163,7 +163,7 @@ fn silent_system_is_forgotten_after_one_day() {
 }
 
 #[test]
-fn denied_heartbeats_are_not_reported_missing() {
+fn heartbeats_are_not_reported_missing_if_subscription_is_denied() {
     let mut harness = Harness::new(&[ReceiverKind::Webhook]);
     harness.forward.deaf = true;
     for heard in [false, true] {
@@ -200,7 +200,7 @@ impl Harness {
 }
 
 #[test]
-fn watcher_lost_during_forwarder_restart_pages() {
+fn restarted_forwarder_pages_if_watcher_stopped_meanwhile() {
     let mut harness = Harness::new(&[ReceiverKind::Webhook]);
     harness.run_with_systems(10, &[(Some("one"), "s1"), (Some("two"), "s1")]);
     assert_eq!(harness.forward.revision(), 2, "each new system is saved, and not each heartbeat");
@@ -211,7 +211,7 @@ fn watcher_lost_during_forwarder_restart_pages() {
 }
 
 #[test]
-fn forwarders_use_same_key_for_quiet_alert() {
+fn forwarders_use_same_key_for_missing_heartbeat_alert() {
     let keys = [0, 3].map(|delay| {
         let mut harness = Harness::new(&[ReceiverKind::Webhook]);
         for sent in [1, 30] {
@@ -266,7 +266,7 @@ impl Harness {
 }
 
 #[test]
-fn quiet_alert_summary_follows_connection_status() {
+fn alert_summary_is_updated_when_connection_status_changes() {
     let mut harness = Harness::new(&[ReceiverKind::Webhook]);
     harness.forward.set_host("nats-2");
     harness.run(10, &[], |_| OK);
@@ -324,7 +324,7 @@ fn rejected_credentials_do_not_hide_outage() {
 }
 
 #[test]
-fn quiet_alert_names_rejected_watcher_credentials() {
+fn alert_explains_that_watcher_credentials_were_rejected() {
     let mut harness = Harness::new(&[ReceiverKind::Webhook]);
     harness.run(10, &[], |_| OK);
     let blind = heartbeat(harness.now, "unknown", &[]);
@@ -339,7 +339,7 @@ fn quiet_alert_names_rejected_watcher_credentials() {
 }
 
 #[test]
-fn flapping_connection_pages_once_on_time() {
+fn flapping_connection_neither_delays_nor_repeats_page() {
     let mut harness = Harness::new(&[ReceiverKind::Webhook]);
     harness.run(10, &[], |_| OK);
     while harness.now < 100 {
