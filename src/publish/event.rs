@@ -49,8 +49,8 @@ pub const SEQ_MAX: u64 = (1 << 53) - 1;
 pub const LIST_MAX: usize = 16;
 /// The maximum number of notes in an event or a heartbeat.
 pub const NOTES_MAX: usize = 4;
-/// The largest size of an event as JSON, in bytes. Its lists are truncated until it fits. Only names of more
-/// than a hundred bytes each can make it larger.
+/// The maximum size of an event as JSON, in bytes. A larger event has its lists truncated until it fits. An
+/// event can exceed this size only if the names in it are over a hundred bytes each.
 pub const EVENT_BYTES_MAX: usize = 4_000;
 
 /// The watcher that sent an event.
@@ -75,8 +75,8 @@ pub struct AlertEvent {
     pub event_type: String,
     /// The incident ID and `seq`. A redelivered event has the same ID, so use it to detect duplicates.
     pub id: String,
-    /// When the poll that caused the event ended, or when the response to a follow-up request arrived. RFC
-    /// 3339, UTC.
+    /// When the event was created (RFC 3339, UTC): at the end of a poll, or on the response to a follow-up
+    /// request.
     pub timestamp: String,
     /// The code of the check, as in `META_001`.
     pub check: String,
@@ -91,8 +91,8 @@ pub struct AlertEvent {
     /// Why this event was sent.
     #[serde(deserialize_with = "schema::any_reason")]
     pub reason: Reason,
-    /// The ID of the incident. A fault that returns within the flap window reopens it, so `resolved` may be
-    /// followed by further events.
+    /// The ID of the incident. The incident reopens if its fault returns shortly after the resolution, so
+    /// `resolved` may be followed by further events.
     pub incident: String,
     /// The event's sequence number within its incident. It starts at 1 and continues if the incident reopens.
     /// It has no gaps on the alert subjects, but the critical subjects carry only some of the events.
@@ -213,7 +213,7 @@ pub struct Evidence {
     /// Whether the leader lists the peer as current; absent if the leader's peer list is unavailable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub current: Option<bool>,
-    /// In how many consecutive polls the peer has not responded while other peers of its group did.
+    /// The number of consecutive polls in which the peer was silent while other peers of its group responded.
     #[serde(default)]
     pub silent_epochs: u32,
     /// Whether the peer reports that JetStream is disabled.
@@ -264,7 +264,7 @@ pub(crate) fn explain_command(code: &str, cause: Option<&str>) -> String {
     words.fold("metawatch explain".to_owned(), |command, word| format!("{command} {}", shell_quoted(word)))
 }
 
-/// Returns the command that explains a finding, unless a step of its advice already has one.
+/// Returns the `metawatch explain` command for a finding, unless `advice` already includes such a command.
 pub(crate) fn runbook_command(code: &str, cause: Option<&Cause>, advice: &[Advice]) -> Option<String> {
     let cause = cause.map(|cause| cause.kind.to_string());
     (!advice.iter().any(Advice::is_runbook)).then(|| explain_command(code, cause.as_deref()))
@@ -320,8 +320,8 @@ impl Outgoing {
     /// or `None` if the event is not critical. The copy has its own message ID, so that a stream that
     /// captures both does not drop it as a duplicate.
     ///
-    /// The event that reports that a peer has caught up gets no copy. Its page is already resolved, so a copy
-    /// could only resolve a later page by mistake.
+    /// The second `resolved` event, which reports that a peer has caught up, is not copied. The first has
+    /// already resolved the page, so a copy could only resolve a later page by mistake.
     #[must_use]
     pub fn critical_copy(&self) -> Option<Self> {
         if self.event.severity != Severity::Critical || self.details().recovered_at.is_some() {

@@ -25,7 +25,7 @@ const KEPT_FOR: Duration = Duration::from_secs(30 * 24 * 3_600);
 const WITH_EVENTS_MAX: usize = 64;
 /// How long the full events of a resolved incident are kept.
 pub(crate) const EVENTS_KEPT_FOR: Duration = Duration::from_secs(7 * 24 * 3_600);
-/// The size of a reply without its incidents, at most.
+/// The number of bytes reserved for the fields of a reply other than its incidents.
 const ENVELOPE_BYTES: usize = 256;
 
 /// The open and closed incidents, by their IDs.
@@ -57,7 +57,7 @@ pub(crate) struct HistoryReply {
     pub(crate) interval_ms: Option<u64>,
     /// The matching incidents, oldest first.
     pub(crate) incidents: Vec<IncidentRecord>,
-    /// How many of the least severe incidents did not fit into the message.
+    /// How many incidents were omitted to make the reply fit. The least severe are omitted first.
     pub(crate) left_out: usize,
 }
 

@@ -74,24 +74,24 @@ struct Entry {
 
 /// The events whose delivery is not confirmed yet.
 ///
-/// When it is full, events are removed in this order: those that were delivered and only wait to be repeated,
-/// warnings, and then critical events. Of the same severity, those with a newer event of the same incident go
-/// first, then those of resolved incidents, and then all others, always the oldest first. So the newest state
-/// of a critical firing alert goes last.
+/// A full outbox first evicts delivered events that are waiting to be repeated, then warnings, and then
+/// critical events. Within each severity, it evicts superseded events first, then events of resolved
+/// incidents, and then the rest, oldest first. The latest event of a firing critical alert is therefore
+/// evicted last.
 #[derive(Clone, Debug)]
 pub struct Outbox {
     /// The events by their place, which is a sequence number assigned on insertion.
     entries: BTreeMap<u64, Entry>,
     next_place: u64,
     by_id: BTreeMap<String, u64>,
-    /// The places of the events of each incident.
+    /// The outbox positions of each incident's events, by incident ID.
     incidents: BTreeMap<String, BTreeSet<u64>>,
-    /// The places of events with a newer event of the same incident.
+    /// The outbox positions of events that are followed by a newer event of the same incident.
     superseded: BTreeSet<u64>,
-    /// The places of all events, in the order in which they are evicted.
+    /// The outbox positions of all events, in eviction order.
     by_drop_priority: BTreeSet<(DropPriority, u64)>,
     stages: Stages,
-    /// Queued events without an earlier event of the same incident.
+    /// The queued events that are first in line for their incident.
     ready: BTreeSet<u64>,
     limit: usize,
     dropped: u64,
@@ -118,13 +118,13 @@ impl Outbox {
         }
     }
 
-    /// Adds a new event, which is held until [`Self::release`]. With `repeat_at`, it is published a second
-    /// time then, unless a newer event of its incident arrives.
+    /// Adds a new event, which is held until [`Self::release`]. If `repeat_at` is set, the event is published
+    /// again at that time, unless its incident has a newer event by then.
     pub fn enqueue(&mut self, outgoing: Outgoing, repeat_at: Option<Stamp>) {
         self.insert(outgoing, Stage::Held, repeat_at);
     }
 
-    /// Replaces all events with those of the active watcher, which this one delivers if it takes over.
+    /// Replaces the contents with the active watcher's events, so that we can deliver them if we take over.
     pub fn replace(&mut self, events: Vec<Outgoing>) {
         for place in self.entries.keys().copied().collect::<Vec<_>>() {
             self.remove(place);
@@ -151,12 +151,12 @@ impl Outbox {
         }
     }
 
-    /// Returns the place that the next event gets. All events so far have lower ones.
+    /// Returns the outbox position that the next event will get. All existing events have lower positions.
     pub fn next_place(&self) -> u64 {
         self.next_place
     }
 
-    /// Allows the held events before this place to be published.
+    /// Releases the held events before the outbox position `end` for publishing.
     pub fn release(&mut self, end: u64) {
         while let Some(place) = self.stages.held.first().copied()
             && place < end
@@ -165,9 +165,9 @@ impl Outbox {
         }
     }
 
-    /// Holds the events, because this watcher is no longer active. Those in flight can still be confirmed: a
-    /// watcher that loses its lease in every slow epoch would otherwise publish the same first events for
-    /// ever.
+    /// Holds back the unsent events, because this watcher is no longer active. Events in flight can still be
+    /// confirmed. Otherwise, a watcher that loses its lease during every slow poll would resend the same
+    /// events forever.
     pub fn hold(&mut self) {
         let unsent = self.entries.keys().filter(|place| !self.stages.in_flight.contains(place));
         for place in unsent.copied().collect::<Vec<_>>() {
@@ -183,8 +183,8 @@ impl Outbox {
         places.into_iter().filter_map(|place| self.send(place, generation)).collect()
     }
 
-    /// Returns up to `room` events to store, the oldest of each incident: first those that have never failed,
-    /// then up to `again` others.
+    /// Returns up to `room` events to send to JetStream, taking only the oldest event of each incident. First
+    /// attempts come first, followed by up to `again` retries.
     pub fn dispatch_to_stream(&mut self, room: usize, again: usize, generation: u64) -> Vec<Dispatched> {
         let failed = |place: &u64| self.entries[place].failures > 0;
         let fresh = self.ready.iter().filter(|place| !failed(place));
@@ -213,8 +213,8 @@ impl Outbox {
         }
     }
 
-    /// Marks as delivered every event that the client had accepted on this connection by `before`. Returns
-    /// their number.
+    /// Marks events as delivered if the client accepted them on this connection no later than `before`.
+    /// Returns how many were marked.
     pub fn confirm(&mut self, generation: u64, before: Stamp) -> usize {
         let arrived = |place: &u64| {
             matches!(self.entries[place].stage, Stage::InFlight { generation: of, accepted: Some(at) }
@@ -245,7 +245,8 @@ impl Outbox {
         }
     }
 
-    /// Handles a reconnect by requeuing the parked events and those in flight on earlier connections.
+    /// Handles a reconnect by requeuing the events that await a retry or were in flight on an earlier
+    /// connection.
     pub fn reconnected(&mut self, generation: u64) {
         let again = |(place, entry): (&u64, &Entry)| match entry.stage {
             Stage::InFlight { generation: of, .. } => (of != generation).then_some(*place),
@@ -295,7 +296,7 @@ impl Outbox {
         matches!(stage, Some(Stage::InFlight { generation: of, .. }) if of == generation)
     }
 
-    /// Queues parked events and repetitions that are due.
+    /// Queues the events whose retry or repeat is due.
     pub fn wake(&mut self, now: Stamp) {
         while let Some((due, place)) = self.stages.timers.first().copied()
             && due <= now.steady_ns()
@@ -304,7 +305,7 @@ impl Outbox {
         }
     }
 
-    /// Returns when the next parked event or repetition is due, or `None` if there is none.
+    /// Returns the time of the next retry or repeat, if any.
     pub fn next_due(&self, now: Stamp) -> Option<Stamp> {
         let (due, _) = self.stages.timers.first()?;
         let nanos = u64::try_from(due.saturating_sub(now.steady_ns())).unwrap_or(0);
@@ -336,7 +337,7 @@ impl Outbox {
         self.stages.in_flight.iter().filter(|place| self.entries[place].failures > 0).count()
     }
 
-    /// Whether any event is held.
+    /// Whether any event is waiting for [`Self::release`].
     pub fn has_held(&self) -> bool {
         !self.stages.held.is_empty()
     }

@@ -23,7 +23,7 @@ const SUBJECT_MAX: usize = 1_024;
 pub const COUNT_MAX: u64 = 1 << 48;
 /// The maximum length of an instance ID or name, in bytes.
 pub const NAME_MAX: usize = 128;
-/// How many versions of earlier writers a state remembers.
+/// The maximum length of [`ReplicatedState::merged_versions`].
 pub const MERGED_VERSIONS_MAX: usize = 32;
 
 /// The version of a state, written while one watcher was active.
@@ -38,13 +38,13 @@ pub struct StateVersion {
 }
 
 impl StateVersion {
-    /// Whether all values are within their limits. Numbers at the end of their range could not grow any more.
+    /// Whether all values are within their limits, which leave room to increment the term and the revision.
     pub fn is_valid(&self) -> bool {
         let named = (1..=NAME_MAX).contains(&self.writer.len());
         named && self.term < COUNT_MAX && self.revision < COUNT_MAX
     }
 
-    /// Whether this version is the same as or later than the other, by the same writer in the same term.
+    /// Whether this version has the same writer and term as `other`, and at least the same revision.
     pub fn includes(&self, other: &Self) -> bool {
         self.writer == other.writer && self.term == other.term && self.revision >= other.revision
     }
@@ -67,7 +67,7 @@ pub struct ReplicatedState {
     /// The version of the state; absent in files from releases that had no versioning.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<StateVersion>,
-    /// The latest version from each earlier active watcher that this state includes.
+    /// For each earlier active watcher, the latest version that has been merged into this state.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub merged_versions: Vec<StateVersion>,
     /// What the active watcher remembers of the servers. It is sent to other watchers but not saved, because
@@ -108,7 +108,7 @@ impl ReplicatedState {
         Self { alerts: table.save(), waiting: newest, ..Self::default() }
     }
 
-    /// Converts the state to this watcher's clock and to this prefix, and validates it.
+    /// Validates the state, converts its times to this watcher's clock, and adds `prefix` to its subjects.
     pub fn read(self, prefix: &str, now: Stamp) -> Restored {
         let mut restored = Restored::default();
         for alert in self.alerts {

@@ -27,7 +27,7 @@ use crate::observe::view::ClusterView;
 pub const SYSTEM_MAX: usize = 64;
 const GENERATED_ID_LEN: usize = 16;
 /// An unnamed system announces aliases derived from this many server IDs. If all state files are lost,
-/// subscribers can then recognize it by one of those servers that is still running.
+/// subscribers can still recognize the system as long as one of those servers keeps running.
 const RUN_ALIASES_MAX: usize = 3;
 /// The maximum number of former IDs that are kept.
 const FORMER_MAX: usize = 4;
@@ -95,7 +95,7 @@ pub(crate) fn looks_generated(id: &str) -> bool {
 pub struct KnownSystem {
     id: Option<SystemId>,
     given: bool,
-    /// A learned ID that conflicts with this watcher's `--system`.
+    /// An ID from another watcher or the state file that conflicts with this watcher's `--system`.
     other: Option<SystemId>,
     unreported: bool,
     /// The system's former IDs, and when each was last used.
@@ -113,7 +113,7 @@ impl KnownSystem {
         self.id.as_ref().map(SystemId::as_str)
     }
 
-    /// Returns the ID if the user chose it, for this watcher or for another one.
+    /// Returns the ID if it is a name given with `--system` on any watcher, rather than a generated ID.
     pub(crate) fn name(&self) -> Option<&str> {
         self.id().filter(|id| self.given || !looks_generated(id))
     }
@@ -133,7 +133,7 @@ impl KnownSystem {
         Ok(())
     }
 
-    /// Learns an ID that the system had until this time, in nanoseconds since 1970.
+    /// Records a former ID of the system, which was in use until `until_ns` (nanoseconds since 1970).
     pub fn learn_former(&mut self, id: &str, until_ns: i64, now: Stamp) -> Result<(), NoSystemId> {
         let id = SystemId::parse(id)?;
         self.remember(Some(id), Stamp::at_wall(until_ns.min(now.wall_ns()), now));
@@ -156,9 +156,9 @@ impl KnownSystem {
         self.former.iter().map(|(id, until)| (id.to_string(), until.wall_ns())).collect()
     }
 
-    /// Returns the other IDs of the system: those that it had until recently, and the one that a watcher
-    /// without any saved state would generate now. A system without a name adds those that would be generated
-    /// after some servers have restarted.
+    /// Returns the system's other IDs: its recent former IDs, and the ID that a watcher without saved state
+    /// would generate now. For an unnamed system, this includes the IDs that could be generated after some
+    /// servers restart.
     pub fn aliases(&self, view: &ClusterView) -> Vec<String> {
         let is_recent = |until: Stamp| view.epoch.closed.since(until) < FORMER_FOR;
         let former = self.former.iter().filter(|(_, until)| is_recent(**until)).map(|(id, _)| id);
@@ -170,7 +170,7 @@ impl KnownSystem {
         aliases.iter().filter(|id| self.id.as_ref() != Some(id)).map(ToString::to_string).collect()
     }
 
-    /// Returns a different ID that was learned although the user gave one. Each is returned once.
+    /// Returns a learned ID that conflicts with `--system`. Each conflict is returned only once.
     pub fn take_other(&mut self) -> Option<SystemId> {
         self.other.clone().filter(|_| std::mem::take(&mut self.unreported))
     }

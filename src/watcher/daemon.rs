@@ -57,13 +57,13 @@ pub use supervision::{Progress, Supervision};
 pub(crate) const EPOCHS_APART_MIN: Duration = Duration::from_millis(100);
 /// Epochs opened on request are at least this far apart, so a flood of requests cannot flood the servers.
 const CHECKS_APART_MIN: Duration = Duration::from_millis(250);
-/// An epoch that exceeds its timeout by this much means that this process did not run for a while (the host
-/// slept, or the process was stopped). Replies may be lost, so silence in that epoch proves nothing.
+/// If an epoch overruns its timeout by this much, this process was suspended (the host slept, or the process
+/// was stopped). Replies may have been lost, so a server's silence in that epoch proves nothing.
 const SUSPENSION_MIN: Duration = Duration::from_secs(1);
 /// An epoch that is still running this long after its timeout is considered stuck.
 const STUCK_AFTER: Duration = Duration::from_secs(2);
-/// How soon a newly active watcher polls again. Subscribers accept a longer interval only from its second
-/// heartbeat, so that heartbeat must arrive before their old timeout.
+/// The longest wait before a newly active watcher polls again. Subscribers adopt a longer interval only after
+/// two heartbeats, so the second heartbeat must arrive within their old timeout.
 const SECOND_HEARTBEAT_WITHIN: Duration = Duration::from_secs(2);
 /// The time limit for a shutdown, including publishing the last events and saving the state.
 const SHUTDOWN_MAX: Duration = Duration::from_millis(1_500);
@@ -77,7 +77,7 @@ pub struct Options {
     pub settings: Settings,
     /// The ID of the monitored system, if it was configured.
     pub system: Option<SystemId>,
-    /// When an alert counts as delivered.
+    /// The delivery mode: core NATS or JetStream.
     pub mode: Mode,
     /// Whether alerts are published on the polling connection.
     pub shared: bool,
@@ -85,11 +85,12 @@ pub struct Options {
     pub timeout: Duration,
     /// Whether there is a state file.
     pub persistent: bool,
-    /// The largest message that the server of the polling connection accepts, in bytes.
+    /// The polling connection's `max_payload`, in bytes, which limits messages to other watchers.
     pub peer_limit: usize,
 }
 
-/// All settings of a daemon. New ones go here, because the public [`Options`] cannot grow.
+/// All settings of a daemon. Add new settings here, because a new field in [`Options`] would break the public
+/// API.
 #[derive(Clone, Debug)]
 pub(crate) struct Config {
     pub(crate) options: Options,
@@ -131,7 +132,7 @@ pub struct Daemon {
     loss_counters: LossCounters,
     /// Whether the alerts or the outbox may have changed since the replicated state was last updated.
     changed: bool,
-    /// The largest message that the server of the polling connection accepts, in bytes.
+    /// The polling connection's `max_payload`, in bytes, which limits messages to other watchers.
     peer_limit: usize,
     /// Whether this watcher subscribes to the subjects of all other watchers, or only to the common one and
     /// its own.
@@ -144,7 +145,7 @@ pub struct Daemon {
     summaries: ListedSummaries,
     /// The last heartbeat's JSON fields that the public `Heartbeat` type doesn't have.
     list_details: ListDetails,
-    /// Which servers reject the credentials of the polling connection. It only changes what is reported.
+    /// Which servers reject the credentials of the polling connection. This is used only for reporting.
     pub(crate) rejection: Option<Rejection>,
     lines: Vec<Line>,
 }
@@ -249,7 +250,7 @@ impl Daemon {
         self.coordinator.is_active(now) && !self.farewell_sent
     }
 
-    /// Whether this watcher serves requests to the micro service, which it does while it polls the servers.
+    /// Whether this watcher responds to NATS service requests. Only watchers that poll the servers do.
     pub fn answers_requests(&self, now: Stamp) -> bool {
         self.coordinator.collects(now)
     }
@@ -309,8 +310,7 @@ impl Daemon {
         let times = [self.persistence.next_due(), self.dispatcher.next_due(now)].into_iter().flatten();
         let earlier = |one: Stamp, other: Stamp| if other.has_reached(one) { one } else { other };
         let next = times.chain([phase]).filter(|time| !now.has_reached(*time)).fold(tick, earlier);
-        // Past deadlines are skipped above: the last call handled what it could, and the rest is waiting for
-        // an input.
+        // `next` ignores deadlines that have passed. Their work is either done or waiting for an input.
         if self.is_due(now) { now } else { next }
     }
 
@@ -419,7 +419,7 @@ impl Daemon {
             self.follow_up_pending = true;
             effects.push(Effect::Ask(follow_up));
         }
-        // If the next epoch was due while this one ran, it opens now, and the interval counts from there.
+        // If the next epoch is already overdue, it starts now, and later epochs are scheduled from that time.
         let longest = if is_active && !was_active { SECOND_HEARTBEAT_WITHIN } else { step.next_in };
         let due = self.opened.plus(step.next_in.min(longest));
         self.last = Some(Box::new(result));
@@ -513,8 +513,9 @@ impl Daemon {
             self.send_to_peers(now, effects);
         }
         if self.is_active(now) {
-            // An event may go out once the state file and the other watchers have a state that contains it.
-            // It need not be the latest one, which in a mass failure changes faster than it is written.
+            // An event may be published once any state that contains it has been saved and replicated. Don't
+            // wait for the latest state, because in a mass failure the state changes faster than it can be
+            // written.
             let end = self.dispatcher.outbox.next_place();
             let known = self.persistence.safe_until(end).min(self.coordinator.replicated_until(end, now));
             self.dispatcher.outbox.release(known);

@@ -22,11 +22,11 @@
 //!
 //! # What is replicated
 //!
-//! The alerts, the waiting events, and the active watcher's memory of the servers: which exist, when each
-//! last responded, and which are silent. Standbys poll for themselves; a reserve keeps this memory until it
-//! starts to poll. Times are sent as ages, because clocks differ. The memory stays valid as long as the
-//! active watcher announces the same version of the state. A change of the memory alone makes a new version
-//! only if more than the ages has changed, and at most once in three intervals.
+//! The alerts, the undelivered events, and the *server history*: which servers exist, when each last
+//! responded, and which are silent. Standbys build their own history by polling, whereas a reserve keeps the
+//! active watcher's until it starts to poll. Times are sent as ages, because clocks differ. The history stays
+//! valid while the active watcher announces the same state version. A history change alone creates a new
+//! version at most once in three intervals, and never if only the ages have changed.
 //!
 //! # Guarantees
 //!
@@ -160,7 +160,7 @@ pub struct Election {
     sees_servers: bool,
     /// Whether this watcher can save its state, and no server has rejected its alerts recently.
     fit: bool,
-    /// Since when this watcher has seen the servers without interruption.
+    /// The start of the current period in which this watcher has been able to see the servers.
     seeing_since: Option<Stamp>,
     /// Whether we have no permission for the watchers' subjects, and must therefore act as the only watcher.
     denied: bool,
@@ -173,7 +173,7 @@ pub struct Election {
     /// When to become a candidate, unless a message from an active watcher arrives first.
     takeover_due: Option<Stamp>,
     candidate_since: Option<Stamp>,
-    /// Since when no watcher has been active.
+    /// The start of the current period without an active watcher.
     leaderless_since: Option<Stamp>,
     /// Whether this watcher has been `Joining` ever since it started.
     fresh: bool,
@@ -247,8 +247,8 @@ impl Election {
         self.timing.pace()
     }
 
-    /// Records whether the state can be saved and no server has rejected the alerts lately. If not, the
-    /// watcher resigns to a standby for which both are true.
+    /// Records whether this watcher is fit to be active: it can save its state, and no server has rejected
+    /// its alerts recently. An unfit watcher resigns if a standby is fit.
     pub fn set_fit(&mut self, fit: bool) {
         self.fit = fit;
     }
@@ -258,8 +258,8 @@ impl Election {
         self.denied = denied;
     }
 
-    /// Records that we can't receive heartbeats. Until one arrives, a claim to be active is trusted without
-    /// them.
+    /// Records that we can't receive heartbeats. Until a heartbeat arrives, we trust a watcher's claim to be
+    /// active without requiring its heartbeats.
     pub fn set_heartbeats_denied(&mut self) {
         self.claims.expect_no_heartbeats();
     }
@@ -267,16 +267,16 @@ impl Election {
     /// Handles a reconnect, during which messages may have been missed.
     pub fn reconnected(&mut self, now: Stamp) {
         if matches!(self.role, Role::Standby | Role::Reserve) {
-            // Restart the isolation timer too. If the new connection fails at once, the polls need time to
-            // detect that.
+            // Restart the isolation timer (`seeing_since`) too. If the new connection fails at once, the
+            // polls need time to detect the failure, or we would take the missing echoes for isolation.
             (self.joined, self.echoed, self.seeing_since) = (None, None, None);
             self.restart_takeover_timer(now);
         }
     }
 
-    /// Whether we can't know if other watchers exist: our messages are denied, or aren't echoed although we
-    /// see the servers and follow no active watcher. An isolated watcher publishes anyway, because duplicate
-    /// alerts are better than none.
+    /// Whether this watcher has no way to discover other watchers. Either it has no permission for their
+    /// subjects, or its messages aren't echoed although it sees the servers and follows no active watcher. An
+    /// isolated watcher publishes anyway, because duplicate alerts are better than none.
     pub fn is_isolated(&self, now: Stamp) -> bool {
         // Wait for at least two epochs, which is how long it takes to rule out a lost connection.
         let limit = (self.timing.unit * ISOLATED_UNITS).max(self.interval * 2 + self.timing.unit);
@@ -350,8 +350,8 @@ impl Election {
         std::mem::take(&mut self.notices)
     }
 
-    /// Returns the states that a watcher must merge when it becomes active: it held them before, and nobody
-    /// has merged them.
+    /// Takes the diverged states that no active watcher has merged yet. The caller must merge them on
+    /// becoming active.
     pub fn take_unmerged(&mut self) -> Vec<ReplicatedState> {
         std::mem::take(&mut self.to_merge)
     }
@@ -379,7 +379,7 @@ impl Election {
         &mut self.replication.aux_states
     }
 
-    /// Returns, once, the active watcher's memory of the servers, for use when this one starts polling.
+    /// Takes the server history received from the active watcher, for use when this watcher starts polling.
     pub fn take_inherited(&mut self, now: Stamp) -> Option<(SavedHistory, HistoryTimes)> {
         self.replication.take_inherited(now)
     }
@@ -409,7 +409,7 @@ impl Election {
         let stalled = self.ticked.is_some_and(|at| now.since(self.next_tick(at)) > self.timing.unit);
         self.ticked = Some(now);
         self.sees_servers = sees_servers;
-        // A reserve polls no server, so it does not know whether it sees them.
+        // A reserve doesn't poll, so it can't know whether the servers are reachable.
         let seeing = sees_servers && self.role != Role::Reserve;
         self.seeing_since = if seeing { self.seeing_since.or(Some(now)) } else { None };
         if stalled && self.role == Role::Reserve {
@@ -475,8 +475,8 @@ impl Election {
         self.standbys.iter().position(|name| *name == self.me.instance)
     }
 
-    /// Restarts the takeover timeout, after a message from the active watcher or a time in which we couldn't
-    /// receive any.
+    /// Restarts the takeover timer. Called when a message from the active watcher arrives, or after a period
+    /// in which we couldn't receive messages.
     fn restart_takeover_timer(&mut self, now: Stamp) {
         let timing = self.claims.timing(self.timing);
         let wait = match self.standby_index() {

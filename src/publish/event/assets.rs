@@ -6,7 +6,7 @@ use crate::decide::impact::{AssetReports, CatchUp, carries_impact};
 use crate::observe::view::PeerView;
 
 impl Details {
-    /// Returns the details that the event of this transition gets from the inventory.
+    /// Builds an event's impact and catch-up details from the inventory of streams and consumers.
     pub(super) fn of_assets(
         Transition { alert, reason, .. }: &Transition,
         peer: Option<&PeerView>,

@@ -38,8 +38,8 @@ pub struct EventContext<'a> {
     pub now: Stamp,
 }
 
-/// Builds the event for a transition, whose finding has this check result. Returns `None` if the transition
-/// does not belong to this epoch. `system_name` is the name that the user gave to the system.
+/// Builds the event for an alert transition. Returns `None` if the transition does not belong to this epoch.
+/// `result` is the check result behind the transition, and `system_name` is the user's name for the system.
 pub(crate) fn build(
     transition: &Transition,
     result: Option<&CheckResult>,
@@ -170,8 +170,8 @@ fn summarize(
     details: &mut Details,
 ) -> String {
     description += &summary::diagnosis(&alert.diagnosis);
-    // A suspicion does not claim an outage. Neither does a resolution, because healthy streams may still be
-    // electing their leaders.
+    // Mention the impact only if the alert has fired and is still open. A suspected outage is unconfirmed,
+    // and at the time of a resolution, healthy streams may still be electing their leaders.
     let impact = details.impact.as_ref().filter(|_| alert.is_open() && alert.fired);
     let is_local = details.local_impact.is_some();
     let side = if is_local { "Impact from here: " } else { "Impact: " };
@@ -209,7 +209,7 @@ struct Labels {
     system: String,
     server: Option<String>,
     group_peers: Vec<String>,
-    /// The clusters and other servers that an attribution may name.
+    /// The clusters and other servers that the summary may name as the source of the fault.
     places: Vec<String>,
 }
 
@@ -241,8 +241,8 @@ fn is_impact_local(group: &GroupView, result: Option<&CheckResult>) -> bool {
     may_work_elsewhere(group) || result.is_some_and(|result| result.is_impact_local)
 }
 
-/// Returns the prefix for a summary: the configured system name, or else the cluster name, followed by the
-/// group's name unless that is `default` or the same.
+/// Returns the prefix for a summary: the configured system name, or else the cluster name. The group's name
+/// is appended, unless it is `default` or would repeat the prefix.
 fn system_label(given: Option<&str>, group: &GroupView, peer: Option<&PeerView>) -> String {
     let clusters = || group.clusters.iter().map(Name::as_str).collect::<Vec<_>>().join("+");
     let system = given.map(str::to_owned).or_else(|| non_empty(&peer?.cluster)).unwrap_or_else(clusters);
@@ -311,8 +311,8 @@ pub fn event_group(group: &GroupView, impact: Impact) -> EventGroup {
     }
 }
 
-/// Returns the `group` field for an alert. If the online peers could not be counted in this epoch, the last
-/// count is used, minus the peers that the alerts are about.
+/// Returns the `group` field for an alert. If the online peers could not be counted in this epoch, this
+/// counts the peers that were last known to be online and have not been lost since.
 fn group_of_event(group: &GroupView, impact: Impact) -> EventGroup {
     let numbers = event_group(group, impact);
     let online = impact.online.or(impact.last_online);
@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn restored_quorum_text_omits_impact() {
+    fn impact_is_omitted_once_quorum_is_restored() {
         for text in quorum_texts("firing", Reason::Observed) {
             assert!(text.contains("2 streams"), "{text}");
         }

@@ -1,4 +1,4 @@
-//! Fields that the JSON of an event has beyond those of [`AlertEvent`].
+//! The extra fields in an event's JSON, which [`AlertEvent`] doesn't have.
 //!
 //! Other programs build [`AlertEvent`] and [`Outgoing`] with struct literals, so neither can get a field. The
 //! list of headers is the one part of an [`Outgoing`] that can grow. The details travel there as one entry,
@@ -31,8 +31,8 @@ pub struct Details {
     /// of them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub impact: Option<AssetImpact>,
-    /// Repeats `impact` while offline servers may still serve their own clients, behind a partition or in
-    /// another cluster of a supercluster. The impact may then be true only on the watcher's side.
+    /// A copy of `impact`, present if the impact may apply only on the watcher's side. Servers that look
+    /// offline may still be serving clients behind a partition, or in another cluster of a supercluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub local_impact: Option<AssetImpact>,
     /// The incident ID of the lost quorum (META_006) that this alert is part of. Page only for the lost
@@ -59,8 +59,8 @@ impl Details {
         serde_json::from_slice(payload).unwrap_or_default()
     }
 
-    /// Removes the description, which repeats other fields, or else the last entry of a list. Returns the
-    /// name under which `left_out` counts it.
+    /// Makes the details smaller by removing one item: first the description, which repeats other fields, and
+    /// then the last entry of a list. Returns the key for counting the item in `left_out`.
     pub(super) fn drop_entry(&mut self) -> Option<&'static str> {
         let description = self.description.take().map(|_| "description");
         description.or_else(|| {
@@ -80,7 +80,7 @@ pub(crate) struct Extended<B, M> {
 }
 
 impl Outgoing {
-    /// Returns the payload: the fields of the event, and those that only its JSON has, such as `rule`.
+    /// Returns the payload to publish: the event together with its JSON-only fields, such as `rule`.
     pub fn document(&self) -> impl Serialize + '_ {
         Extended { base: &self.event, extra_fields: self.details() }
     }

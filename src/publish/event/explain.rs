@@ -1,4 +1,4 @@
-//! Describes a check result for reports that have no alert to take their text from.
+//! Describes a check result directly, for reports that can't reuse the text of an alert.
 
 use super::summary;
 use crate::base::code;

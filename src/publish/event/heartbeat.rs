@@ -87,9 +87,9 @@ pub struct Heartbeat {
     /// older versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub system: Option<String>,
-    /// Other IDs of the same system: those that it had within the last hour, and the one that it would get if
-    /// its watchers started again without their state. If one system's heartbeats stop just as another's
-    /// start, and the two share an ID, treat them as the same system.
+    /// Other IDs of the same system: its former IDs from the last hour, and the ID that its watchers would
+    /// generate if they lost their state. If one system's heartbeats stop just as another's start, and the
+    /// two share an ID, treat them as the same system.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub system_aliases: Vec<String>,
     /// The name of the active watcher, which sent this heartbeat.
@@ -118,7 +118,7 @@ pub struct Heartbeat {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub lost: BTreeMap<String, u64>,
     /// The number of current inconsistencies that concern no particular peer, such as two servers with the
-    /// same name. `metawatch check` reports them as a warning, and `notes` has the first ones.
+    /// same name. `metawatch check` reports them as a warning, and `notes` describes the first few.
     #[serde(default)]
     pub warnings: u64,
     /// Whether the state file cannot be written. Then open incidents would not survive a restart.

@@ -42,8 +42,8 @@ const KNOWN_MAX: usize = 1_000;
 pub(crate) const SYSTEMS_MAX: usize = 64;
 /// For this long after an event, heartbeats that were written before it may still arrive.
 const REORDER_WINDOW: Duration = Duration::from_secs(5);
-/// A watcher that takes over may be missing the last events, so our `seq` can be ahead of its heartbeats.
-/// Such a lead is plausible for this long, and up to `SEQ_LEAD_MAX` events.
+/// A watcher that takes over may have missed the last events, so its heartbeats can show a lower `seq` than
+/// we have received. We keep trusting our `seq` for this long, if it is at most `SEQ_LEAD_MAX` ahead.
 const SEQ_LEAD_TIMEOUT: Duration = Duration::from_secs(3);
 const SEQ_LEAD_MAX: u64 = 64;
 
@@ -133,8 +133,8 @@ impl KnownIncident {
         shown.state != own.state || shown.severity > own.severity || shown.check != own.check
     }
 
-    /// Returns the `seq` of the last event received. A `seq` above the heartbeat's can't have come from that
-    /// watcher, so it is lowered.
+    /// Returns the `seq` of the last event received. If that exceeds the `seq` in the heartbeat, the event
+    /// can't have come from the heartbeat's sender, so this returns one less than the heartbeat's `seq`.
     fn last_received_seq(&self, shown: &ActiveIncident) -> u64 {
         if self.heard > shown.seq { shown.seq.saturating_sub(1) } else { self.heard }
     }
@@ -163,7 +163,8 @@ pub enum Novelty {
 /// The result of handling a heartbeat.
 #[derive(Clone, Debug, Default)]
 pub struct Learned {
-    /// Changes that this heartbeat and the previous one of the same watcher report, but no event did.
+    /// Incident changes for which no event arrived, but which two consecutive heartbeats from one watcher
+    /// show.
     pub missed: Vec<Missed>,
     /// Whether the system's heartbeats have resumed after [`Incidents::quiet`] reported them missing.
     pub back: bool,
@@ -175,7 +176,7 @@ pub struct Learned {
     pub too_many: bool,
 }
 
-/// A change of an incident that a heartbeat reports, but no event did.
+/// An incident change that was learned from heartbeats, because its event never arrived.
 #[derive(Clone, Debug)]
 pub struct Missed {
     /// The incident as it is now.
@@ -243,7 +244,7 @@ impl Incidents {
         self.known.get(incident).map(|known| &known.incident)
     }
 
-    /// Returns when an incident last reopened after a resolution.
+    /// Returns the time at which an incident last reopened after a resolution.
     pub(crate) fn reopened_at(&self, incident: &str) -> Option<&str> {
         self.known.get(incident)?.reopened_at.as_deref()
     }
@@ -276,8 +277,8 @@ impl Incidents {
         over.is_some_and(|known| event.seq <= known.incident.seq || event.state == State::Resolved)
     }
 
-    /// Whether a message that this watcher wrote at `timestamp` took much longer than its heartbeats usually
-    /// do.
+    /// Whether a message written at `timestamp` took much longer to arrive than its sender's heartbeats
+    /// usually do.
     pub(crate) fn is_late(
         &self,
         system: &Option<String>,
@@ -288,7 +289,8 @@ impl Incidents {
         self.systems.get(system).is_some_and(|system| system.delay_of(instance).is_late(timestamp, now))
     }
 
-    /// Whether we missed the event just before this one, and had no earlier report that the incident is open.
+    /// Whether we missed the start of this event's incident: the preceding event never arrived, and no
+    /// earlier report showed the incident as open.
     pub(crate) fn missed_start_of(&self, event: &AlertEvent) -> bool {
         let Some(KnownIncident { incident, heard, .. }) = self.known.get(&event.incident) else {
             return event.seq > 1;
@@ -337,8 +339,8 @@ impl Incidents {
         Novelty::News { before }
     }
 
-    /// Handles a heartbeat. Returns the changes that this one and the previous one of the same watcher
-    /// report, but no event did. One heartbeat is not enough, because the event may still be on its way.
+    /// Handles a heartbeat, and returns the incident changes whose events were missed. A change must appear
+    /// in two consecutive heartbeats from the same watcher, because its event may still be on the way.
     ///
     /// An incident that is not listed is resolved only if the status is `ok`, if it is critical and the
     /// heartbeat is `calm`, if the list is complete, or if it was merged into an incident that has resolved.
@@ -454,8 +456,9 @@ impl Incidents {
         reported
     }
 
-    /// Whether a heartbeat's entry replaces the known state of an incident. It does if it is at least as new,
-    /// or if the known `seq` is implausibly ahead and no other live watcher reported it.
+    /// Whether the heartbeat's entry `shown` should replace our record of the incident. The entry wins if it
+    /// is at least as new. It also wins if our `seq` is implausibly high and did not come from another live
+    /// watcher.
     fn overrides_known(&self, heartbeat: &Heartbeat, shown: &ActiveIncident, now: Duration) -> bool {
         let Some(known) = self.known.get(&shown.incident) else { return true };
         let is_backed = known.by != heartbeat.monitor.instance
@@ -465,7 +468,7 @@ impl Incidents {
             && (shown.seq >= known.incident.seq || (is_discredited && !is_backed))
     }
 
-    /// Makes this watcher the latest source for the incidents that it lists.
+    /// Records the heartbeat's sender as the last watcher to report each listed incident that is unchanged.
     fn refresh(&mut self, heartbeat: &Heartbeat, now: Duration) {
         let order = MessageOrder::of(&heartbeat.epoch, &heartbeat.timestamp);
         for incident in heartbeat.active.iter().take(KNOWN_MAX) {
@@ -498,8 +501,8 @@ impl Incidents {
         Missed { incident, before }
     }
 
-    /// Detects, once, that another system shares our subjects: it has sent a heartbeat since the last one
-    /// from `system`.
+    /// Detects another system on our subjects, by finding its heartbeat between two heartbeats from `system`.
+    /// Each such system is reported only once.
     fn other_sender(&mut self, system: &Option<String>, now: Duration) -> Option<OtherSender> {
         let before = self.systems.get(system).filter(|system| now <= system.quiet_at())?.last;
         let other = |(id, other): &(&Option<String>, &mut System)| {

@@ -68,7 +68,8 @@ pub(super) fn of_unconfirmed_resolution(reason: Reason, subject: &str) -> Option
     Some(EventText { headline, peers: None, description: description + " without a confirmed recovery" })
 }
 
-/// Whether the peer was down during its alert, even if that never got beyond a suspicion.
+/// Whether the peer has restarted since its alert began. If so, it was really down, even if the alert never
+/// fired.
 fn has_restarted(alert: &Alert, group: &GroupView) -> bool {
     let load = alert.identity.peer.and_then(|id| group.peer(id)?.load.as_ref());
     load.is_some_and(|load| matches!(load.run, Run::Restarted(restart) if restart.at >= alert.since))
@@ -112,7 +113,8 @@ pub(super) fn of_peer(
             let online = impact.online.or(impact.last_online.filter(|_| cannot_write));
             let impact = Impact { online, failures_left: Impact::failures_left(group, online), ..impact };
             let mut text = EventText::with_peers(headline, &format!("{in_full}{confirmed}"), group, impact);
-            // Otherwise the description would go on to call the crashed server an unreachable leader.
+            // Say that the crashed server was the leader. The default text would call it an unreachable
+            // leader.
             let was_leader = group.authority.is_none() && group.silent_leader == alert.identity.peer;
             if let Some(peers) = text.peers.as_ref().filter(|_| has_crashed && was_leader) {
                 text.description = format!("{in_full}{confirmed}. It was the meta leader. {peers}");
@@ -161,7 +163,8 @@ pub(super) fn of_group(
     let duration = human_duration(alert.settled_since().unwrap_or(now).since(alert.since));
     let leader =
         group.authority.as_ref().map_or_else(String::new, |leader| format!(", leader {}", leader.name));
-    // Of these checks, only META_006 shows that the group did not work, and only if it has fired.
+    // Only the resolution of a META_006 alert that has fired may claim that the quorum was restored. The
+    // other alerts don't prove that the group had stopped working.
     let name = format!("meta group {}", group.key);
     let (headline, in_full) = match (check.code, reason) {
         (code::META_006, Reason::Withdrawn) => (
@@ -266,8 +269,8 @@ pub(super) fn suspected(name: &str, result: Option<&CheckResult>) -> String {
     }
 }
 
-/// Whether the peers report that they have had no leader since they started, and that no peer is missing. The
-/// group is then probably new, and never had a quorum to lose.
+/// Whether the group is probably new, and so never had a quorum to lose: its peers report no leader since
+/// startup, and no missing peer.
 fn is_new(diagnosis: &[Diagnosis]) -> bool {
     diagnosis.iter().any(|quoted| quoted.kind == Some(DiagnosisKind::NeverHadLeader))
         && diagnosis.iter().all(|quoted| quoted.missing.is_empty())
@@ -283,7 +286,7 @@ pub(super) fn group_fault(
 ) -> String {
     let headline = group_headline(check, group, result, diagnosis);
     match result.and_then(|result| result.problem.cause.as_ref()) {
-        // A lost quorum has too many reasons for one sentence.
+        // Give each reason its own sentence, because a lost quorum has too many to list in one.
         Some(cause) if check == code::META_006 => {
             cause.because.iter().fold(headline, |text, reason| format!("{text}. {}", sentence(reason, group)))
         }
@@ -390,7 +393,8 @@ fn group_phrases(
             "the meta leader is unreachable from metawatch",
             "may have lost its leader, which is unreachable from metawatch",
         ),
-        // The alert outlasts its fault, for example while the watchers merge their alerts after a partition.
+        // The quorum is back but the alert is still open, for example while the watchers merge their alerts
+        // after a partition.
         None if group.answering > 0 && !group.quorum_gone() => (
             "quorum was lost, recovery not confirmed yet",
             "lost its quorum, and its recovery is not confirmed yet although enough peers are responding again",
@@ -415,7 +419,7 @@ pub fn sums(groups: usize, epoch: &EpochFacts) -> String {
     )
 }
 
-/// Returns how many more groups have problems, besides those that are named.
+/// Returns text such as `1 more has a problem`, for the unhealthy groups that a summary doesn't name.
 pub fn more_unwell(more: u64) -> String {
     if more == 1 {
         "1 more has a problem".to_owned()
@@ -524,7 +528,7 @@ fn numbers(group: &GroupView, impact: Impact) -> (String, Option<String>) {
     (online, Some(left))
 }
 
-/// Returns how many more peers may fail, as a sentence.
+/// Describes how many more peer failures the group can survive.
 pub(crate) fn failures_survived(failures_left: i64) -> String {
     match failures_left {
         ..=0 => "one more failure would take down the JetStream API".to_owned(),

@@ -9,11 +9,11 @@ use crate::decide::impact::AssetImpact;
 
 /// The maximum length of a notification's first line, in characters.
 pub(crate) const HEADLINE_MAX: usize = 120;
-/// Leaves room for the status that chat messages put before the summary.
+/// The maximum length of a summary, which leaves room for the status prefix in chat messages.
 const SUMMARY_MAX: usize = HEADLINE_MAX - "SUSPECTED: ".len();
 /// The length to which names are shortened if the summary is too long, in characters.
 const NAME_SHORT: usize = 24;
-/// The lengths to which names shrink further if a headline also names clusters or other servers.
+/// Shorter name lengths to try if the headline also mentions clusters or other servers.
 const NAME_SHORTER: [usize; 2] = [16, 11];
 /// The most streams that a summary names.
 const STREAMS_NAMED_MAX: usize = 3;
@@ -92,7 +92,8 @@ impl SummaryParts<'_> {
         if !self.places.is_empty() || (self.server.is_some() && peers_mentioned > 1) {
             forms.extend(NAME_SHORTER.map(|name_max| brief(Some(0), name_max)));
         }
-        // After a lost quorum, the servers to bring back matter more than the number of streams.
+        // For a lost quorum, drop the stream count if necessary. The names of the missing servers matter
+        // more.
         if self.server.is_none() && peers_mentioned > 0 {
             forms.push(brief(None, NAME_SHORT));
             forms.extend(NAME_SHORTER.map(|name_max| brief(None, name_max)));
@@ -115,7 +116,7 @@ impl SummaryParts<'_> {
         long.extend(self.server);
         long.extend_from_slice(peers);
         long.retain(|name| length(names.get(name)) > name_max);
-        // The name of a server often contains that of its cluster, so the longest goes first.
+        // Shorten the longest names first, because a server's name often contains its cluster's name.
         long.sort_by_key(|name| Reverse(names.get(name).len()));
         long.into_iter().fold(names.apply(self.headline), |headline, name| {
             let short =
@@ -125,8 +126,8 @@ impl SummaryParts<'_> {
     }
 
     fn head(&self, headline: String, form: Form) -> String {
-        // A system without a name is called by its clusters, and the headline already names those that
-        // matter.
+        // An unnamed system uses its cluster names as the prefix. That prefix is redundant if the headline
+        // already names the affected clusters.
         let is_redundant = self.system.split('+').all(|part| self.places.iter().any(|place| place == part));
         if self.system.is_empty() || (is_redundant && !form.has_peer_count) {
             headline
@@ -208,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn names_only_unavailable_streams() {
+    fn summary_lists_only_unavailable_streams() {
         for (impact, down) in [
             (impact([1, 4], true, &["LOGS", "DEGRADED"]), " Down: LOGS."),
             (impact([0, 0], true, &["DEGRADED"]), ""),
@@ -234,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn lost_quorum_names_servers_with_long_names() {
+    fn long_server_names_are_shortened_in_quorum_alert() {
         let impact = impact([5, 0], true, &["ORDERS"]);
         for (pattern, expected) in [
             (
@@ -264,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn long_cluster_names_keep_server_names() {
+    fn servers_stay_identifiable_despite_long_cluster_names() {
         let [east, west] = ["east", "west"].map(|site| format!("production-messaging-{site}"));
         let [server, host] = [format!("{east}-nats-2"), format!("{west}-nats-1")];
         let (places, impact) =

@@ -44,7 +44,7 @@ pub enum Fit {
 
 /// The headers that subscribers depend on. The others repeat parts of the event.
 const HEADERS_NEEDED: [&str; 3] = ["Nats-Msg-Id", "Content-Type", DETAILS_HEADER];
-/// The longest summary, in characters, if there is no room for the full one.
+/// The length, in characters, to which the summary is truncated if the event is still too large.
 const SUMMARY_SHORT: usize = 80;
 
 /// Shortens an event to the size that the server accepts. `limit` is the server's `max_payload` in bytes,

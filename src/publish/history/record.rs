@@ -59,7 +59,8 @@ pub(crate) struct IncidentRecord {
     /// The largest impact, without stream or consumer names.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) impact: Option<AssetImpact>,
-    /// The last event and the events that describe the incident, as published, by `seq`.
+    /// The published JSON of the last event and of the events that descriptions are taken from, keyed by
+    /// `seq`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) events: BTreeMap<u64, Arc<RawValue>>,
 }
@@ -69,8 +70,8 @@ pub(crate) struct IncidentRecord {
 pub(crate) struct Description {
     /// The `seq` of the source event; 0 if that event doesn't describe the fault, as with a resolution.
     pub(super) described_by: u64,
-    /// The incident's `seq` when this description was chosen from the outage's causes, so that earlier events
-    /// don't replace it.
+    /// The incident's `seq` at the time when this description was chosen for a finished outage. Earlier
+    /// events can't override that choice.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     chosen_at: Option<u64>,
     pub(crate) severity: Severity,
@@ -108,7 +109,7 @@ impl Description {
 /// One outage within an incident. In a crash loop, the alert stays open between outages.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct OutagePeriod {
-    /// How often the incident had been reopened.
+    /// How many times the incident had reopened when this outage began.
     flap: u32,
     /// The `seq` of the outage's first event.
     #[serde(default)]
@@ -117,8 +118,8 @@ pub(crate) struct OutagePeriod {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     returned_seq: Option<u64>,
     pub(crate) since: String,
-    /// When the peer last responded. This becomes the start time if an earlier outage has the same `since`.
-    /// It is set only in a record made from a single event.
+    /// When the peer last responded. All outages in a crash loop share the alert's `since`, so the later
+    /// outages use this as their start time. Set only in a record made from a single event.
     #[serde(skip)]
     silent_since: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -129,8 +130,8 @@ pub(crate) struct OutagePeriod {
     /// This outage's largest impact, without asset names. Absent if it is the incident's only outage.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     impact: Option<AssetImpact>,
-    /// For META_109, the lost data and its sequence numbers. This is their only record once the alert has
-    /// resolved.
+    /// For META_109, the lost data and its sequence numbers. Once the alert has resolved, they are recorded
+    /// nowhere else.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) lost: Vec<String>,
 }
@@ -163,7 +164,7 @@ impl IncidentRecord {
         let answering = event.group.answering.filter(|_| check == code::META_006);
         let last_heard = event.peer.as_ref().and_then(|peer| peer.last_heard.clone());
         let worst = Description {
-            // A resolution or restart describes an incident only if no other event does.
+            // Rank resolutions and restarts lowest, so that any other event's description is preferred.
             described_by: if state == State::Resolved || runs_again { 0 } else { seq },
             chosen_at: None,
             severity,
@@ -270,7 +271,8 @@ impl IncidentRecord {
         newer.duration_ms = duration_ms(&newer.since, newer.ended.as_deref());
         newer.impact = larger(newer.impact, older.impact);
         newer.merged = newer.merged.union(&older.merged).take(LIST_MAX).cloned().collect();
-        // A watcher that missed the resolution may have kept the incident open, so the newer record decides.
+        // Take the end time from the newer record, because a watcher that missed the resolution may have kept
+        // the incident open.
         if let Some(last) = newer.periods.last_mut().filter(|last| last.returned_seq.is_none()) {
             last.ended.clone_from(&newer.ended);
         }
@@ -297,7 +299,8 @@ impl IncidentRecord {
         }
     }
 
-    /// Returns a copy for history replies, without the candidate causes and their events.
+    /// Returns a copy for history replies, without the internal `causes` list and the events kept only for
+    /// it.
     pub(super) fn published(&self) -> Self {
         let mut record = Self { causes: CauseHistory::default(), ..self.clone() };
         record.events.retain(|seq, _| [self.worst.described_by, self.seq].contains(seq));
@@ -324,7 +327,7 @@ impl IncidentRecord {
         self.ended.is_none() && !self.end_unknown
     }
 
-    /// Whether the incident is open, or had an event at this time or later, in nanoseconds since 1970.
+    /// Whether the incident is open, or had an event at or after `wall_ns` (nanoseconds since 1970).
     pub(crate) fn lasted_until(&self, wall_ns: i64) -> bool {
         self.is_open() || parse_wall_ns(&self.updated).is_some_and(|updated| updated >= wall_ns)
     }

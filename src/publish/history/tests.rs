@@ -53,7 +53,7 @@ proptest! {
 }
 
 #[test]
-fn crash_between_stops_is_kept() {
+fn clean_shutdowns_do_not_hide_crash() {
     let causes = [CauseKind::Stopping, CauseKind::Crashed, CauseKind::Stopping];
     let periods = (0..).zip(causes).flat_map(|(flap, cause)| {
         let seq = 2 * u64::from(flap) + 1;
@@ -86,7 +86,7 @@ fn merged_incidents_listed_once() {
 }
 
 #[test]
-fn lost_state_marks_resolution_unknown() {
+fn untracked_incident_is_closed_without_end_time() {
     let mut log = log_of([event("a", 1, Firing), event("b", 1, Firing)]);
     assert!(log.mark_untracked(&["b"].into()) && !log.mark_untracked(&["b"].into()));
     let lost = &log.incidents["a"];
@@ -94,7 +94,7 @@ fn lost_state_marks_resolution_unknown() {
 }
 
 #[test]
-fn limits_drop_warnings_and_old_incidents() {
+fn pruning_drops_warnings_and_old_incidents() {
     let warnings = (0..RECORDS_MAX).map(|number| event(&format!("w{number}"), 3, Suspected));
     let mut log = log_of([event("a", 1, Firing), event("a", 2, Resolved)].into_iter().chain(warnings));
     let request = |since: &str, events, limit| {
@@ -138,7 +138,7 @@ fn crash_loop(seq: u64) -> Outgoing {
 
 proptest! {
     #[test]
-    fn merge_keeps_crash_loop_outages(cut in 0_usize..10, is_swapped: bool) {
+    fn merge_keeps_each_outage_of_crash_loop(cut in 0_usize..10, is_swapped: bool) {
         let seqs = [1, 2, 9, 21, 22, 25, 26, 41, 47, 90];
         let mut copies = [&seqs[..cut], &seqs[..]].map(|seqs| log_of(seqs.iter().copied().map(crash_loop)));
         if is_swapped {

@@ -1,4 +1,4 @@
-//! The stages of events, and an index of the events in each.
+//! The delivery stages of an event, and an index of the outbox by stage.
 
 use std::collections::BTreeSet;
 
@@ -30,19 +30,19 @@ pub enum Stage {
     },
 }
 
-/// The places of the events in each stage, so that no operation has to search all events.
+/// The outbox positions of the events in each stage, so that no operation has to search all events.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Stages {
     pub(super) held: BTreeSet<u64>,
     pub(super) queued: BTreeSet<u64>,
     pub(super) in_flight: BTreeSet<u64>,
     pub(super) repeats: BTreeSet<u64>,
-    /// Parked events and repetitions, by the time when they are due on the monotonic clock.
+    /// The scheduled retries and repeats, as pairs of monotonic due time and outbox position.
     pub(super) timers: BTreeSet<(i64, u64)>,
 }
 
 impl Stages {
-    /// Records that the event at this place has entered this stage.
+    /// Adds the event at the outbox position `place` to the index for `stage`.
     pub(super) fn insert(&mut self, place: u64, stage: Stage) {
         match stage {
             Stage::Held => self.held.insert(place),
@@ -53,7 +53,7 @@ impl Stages {
         };
     }
 
-    /// Records that the event at this place has left this stage.
+    /// Removes the event at the outbox position `place` from the index for `stage`.
     pub(super) fn remove(&mut self, place: u64, stage: Stage) {
         match stage {
             Stage::Held => self.held.remove(&place),

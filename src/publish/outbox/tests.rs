@@ -107,7 +107,7 @@ fn duplicate_event_is_enqueued_once() {
 
 /// A confirmation covers only events that the client accepted before the request, on the same connection.
 #[test]
-fn confirms_only_earlier_accepted_events() {
+fn confirmation_covers_only_events_sent_before_it() {
     let mut outbox = filled(9, &[("a", 1, Firing), ("b", 1, Firing), ("c", 1, Firing)]);
     let batch = outbox.dispatch(9, 1, false);
     accept_all(&mut outbox, &batch[..2], 1, 10);
@@ -191,7 +191,7 @@ fn newer_event_replaces_rejected_event() {
 }
 
 #[test]
-fn retries_keep_order_and_yield_to_new_events() {
+fn retry_blocks_only_events_of_same_incident() {
     let mut outbox = filled(9, &[("a", 1, Suspected), ("a", 2, Firing), ("b", 1, Firing), ("c", 1, Firing)]);
     for event in outbox.dispatch_to_stream(2, 9, 1) {
         outbox.park(event.place, at(500), false);
@@ -208,7 +208,7 @@ fn retries_keep_order_and_yield_to_new_events() {
 }
 
 #[test]
-fn repeats_once_unless_superseded() {
+fn event_is_repeated_once_unless_superseded() {
     let mut outbox = Outbox::new(9);
     for incident in ["a", "b"] {
         outbox.enqueue(outgoing(incident, 1, Firing), Some(at(3_000)));

@@ -27,7 +27,7 @@ fn read(text: &str) -> Restored {
 }
 
 #[test]
-fn serialization_round_trip() {
+fn state_survives_serialization() {
     let restored = read(&serde_json::json!({ "alerts": [alert()] }).to_string());
     assert_eq!((restored.alerts.len(), restored.refused), (1, 0));
     assert_eq!(restored.alerts[0].verdict, Verdict::Unknown, "what the servers say now is not known");

@@ -10,7 +10,7 @@ use crate::decide::check::Severity;
 use crate::publish::event::heartbeat::{BLIND_MAX, Status};
 use crate::publish::event::incidents::SYSTEMS_MAX;
 
-/// Programs rely on the time at which `Pager::default()` first pages.
+/// How long `Pager::default()` waits for the first heartbeat. Existing programs rely on this value.
 const DEFAULT_STARTUP_GRACE: Duration = Duration::from_secs(10);
 /// Heartbeats are overdue after four of their intervals, within these bounds. The lower bound lets a client
 /// fail over from a frozen server: it waits for three pings, and may then try that server again under each of
@@ -88,7 +88,7 @@ type Subject = (String, String, Option<String>);
 struct System {
     /// The key of each open page, and when its alert was last listed.
     pages: BTreeMap<Subject, (String, Duration)>,
-    /// The key of the open page that reports that monitoring has stopped.
+    /// The key of the "nobody is watching" page, if that page is open.
     quiet_key: Option<String>,
     heartbeat_due: Duration,
     last_interval_ms: Option<u64>,
@@ -171,14 +171,14 @@ impl System {
         opened
     }
 
-    /// Resolves pages and returns their keys. A page for a lost quorum or for missing heartbeats covers other
-    /// faults, so it stays open while related alerts may be about to page.
+    /// Resolves pages and returns their keys. A page for a lost quorum or for missing heartbeats also stands
+    /// in for other faults, so it stays open while a related alert could still open its own page.
     fn resolve_pages(&mut self, heartbeat: &Heartbeat, now: Duration) -> Vec<String> {
         let alerts = || heartbeat.active.iter();
         let lists_all = heartbeat.status == Status::Alerting && alerts().len() as u64 == heartbeat.incidents;
         let may_page =
             |it: &ActiveAlert| it.state == State::Suspected || it.details.quorum_incident.is_some();
-        // The first release sends no `calm`.
+        // Check `status` too, because heartbeats from the first release have no `calm` field.
         let is_calm = heartbeat.calm || heartbeat.status == Status::Ok;
         let mut resolved = Vec::new();
         self.pages.retain(|own, (key, listed_at)| {

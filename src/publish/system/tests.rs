@@ -5,7 +5,7 @@ fn now() -> Stamp {
 }
 
 #[test]
-fn system_id_validation() {
+fn only_valid_system_ids_are_accepted() {
     for good in ["prod", "EU-west.1_a", &"x".repeat(SYSTEM_MAX)] {
         assert_eq!(SystemId::parse(good).expect("an id").to_string(), good);
     }

@@ -26,12 +26,13 @@ const BACKOFF: Duration = Duration::from_secs(5);
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Write {
     is_running: bool,
-    /// When the last write failed, unless one has succeeded since.
+    /// When the last write failed. A successful write clears this.
     failed: Option<Stamp>,
 }
 
 impl Write {
-    /// A shutdown ends the backoff, for one last attempt.
+    /// Whether a write may start now. A shutdown skips the backoff after a failure, to allow one last
+    /// attempt.
     fn may_start(self, phase: Phase, now: Stamp) -> bool {
         let precedes_shutdown =
             |at| matches!(phase, Phase::ShuttingDown(until) if until.since(at) > SHUTDOWN_MAX);
@@ -64,7 +65,7 @@ impl Daemon {
         self.lines.push(Line::warn(format!("cannot save or share the {}: {why}", aux_state.name())));
     }
 
-    /// Returns, once, a document that came from its file or from the active watcher.
+    /// Takes and parses an unread auxiliary state that was loaded from disk or received from another watcher.
     pub(super) fn take_aux_state<T: DeserializeOwned>(&mut self, aux_state: AuxState) -> Option<T> {
         let content = self.coordinator.aux_states().take_unread(aux_state)?;
         let read = serde_json::from_str(content.get());

@@ -1,8 +1,7 @@
 //! The role of this watcher among several: whether it is the active one, and what it replicates.
 //!
-//! It drives [`Election`], which decides who is active, and passes the replicated state of the others to the
-//! pipeline and the outbox. **Invariant:** before the active watcher publishes an event, the others have it,
-//! unless the network is too slow for that.
+//! The coordinator drives [`Election`], and passes state from other watchers to the pipeline and the outbox.
+//! **Invariant:** an event is replicated before it is published, unless replication times out.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,11 +20,11 @@ use crate::watcher::election::{
     AuxState, AuxStates, Election, Notice, PeerMessage, Role, StateUpdate, WatcherIdentity,
 };
 
-/// After this many epochs in a row without any reply, a watcher lets another one be active.
+/// After this many consecutive epochs without any reply, the active watcher lets a standby take over.
 const BLIND_EPOCHS: u32 = 2;
 /// After this long without an alert connection, a watcher lets another one take over.
 const ALERTS_DISCONNECTED_MAX: Duration = Duration::from_secs(3);
-/// How long publishing waits at most for a state to reach the others.
+/// The longest time that publishing waits for the state to be replicated.
 const SHARED_WITHIN: Duration = Duration::from_secs(1);
 
 /// The role of one watcher among the others, and its messages to them.
@@ -36,9 +35,9 @@ pub(super) struct Coordinator {
     subjects: String,
     heartbeats: String,
     blind_epochs: u32,
-    /// Whether an epoch has not ended long after its timeout.
+    /// Whether the current epoch is still running long after its timeout.
     stuck: bool,
-    /// Since when there has been no connection for alerts.
+    /// When the alert connection was lost; `None` while it is up.
     alerts_disconnected_since: Option<Stamp>,
     role: Role,
     /// How many message batches are being sent to other watchers.
@@ -250,12 +249,14 @@ impl Coordinator {
         self.blind_epochs = if has_replies { 0 } else { self.blind_epochs.saturating_add(1) };
     }
 
-    /// Records that an epoch has not ended long after its timeout, so that another watcher can take over.
+    /// Records that the current epoch is still running long after its timeout, so that another watcher can
+    /// take over.
     pub(super) fn epoch_is_stuck(&mut self) {
         self.stuck = true;
     }
 
-    /// Records whether the state can be written to disk and no server has rejected the alerts lately.
+    /// Records whether this watcher is fit to be active: it can save its state, and no server has rejected
+    /// its alerts recently.
     pub(super) fn set_fit(&mut self, fit: bool) {
         self.election.set_fit(fit);
     }
@@ -275,7 +276,7 @@ impl Coordinator {
         lines: &mut Vec<Line>,
     ) -> bool {
         if self.alerts_disconnected_since.is_some() {
-            // Heartbeats come over the connection for alerts, too.
+            // Heartbeats are received on the alert connection, so none can arrive while it is down.
             self.expect_no_heartbeats();
         }
         let cannot_publish =
@@ -306,7 +307,7 @@ impl Coordinator {
             outbox.hold();
         }
         if role == Role::Reserve {
-            // A reserve stops polling, so its failed polls would otherwise count against it indefinitely.
+            // Forget the failed polls. A reserve doesn't poll, so no successful poll would ever clear them.
             (self.blind_epochs, self.stuck) = (0, false);
         }
         for state in self.election.take_unmerged() {
@@ -354,8 +355,7 @@ impl Coordinator {
         self.election.aux_states()
     }
 
-    /// Returns, once, what the active watcher remembered of the servers, for use when this one starts
-    /// polling.
+    /// Takes the server history received from the active watcher, for use when this watcher starts polling.
     pub(super) fn take_inherited(&mut self, now: Stamp) -> Option<(SavedHistory, HistoryTimes)> {
         self.election.take_inherited(now)
     }
@@ -370,9 +370,9 @@ impl Coordinator {
         self.election.due_message(now)
     }
 
-    /// Returns the messages that carry the state, if it must be sent now. None is larger than `max_payload`
-    /// bytes. The state has the events before `end`, the next place in the outbox. Call
-    /// [`Self::messages_sent`] once they are sent.
+    /// Returns the messages that replicate the state, if it must be sent now. Each fits in `max_payload`
+    /// bytes. `end` is the outbox's next free position, so the state covers all events before it. Call
+    /// [`Self::messages_sent`] after sending the messages.
     pub(super) fn state_messages(
         &mut self,
         now: Stamp,
@@ -425,8 +425,8 @@ impl Coordinator {
         self.replicating_since.is_some_and(|since| now.since(since) >= SHARED_WITHIN)
     }
 
-    /// Returns the outbox position before which events needn't wait for replication, because it has finished
-    /// or timed out. `end` is the next free position.
+    /// Returns the outbox position up to which replication has finished or timed out. `end` is the outbox's
+    /// next free position.
     pub(super) fn replicated_until(&self, end: u64, now: Stamp) -> u64 {
         let all_replicated = !self.election.has_changed() && self.batches_in_flight == 0;
         if all_replicated || self.is_late(now) { end } else { self.replicated_until }

@@ -23,13 +23,12 @@ const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// How long to wait before publishing again after a permissions violation.
 const DENIED_RETRY_AFTER: Duration = Duration::from_secs(60);
-/// How long a permissions violation makes a watcher unfit to be active. It must expire, because a server can
-/// grant the permission without a reconnect, and only another attempt would show that.
+/// How long a watcher counts as unfit to be active after a permissions violation. The time is limited because
+/// the permission can be granted without a reconnect, which we notice only by publishing again.
 const DENIAL_EXPIRES_AFTER: Duration = Duration::from_secs(600);
-/// How long the clients of a stopping server may need to connect to another one. They try a server at once,
-/// and wait 2 s before they try it again. The alert about the stop goes out just when they lose their
-/// connection, and core NATS keeps no messages for absent subscribers. So events of that time are published
-/// a second time after it.
+/// How long the clients of a stopping server may need to fail over: they try a server at once, and retry
+/// after 2 s. The alert about the stop is published just as they disconnect, and core NATS keeps no messages
+/// for absent subscribers. Events from this period are therefore published again afterwards.
 const CLIENT_RECONNECT_TIME: Duration = Duration::from_secs(3);
 /// The approximate size in bytes of the shortest possible event, with its headers.
 const PAYLOAD_MIN: usize = 1_024;
@@ -37,10 +36,10 @@ const PAYLOAD_MIN: usize = 1_024;
 /// When an event counts as delivered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Mode {
-    /// When a server has received it. The current subscribers get it.
+    /// An event is delivered once a server has received it. Only connected subscribers get it.
     #[default]
     Core,
-    /// When a stream has acknowledged it.
+    /// An event is delivered once a stream has acknowledged it.
     JetStream,
 }
 
@@ -71,7 +70,8 @@ pub struct Dispatcher {
     /// The events that wait for delivery.
     pub outbox: Outbox,
     mode: Mode,
-    /// Whether alerts go over the polling connection, where the replies to epochs confirm them.
+    /// Whether alerts are published on the polling connection. If so, a reply to the next poll confirms their
+    /// delivery.
     shared: bool,
     prefix: String,
     connection: AlertLink,
@@ -84,7 +84,7 @@ pub struct Dispatcher {
     /// The client did not accept events; retry at this time.
     paused: Option<Stamp>,
     stopped: Option<Stamp>,
-    /// The last logged reason why events are not stored, so that each is logged once.
+    /// The last JetStream failure that was logged, kept to avoid logging it repeatedly.
     logged: Option<String>,
     warned_small: bool,
     shortened: u64,
@@ -111,8 +111,8 @@ impl Dispatcher {
         }
     }
 
-    /// Adds a new event. While the clients of a stopping server reconnect, it will be published twice, except
-    /// in JetStream mode, where the stream keeps it for absent subscribers.
+    /// Adds a new event. If a server has just stopped, the event is published twice, because that server's
+    /// clients may be reconnecting. JetStream mode needs no repeat, since the stream keeps the event.
     pub fn enqueue(&mut self, outgoing: Outgoing, now: Stamp) {
         let clients_reconnecting =
             self.stopped.is_some_and(|at| now.since(at) <= CLIENT_RECONNECT_TIME) && self.mode == Mode::Core;
@@ -127,7 +127,7 @@ impl Dispatcher {
         }
     }
 
-    /// Whether no delivery is in progress that may soon be confirmed.
+    /// Whether all confirmation requests and JetStream publishes have finished.
     pub fn is_settled(&self) -> bool {
         match self.mode {
             Mode::JetStream => self.outbox.in_flight() == 0,
@@ -180,9 +180,9 @@ impl Dispatcher {
         }
     }
 
-    /// Records the end of an epoch, whose request was sent after `opened` over this connection. A server
-    /// handles the messages of one connection in order. So if any server has responded to the request, our
-    /// server also has the events published before it.
+    /// Uses a finished poll to confirm the events that were published on the same connection before `opened`.
+    /// A server handles a connection's messages in order, so any reply to the poll proves that our server
+    /// received those events.
     pub fn epoch_ended(&mut self, answered: bool, generation: u64, opened: Stamp) {
         if self.shared && self.mode == Mode::Core && answered {
             self.confirm(generation, opened);
@@ -266,7 +266,8 @@ impl Dispatcher {
             self.busy = false;
             (&mut self.alerts, "Retrying every minute, unless another watcher can send the alerts")
         } else if rest.starts_with("critical.") {
-            // Only the copy is lost: the event itself is published on its own subject.
+            // Only the copy on the `critical` subject is lost. The event is still published on its `alert`
+            // subject.
             if !std::mem::replace(&mut self.warned_critical, true) {
                 let text = format!(
                     "this user has no permission to publish to {subject}, so its \
@@ -328,9 +329,8 @@ impl Dispatcher {
                 effects.push(Effect::Deliver(Order::Confirm { generation }));
             }
             Mode::Core => {
-                // If a connection breaks, the client sends its unsent messages over the next one, ahead of
-                // the events that are published again. With one event of each incident at a time, their order
-                // is kept.
+                // Send only one event per incident at a time, to keep each incident in order. After a
+                // reconnect, the client flushes its buffered messages ahead of the events that we resend.
                 let batch = self.outbox.dispatch(at_once, generation, true);
                 self.busy = self.publish(batch, true, effects);
             }
@@ -365,9 +365,9 @@ impl Dispatcher {
         batch
     }
 
-    /// Whether the server has rejected alerts lately, and has accepted none since. This lasts much longer
-    /// than the pause between two attempts. Otherwise watchers that may not publish would hand over to each
-    /// other all the time.
+    /// Whether the server has recently rejected alerts, and has accepted none since. This stays true for much
+    /// longer than the retry delay, or watchers without publish permission would keep handing over to each
+    /// other.
     pub fn is_refused(&self, now: Stamp) -> bool {
         self.alerts.denied_at.is_some_and(|denied_at| now.since(denied_at) < DENIAL_EXPIRES_AFTER)
     }
@@ -416,7 +416,7 @@ impl Dispatcher {
         }
     }
 
-    /// Returns when the next retry or repeat is due.
+    /// Returns the time of the next retry or repeat, if any.
     pub fn next_due(&self, now: Stamp) -> Option<Stamp> {
         let earlier = |one: Stamp, other: Stamp| if other.has_reached(one) { one } else { other };
         let due = self.outbox.next_due(now).filter(|_| self.connection.up);

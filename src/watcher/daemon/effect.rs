@@ -19,7 +19,8 @@ use crate::publish::outbox::Dispatched;
 use crate::publish::replicated_state::ReplicatedState;
 use crate::watcher::election::{AuxState, PeerMessage};
 
-/// Everything that can change the daemon. New inputs go here, because the public [`Wake`] cannot grow.
+/// Everything that can change the daemon. Add new inputs here, because a new variant of [`Wake`] would break
+/// the public API.
 #[derive(Debug)]
 pub(crate) enum Input {
     Wake(Wake),
@@ -34,13 +35,14 @@ pub(crate) enum Input {
     AuxStateSaved(AuxState, Result<(), String>),
 }
 
-/// Everything that the daemon asks for. New outputs go here, because the public [`Effect`] cannot grow.
+/// Everything that the daemon can request. Add new outputs here, because a new variant of [`Effect`] would
+/// break the public API.
 #[derive(Debug)]
 pub(crate) enum Output {
     Effect(Effect),
-    /// List the assets of a group. There is no other refresh until [`Input::AssetsRefreshed`].
+    /// List a group's streams and consumers. The next refresh waits for [`Input::AssetsRefreshed`].
     RefreshAssets(InventoryRefresh),
-    /// Ask servers for their health. There is no other round until [`Input::HealthChecked`].
+    /// Send health checks to the servers. The next round waits for [`Input::HealthChecked`].
     CheckHealth(HealthRound),
     /// Serve these inventories to CLI commands that request them.
     ServeInventories(Inventories),
@@ -55,9 +57,9 @@ pub enum Wake {
     Time,
     /// The epoch has ended.
     EpochEnded(Box<EpochEnd>),
-    /// A server announced something that the next epoch should see soon: it stops, or a leader was elected.
+    /// A server announced a shutdown or a new leader, so the next epoch should start early.
     Urgent,
-    /// The polling connection has reconnected. Holds its events since the last report.
+    /// The polling connection has reconnected. Carries the connection events since the last report.
     Connected(Vec<LinkNews>),
     /// Messages between watchers have arrived, including our own.
     Peers(Vec<PeerMessage>),

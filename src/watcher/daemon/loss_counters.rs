@@ -18,22 +18,22 @@ const LOGGED_EVERY: Duration = Duration::from_secs(60);
 /// A kind of loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LossKind {
-    /// Messages on the subjects of the watchers that exceeded the limit or were not valid.
+    /// Messages between watchers that were dropped because they were invalid or exceeded a limit.
     PeerMessages,
     /// Messages from other watchers that the election rejected.
     Disbelieved,
     /// Service requests that exceeded the limit, or whose response could not be built or sent.
     Requests,
-    /// Replies and events of servers that exceeded the limit.
+    /// Server replies and events that were dropped because they exceeded a limit.
     Replies,
-    /// Replies and events of servers that could not be read.
+    /// Unparsable replies and events from the servers.
     Unreadable,
     /// Requests to the servers that the connection did not accept.
     Questions,
     /// Replies to follow-up requests that were too large or could not be read.
     FollowUps,
-    /// Client events about a connection that exceeded the limit: permissions violations, slow consumers,
-    /// errors.
+    /// Connection events (permissions violations, slow consumers, errors) that were dropped because there
+    /// were too many.
     ConnectionEvents,
     /// Heartbeats that could not be sent.
     Heartbeats,
@@ -163,7 +163,7 @@ impl LossCounters {
         }
     }
 
-    /// Sets the total since the start, which never decreases.
+    /// Raises the count for `kind` to `total`. A lower total is ignored.
     pub(super) fn raise(&mut self, kind: LossKind, total: u64) {
         let known = self.total(kind);
         self.add(kind, total.saturating_sub(known));
@@ -194,7 +194,7 @@ impl LossCounters {
 }
 
 impl Daemon {
-    /// Adds an epoch's dropped and unreadable replies, and updates the totals that other components count.
+    /// Counts an epoch's dropped and unreadable replies, and copies in the loss totals from other components.
     pub(super) fn count_losses(&mut self, gathered: &EpochData) {
         let counts = gathered.counts;
         let full = u64::from(gathered.ended == Ended::Full);

@@ -9,10 +9,10 @@ use std::time::Duration;
 use super::effect::Line;
 use crate::base::stamp::Stamp;
 
-/// How long publishing waits at most for the new state file.
+/// The longest time that publishing waits for the state file to be written.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// After a failure, the next attempt waits for the end of an epoch, but not longer than this: a reserve runs
-/// no epochs.
+/// The longest wait before a failed write is retried. The retry normally follows the next epoch, but a
+/// reserve watcher runs no epochs.
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
 
 /// The progress of saving the state.
@@ -25,7 +25,7 @@ pub(super) struct Persistence {
     saving: bool,
     /// Whether the last attempt failed or took too long. Until a write succeeds, nothing waits for the file.
     failing: bool,
-    /// Whether an attempt failed and the next one waits.
+    /// Whether we are waiting to retry a failed write.
     backing_off: bool,
     /// When the current write or backoff started. The next call to `advance` sets it.
     since: Option<Stamp>,
@@ -119,13 +119,14 @@ impl Persistence {
         }
     }
 
-    /// Whether publishing need not wait for the file: it is up to date, or cannot be written.
+    /// Whether events can be published without waiting for the state file, because it is up to date, disabled
+    /// or unwritable.
     pub(super) fn is_safe(&self) -> bool {
         !self.present || self.failing || (!self.behind && !self.saving)
     }
 
-    /// Returns the outbox position before which events needn't wait for the state file. `end` is the next
-    /// free position.
+    /// Returns the outbox position up to which events can be published without waiting for the state file.
+    /// `end` is the outbox's next free position.
     pub(super) fn safe_until(&self, end: u64) -> u64 {
         if self.is_safe() { end } else { self.saved_until }
     }
@@ -147,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn failed_write_retried_without_epochs() {
+    fn failed_write_is_retried_even_without_polling() {
         let (mut persistence, mut lines) = (Persistence::new(true), Vec::new());
         persistence.change();
         assert!(persistence.wants_to_save(0));

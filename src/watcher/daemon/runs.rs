@@ -10,8 +10,8 @@ use crate::base::stamp::Stamp;
 use crate::observe::view::SavedRuns;
 use crate::watcher::election::Role;
 
-/// How often the file records that the servers still respond. If the watcher dies together with all servers,
-/// this is the precision of the outage's start time.
+/// How often we save the time at which the servers last responded. If the watcher dies together with all
+/// servers, the outage's start time is known only to this precision.
 const CONFIRMED_EVERY: Duration = Duration::from_secs(5);
 
 /// The restart records that were last saved and shared.

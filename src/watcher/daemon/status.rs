@@ -15,8 +15,8 @@ use crate::present::status::{Limits, PublishingStatus, RecentEvents, StatusConte
 use crate::publish::event::heartbeat::Status;
 use crate::watcher::election::Role;
 
-/// The maximum age of a result that is shown as current. As for heartbeats, the limit is four intervals if
-/// that is longer.
+/// A poll result is shown as current for this long, or for four poll intervals if that is longer. Heartbeats
+/// have the same timeout.
 const FRESH: Duration = Duration::from_secs(10);
 /// The hint to log if servers respond but none is in a meta group.
 const NO_GROUP: &str = "metawatch monitors JetStream clusters, not standalone servers. Connect it to a \
@@ -70,7 +70,8 @@ impl Daemon {
             self.lines
                 .push(Line::warn(format!("nothing to watch: {}", reasons::no_group(view))).hint(NO_GROUP));
         }
-        // Log an unknown status only at debug level. The shell owns the connection, so it logs the reason.
+        // Log an unknown status only at debug level, because the I/O layer, which owns the connection, logs
+        // the reason.
         if status == Status::Unknown {
             self.lines.push(Line::debug(summary));
             return;
@@ -84,9 +85,9 @@ impl Daemon {
         self.lines.push(line);
     }
 
-    /// Returns the status of the system and of this watcher. `None` before the first epoch, and while this
-    /// watcher isn't polling: what it saw earlier must not be shown as the present. `login` holds the
-    /// authentication flags of the `nats` CLI for the suggested commands.
+    /// Returns the status of the system and of this watcher. Returns `None` before the first epoch and while
+    /// this watcher isn't polling, so that stale results are never shown. `login` holds the authentication
+    /// flags to include in suggested `nats` commands.
     pub fn status(&self, login: &str, limits: Limits, now: Stamp) -> Option<SystemStatus> {
         Some(self.status_of(&self.assessment(now)?, login, limits))
     }

@@ -74,8 +74,8 @@ pub(crate) struct AuxStates {
     unread: BTreeMap<AuxState, Arc<RawValue>>,
     unsaved: BTreeMap<AuxState, Arc<RawValue>>,
     unsent: BTreeMap<AuxState, Arc<RawValue>>,
-    /// Whether any of the active watcher's auxiliary states is missing here. `None` until it has sent its
-    /// digests, because our files may be older than our state.
+    /// Whether we are missing any of the active watcher's auxiliary states. Unknown (`None`) until its
+    /// digests arrive, because our auxiliary files may be older than our state file.
     missing: Option<bool>,
     /// Whether a file was missing or damaged at the start, and no other watcher has sent its auxiliary states
     /// since.
@@ -149,8 +149,8 @@ impl AuxStates {
         !self.unsent.is_empty()
     }
 
-    /// Queues all documents for a watcher that is missing one, unless a change is already queued, which is
-    /// probably what it needs.
+    /// Queues all documents for resending, because another watcher is missing one. Does nothing if a changed
+    /// document is already queued, since that is probably the missing one.
     pub(super) fn request_resend(&mut self) {
         if self.unsent.is_empty() {
             self.unsent =
@@ -158,7 +158,8 @@ impl AuxStates {
         }
     }
 
-    /// Returns the digests and, if `with_contents`, the unsent contents, which then count as sent.
+    /// Returns the digests of all documents. If `with_contents` is set, also includes the unsent documents
+    /// and marks them as sent.
     pub(super) fn offers(&mut self, with_contents: bool) -> Offers {
         let offers = self.held.iter().map(|(aux_state, (digest, _))| {
             let content = if with_contents { self.unsent.remove(aux_state) } else { None };

@@ -54,8 +54,8 @@ impl Election {
         }
     }
 
-    /// Announces that a newer state has raised our rank. Other candidates need time to receive that, or two
-    /// would each consider themselves the best.
+    /// Announces that we rank higher now that we have a newer state. Other candidates need time to receive
+    /// the announcement, or two candidates could each believe that they have won.
     pub(super) fn announce_new_rank(&mut self, now: Stamp) {
         self.next_message = Some(now);
         if !self.candidates.is_empty() {
@@ -69,8 +69,8 @@ impl Election {
         self.takeover_due = Some(heard.plus(after));
     }
 
-    /// How long a candidate waits for a better one. A candidate that wasn't a standby may have an outdated
-    /// state, so the others get longer to offer theirs.
+    /// How long this candidate waits for a better candidate to appear. Unless it was a standby, its state may
+    /// be outdated, so it waits longer for other watchers to offer a newer state.
     pub(super) fn settle(&self) -> Duration {
         if self.role_before == Role::Standby { SETTLE } else { SETTLE * 2 }
     }
@@ -117,7 +117,8 @@ impl Election {
         self.role = Role::Joining;
         self.others.clear_standbys();
         self.standbys.clear();
-        // If we still see the servers, we compete again soon, in case the standby has just been lost, too.
+        // If we still see the servers, become a candidate again soon, in case the standby has just failed
+        // too.
         let units = if self.sees_servers { 1 } else { 3 };
         self.takeover_due = Some(now.plus(self.timing.unit * units));
         self.next_message = Some(now);

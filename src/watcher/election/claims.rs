@@ -19,12 +19,13 @@ const CLAIMS_MAX: usize = 8;
 const HEARTBEATS_MISSED: u32 = 3;
 /// The minimum heartbeat timeout, because the epoch before each heartbeat may take 5 s.
 const HEARTBEAT_MIN: Duration = Duration::from_secs(6);
-/// How long heartbeats stay mandatory after the last claim that had none.
+/// After a watcher claims to be active without sending heartbeats, claims need heartbeats for this long.
 const HEARTBEATS_REQUIRED_FOR: Duration = Duration::from_secs(600);
-/// Heartbeats become mandatory after this many consecutive claims have expired without any.
+/// Heartbeats become mandatory once this many claims in a row have expired without a heartbeat from their
+/// sender.
 const STRIKES_MAX: u32 = 3;
-/// Each time this watcher rejects a claim, it doubles its timeout, at most this many times. Otherwise
-/// watchers would keep replacing each other where messages arrive but heartbeats do not.
+/// The heartbeat timeout doubles after each rejected claim, up to this many times. Otherwise, watchers that
+/// receive each other's election messages but not heartbeats would keep replacing each other.
 const DOUBLINGS_MAX: u32 = 5;
 
 /// A claim to be active.
@@ -45,11 +46,13 @@ pub(super) struct Claims {
     heartbeats: Vec<(String, Stamp)>,
     /// Whether heartbeats reach this watcher.
     receives_heartbeats: bool,
-    /// When the watcher that is followed last sent a heartbeat, or when it was first followed.
+    /// The start of the heartbeat timeout: the active watcher's last heartbeat, or when we began to follow
+    /// it.
     backed: Option<Stamp>,
-    /// Until when only claims with heartbeats count.
+    /// Until this time, a claim is trusted only if its sender also sends heartbeats.
     heartbeats_required_until: Option<Stamp>,
-    /// The standbys named by the last active watcher with heartbeats. They are trusted without heartbeats.
+    /// The standbys named by the last active watcher that sent heartbeats. If one of them takes over, its
+    /// claim is trusted before its first heartbeat.
     trusted_standbys: Vec<String>,
     strikes: u32,
     doublings: u32,
@@ -89,7 +92,7 @@ impl Claims {
         self.claims.iter().any(|claim| claim.message.instance == instance)
     }
 
-    /// Whether this watcher claims to be active and has sent a heartbeat.
+    /// Whether the watcher `instance` claims to be active and has sent a heartbeat.
     pub(super) fn has_heartbeat(&self, instance: &str) -> bool {
         self.claims.iter().any(|claim| claim.message.instance == instance && claim.backed.is_some())
     }
@@ -98,7 +101,7 @@ impl Claims {
         self.claims.clear();
     }
 
-    /// Records a heartbeat. Our own heartbeats, too, show that they get through.
+    /// Records a heartbeat. Even our own heartbeat proves that we can receive heartbeats.
     pub(super) fn receive_heartbeat(&mut self, instance: &str, own: bool, now: Stamp) {
         self.receives_heartbeats = true;
         if own {
@@ -140,7 +143,8 @@ impl Claims {
             && self.heartbeats_required_until.is_some_and(|until| !now.has_reached(until))
     }
 
-    /// Returns the timeouts for the slowest of this watcher and those that claim to be active.
+    /// Returns the timeouts for the longest poll interval in use, whether ours or that of a watcher that
+    /// claims to be active.
     pub(super) fn timing(&self, own: Timing) -> Timing {
         self.claims.iter().fold(own, |timing, claim| timing.with(claim.message.interval_ms))
     }
@@ -188,8 +192,8 @@ impl Claims {
     }
 }
 
-/// How long an active watcher may send no heartbeat. The longer of its interval and ours counts, up to four
-/// times ours.
+/// Returns the heartbeat timeout for the sender of `message`. It is based on the sender's poll interval,
+/// clamped to between one and four times our own.
 fn timeout(message: &PeerMessage, interval: Duration, doublings: u32) -> Duration {
     let theirs = Duration::from_millis(message.interval_ms).min(interval * 4);
     (theirs.max(interval) * HEARTBEATS_MISSED).max(HEARTBEAT_MIN) * 2_u32.pow(doublings)

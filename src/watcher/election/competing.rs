@@ -17,8 +17,8 @@ use crate::base::stamp::Stamp;
 /// For how many lease units two watchers must compete before a standby that reaches both takes over. This is
 /// longer than any normal candidacy.
 const CONTESTED_UNITS: u32 = 2;
-/// The minimum time between one watcher's takeovers from competing watchers. If several routes are missing,
-/// no watcher may reach all others, and the takeovers would never stop.
+/// How long a watcher waits before it takes over from two competing watchers again. If several routes are
+/// down, there may be no watcher that reaches all others, and takeovers would otherwise never stop.
 const BRIDGE_COOLDOWN: Duration = Duration::from_secs(600);
 /// The longest time that resolutions wait for another watcher's state, in lease units.
 const BEHIND_UNITS_MAX: u32 = 15;
@@ -61,7 +61,7 @@ impl PeerMessage {
 }
 
 impl Election {
-    /// Returns the last message of the active watcher, if this is a standby and the next one is not overdue.
+    /// Returns the active watcher's last message, if we are a standby and that message is still recent.
     pub(super) fn recent_active_message(&self, now: Stamp) -> Option<&PeerMessage> {
         let claim = self.claims.leader(self.timing, self.interval, now)?;
         let is_fresh = now.since(claim.at) <= self.timing.with(claim.message.interval_ms).listening();

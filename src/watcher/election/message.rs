@@ -45,12 +45,13 @@ pub struct PeerMessage {
     pub interval_ms: u64,
     /// The sender's role.
     pub role: Role,
-    /// Whether the sender sees the servers, has a connection for alerts, may publish them as far as it knows,
-    /// and can save its state. A reserve does not poll the servers, so only the last two count for it.
+    /// Whether the sender is fit to be active: it sees the servers, has an alert connection, has not been
+    /// denied permission to publish, and can save its state. A reserve doesn't poll, so it reports only the
+    /// last two conditions.
     pub sees_servers: bool,
-    /// Whether the sender sees the servers and has an alert connection, but may not publish or can't save its
-    /// state. An active watcher that has lost the servers or its alert connection still hands over to such a
-    /// standby.
+    /// Whether the sender sees the servers and has an alert connection, but has no publish permission or
+    /// can't save its state. Such a standby can still take over from an active watcher that has lost the
+    /// servers or its alert connection.
     #[serde(default)]
     pub unfit: bool,
     /// The sender's own term if it is active, or else the highest term that it has seen.
@@ -70,8 +71,8 @@ pub struct PeerMessage {
     /// Whether the sender is shutting down.
     #[serde(default)]
     pub leaving: bool,
-    /// The instances that an active watcher names as its standbys. A standby repeats them as long as it
-    /// receives that watcher's messages.
+    /// The instance IDs of the standbys that the active watcher has chosen. A standby includes the same list
+    /// in its own messages for as long as it receives the active watcher's.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub standbys: Vec<String>,
     /// How many watchers the sender counts, including itself.

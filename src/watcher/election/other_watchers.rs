@@ -11,10 +11,11 @@ use crate::base::stamp::Stamp;
 
 /// The maximum number of other watchers that are tracked.
 const OTHER_WATCHERS_MAX: usize = 4_096;
-/// A watcher is replaced if it hasn't become a standby this many lease units after it was named.
+/// A watcher that is chosen as a standby must assume that role within this many lease units, or it is
+/// replaced.
 const NAMED_UNITS: u32 = 3;
-/// How long a reserve is still assumed to see no servers after it last reported that. A reserve doesn't poll,
-/// so it would otherwise look healthy, and be named as a standby and replaced over and over.
+/// How long we remember that a watcher saw no servers, once it has become a reserve. A reserve doesn't poll,
+/// so it would otherwise look healthy, and be chosen as a standby and replaced over and over.
 const BLIND_FOR: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug)]
@@ -34,7 +35,7 @@ struct OtherWatcher {
 #[derive(Clone, Debug, Default)]
 pub(super) struct OtherWatchers {
     by_instance: BTreeMap<String, OtherWatcher>,
-    /// The named standbys, and since when they have been named.
+    /// The chosen standbys, each with the time at which it was chosen.
     named: Vec<(String, Stamp)>,
 }
 
@@ -86,16 +87,16 @@ impl OtherWatchers {
     pub(super) fn expire(&mut self, timing: Timing, watchers: u64, now: Stamp) {
         let named = &self.named;
         self.by_instance.retain(|instance, other| {
-            // A joining watcher may become a reserve, which rarely sends messages. A newly named standby gets
-            // time to respond.
+            // Give a joining watcher the same long timeout as a reserve, because it may have become one. Keep
+            // a newly chosen standby, so that it has time to respond.
             let slow = matches!(other.role, Role::Reserve | Role::Joining);
             let called = slow && named.iter().any(|(name, _)| name == instance);
             called || now.since(other.at) <= timing.with(other.interval_ms).expiry(slow, watchers)
         });
     }
 
-    /// Whether any standby reports that it sees the servers. With `or_unfit`, one that cannot save its state
-    /// or may not publish counts, too.
+    /// Whether any standby reports that it sees the servers. If `or_unfit` is set, this includes standbys
+    /// that can't save their state or have no publish permission.
     pub(super) fn has_working_standby(&self, or_unfit: bool) -> bool {
         let works = |other: &OtherWatcher| other.sees_servers || (or_unfit && other.unfit);
         let mut standbys = self.named.iter().filter_map(|(name, _)| self.by_instance.get(name));
@@ -119,7 +120,7 @@ impl OtherWatchers {
         // Assume that a watcher is gone if it doesn't respond to being named as a standby.
         silent.iter().for_each(|name| self.forget(name));
         self.named.retain(|(name, _)| self.by_instance.contains_key(name));
-        // A standby that sees no servers is replaced if another watcher may see them.
+        // Replace a standby that can't reach the servers, if there is another watcher that might reach them.
         let others = || {
             self.by_instance.iter().filter(|(name, other)| {
                 other.sees_servers && !self.named.iter().any(|(named, _)| named == *name)

@@ -28,8 +28,8 @@ impl Election {
         if self.subscribes_to_all() && !self.others.receive(&message, now) {
             self.refused += 1;
         }
-        // A watcher's last state message may arrive after its resignation and renew its claim, so infer the
-        // resignation from its next message too.
+        // A delayed state message can renew the claim of a watcher that has already resigned. So also treat
+        // it as a resignation if a watcher with a claim reports that it is joining and sees no servers.
         let has_resigned =
             message.role == Role::Joining && !message.sees_servers && self.claims.has(&message.instance);
         if message.leaving || message.resigns || has_resigned {
@@ -48,8 +48,8 @@ impl Election {
         let is_newer = |version: &StateVersion| version.term > self.own_term();
         match self.role {
             Role::Active if message.role == Role::Active => {}
-            // Don't request this standby's state. Its alerts belong to a watcher that is still active, and
-            // that may see a fault that we can't.
+            // Don't request this standby's state. Its alerts belong to another active watcher, which may see
+            // a fault that we can't.
             Role::Active if message.confirms_active() && message.version.as_ref().is_some_and(is_newer) => {}
             Role::Active | Role::Candidate => {
                 if message.lacks_state || message.role == Role::Joining {
@@ -138,8 +138,8 @@ impl Election {
         }
     }
 
-    /// Records a candidate so that we wait for it. If it is missing a state that we hold, we announce that
-    /// state soon.
+    /// Records another watcher's candidacy, so that we give it time to take over. If the candidate is missing
+    /// a state that we hold, we announce that state soon.
     fn receive_candidate(&mut self, message: &PeerMessage, now: Stamp) {
         self.claims.withdraw(&message.instance);
         if !self.candidates.contains_key(&message.instance) && self.candidates.len() >= CANDIDATES_MAX {

@@ -18,7 +18,7 @@ use crate::observe::view::{HistoryTimes, SavedHistory};
 use crate::publish::event::Extended;
 use crate::publish::replicated_state::{COUNT_MAX, ReplicatedState, StateVersion};
 
-/// How many states are kept until they are merged.
+/// The maximum number of diverged states that can wait to be merged.
 const UNMERGED_MAX: usize = 4;
 /// How many failed state requests are remembered, so that they aren't repeated at once.
 const FAILED_REQUESTS_MAX: usize = 8;
@@ -31,7 +31,7 @@ struct PendingStateRequest {
     since: Stamp,
 }
 
-/// The state that a watcher holds, and those that are being sent or received.
+/// This watcher's replicated state, and the state transfers in progress.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Replication {
     state: ReplicatedState,
@@ -40,8 +40,8 @@ pub(super) struct Replication {
     history: Option<SavedHistory>,
     /// When a change to `history` was last sent to the other watchers.
     history_sent: Option<Stamp>,
-    /// The active watcher's memory of the servers, and when it arrived. Only for a watcher that does not poll
-    /// the servers.
+    /// The server history received from the active watcher, and when it arrived. Kept only while we don't
+    /// poll the servers ourselves.
     inherited: Option<(SavedHistory, Stamp)>,
     /// When the active watcher last announced the version that is held here.
     confirmed: Option<Stamp>,
@@ -98,11 +98,11 @@ impl Replication {
         self.unmerged.first().unwrap_or(&self.state)
     }
 
-    /// Stores the current state. Returns true if it differs from the last one. If this watcher is active,
-    /// that makes a new version.
+    /// Stores the current state, and returns true if it has changed. On the active watcher, a change creates
+    /// a new version.
     ///
-    /// The memory of the servers is sent with the next version. If nothing else has changed, it makes a new
-    /// version by itself, but not sooner than `cooldown` after the last change that was sent.
+    /// The server history is sent with each new version. A change to the history alone also creates a
+    /// version, but only once `cooldown` has passed since the last history change was sent.
     pub(super) fn keep(
         &mut self,
         mut state: ReplicatedState,
@@ -142,7 +142,7 @@ impl Replication {
         } else if !same {
             return false;
         }
-        // Store the history even if only its ages have changed.
+        // Store the history even if it needn't be replicated, to keep the elapsed times in it current.
         self.history = Some(history);
         !same
     }
@@ -154,7 +154,7 @@ impl Replication {
         }
     }
 
-    /// Returns the active watcher's memory of the servers, for a watcher that starts to poll the servers.
+    /// Takes the server history received from the active watcher, for use when this watcher starts polling.
     pub(super) fn take_inherited(&mut self, now: Stamp) -> Option<(SavedHistory, HistoryTimes)> {
         let (history, received) = self.inherited.take()?;
         let confirmed = self.confirmed.filter(|at| at.has_reached(received)).unwrap_or(received);
@@ -169,8 +169,8 @@ impl Replication {
         (self.changed, self.changed_for_all) = (true, true);
     }
 
-    /// Makes this watcher the active one in this term. The state becomes its own, with a new version. Returns
-    /// the states to merge into it.
+    /// Gives the state a new version, written by this watcher in `term`. Returns the diverged states that
+    /// must now be merged into it.
     pub(super) fn become_active(&mut self, term: u64, instance: &str) -> Vec<ReplicatedState> {
         let own = |version: &StateVersion| version.writer == instance && version.term == term;
         if !self.state.version.as_ref().is_some_and(own) {
@@ -193,9 +193,9 @@ impl Replication {
         }
     }
 
-    /// Handles a chunk of the active watcher's state. Returns what to do with it once it is complete and new,
-    /// and false as the second value if it could not be read. With `inherits`, the sender's memory of the
-    /// servers is kept, too. A watcher that polls the servers itself does not need it.
+    /// Handles a chunk of the active watcher's state. Returns the update to apply, and whether the data was
+    /// valid. The update is `Nothing` until a new state is complete. Set `inherits` to keep the sender's
+    /// server history too, which only a watcher that doesn't poll needs.
     pub(super) fn receive_active(
         &mut self,
         sender: &str,
@@ -230,8 +230,8 @@ impl Replication {
         let known = &self.state;
         self.unmerged.retain(|state| {
             let lost = state.version.as_ref().is_some_and(|version| !known.includes(version));
-            // Keep even an empty state if it has another system ID. Forwarders that saw that ID report
-            // missing heartbeats until a merge makes it an alias.
+            // Keep even an empty state if it has a different system ID. Merging the state turns that ID into
+            // an alias. Until then, forwarders that saw the ID report its heartbeats as missing.
             let has_other_id = state.system.is_some() && state.system != known.system;
             lost && (!state.is_empty() || has_other_id)
         });
@@ -239,8 +239,8 @@ impl Replication {
         self.unmerged.truncate(UNMERGED_MAX);
     }
 
-    /// Handles a chunk of a requested state. Returns what to do with the state once it is complete, and false
-    /// as the second value if it could not be read.
+    /// Handles a chunk of a state that we requested. Returns the update to apply once the state is complete,
+    /// and whether the data was valid.
     pub(super) fn receive_requested(
         &mut self,
         sender: &str,
@@ -280,8 +280,9 @@ impl Replication {
         }
     }
 
-    /// Handles a complete state from another watcher. An active watcher merges it. A candidate continues from
-    /// it if it includes its own state; otherwise it merges it once it is active.
+    /// Handles `other`, a complete state from another watcher. If we are active, we merge it now. As a
+    /// candidate, we adopt `other` if it includes our state, and otherwise keep it to merge once we are
+    /// active.
     fn join(&mut self, other: ReplicatedState, active: bool) -> StateUpdate {
         if active {
             let versions = other.merged_versions.iter().chain(&other.version).cloned();
@@ -297,13 +298,14 @@ impl Replication {
         StateUpdate::Nothing
     }
 
-    /// Whether a watcher with the same state may have auxiliary states that this one has lost.
+    /// Whether to request the auxiliary states from another watcher, because one of our files was lost.
     pub(super) fn wants_aux_states(&self) -> bool {
         self.aux_states.has_lost_file && self.version().is_some()
     }
 
-    /// Requests a state that the sender of this message holds and that is not part of ours, one at a time.
-    /// Our own version is requested only for the auxiliary states that come with it.
+    /// Requests a state from the sender of `message`, if it holds changes that we are missing. Only one
+    /// request is pending at a time. If we have lost an auxiliary file, we also request the version that we
+    /// already hold, because the response includes the auxiliary states.
     pub(super) fn request_missing_state(&mut self, message: &PeerMessage, now: Stamp) {
         if self.pending_request.is_some() {
             return;
@@ -323,7 +325,7 @@ impl Replication {
         }
     }
 
-    /// Handles a request of another watcher for a state, if this watcher holds it.
+    /// Records another watcher's request for a state version, if we hold that version.
     pub(super) fn receive_request(&mut self, request: &StateRequest) {
         if self.version() == Some(&request.version) || self.unmerged() == Some(&request.version) {
             self.wanted = Some(request.version.clone());

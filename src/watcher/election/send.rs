@@ -94,7 +94,8 @@ impl Election {
         let retries = [now.plus(self.timing.unit / 8)];
         let retries = retries.into_iter().filter(|_| self.role == Role::Candidate);
         let times = [self.next_message, self.takeover_due, role].into_iter().flatten();
-        // Skip past deadlines, whose actions are waiting for something other than time.
+        // Ignore deadlines that have already passed. Their actions are waiting for something other than a
+        // timer.
         let next = times.filter(|at| !now.has_reached(*at)).chain(retries).reduce(earlier);
         let due = self.next_message.is_none_or(|at| now.has_reached(at));
         let next = if due { soonest } else { next.unwrap_or(now.plus(self.timing.pace())) };
@@ -155,7 +156,7 @@ impl Election {
 
 /// The largest size of a message in bytes, without the text of its chunk.
 fn overhead(message: &PeerMessage) -> usize {
-    // The shell fills in the server, whose name has at most this length.
+    // The I/O layer adds the server name later, so reserve room for the longest possible name.
     let server = "x".repeat(crate::publish::replicated_state::NAME_MAX);
     let version =
         message.version.clone().unwrap_or(StateVersion { term: 0, revision: 0, writer: server.clone() });

@@ -156,8 +156,8 @@ fn disconnected_standby_does_not_take_over() {
     }
 }
 
-/// Returns a watcher with half the usual interval, and the message of one with twice the usual interval. The
-/// slow watcher sends a message every second, and times out after 4 s.
+/// Returns a fast watcher (half the usual interval), and a message from a slow watcher (twice the usual
+/// interval). The slow watcher sends a message every second, and times out after 4 s.
 fn quick_and_slow(started: i64) -> (Election, PeerMessage) {
     let me = WatcherIdentity::new("b".into(), "b".into(), started);
     let quick = Election::new(me, INTERVAL / 2, ReplicatedState::default(), at(0));
@@ -181,7 +181,7 @@ fn waits_for_slower_active_watcher() {
 }
 
 #[test]
-fn keeps_standby_with_longer_interval() {
+fn standby_with_longer_poll_interval_is_not_replaced() {
     let (mut quick, slow) = quick_and_slow(0);
     assert_eq!(pass(&mut quick, 0, 2_000), Role::Active);
     let standby = PeerMessage { role: Role::Standby, audience: Audience::Electors, ..slow };
@@ -316,8 +316,8 @@ fn local_state_is_kept_until_merged() {
     assert!(restarted.to_be_saved().is_empty());
 }
 
-/// A starting watcher with an old state requests the newest one that it has seen announced and waits for it,
-/// but not forever.
+/// A watcher that starts with an old state requests the newest announced state, and waits a limited time for
+/// it.
 #[test]
 fn candidate_requests_newest_state() {
     for answers in [true, false] {
@@ -426,7 +426,7 @@ fn new_active_watcher_inherits_aux_states() {
 }
 
 #[test]
-fn candidate_announces_raised_rank() {
+fn candidate_announces_new_rank_after_receiving_state() {
     let mut first = election("a", 0);
     let stood = (0..).step_by(50).find(|now| pass(&mut first, *now, *now) == Role::Candidate).unwrap();
     let holder = PeerMessage { role: Role::Joining, ..active_message("c", 1) };
@@ -444,8 +444,8 @@ fn candidate_announces_raised_rank() {
 }
 
 proptest::proptest! {
-    /// Whatever numbers another watcher sends, this one reaches a decision, and its own terms and revisions
-    /// keep counting.
+    /// Whatever numbers another watcher sends, the election still completes, and our term and revision can
+    /// still increase.
     #[test]
     fn received_numbers_do_not_overflow(
         sent: i64, started: i64, term: u64, terms: [u64; 2], revisions: [u64; 2], interval: u64,

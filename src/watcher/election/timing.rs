@@ -20,12 +20,12 @@ use std::time::Duration;
 
 const LEASE_UNIT_MIN: Duration = Duration::from_millis(500);
 const LEASE_UNIT_MAX: Duration = Duration::from_secs(2);
-/// How long a former standby waits as a candidate for a better one. Any other candidate waits twice as long.
+/// How long a candidate waits for a better candidate to appear. The wait is doubled unless it was a standby.
 pub(super) const SETTLE: Duration = Duration::from_millis(150);
-/// A watcher that holds a newer state than a candidate announces it within this time.
+/// The time within which a watcher responds to a candidate whose state is older than its own.
 pub(super) const RESPONSE_WINDOW: Duration = Duration::from_millis(60);
-/// The time that a new candidate's subscription needs to take effect, unless it was a standby. An earlier
-/// response might not reach it.
+/// How long a joining watcher waits before it responds to a candidate. The candidate may only just have
+/// subscribed to the other watchers' subjects, and would miss an earlier response.
 pub(super) const SUBSCRIBED_WITHIN: Duration = Duration::from_millis(30);
 /// A watcher that sees the servers counts as isolated if none of its messages is echoed within this many
 /// lease units.
@@ -41,7 +41,7 @@ pub(super) struct Timing {
 
 #[cfg(feature = "shell")]
 impl super::PeerMessage {
-    /// How long after this message its sender is still assumed to be running.
+    /// How long the sender is assumed to be alive after this message.
     pub(crate) fn counts_for(&self) -> Duration {
         let is_slow = matches!(self.role, super::Role::Reserve | super::Role::Joining);
         Timing::new(Duration::from_millis(self.interval_ms)).expiry(is_slow, self.watchers)
@@ -53,8 +53,8 @@ impl Timing {
         Self { unit: interval.clamp(LEASE_UNIT_MIN, LEASE_UNIT_MAX) }
     }
 
-    /// Returns the timeouts to apply to a watcher with this interval. If it is longer than ours, the other
-    /// watcher sends less often.
+    /// Returns the timeouts to apply to a watcher whose poll interval is `interval_ms`. A watcher with a
+    /// longer interval than ours sends less often, so it gets longer timeouts.
     pub(super) fn with(self, interval_ms: u64) -> Self {
         Self { unit: self.unit.max(Self::new(Duration::from_millis(interval_ms)).unit) }
     }
@@ -64,12 +64,14 @@ impl Timing {
         self.unit / 2
     }
 
-    /// How long a watcher listens before it may become active. An active one sends more often than that.
+    /// How long a watcher listens before it may become active. This is long enough to receive a message from
+    /// any watcher that is already active.
     pub(super) fn listening(self) -> Duration {
         self.unit * 3 / 4
     }
 
-    /// How long a watcher may stay active after sending its latest echoed message.
+    /// How long a watcher may stay active, counted from the send time of the last message that the server
+    /// echoed back.
     pub(super) fn lease(self) -> Duration {
         self.unit * 3 / 2
     }
@@ -85,7 +87,7 @@ impl Timing {
         self.unit * 5 / 4
     }
 
-    /// How much longer the standby at this index waits than the first standby before it takes over.
+    /// The extra takeover delay for the standby at this index, so that the first standby goes first.
     pub(super) fn takeover_delay(self, standby: usize) -> Duration {
         self.unit / 4 * u32::try_from(standby).unwrap_or(u32::MAX)
     }
@@ -108,7 +110,7 @@ impl Timing {
         self.unit * u32::try_from(units).unwrap_or(120)
     }
 
-    /// How long after its last message a watcher is still assumed to be running.
+    /// How long a watcher is assumed to be alive after its last message.
     pub(super) fn expiry(self, reserve: bool, watchers: u64) -> Duration {
         if reserve { self.keepalive_interval(watchers) * 5 / 2 } else { self.silence() }
     }

@@ -1,4 +1,4 @@
-//! Fields that the entries of a heartbeat's list have in JSON, beyond those of [`ActiveIncident`].
+//! The extra JSON fields of each open alert in a heartbeat, which [`ActiveIncident`] doesn't have.
 //!
 //! Other programs build [`ActiveIncident`] with struct literals, so it cannot get a field. The details travel
 //! beside the heartbeat, and move into its list when it is written.

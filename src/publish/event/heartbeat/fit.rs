@@ -28,7 +28,7 @@ impl ListDetails {
         if size > limit { Fit::TooLarge(size) } else { Fit::Shortened }
     }
 
-    /// Removes the least important entry. Returns the name under which `left_out` counts it.
+    /// Removes the least important entry. Returns the key for counting that entry in `left_out`.
     fn drop_entry(&mut self, heartbeat: &mut Heartbeat) -> Option<&'static str> {
         let Heartbeat { active, notes, groups, epoch, .. } = heartbeat;
         let mut lists: [(&str, &mut dyn TruncatableField); 3] =
@@ -65,7 +65,7 @@ mod tests {
 
     /// As the limit shrinks, the groups are dropped first, then the summaries, and only then the incidents.
     #[test]
-    fn truncates_summaries_after_groups() {
+    fn truncation_drops_groups_before_summaries() {
         let entry = |summary: &str, quorum_incident: Option<&str>| EntryDetails {
             summary: Some(summary.repeat(9)),
             quorum_incident: quorum_incident.map(str::to_owned),

@@ -8,8 +8,8 @@ use crate::decide::alert::State;
 use crate::decide::check::Severity;
 use crate::publish::event::EventGroup;
 
-/// After a watcher has seen no meta group for this long, the system counts as unmonitored. Servers that are
-/// merely starting together respond sooner.
+/// A system counts as unmonitored once its watcher has seen no meta group for this long. This leaves enough
+/// time for servers that are all starting at once.
 pub(crate) const BLIND_MAX: Duration = Duration::from_secs(60);
 
 impl EventGroup {
@@ -43,16 +43,17 @@ impl Heartbeat {
         }
     }
 
-    /// Whether no peer responds to the watcher, and no listed critical alert covers that outage. An
-    /// unreachable site (META_101) can stay down for days, so its alert covers only its own group.
+    /// Whether the watcher can't reach any peer, and has raised no critical alert that reports this outage.
+    /// An unreachable site (META_101) can stay down for days, so its alert counts only for its own group.
     pub(crate) fn is_blind(&self) -> bool {
         let critical = || self.active.iter().filter(|it| it.severity == Severity::Critical);
         let every_group_pages = self.groups.iter().all(|group| critical().any(|it| it.group == group.name));
         self.no_peer_responds() && !critical().any(|it| it.check != code::META_101 || every_group_pages)
     }
 
-    /// Whether a group is unreachable and no further verdict on it is expected. Servers with JetStream
-    /// disabled don't count as responding either, but they become suspected, so a verdict is still to come.
+    /// Whether a group is unreachable and none of its peers is suspected of being offline. A group whose
+    /// servers have JetStream disabled looks unreachable too, but its peers are suspected, so their alerts
+    /// may still fire.
     pub(crate) fn is_unreachable_without_suspects(&self, group: &EventGroup) -> bool {
         group.is_unreachable()
             && !self.incidents_in(group).any(|it| it.check == code::META_001 && it.state == State::Suspected)

@@ -9,9 +9,9 @@ use super::Incidents;
 use super::senders::System;
 
 impl Incidents {
-    /// Moves a watcher and its incidents to another system. That happens when it has only now learned its
-    /// system's ID, or when its old system is silent and it now uses another ID. Returns the ID of the old
-    /// system, and its interval, if its silence was reported.
+    /// Moves a watcher and its incidents to `system`, if the watcher had no system ID before or its old
+    /// system has gone silent. If the old system was reported as silent, returns its ID and heartbeat
+    /// interval.
     pub(super) fn reassign_watcher(
         &mut self,
         instance: &str,
@@ -32,8 +32,8 @@ impl Incidents {
         quiet.then_some((from, promised))
     }
 
-    /// Finds the system that watchers without a system ID belong to. Those older versions can't coordinate
-    /// with newer ones, so one watcher of each version is active during a rolling upgrade.
+    /// Matches old watchers, which send no system ID, to the system that reports the same meta groups. Old
+    /// and new versions can't coordinate, so one watcher of each version is active during a rolling upgrade.
     pub(super) fn match_unnamed_system(&mut self) {
         let Some(nameless) = self.systems.get(&None) else { return };
         let same = self.systems.iter().filter(|(_, system)| system.has_same_groups(nameless));
@@ -45,8 +45,8 @@ impl Incidents {
         }
     }
 
-    /// Joins two systems that are the same one before and after an upgrade or downgrade: the watchers without
-    /// a system ID fell silent just when those with one started, or the other way round.
+    /// Merges two tracked systems if an upgrade or downgrade explains them: heartbeats without a system ID
+    /// stopped just as heartbeats with an ID started, or the other way round.
     pub(super) fn follow_upgrades(&mut self, now: Duration) {
         let overdue: Vec<_> = self.systems.iter().filter(|(_, system)| now >= system.quiet_at()).collect();
         let mut same = None;
@@ -62,7 +62,8 @@ impl Incidents {
         }
     }
 
-    /// Joins a silent system with the one that continues it under another ID. Returns the old ID.
+    /// Merges a silent system into its successor, which is the same system under a new ID. Returns the old
+    /// ID.
     pub(super) fn follow_renaming(&mut self, is_silent: impl Fn(&System) -> bool) -> Option<Option<String>> {
         let renamed = |(old, silent): (&Option<String>, &System)| {
             let is_successor = |(new, system): &(&Option<String>, &System)| {

@@ -25,8 +25,8 @@ const QUIET_MAX: Duration = Duration::from_secs(60);
 const GAPS_KEPT: usize = 8;
 /// The upper limit on the interval that a heartbeat can announce.
 const INTERVAL_MAX: Duration = Duration::from_secs(3_600);
-/// How often two watchers' heartbeats must interleave, without a silence in between, before both count as
-/// permanently active. A normal takeover can interleave them once.
+/// Two watchers count as competing once their heartbeats have alternated this many times without a silence.
+/// They can alternate once during a normal takeover.
 const INTERLEAVINGS_MIN: u32 = 3;
 
 /// A system whose heartbeats are received.
@@ -37,7 +37,7 @@ pub(super) struct System {
     pub(super) last: Duration,
     /// Whether the system's heartbeats have been reported as missing.
     pub(super) quiet: bool,
-    /// Whether it was reported that another system uses the same subjects.
+    /// Whether we have already reported that another system uses the same subjects.
     pub(super) reported: bool,
     /// The system ID and the aliases in the last heartbeat.
     pub(super) ids: BTreeSet<String>,
@@ -46,13 +46,13 @@ pub(super) struct System {
     /// For watchers without a system ID: the ID of a system that has shown the same groups.
     pub(super) twin: Option<String>,
     recent_gaps: VecDeque<Duration>,
-    /// The heartbeat interval. It starts as the first one announced, and changes only when two consecutive
-    /// heartbeats agree on another.
+    /// The heartbeat interval, initially as announced in the first heartbeat. It changes only when two
+    /// consecutive heartbeats announce the same new value.
     pub(super) promised: Duration,
     last_announced_interval: Option<Duration>,
     senders: BTreeMap<String, HeartbeatSender>,
-    /// When the first and the latest blind heartbeat arrived, if every heartbeat since `last` was blind (its
-    /// watcher saw no meta group).
+    /// The arrival times of the first and latest heartbeat since `last`, if all of those heartbeats came from
+    /// a watcher that saw no meta group.
     blind: Option<(Duration, Duration)>,
 }
 
@@ -71,10 +71,10 @@ struct HeartbeatSender {
     /// When the watcher's heartbeats started, or resumed after a silence.
     began: Duration,
     last: Duration,
-    /// Changes that the last heartbeat reported but no event did. They apply only if the next heartbeat
-    /// repeats them.
+    /// Incident changes that the last heartbeat showed, but for which no event has arrived. They are applied
+    /// only if the next heartbeat shows them too.
     unconfirmed_changes: BTreeSet<(String, State)>,
-    /// How often each other watcher sent a heartbeat between two of this watcher's.
+    /// For each other watcher, how often its heartbeats arrived between two heartbeats from this sender.
     interleavings: BTreeMap<String, u32>,
     /// The watchers that are active at the same time, without either knowing of the other.
     competitors: BTreeSet<String>,
@@ -133,12 +133,12 @@ impl System {
         gap.saturating_mul(3).clamp(QUIET_MIN, QUIET_MAX).max(timeout_for_interval(self.promised))
     }
 
-    /// When the next heartbeat is overdue.
+    /// Returns the time at which the next heartbeat becomes overdue.
     pub(super) fn quiet_at(&self) -> Duration {
         self.overdue_at(Duration::ZERO)
     }
 
-    /// When the next heartbeat is overdue, allowing `extra_wait` for a takeover.
+    /// Returns the time at which the next heartbeat becomes overdue, allowing `extra_wait` for a takeover.
     pub(super) fn overdue_at(&self, extra_wait: Duration) -> Duration {
         let (first, latest) = self.blind.unwrap_or((self.last, self.last));
         if latest.saturating_sub(first) >= BLIND_MAX {
@@ -156,16 +156,16 @@ impl System {
         }
     }
 
-    /// Whether `other` was only a temporary ID of this system, which now lists that `id` as its own or as an
-    /// alias. A watcher generates such an ID if it starts without saved state during a partition.
+    /// Whether `other` was really this system under the temporary ID `id`, which this system's heartbeats now
+    /// list. A watcher generates a temporary ID if it starts without saved state during a partition.
     pub(super) fn has_absorbed(&self, id: &str, other: &Self) -> bool {
         let has_outlived = self.began < other.began && self.last > other.last;
         !self.quiet && has_outlived && crate::publish::system::looks_generated(id) && self.ids.contains(id)
     }
 
-    /// Whether this is the silent system `other` under a new ID: the two share an ID or alias, and this one
-    /// started when `other` stopped. Their heartbeats may overlap briefly during a takeover, or for a whole
-    /// rolling upgrade if one is the other's `twin`.
+    /// Whether this system is the silent system `other` under a new ID: the two share an ID or alias, and
+    /// this system started when `other` stopped. Their heartbeats may overlap briefly during a takeover, or
+    /// throughout a rolling upgrade from a version without system IDs (see `twin`).
     pub(super) fn continues(&self, other: &Self) -> bool {
         let began_then = self.began.saturating_add(other.timeout()) >= other.last;
         let names = |one: &Self, two: &Self| one.twin.as_ref().is_some_and(|twin| two.ids.contains(twin));
@@ -210,8 +210,8 @@ impl System {
         back
     }
 
-    /// Records that the watcher of this heartbeat is active. Returns, once, the name of another active
-    /// watcher if neither knows of the other.
+    /// Records the heartbeat's sender as active. If a second watcher is active and the two are unaware of
+    /// each other, returns the name of the second watcher, but only the first time.
     pub(super) fn record_sender(&mut self, heartbeat: &Heartbeat, now: Duration) -> Option<String> {
         let (instance, name) = (heartbeat.monitor.instance.as_str(), &heartbeat.monitor.name);
         // Count interleavings only while nothing is critical. During a partition, each side rightly has an
@@ -297,8 +297,9 @@ impl System {
         !self.senders.is_empty()
     }
 
-    /// Whether `instance` may resolve an incident that `other` reported last, at the time `reported`. It may
-    /// only if `other` has been silent since then and the two were never active side by side.
+    /// Whether the watcher `instance` has taken over from `other`, and so may resolve an incident that
+    /// `other` last reported at the time `reported`. This requires that `other` has since timed out, and that
+    /// the two were never active side by side.
     pub(super) fn has_taken_over_from(
         &self,
         instance: &str,
@@ -311,15 +312,16 @@ impl System {
         !competitors && now.saturating_sub(heard) > self.timeout()
     }
 
-    /// Whether `instance` would list an incident that `other` reported last if it were still open. A watcher
-    /// that takes over may have started without the state of `other`. Then it must detect the fault itself,
-    /// so it gets `UNSHOWN_MAX`, which is how long `other` would keep the alert open without evidence.
+    /// Whether the watcher `instance` has had time to learn of an incident that `other` last reported. A
+    /// watcher that takes over without its predecessor's state must detect the fault itself. We allow
+    /// `UNSHOWN_MAX` for that, which is how long `other` would keep the alert open without evidence.
     pub(super) fn would_list(&self, instance: &str, other: &str, now: Duration) -> bool {
         let began = self.senders.get(instance).map_or(now, |sender| sender.began);
         instance == other || now.saturating_sub(began) >= UNSHOWN_MAX
     }
 
-    /// Returns what both this heartbeat and the previous one of the same watcher report.
+    /// Stores the changes that a heartbeat shows, and returns those that the sender's previous heartbeat also
+    /// showed.
     pub(super) fn confirm(
         &mut self,
         instance: &str,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::Incidents;
 use super::senders::{self, FIRST_HEARTBEAT_TIMEOUT, System};
 
-/// A caller that checks a heartbeat deadline this much too late was suspended or busy.
+/// If the caller misses a heartbeat deadline by more than this, we assume that it was suspended or busy.
 const LATE: Duration = Duration::from_millis(100);
 /// How long a suspended caller gets to read the heartbeats that arrived in the meantime.
 const CATCH_UP: Duration = Duration::from_secs(3);
@@ -29,8 +29,8 @@ impl Incidents {
     /// report of missing heartbeats only for a limited time.
     pub(crate) fn blind_heartbeat(&mut self, id: &Option<String>, interval: Duration, now: Duration) {
         if id.is_none() && !self.follows(id) {
-            // Don't track this as a system. The watcher gets an ID once it sees servers, so a system without
-            // an ID would then stay silent forever.
+            // Don't track this watcher as a system without an ID. It will send an ID once it sees servers,
+            // and the entry without an ID would then be reported as silent forever.
             self.unidentified.get_or_insert_with(|| System::new(now, interval)).record_blind_heartbeat(now);
         } else if self.follows(id) || self.has_room() {
             let system = self.systems.entry(id.clone()).or_insert_with(|| System::new(now, interval));
@@ -44,7 +44,7 @@ impl Incidents {
         self.overdue_at().map(|at| at.max(self.caught_up_at))
     }
 
-    /// When the next heartbeat is overdue.
+    /// Returns the time at which the next heartbeat becomes overdue.
     fn overdue_at(&self) -> Option<Duration> {
         if self.systems.is_empty() {
             return (!self.initial_silence_reported).then_some(self.first_heartbeat_deadline());
@@ -61,10 +61,10 @@ impl Incidents {
         overdue_at.max(FIRST_HEARTBEAT_TIMEOUT).max(senders::timeout_for_interval(self.announced_interval))
     }
 
-    /// Returns the systems whose heartbeats are overdue. Each is reported once, until its heartbeats resume.
-    /// A caller that comes later than [`Self::quiet_at`] was suspended, for example on a host that slept, and
-    /// heartbeats may still wait to be received. Then nothing is reported yet, and `quiet_at` is postponed by
-    /// 3 seconds.
+    /// Returns the systems whose heartbeats are overdue. Each silence is reported once. If this is called
+    /// later than [`Self::quiet_at`], the caller was probably suspended, for example on a sleeping host, and
+    /// may have unread heartbeats. In that case nothing is reported yet, and `quiet_at` is postponed by 3
+    /// seconds.
     pub fn quiet(&mut self, now: Duration) -> Vec<Quiet> {
         if let Some(at) = self.overdue_at() {
             // Grant the extra time only once per silence, so that a caller that is always late still gets a

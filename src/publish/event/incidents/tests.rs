@@ -138,7 +138,7 @@ fn missed_event_recovered_from_heartbeats() {
 }
 
 #[test]
-fn missed_escalation_to_critical() {
+fn heartbeats_reveal_missed_escalation() {
     let mut incidents = Incidents::default();
     let warning = AlertEvent { severity: Severity::Warning, ..A.event(1, State::Firing, 1) };
     incidents.event(&warning, at(1));
@@ -151,7 +151,7 @@ fn missed_escalation_to_critical() {
 }
 
 #[test]
-fn truncated_list_does_not_resolve() {
+fn truncated_heartbeat_does_not_resolve_incident() {
     let mut incidents = Incidents::default();
     incidents.event(&A.event(1, State::Firing, 5), at(5));
     for (second, status) in [(6, "unknown"), (7, "unknown"), (8, "alerting"), (9, "alerting")] {
@@ -186,7 +186,7 @@ fn complete_list_resolves_unlisted_incident() {
 /// After a takeover, absence from the list resolves an incident only once the new watcher has had time to
 /// detect the fault itself.
 #[test]
-fn new_watcher_waits_before_resolving() {
+fn new_watcher_waits_before_resolving_incident() {
     let mut incidents = Incidents::default();
     incidents.event(&A.event(1, State::Firing, 1), at(1));
     let over = (3..700)
@@ -229,7 +229,7 @@ fn watchers_without_system_id_kept_separate() {
 }
 
 #[test]
-fn takeover_resolves_despite_clock_skew() {
+fn new_watcher_resolves_incident_despite_clock_skew() {
     for next in [B, Watcher(Some("one"), "b", 3_600)] {
         let mut incidents = Incidents::default();
         receive(&mut incidents, A, "alerting", &[], 1);
@@ -241,7 +241,8 @@ fn takeover_resolves_despite_clock_skew() {
         }
         assert_eq!(receive_twice(&mut incidents, next, "ok", &[], 14), RESOLUTION);
     }
-    // Once the next watcher lists an incident, it is responsible for it.
+    // A watcher that takes over becomes responsible for an incident as soon as its heartbeats list the
+    // incident.
     let mut incidents = Incidents::default();
     incidents.event(&A.event(1, State::Firing, 2), at(2));
     receive(&mut incidents, A, "alerting", &[(1, "firing")], 3);
@@ -250,7 +251,7 @@ fn takeover_resolves_despite_clock_skew() {
 }
 
 #[test]
-fn resolves_after_clock_is_set_back() {
+fn incident_resolves_after_clock_is_set_back() {
     let mut incidents = Incidents::default();
     let ahead = Watcher(Some("one"), "a", 3_600);
     incidents.event(&ahead.event(1, State::Firing, 2), at(2));
@@ -280,7 +281,7 @@ fn competing_watchers_reported_once() {
 }
 
 #[test]
-fn takeover_not_reported_as_competing() {
+fn takeover_is_not_mistaken_for_two_active_watchers() {
     let mut incidents = Incidents::default();
     // The active watcher changes every 15 s. Once, a late heartbeat from the previous one arrives.
     for (second, watcher) in (0..90).map(|second| (second, if second / 15 % 2 == 0 { A } else { B })) {
@@ -294,7 +295,7 @@ fn takeover_not_reported_as_competing() {
 
 /// A watcher that starts sending a system ID keeps its incidents, and is not reported as a second sender.
 #[test]
-fn watcher_learns_system_id() {
+fn watcher_keeps_incidents_after_learning_system_id() {
     let mut incidents = Incidents::default();
     let unnamed = Watcher(None, "a", 0);
     incidents.event(&unnamed.event(1, State::Firing, 1), at(1));
@@ -319,7 +320,7 @@ fn invalid_seq_is_ignored() {
 
 /// Both tables are bounded, and firing incidents are evicted last.
 #[test]
-fn incident_and_system_limits() {
+fn tracked_incidents_and_systems_are_bounded() {
     let mut incidents = Incidents::default();
     for number in 0..2 * KNOWN_MAX as u64 {
         let state = if number == 0 { State::Firing } else { State::Resolved };
@@ -342,7 +343,7 @@ fn incident_and_system_limits() {
 }
 
 #[test]
-fn merging_watcher_resolves_both_incidents() {
+fn watcher_that_merged_two_incidents_resolves_both() {
     let mut incidents = Incidents::default();
     // Two watchers opened separate incidents for one fault, and A later merged them.
     incidents.event(&OTHER.event(1, State::Firing, 1), at(1));

@@ -47,7 +47,7 @@ impl CauseHistory {
         all.extend(other.0);
         all.retain(|span| span.description.described_by >= first_seq);
         all.sort_by_key(|span| span.description.described_by);
-        // A less serious cause never describes the outage, however long it lasted.
+        // Keep only the most serious causes, however long the others lasted.
         let most_serious = all.iter().map(|span| span.description.seriousness()).max();
         all.retain(|span| Some(span.description.seriousness()) == most_serious);
         let mut joined: Vec<CauseSpan> = Vec::new();
@@ -65,7 +65,8 @@ impl CauseHistory {
         }
     }
 
-    /// Returns the longest-lasting cause of an outage that finished at `ended`; `None` unless it had several.
+    /// Returns the longest-lasting cause of an outage that finished at `ended`, or `None` if there were fewer
+    /// than two causes.
     pub(super) fn longest(self, ended: &str) -> Option<Description> {
         let ends = self.0.iter().skip(1).map(|next| next.at.as_str()).chain([ended]);
         let (longest, _) =
@@ -79,7 +80,8 @@ impl CauseSpan {
     fn replaces(&self, earlier: &Self) -> bool {
         let (cause, before) = (self.description.cause.as_deref(), earlier.description.cause.as_deref());
         let is = |cause: Option<&str>, kind: CauseKind| cause == Some(&kind.to_string());
-        // A server whose routes have all closed seems to have crashed, until it responds at its own address.
+        // A server whose routes have all closed looks crashed. If it then responds on a direct connection, it
+        // was only partitioned.
         let was_running = is(before, CauseKind::Crashed) && is(cause, CauseKind::PartlyCutOff);
         let shows_with_time = [CauseKind::Replaced, CauseKind::Renamed, CauseKind::Ghost];
         cause == before

@@ -26,8 +26,7 @@ struct Watcher {
     refreshes: usize,
     /// A server that responds to polls, but not to inventory requests.
     ignores_refresh: Option<u8>,
-    /// The errors that health checks report, as the server, the `STREAM` or `STREAM/consumer`, and the
-    /// reason.
+    /// The errors that health checks report, as `(server, "STREAM" or "STREAM/consumer", reason)`.
     errors: Vec<(u8, &'static str, &'static str)>,
     /// How many health checks have been requested.
     health_checks: usize,
@@ -77,7 +76,7 @@ impl Watcher {
         (watcher, events)
     }
 
-    /// Watches for so many seconds, and returns the events.
+    /// Runs the watcher for `seconds`, and returns its events.
     fn run(&mut self, seconds: usize) -> Vec<Value> {
         let mut events = Vec::new();
         for _ in 0..seconds {
@@ -177,7 +176,7 @@ fn quorum_loss_reports_local_impact() {
 }
 
 #[test]
-fn refresh_keeps_offline_drops_deleted_streams() {
+fn refresh_distinguishes_offline_from_deleted_streams() {
     let (mut watcher, _) = Watcher::after_a_crash();
     watcher.run(40);
     watcher.cluster.assets.retain(|name, _| !name.starts_with("R3"));
@@ -195,7 +194,7 @@ fn impact_without_inventory_is_lower_bound() {
 }
 
 #[test]
-fn unlisted_stream_makes_impact_incomplete() {
+fn stream_created_after_refresh_makes_impact_incomplete() {
     let mut watcher = Watcher::new(world());
     watcher.run(1);
     watcher.cluster.assets.insert("NEW".into(), vec![3]);
@@ -205,7 +204,7 @@ fn unlisted_stream_makes_impact_incomplete() {
 }
 
 #[test]
-fn stale_saved_inventory_is_incomplete() {
+fn stale_inventory_makes_impact_incomplete() {
     for (pause, complete) in [(10, true), (3_600, false)] {
         let mut first = Watcher::new(world());
         first.run(2);
@@ -222,7 +221,7 @@ fn stale_saved_inventory_is_incomplete() {
 }
 
 #[test]
-fn hidden_names_and_disabled_inventory() {
+fn inventory_options_limit_what_events_reveal() {
     let (mut nameless, mut off) = (Watcher::new(world()), Watcher::new(world()));
     nameless.pipeline.keeper().options.names = false;
     off.pipeline.keeper().options.every = None;

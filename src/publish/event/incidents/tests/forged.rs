@@ -69,7 +69,7 @@ fn forged_seq_does_not_hide_next_event() {
 }
 
 #[test]
-fn delayed_heartbeats_do_not_reopen() {
+fn delayed_heartbeats_do_not_reopen_incident() {
     let mut incidents = following();
     incidents.event(&A.event(3, State::Resolved, 60), at(90));
     for second in 6..60 {

@@ -64,7 +64,7 @@ fn timeout_ignores_outages_and_old_gaps() {
 }
 
 #[test]
-fn upgrade_adding_system_id_is_not_silence() {
+fn gaining_system_id_does_not_report_missing_heartbeats() {
     let mut incidents = Incidents::default();
     incidents.event(&OLD.event(1, State::Firing, 1), at(1));
     receive(&mut incidents, OLD, "alerting", &[(1, "firing")], 2);
@@ -85,7 +85,7 @@ fn upgrade_adding_system_id_is_not_silence() {
 
 /// A known watcher's heartbeat ends the reported silence, even under a new system ID.
 #[test]
-fn watcher_returns_with_new_system_id() {
+fn silence_ends_when_watcher_returns_with_new_system_id() {
     let mut incidents = Incidents::default();
     for watcher in [A, B] {
         receive(&mut incidents, watcher, "ok", &[], 1);
@@ -103,7 +103,8 @@ fn also_known_as(alias: &str, heartbeat: Heartbeat) -> Heartbeat {
 
 #[test]
 fn renamed_system_keeps_incidents() {
-    // The new watcher knows the former ID, or the old one knew the next, or both would generate the same.
+    // The three cases: the new watcher has the old ID as an alias, the old watcher has the new ID as an
+    // alias, or both have the same alias.
     for (before, after) in [("none", "one"), ("two", "none"), ("three", "three")] {
         let mut incidents = Incidents::default();
         incidents.event(&A.event(1, State::Firing, 1), at(1));
@@ -137,7 +138,7 @@ fn heartbeat_with_alias_ends_silence() {
 }
 
 #[test]
-fn concurrent_system_is_not_rename() {
+fn concurrent_system_is_not_mistaken_for_renamed_system() {
     let mut incidents = Incidents::default();
     let mut quiet = Vec::new();
     for second in 1..90 {

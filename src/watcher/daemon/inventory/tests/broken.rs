@@ -4,7 +4,7 @@ use super::*;
 
 type Edit = fn(&mut FakeCluster);
 
-/// Restarts s3 of a watched cluster, and returns the watcher with its events of the next minute.
+/// Restarts s3 in a monitored cluster. Returns the watcher, and its events from the following minute.
 fn restarted(before: Edit, meanwhile: Edit) -> (Watcher, Vec<Value>) {
     let mut watcher = Watcher::new(FakeCluster::new(3, &[("R1", &[3]), ("R1/c", &[3]), ("R3", &[1, 2, 3])]));
     before(&mut watcher.cluster);
@@ -58,7 +58,7 @@ fn damaged_replica_after_restart_warns_once() {
 }
 
 #[test]
-fn too_few_servers_not_blamed_on_disk() {
+fn advice_distinguishes_too_few_servers_from_full_disk() {
     let cases: [(Edit, bool); 2] = [
         (|cluster| cluster.change_all("R3", "/config/num_replicas", 5), true),
         (|cluster| cluster.change(3, "R3", "", Value::Null), false),
@@ -137,7 +137,7 @@ fn message_loss_detected_after_takeover() {
 }
 
 #[test]
-fn message_loss_in_new_stream() {
+fn message_loss_in_new_stream_is_detected() {
     let mut watcher = Watcher::new(FakeCluster::new(3, &[("Q", &[3])]));
     watcher.cluster.change(3, "Q", "/created", watcher.cluster.ago(0));
     watcher.cluster.store(3, "Q", [0, 0, 0]);

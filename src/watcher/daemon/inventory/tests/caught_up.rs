@@ -5,7 +5,7 @@ use super::*;
 use crate::publish::event::Outgoing;
 use crate::publish::history::{HistoryQuery, IncidentLog};
 
-/// Returns a watcher whose s3 is back after a stop, with its replica of R3 behind, and the events until then.
+/// Crashes s3, and brings it back with a lagging replica of R3. Returns the watcher and its events so far.
 fn back_but_behind() -> (Watcher, Vec<Value>) {
     let (mut watcher, mut events) = Watcher::after_a_crash();
     watcher.cluster.dead.clear();
@@ -20,7 +20,7 @@ fn back_but_behind() -> (Watcher, Vec<Value>) {
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn catch_up_sends_second_resolution() {
+fn second_resolved_event_is_sent_once_peer_catches_up() {
     // A wait of 150 s exceeds the flap window.
     for wait in [0, 150] {
         let (mut watcher, mut events) = back_but_behind();
@@ -120,7 +120,7 @@ fn loss_found_after_resolution_is_reported() {
 }
 
 #[test]
-fn catch_up_event_has_no_critical_copy() {
+fn catch_up_event_is_not_sent_on_critical_subject() {
     let (mut watcher, mut events) = back_but_behind();
     watcher.cluster.changes.clear();
     events.extend(watcher.run(60));
@@ -144,7 +144,7 @@ fn catch_up_event_waits_for_quorum() {
     watcher.cluster.change(1, "R3", "/state/last_seq", 200);
     let events = watcher.run(5);
     assert!(events.iter().any(|it| it["catch_up"]["state"] == "catching_up"), "{events:#?}");
-    // The partition starts between the inventory that shows the replica in sync and the next epoch.
+    // Start the partition after a refresh has shown the replica in sync, but before the next epoch.
     watcher.cluster.changes.clear();
     let refreshes = watcher.refreshes;
     while watcher.refreshes == refreshes {

@@ -3,7 +3,7 @@
 use super::*;
 use crate::watcher::daemon::listing::ListedSummaries;
 
-/// Runs one epoch. Returns its events, and the list of its heartbeat as subscribers get it.
+/// Runs one epoch. Returns its events and its heartbeat's `active` list, as subscribers receive them.
 fn epoch(watcher: &mut Watcher, summaries: &mut ListedSummaries) -> (Vec<Value>, Vec<Value>) {
     let gathered = watcher.cluster.epoch(|number, now, timeout| watcher.pipeline.plan(number, now, timeout));
     let step = watcher.pipeline.step(&gathered);
@@ -14,7 +14,7 @@ fn epoch(watcher: &mut Watcher, summaries: &mut ListedSummaries) -> (Vec<Value>,
 }
 
 #[test]
-fn heartbeat_lists_critical_summary() {
+fn heartbeat_includes_summary_of_critical_alert() {
     let (mut watcher, mut summaries) = (Watcher::new(world()), ListedSummaries::default());
     watcher.run(3);
     watcher.cluster.dead.insert(3);

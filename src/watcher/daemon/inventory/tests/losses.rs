@@ -67,7 +67,7 @@ fn consumer_ahead_of_stream_warns() {
 /// ahead on only one replica.
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn no_false_consumer_ahead_warning() {
+fn valid_consumer_positions_are_not_reported_as_data_loss() {
     let cases: [Edit; 4] = [
         |cluster| deliver(cluster, "R1", 1000),
         |cluster| {
@@ -88,7 +88,7 @@ fn no_false_consumer_ahead_warning() {
 }
 
 #[test]
-fn publish_during_refresh_is_not_loss() {
+fn publishing_during_refresh_is_not_reported_as_data_loss() {
     let mut watcher = watched();
     let gathered = watcher.cluster.epoch(|number, now, timeout| watcher.pipeline.plan(number, now, timeout));
     let refresh = InventoryRefresh::new(&watcher.pipeline.step(&gathered).view.groups[0], None);
@@ -103,7 +103,7 @@ fn publish_during_refresh_is_not_loss() {
 
 /// A stream that is gone or recreated after all servers have restarted is reported as lost.
 #[test]
-fn stream_missing_after_full_restart() {
+fn stream_missing_after_full_restart_is_reported_lost() {
     let cases: [(Edit, &str); 3] = [
         (|cluster| delete(cluster, "R3"), "APP/R3"),
         (|cluster| delete(cluster, "R1"), "APP/R1"),

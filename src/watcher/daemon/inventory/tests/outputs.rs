@@ -43,8 +43,8 @@ const SCENARIOS: [&str; 19] = [
     "version_mismatch",
 ];
 
-/// Asserts that all outputs of a process have this status, and that those which list problems name these
-/// checks.
+/// Asserts that every output format shows the status `wanted`. Formats that list problems must also name
+/// `checks`.
 fn assert_outputs(process: &Pipeline, result: &EpochResult, wanted: Status, checks: &BTreeSet<String>) {
     let (Settings { rules, monitor, .. }, heard) = (process.settings(), &process.watcher_alerts);
     let (alerts, plain, since) = (process.alert_table(), Style::new(false), result.step.view.epoch.closed);
@@ -89,7 +89,8 @@ fn assert_outputs(process: &Pipeline, result: &EpochResult, wanted: Status, chec
     }
 }
 
-/// Compares a watcher with a command that starts now, without flags. Returns the checks that fire.
+/// Asserts that a watcher and a newly started CLI command with default flags report the same status. Returns
+/// the checks that are firing.
 fn compare(
     watcher: &Pipeline,
     result: &EpochResult,

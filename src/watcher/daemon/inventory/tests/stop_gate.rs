@@ -8,7 +8,8 @@ fn orders() -> FakeCluster {
     FakeCluster::new(3, &[("ORDERS", &[1, 2, 3])])
 }
 
-/// Returns what `ok-to-stop --any` reports if s3 has reached this sequence of 1,000.
+/// Returns the report of `ok-to-stop --any` when s3's replica has reached `sequence` in a stream of 1,000
+/// messages.
 fn report(sequence: u64) -> GateReport {
     report_on(&StopRequest { any: true, ..StopRequest::default() }, sequence)
 }
@@ -43,7 +44,7 @@ fn warns_after_ten_minutes_of_blocked_stops() {
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn allowed_stop_or_pause_resets_timer() {
+fn no_warning_unless_stops_are_blocked_continuously() {
     let mut watcher = Watcher::new(orders());
     let mut events = probe(&mut watcher, 240, 6);
     watcher.pipeline.gate_reports.record(report(1_000), watcher.cluster.now);
@@ -55,7 +56,7 @@ fn allowed_stop_or_pause_resets_timer() {
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn allowed_stop_with_other_flags_is_ignored() {
+fn stop_allowed_by_lenient_flags_does_not_prevent_warning() {
     let mut watcher = Watcher::new(orders());
     let lenient =
         report_on(&StopRequest { any: true, ignore: vec!["APP".to_owned()], ..StopRequest::default() }, 240);
@@ -73,7 +74,7 @@ fn allowed_stop_with_other_flags_is_ignored() {
 /// `--no-asset-names`.
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn warning_expires_without_reports() {
+fn warning_expires_when_ok_to_stop_is_no_longer_run() {
     let mut watcher = Watcher::new(orders());
     watcher.pipeline.keeper().options.names = false;
     let firing = probe(&mut watcher, 240, 11);

@@ -52,7 +52,7 @@ fn write_error_critical_if_stream_unavailable() {
 }
 
 #[test]
-fn leader_write_error_critical_until_replaced() {
+fn write_error_on_leader_is_critical_until_leader_changes() {
     let mut watcher = healthy_watcher();
     watcher.errors = vec![(1, "R3", NO_SPACE)];
     assert!(headlines(&watcher.run(40))[0].contains("critical c: APP/R3 unavailable"));
@@ -69,7 +69,7 @@ fn leader_write_error_critical_until_replaced() {
 }
 
 #[test]
-fn write_error_respects_hidden_names() {
+fn write_error_omits_stream_name_if_names_are_hidden() {
     let mut watcher = healthy_watcher();
     (watcher.errors, watcher.pipeline.keeper().options.names) = (vec![(2, "R3", NO_SPACE)], false);
     let event = watcher.run(40).remove(0);
@@ -109,7 +109,7 @@ fn write_error_stays_open_until_restart() {
 }
 
 #[test]
-fn write_error_while_other_peer_offline() {
+fn write_error_alerts_while_another_peer_is_offline() {
     let mut watcher = healthy_watcher();
     watcher.cluster.dead.insert(3);
     watcher.run(60);
@@ -210,7 +210,7 @@ fn write_error_resolves_while_gap_remains() {
 /// Only the server that had the write error can show that it is fixed. Another offline peer doesn't delay the
 /// resolution.
 #[test]
-fn resolution_needs_affected_server_online() {
+fn write_error_resolves_only_if_its_server_is_online() {
     let resolutions = |events: Vec<Value>| {
         headlines(&events).iter().filter(|it| it.starts_with("META_107 resolved")).count()
     };
