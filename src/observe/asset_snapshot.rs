@@ -69,7 +69,7 @@ pub(crate) struct AssetSnapshot {
 #[derive(Clone, Debug)]
 pub(crate) struct ReportingServer {
     pub(crate) run: Name,
-    /// The server's stream and consumer counts, which every epoch reports too.
+    /// The server's stream and consumer counts. The regular polls report the same two numbers.
     pub(crate) totals: (u64, u64),
     /// Whether the server knows a meta leader. If not, it may not have created all its assigned assets yet.
     pub(crate) has_meta_leader: bool,
@@ -110,8 +110,8 @@ pub(crate) struct Asset {
     /// When a stream was created, and when it was listed, by the clocks of the servers.
     pub(super) created_ns: i64,
     pub(super) listed_ns: i64,
-    /// The consumer backlogs of a replicated interest or work queue stream. `consumer_filters` holds the
-    /// filter subjects of the same consumers, separated by spaces.
+    /// The backlog of each consumer, if this is a replicated stream with interest or work queue retention.
+    /// `consumer_filters` holds each consumer's filter subjects, separated by spaces.
     pub(super) backlogs: Backlogs,
     pub(super) consumer_filters: BTreeMap<Arc<str>, Box<str>>,
     /// The stream's message counts in each sample that was taken after the snapshot.
@@ -136,12 +136,12 @@ pub(super) enum Retention {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct StreamSettings {
     pub(super) replicas: usize,
-    /// Whether a stream uses memory storage. For a consumer: whether its position is in memory and can be
-    /// lost while its stream survives.
+    /// Whether the stream uses memory storage. For a consumer, true if its position is kept in memory and
+    /// could be lost even though the stream survives.
     pub(super) in_memory: bool,
     pub(super) is_mirror: bool,
-    /// Whether the stream has an age, size or count limit. Each server enforces it by its own clock, and
-    /// applies a change to it at its own moment, so the replicas can start at different sequences.
+    /// Whether the stream has an age, size or count limit. Servers enforce limits and apply changed limits at
+    /// different moments, so healthy replicas can have different first sequences.
     pub(super) has_limit: bool,
     /// 0 if the stream has no age limit.
     pub(super) max_age_ns: i64,
@@ -173,8 +173,8 @@ pub(super) struct Replica {
     pub(super) subjects: u64,
     /// The age of the replica's oldest message by its server's clock; 0 if it is empty or gives no timestamp.
     pub(super) oldest_age_ns: i64,
-    /// A count that grows at least as fast as the Raft log: messages stored and removed, or delivered and
-    /// acknowledged.
+    /// An activity counter that grows at least as fast as the Raft log. It counts a stream's stored and
+    /// removed messages, or a consumer's deliveries and acks.
     pub(super) work: u64,
 }
 

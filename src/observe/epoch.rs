@@ -44,7 +44,8 @@ const QUIET_MIN: Duration = Duration::from_millis(300);
 /// Replaces [`QUIET_MIN`] once every peer that a leader lists has responded, because only servers outside
 /// that group can still be missing.
 const QUIET_MIN_LISTED: Duration = Duration::from_millis(100);
-/// After the last reply, an epoch stays open at least this long for servers that are not awaited.
+/// The minimum time that an epoch stays open after the last reply, so that servers which it doesn't otherwise
+/// wait for can still respond.
 const SETTLE_MIN: Duration = Duration::from_millis(3);
 /// Caps the extra wait that follows a slow response, so that one slow server doesn't delay the results for
 /// the others.
@@ -88,7 +89,7 @@ pub enum EpochInput<'a> {
     ConnectedTo(&'a str),
     /// A message on our inbox that belongs to no request.
     Unexpected,
-    /// Further replies to epochs that have ended.
+    /// Additional late replies, which belong to earlier epochs and are only counted.
     Late {
         /// The number of late replies.
         replies: u64,
@@ -141,7 +142,8 @@ impl Epoch {
         Self::open_after(plan, now, LastReplies::default())
     }
 
-    /// Opens an epoch that reuses the replies of earlier epochs. This saves work and changes nothing else.
+    /// Like [`Self::open`], but uses the cached replies of earlier epochs to save parsing. The result is the
+    /// same.
     pub fn open_after(mut plan: Plan, now: Stamp, mut last_replies: LastReplies) -> Self {
         last_replies.begin(plan.number);
         let servers = PolledServers::expected(std::mem::take(&mut plan.expected));
@@ -211,7 +213,7 @@ impl Epoch {
         now.has_reached(at).then_some(ended)
     }
 
-    /// Returns when to call [`Self::ended`] again if nothing arrives before.
+    /// Returns the time at which to call [`Self::ended`] again, unless a message arrives first.
     pub fn wake_at(&self) -> Stamp {
         self.ends().0
     }
@@ -239,7 +241,8 @@ impl Epoch {
         let contradicted = self.contradicted.iter().chain(&self.unreadable);
         let contradicted =
             contradicted.filter_map(|(key, id)| Some((id, servers::of_run(&replies, key, id)?)));
-        // Different runs can conflict only if some server name responded with several server IDs.
+        // Conflicts between server processes are possible only if several server IDs responded under one
+        // name.
         let runs = if several { replies.as_slice() } else { &[] };
         let mut conflicts = conflict::conflicts(runs, contradicted);
         self.counts.conflicting = conflicts.len() as u64;
@@ -268,7 +271,7 @@ impl Epoch {
         (data, self.last_replies)
     }
 
-    /// Returns when the epoch ends if nothing more arrives, and why.
+    /// Returns the time at which the epoch will end if nothing more arrives, and the reason.
     fn ends(&self) -> (Stamp, Ended) {
         let deadline = (self.opened.plus(self.plan.patience), Ended::Deadline);
         if self.servers.heard() == 0 {
@@ -281,8 +284,8 @@ impl Epoch {
         let end = if self.plan.learning {
             let listed_responded = self.servers.all_listed_responded();
             match self.active_servers {
-                // The servers agree that no other server exists. They count only those that share the system
-                // account, so other leaf nodes are not missed.
+                // Every server counted in `active_servers` has responded. That count omits only leaf nodes
+                // with a separate system account, which we don't expect to respond.
                 Some(count)
                     if self.servers.heard() == count
                         && listed_responded
@@ -342,7 +345,7 @@ impl Epoch {
         let known = read.known();
         let DecodedReply { reply, unchanged, new_load, hint, .. } = read;
         self.new_loads |= new_load;
-        // A server that lists the same peers as before, all of them expected, adds no information.
+        // Skip the reply's peer list if it is unchanged and the epoch already expects every peer in it.
         if !(unchanged && self.expects_same_servers && self.last_replies.lists_expected(known)) {
             let lists_expected = self.record_listed_peers(&reply);
             self.last_replies.set_lists_expected(known, lists_expected);

@@ -28,7 +28,7 @@ use crate::observe::view::{ClusterView, PeerView};
 
 /// Systems with more peers get no inventory, because each per-server request is broadcast to all servers.
 pub(crate) const PEERS_MAX: usize = 256;
-/// An asset that is broken for this long is not just being loaded or electing a leader.
+/// How long an asset must stay broken before we rule out that it is merely loading or electing a leader.
 pub(crate) const BROKEN_AFTER: Duration = Duration::from_secs(30);
 /// How long a message loss keeps being reported.
 pub(crate) const LOSS_SHOWN: Duration = Duration::from_secs(600);
@@ -65,8 +65,8 @@ pub(crate) struct Inventory {
     pub(crate) consumers_ahead: Arc<ConsumersAhead>,
     #[serde(default)]
     pub(crate) continuity: ProcessContinuity,
-    /// The age of the youngest stream that has never had a message. Until a refresh sees a message in a
-    /// stream, a loss cannot be detected.
+    /// The age of the newest stream that has never had a message. Message loss cannot be detected in such a
+    /// stream until an inventory refresh has seen a message in it.
     #[serde(skip)]
     pub(crate) youngest_empty: Option<Duration>,
     /// The peers that host a stream with a suspected, but unconfirmed, message loss.
@@ -78,18 +78,19 @@ pub(crate) struct Inventory {
 }
 
 impl Inventory {
-    /// Returns what a peer has listed, unless it has been offline or restarted since.
+    /// Returns the record of the peer's last asset listing; `None` if the peer has been offline or restarted
+    /// since.
     pub(crate) fn measured(&self, peer: &PeerView) -> Option<&ReplicaHost> {
         self.hosts.get(&peer.id).filter(|host| host.run.as_ref() == Some(&peer.server_id))
     }
 
-    /// Whether this run of a peer has listed its assets in the last refresh.
+    /// Whether the peer listed its assets in the last refresh, with the server ID `run`.
     pub(crate) fn has_listed(&self, peer: PeerId, run: &Name) -> bool {
         self.hosts.get(&peer).is_some_and(|it| it.listed_ns == self.taken_ns && it.run.as_ref() == Some(run))
     }
 
-    /// Returns for how long refreshes have shown these assets to be unhealthy; `None` if they are healthy.
-    /// The time since the last refresh is no evidence.
+    /// Returns how long these assets had been unhealthy as of the last refresh; `None` if they are healthy.
+    /// The time since then is excluded, because they may have recovered.
     pub(crate) fn unhealthy_for(&self, placement: &Placement) -> Option<Duration> {
         Some(between(placement.since_ns?, self.taken_ns))
     }
@@ -132,8 +133,8 @@ pub(crate) struct ReplicaHost {
 /// Asset names by parent: streams by account, or consumers by stream.
 type AssetNames = BTreeMap<Arc<str>, Vec<Arc<str>>>;
 
-/// All assets that have the same peers and the same condition. They fail together, so an epoch need not look
-/// at each one.
+/// A set of assets that are on the same peers and in the same condition. They fail together, so each poll
+/// evaluates the set once instead of every asset.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Placement {
     pub(crate) members: BTreeSet<PeerId>,

@@ -29,7 +29,8 @@ use crate::base::name::PeerId;
 
 /// A follower is lagging after this long without contact. Its leader normally hears from it once a second.
 const CONTACT_MAX: Duration = Duration::from_secs(3);
-/// A follower is lagging from this many Raft entries on. In a busy group, it is always a few entries behind.
+/// A follower counts as lagging once it is this many Raft entries behind. A lag of a few entries is normal in
+/// a busy group.
 const LAG_MAX: u64 = 100;
 
 /// Whether a follower keeps up with the Raft log, given the `active` and `lag` that its leader reports.
@@ -110,8 +111,8 @@ pub(crate) struct JudgedAsset<'a> {
     pub(crate) configured: usize,
     /// The size of the asset's Raft group, which can be larger than the number of its replicas.
     pub(crate) voters: usize,
-    /// [`RaftzSupport::Optional`] if `voters` is reliable. Any other value means that `voters` may be too
-    /// low, because there was no `RAFTZ` reply.
+    /// Shows whether `voters` is reliable, in which case the value is [`RaftzSupport::Optional`]. Otherwise
+    /// there was no `RAFTZ` reply, and `voters` may be too low.
     pub(crate) uncounted: RaftzSupport,
     pub(crate) has_leader: bool,
     /// Whether the asset had no leader in either snapshot, although enough replicas run to elect one.
@@ -133,8 +134,8 @@ pub(crate) struct JudgedAsset<'a> {
     pub(crate) listed_ns: i64,
 }
 
-/// Returns the detail that a second snapshot needs to recheck the assets that look unhealthy; `None` if there
-/// are none.
+/// Returns the level of detail for a second snapshot, which rechecks the assets that look unhealthy; `None`
+/// if no asset needs a recheck.
 pub(crate) fn recheck_detail(snapshot: &AssetSnapshot) -> Option<ListDetail> {
     let uncertain = judge(snapshot, snapshot).filter(JudgedAsset::needs_recheck);
     uncertain
@@ -142,8 +143,9 @@ pub(crate) fn recheck_detail(snapshot: &AssetSnapshot) -> Option<ListDetail> {
         .max()
 }
 
-/// Classifies all assets. `earlier` provides the configurations and the voters. `later` must have at least
-/// the detail that [`recheck_detail`] returns, or can be `earlier` again if that is `None`.
+/// Classifies all assets from two snapshots. `earlier` provides the configurations and the voters. `later`
+/// must be at least as detailed as [`recheck_detail`] requires. If no recheck is needed, pass the same
+/// snapshot twice.
 pub(crate) fn judge<'a>(
     earlier: &'a AssetSnapshot,
     later: &'a AssetSnapshot,
@@ -199,7 +201,7 @@ impl ReplicaState {
 }
 
 impl JudgedAsset<'_> {
-    /// Returns the servers whose replica is in a state for which `is` holds.
+    /// Returns the servers whose replica state matches the predicate `is`.
     pub(crate) fn members(&self, is: impl Fn(ReplicaState) -> bool) -> impl Iterator<Item = PeerId> {
         self.replicas.iter().filter(move |(_, replica)| is(replica.state)).map(|(peer, _)| *peer)
     }
@@ -331,8 +333,8 @@ impl<'a> Evidence<'a> {
         is_at_limit && self.key.consumer.is_none() && settings.replicas > 0
     }
 
-    /// Before 2.14, a leader that cannot write rejects every message and goes on leading, so no other is
-    /// elected.
+    /// Whether the leader cannot write but still has a follower. Before 2.14, such a leader rejects every
+    /// message without stepping down, so no new leader is elected.
     fn leads_without_writing(&self, leader: &Replica) -> bool {
         self.fault(leader.server).is_some() && hears_a_follower(leader)
     }
@@ -370,8 +372,8 @@ impl<'a> Evidence<'a> {
     }
 }
 
-/// Returns the highest last sequence of the replicas, or 0 for an empty mirror, in which only the leader
-/// adopts the origin's sequence.
+/// Returns the highest last sequence among the replicas. Returns 0 for an empty mirror, because only its
+/// leader adopts the origin stream's sequence, and the followers would appear to be behind.
 fn highest(asset: &Asset, settings: StreamSettings) -> u64 {
     let is_empty_mirror = settings.is_mirror && asset.replicas.iter().all(|replica| replica.messages == 0);
     let sequences = asset.replicas.iter().map(|replica| replica.sequence);

@@ -41,9 +41,9 @@ use shapes::Object;
 
 /// Larger replies are not decoded. A real one has 1.2 to 1.4 kB and grows by about 80 bytes for each peer.
 pub const REPLY_BYTES_MAX: usize = 4 << 20;
-/// Entries of one list of replicas or routes beyond this number are counted, but not read.
+/// The maximum number of entries read from one list of replicas or routes. Further entries are only counted.
 pub const ROWS_MAX: usize = 20_000;
-/// Larger amounts of bytes, streams or requests are invalid: a server that subtracts too much reports numbers
+/// The largest valid number of bytes, streams or requests. A server whose counter underflows reports values
 /// like 2^64 - 1.
 const AMOUNT_MAX: i64 = 1 << 60;
 /// The longest valid duration of a snapshot: 1 day.
@@ -197,8 +197,7 @@ impl Reading {
 }
 
 impl From<u64> for Reading {
-    /// Stores one more than the number, because 0 stands for an absent one. Valid numbers are far below
-    /// `u64::MAX`.
+    /// Stores `number + 1`, because 0 represents an absent value. Valid numbers are far below `u64::MAX`.
     fn from(number: u64) -> Self {
         Self { number: NonZeroU64::new(number.saturating_add(1)), ..Self::default() }
     }
@@ -251,7 +250,8 @@ impl UsageField {
 }
 
 impl Usage {
-    /// Returns the load with `memory`, `reserved_memory` and `max_memory` in place of those of file storage.
+    /// Returns a copy in which the file storage fields hold `memory`, `reserved_memory` and `max_memory`
+    /// instead.
     pub(crate) fn of_memory(self) -> Self {
         let extra = self.extra();
         let [storage, reserved_storage, max_storage] =
@@ -428,7 +428,7 @@ fn malformed(detail: &str, server: Option<Server>) -> Reject {
     Reject { reason: RejectReason::Malformed, detail: bounded(detail), server: server.map(Box::new) }
 }
 
-/// Makes a text of a server or a parser printable and short enough for a log line.
+/// Makes a server's or parser's message printable, and short enough for a log line.
 fn bounded(text: &str) -> String {
     crate::base::name::printable(text).chars().take(200).collect()
 }

@@ -28,7 +28,7 @@ const QUOTES_MAX: usize = 64;
 pub(crate) enum ReplicaHealthError {
     /// A write failed. The error persists until the server restarts.
     WriteError(Arc<str>),
-    /// Nothing applies the Raft log to the replica.
+    /// The replica has stopped applying its Raft log.
     Stopped,
     /// The replica is not current. Elections, stream creation and heavy load can cause this briefly.
     Unhealthy,
@@ -118,7 +118,7 @@ impl HealthCheck {
         let is_explained = |data: &Status| data.status.as_str() == "ok" || !data.errors.is_empty();
         let data = reply.data.filter(is_explained).ok_or("it returned an error")?;
         let mut check = Self::default();
-        // The requested account or stream is not assigned to this server, or no longer.
+        // A 404 means that the requested account or stream is not currently assigned to this server.
         if data.status_code == 404 {
             return Ok(check);
         }
@@ -144,9 +144,10 @@ impl HealthCheck {
         Ok(check)
     }
 
-    /// Whether a meta group's health checks must be repeated after listing the consumers, because a
-    /// consumer's Raft node is unhealthy or is missing on one of its peers. Removes the consumer nodes from
-    /// the checks, since there can be very many.
+    /// Whether any consumer's Raft node is unhealthy, or is missing on one of its peers. If so, the caller
+    /// must list the consumers and repeat the health checks.
+    ///
+    /// Also removes the consumers' Raft nodes from `checks`, because there can be very many.
     pub(crate) fn need_consumers<'a>(checks: impl Iterator<Item = (PeerId, &'a mut Self)>) -> bool {
         let servers: BTreeMap<_, _> =
             checks.filter_map(|(server, check)| Some((server, check.unlisted_consumers.take()?))).collect();
@@ -156,7 +157,7 @@ impl HealthCheck {
         })
     }
 
-    /// Adds the same server's reply about other replicas.
+    /// Merges in another health check from the same server, which covers different replicas.
     pub(crate) fn merge(&mut self, other: Self) {
         self.health_errors.extend(other.health_errors);
         self.quotes.extend(other.quotes.into_iter().take(QUOTES_MAX.saturating_sub(self.quotes.len())));
@@ -286,7 +287,8 @@ impl FaultReports {
             (Some(ReplicaHealthError::WriteError(error)), _) | (_, Some(Some(Some(error)))) => {
                 Some(ReplicaFault::WriteError(error.clone()))
             }
-            // A missing Raft node needs a `HEALTHZ` error too, because its stream may have just been deleted.
+            // A missing Raft node counts as a fault only if `HEALTHZ` reports an error too, because the
+            // stream may have just been deleted.
             (Some(ReplicaHealthError::Stopped), _) | (Some(ReplicaHealthError::Unhealthy), Some(None)) => {
                 Some(ReplicaFault::Stopped)
             }
@@ -294,7 +296,7 @@ impl FaultReports {
         }
     }
 
-    /// Whether a server's health check has passed its replica.
+    /// Whether the server's health check covered its replica of `key` and found no error.
     fn has_passed(&self, server: PeerId, key: &AssetKey) -> bool {
         // If a stream is unhealthy, the server skips checking its consumers.
         let reports_error =
@@ -409,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn meta_write_error_from_healthz_or_raftz() {
+    fn finds_meta_write_error_in_healthz_or_raftz() {
         let [s1, s2, s3, s4] = ["s1", "s2", "s3", "s4"].map(PeerId::of_server);
         let (mut faults, no_space) = (FaultReports::default(), json!({"Err": 28}));
         let error = "JetStream meta layer write error: write /js/1.blk: file too large";

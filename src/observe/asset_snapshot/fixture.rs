@@ -35,7 +35,7 @@ pub(crate) struct FakeCluster {
     /// The sizes of the Raft groups that have more voters than replicas. `None` makes `RAFTZ` requests fail.
     pub(crate) voters: Option<BTreeMap<String, usize>>,
     pub(crate) rejects_healthz: bool,
-    /// The servers that have been restarted, once for each time.
+    /// The restarted servers, with one entry per restart.
     pub(crate) restarts: Vec<u8>,
 }
 

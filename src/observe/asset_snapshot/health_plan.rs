@@ -21,10 +21,10 @@ const STREAMS_MAX: usize = 256;
 /// Which requests check a server's replicas. The choice depends on the server's version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HealthMethod {
-    /// `HEALTHZ` about each account that has streams.
+    /// Send one `HEALTHZ` request for each account that has streams.
     Accounts,
-    /// `RAFTZ` about each account, and `HEALTHZ` only about a stream that has lost a Raft node. `HEALTHZ`
-    /// about a stream that is deleted at that moment can hang this server for good.
+    /// Send one `RAFTZ` request per account, and `HEALTHZ` only for streams with a missing Raft node. On
+    /// these versions, a `HEALTHZ` request for a stream that is being deleted can deadlock the server.
     RaftGroups,
 }
 
@@ -84,8 +84,10 @@ impl HealthPlan {
     }
 
     /// Adds the `RAFTZ` replies for [`Self::raftz_accounts`] to `check`, and returns a `HEALTHZ` payload for
-    /// each stream with a missing Raft node. If a deletion stopped the node, the stream is already
-    /// unassigned, so the server won't check it.
+    /// each stream with a missing Raft node.
+    ///
+    /// These requests are safe even if the node is missing because its stream is being deleted: the stream is
+    /// already unassigned by then, so the server skips it.
     pub(crate) fn read_raftz(
         &self,
         replies: Vec<RaftReply>,
@@ -126,7 +128,7 @@ mod tests {
     use crate::observe::asset_snapshot::fixture::FakeCluster;
     use crate::observe::view::{self, History};
 
-    /// Returns the plan for s1, which has not created `LOST`.
+    /// Returns the health check plan for s1, which has not created its replica of the stream `LOST`.
     fn plan(version: &'static str) -> Result<HealthPlan, String> {
         let all: &[u8] = &[1, 2, 3];
         let assets = [("FULL", all), ("LOST", all), ("ONE", &[1]), ("VOTING", all), ("WELL", all)];
@@ -140,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn health_method_by_server_version() {
+    fn health_requests_depend_on_server_version() {
         for version in ["2.11.5", "2.11.8", "2.12.12", "2.14.3", "2.15.3"] {
             let plan = plan(version).unwrap();
             assert_eq!(plan.account_requests(), [r#"{"account":"AKEY","details":true}"#], "{version}");
@@ -158,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_consumer_node_triggers_listing() {
+    fn consumers_are_listed_if_their_raft_node_is_unhealthy() {
         let [s1, s2, unasked] = ["s1", "s2", "s3"].map(PeerId::of_server);
         let healthy =
             json!({"C-R3F-a": {"size": 3, "leader": "x", "peers": {s2.as_str(): {}, unasked.as_str(): {}}}});
@@ -184,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn stream_healthz_only_for_missing_node() {
+    fn requests_stream_healthz_only_if_raft_node_is_missing() {
         let nodes = json!({
             "FULL": {"size": 3, "leader": "x", "wal_error": {"Err": 28}},
             "VOTING": {"size": 3},

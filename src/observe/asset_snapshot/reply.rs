@@ -402,8 +402,8 @@ impl AssetSnapshot {
             let position =
                 if delivered.consumer_seq > 0 || begins_at_the_end { delivered.stream_seq } else { 0 };
             asset.delivered = Some(asset.delivered.map_or(position, |other| other.min(position)));
-            // A consumer of a memory stream can be lost on its own only if it has fewer replicas than the
-            // stream.
+            // A consumer of a memory stream can be lost while the stream survives only if the consumer has
+            // fewer replicas.
             let has_fewer = own.replicas.len() < cluster.replicas.len();
             asset.settings.in_memory |=
                 if is_in_memory { has_fewer } else { config.as_ref().is_some_and(|it| it.mem_storage) };

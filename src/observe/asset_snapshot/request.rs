@@ -121,13 +121,15 @@ impl TargetServer {
             .then(|| json!({"account": key.account, "stream": key.stream}).to_string())
     }
 
-    /// Whether this server's `HEALTHZ` passes a leader with a write error, so that only `RAFTZ` reveals it.
+    /// Whether this server's `HEALTHZ` reports a leader as healthy despite a write error. Only `RAFTZ` then
+    /// shows the error.
     pub(crate) fn hides_write_errors(&self) -> bool {
         !version::healthz_names_write_errors(self.version.as_str())
     }
 
     fn addressed(&self, mut request: Value) -> String {
-        // Without `exact_match`, and on servers that do not know it, any part of a name matches.
+        // `server_name` matches substrings if `exact_match` is false or the server doesn't support that
+        // option.
         request["server_name"] = json!(self.name.as_str().split('…').next());
         request["exact_match"] = json!(!self.name.may_be_truncated());
         request["domain"] = json!(if self.domain.may_be_truncated() { "" } else { self.domain.as_str() });

@@ -27,8 +27,8 @@ pub struct Conflict {
 /// How responses contradict each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ConflictKind {
-    /// One server process sent two responses that differ in more than the sequence number, or of which one is
-    /// unreadable. A real server responds to a request only once.
+    /// One server process responded twice, although a real server responds only once. Either the responses
+    /// differ in more than the sequence number, or one is unreadable.
     Answers,
     /// Several servers with the same name and cluster report different JetStream states. (Servers of
     /// different clusters, such as a hub and a leaf, can share a name.)

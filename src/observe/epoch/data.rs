@@ -80,7 +80,7 @@ pub struct EpochData {
     pub asked_statsz: bool,
     /// The `STATSZ` replies, sorted.
     pub statsz: Vec<Statsz>,
-    /// The clusters to which any server reported a gateway connection, whether it was asked or not.
+    /// The clusters to which any server reported a gateway connection, including in unrequested reports.
     pub gateways: BTreeSet<Name>,
     /// The advisories of servers and when they arrived, ordered by time.
     pub advisories: Vec<(Stamp, Advisory)>,
@@ -97,9 +97,9 @@ pub struct EpochData {
     /// Whether a server whose reply is otherwise unchanged reports a different load. Always false if the
     /// previous epoch is not known.
     pub new_loads: bool,
-    /// The first of the unreadable messages.
+    /// The first few unreadable messages, as examples.
     pub rejects: Vec<Reject>,
-    /// The first of the late responses.
+    /// The first few late responses, as examples.
     pub late: Vec<Late>,
     /// How many messages could not be used.
     pub counts: Counts,
@@ -116,14 +116,14 @@ pub struct Respondent {
     pub delay: Option<Duration>,
     /// How many responses the server gave, readable or not.
     pub answers: u32,
-    /// Whether the server sent exactly one response, and the same run sent the same response in the previous
-    /// epoch. The sequence number, the times since the last contacts and the load may differ. Always false if
-    /// the previous epoch is not known.
+    /// Whether the server sent exactly one response, which repeats its response in the previous epoch (same
+    /// server ID). The sequence number, contact times and load are not compared. Always false if the previous
+    /// epoch is not known.
     pub unchanged: bool,
 }
 
 impl EpochData {
-    /// Whether the epoch is evidence that a server which did not respond was absent.
+    /// Whether a missing response in this epoch counts as evidence that the server was unreachable.
     pub fn proves_absence(&self) -> bool {
         let ended_normally = matches!(self.ended, Ended::AllHeard | Ended::Quiet | Ended::Deadline);
         ended_normally && self.counts.dropped == 0

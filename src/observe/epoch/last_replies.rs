@@ -48,7 +48,7 @@ struct CachedReply {
     epoch: u64,
     /// Whether this was the only reply with this server ID suffix in its epoch.
     alone: bool,
-    /// The position of the server in the last epoch.
+    /// The server's index in the previous epoch's server list, as a lookup hint.
     hint: Option<usize>,
     /// Whether the last epoch expected every peer that the reply lists.
     lists_expected: bool,
@@ -62,7 +62,7 @@ pub(super) struct DecodedReply {
     pub(super) unchanged: bool,
     /// Whether the load differs from the one in the previous epoch.
     pub(super) new_load: bool,
-    /// The likely position of the server in the epoch.
+    /// The server's likely index in the epoch's server list.
     pub(super) hint: Option<usize>,
     known: Option<usize>,
 }

@@ -26,8 +26,8 @@ pub struct Plan {
     pub statsz_domains: Vec<Name>,
     /// The timeout of the whole epoch, counted from its opening.
     pub patience: Duration,
-    /// How long to wait after the last reply for servers that are expected but not awaited, or that a first
-    /// epoch cannot rule out.
+    /// The extra wait after the last reply. It gives servers that are not [`Expected::awaited`] a chance to
+    /// respond, and in a first epoch also servers that are still unknown.
     pub settle: Duration,
 }
 
@@ -53,7 +53,7 @@ impl Plan {
 pub struct Expected {
     /// The server's name, if known.
     pub name: Option<Name>,
-    /// Whether the epoch stays open for the server. A server that missed the last epoch or announced its stop
-    /// is expected but not awaited. Otherwise it would make every later epoch last until the timeout.
+    /// Whether the epoch waits for the server's response. False if the server missed the last epoch or
+    /// announced its stop, because a dead server would otherwise make every epoch run until the timeout.
     pub awaited: bool,
 }

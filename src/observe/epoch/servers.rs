@@ -1,5 +1,5 @@
-//! The servers of an open epoch, and what arrived from each. The numbers that the epoch needs after each
-//! reply are updated with every change, so nothing iterates over all servers before the end.
+//! Tracks the servers of an open epoch, and what each has sent. Counters are updated incrementally, so that
+//! handling a reply never requires a pass over all servers.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -56,7 +56,7 @@ pub(super) struct PolledServers {
 }
 
 impl PolledServers {
-    /// Creates the servers that the plan expects.
+    /// Creates the server list, starting with the servers that the plan expects.
     pub(super) fn expected(mut expected: Vec<(ServerKey, Expected)>) -> Self {
         if !expected.is_sorted_by(|(one, _), (other, _)| one < other) {
             expected.sort_by(|(one, _), (other, _)| one.cmp(other));
@@ -102,7 +102,7 @@ impl PolledServers {
         self.heard
     }
 
-    /// Whether the epoch stays open for a server that has sent nothing yet.
+    /// Whether the epoch is still waiting for any server's first response.
     pub(super) fn any_awaited(&self) -> bool {
         self.awaited > 0
     }
@@ -239,7 +239,7 @@ impl PolledServers {
 #[derive(Debug, Default)]
 pub(super) struct PeerCoverage {
     lists: usize,
-    /// Leaders that a peer names and that have not responded.
+    /// The servers that a peer reports as its leader, but that have not responded themselves.
     silent_leaders: BTreeSet<ServerKey>,
     /// Whether a peer named no leader, or a leader has an incomplete list.
     open: bool,

@@ -101,7 +101,7 @@ fn replies_do_not_extend_deadline() {
 }
 
 #[test]
-fn silent_server_gets_only_settle_time() {
+fn waits_only_briefly_for_previously_silent_server() {
     TestEpoch::open(plan(&["s1"], &["s2"])).jsz(5, "s1", &[]).ends(25, Ended::AllHeard);
     TestEpoch::open(plan(&["s1"], &["s2"])).jsz(5, "s1", &[]).jsz(9, "s2", &[]).ends(9, Ended::AllHeard);
     // The settle time grows with the slowest response, but never beyond the timeout.
@@ -124,7 +124,7 @@ fn first_epoch_awaits_known_servers() {
     // every listed peer has responded.
     let dead = TestEpoch::open(plan(&[], &[])).statsz(1, "s1", 9).jsz(2, "s1", &["s2"]).jsz(3, "s2", &[]);
     dead.ends(103, Ended::Quiet);
-    // Without the permission to ask for `STATSZ`, only the quiet time ends it.
+    // Without the permission to request `STATSZ`, the epoch ends only once no reply has arrived for a while.
     TestEpoch::open(plan(&[], &[])).jsz(2, "s1", &[]).ends(302, Ended::Quiet);
     TestEpoch::open(plan(&[], &[])).statsz(1, "s1", -5).jsz(2, "s1", &[]).ends(22, Ended::AllHeard);
 }
@@ -290,7 +290,7 @@ fn result_ignores_arrival_order() {
 }
 
 #[test]
-fn shutdown_flood_keeps_known_servers() {
+fn shutdown_events_of_known_servers_survive_event_flood() {
     let mut flood = vec![("s3".to_owned(), "Ns3".to_owned(), 3)];
     for number in 0..5_000 {
         flood.push((format!("stranger-{number}"), "N".to_owned(), 1));

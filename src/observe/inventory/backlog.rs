@@ -8,7 +8,7 @@ use crate::base::name::PeerId;
 use crate::observe::asset_snapshot::AssetKey;
 use crate::observe::replication::{JudgedAsset, ReplicaState};
 
-/// What one server still has to catch up.
+/// The streams and messages on which one server is still behind.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct CatchUpBacklog {
     pub(crate) streams: u64,
@@ -24,8 +24,8 @@ pub(crate) struct CatchUpBacklog {
 }
 
 impl CatchUpBacklog {
-    /// Adds the replicas of a stream that are behind to the backlogs of their servers. Without a leader
-    /// nothing catches up.
+    /// Adds each of the stream's replicas that is behind to its server's backlog. A stream that is stuck
+    /// without a leader is skipped, because its replicas cannot catch up.
     pub(super) fn add(backlogs: &mut BTreeMap<PeerId, Self>, stream: &JudgedAsset<'_>, now_ns: i64) {
         let is_behind =
             |state, missing| state == ReplicaState::Behind || (state == ReplicaState::Full && missing > 0);

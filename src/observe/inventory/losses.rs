@@ -105,8 +105,9 @@ impl StreamSequences {
             self.set(stream.key, ObservedSequence(now.0.max(earlier), now.1, false));
             return None;
         }
-        // Require all replicas, because an offline replica may still have the messages. A replicated stream
-        // must also be low twice, because replaying the Raft log can restore them.
+        // Confirm a loss only if all replicas are working, because an offline replica may still have the
+        // messages. For a replicated stream, two refreshes must also show the lower sequence, because
+        // replaying the Raft log can restore messages.
         let is_settled = is_settled(stream);
         let is_lost = is_settled && (was_lower || stream.replicas.len() == 1);
         self.set(stream.key, if is_lost { now } else { ObservedSequence(earlier, seen_ms, is_settled) });
@@ -119,8 +120,7 @@ impl StreamSequences {
             .is_some_and(|ObservedSequence(_, seen_ms, _)| stream.created_ns / 1_000_000 > seen_ms)
     }
 
-    /// Whether this stream is below its remembered sequence, and it is not decided yet whether that is a
-    /// loss.
+    /// Whether the stream has an unconfirmed loss: its last sequence is lower than the one recorded here.
     pub(super) fn are_ahead_of(&self, stream: &JudgedAsset<'_>) -> bool {
         self.get(stream.key).is_some_and(|observed| observed.0 > stream.sequence)
     }
@@ -137,8 +137,9 @@ fn is_settled(stream: &JudgedAsset<'_>) -> bool {
     stream.has_leader && stream.members(|state| !ReplicaState::votes(state)).next().is_none()
 }
 
-/// Returns the sequence that a quorum of the replicas has reached. The highest one proves nothing: a server
-/// that was away while a stream was deleted and created again lists its copy of the old stream for a moment.
+/// Returns the last sequence that a quorum of replicas has reached. The highest sequence would be unreliable:
+/// if a stream was recreated while a server was down, that server briefly reports the old stream when it
+/// returns.
 fn held_by_a_quorum(stream: &JudgedAsset<'_>) -> u64 {
     let mut sequences: Vec<u64> = stream.replicas.values().map(|replica| replica.sequence).collect();
     sequences.sort_unstable();

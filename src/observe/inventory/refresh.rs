@@ -68,14 +68,16 @@ impl InventoryRefresh {
         }
     }
 
-    /// Begins a snapshot, to which the replies of the targets are to be added.
+    /// Creates a snapshot that contains only the servers without streams. The caller adds the other servers'
+    /// replies.
     pub(crate) fn begin(&self, now: Stamp) -> AssetSnapshot {
         let servers = self.empty.iter().map(|(target, reporter)| (target.peer, reporter.clone()));
         AssetSnapshot { servers: servers.collect(), ..AssetSnapshot::new(now) }
     }
 
-    /// Returns how long a replica gets to reach the others' sequence before it counts as catching up. The
-    /// time is short if a server has just returned, because the `resolved` event does not wait.
+    /// Returns how long a replica may take to reach the other replicas' sequence before it counts as behind.
+    /// The time is short if a server has just returned, so that the result is ready for the server's
+    /// `resolved` event.
     pub(crate) fn allowance(&self) -> Duration {
         let has_returned = |target: &TargetServer| {
             self.before.hosts.contains_key(&target.peer) && !self.has_stayed(target.peer, &target.run)
@@ -108,8 +110,9 @@ impl InventoryRefresh {
             kept.extend(builder.add_unlisted_stream(&key, placement).then_some(key));
         }
         builder.record_restart_losses();
-        // Keep an unlisted consumer if its unlisted stream is kept, or if its stream exists but none of the
-        // consumer's servers responds with a meta leader. Otherwise it was deleted.
+        // A consumer that no server lists counts as deleted, with two exceptions. Its stream may be unlisted
+        // too but still in the inventory. Or its stream is listed, but each of the consumer's servers is
+        // silent or has no meta leader.
         for (key, placement) in consumers {
             let would_list = |peer| snapshot.servers.get(peer).is_some_and(|server| server.has_meta_leader);
             let is_hidden =
@@ -132,8 +135,8 @@ impl InventoryRefresh {
         self.before.hosts.get(&peer).is_some_and(|host| host.run.as_ref() == Some(run))
     }
 
-    /// Returns the known assets that are missing from the snapshot, except those that a continuously running
-    /// server has dropped, which were deleted.
+    /// Returns the previously known assets that are missing from the snapshot. An asset that disappeared from
+    /// a continuously running server was deleted, and is left out.
     fn unlisted<'a>(
         &'a self,
         snapshot: &'a AssetSnapshot,
@@ -154,8 +157,8 @@ struct InventoryBuilder<'a> {
     refresh: &'a InventoryRefresh,
     snapshot: &'a AssetSnapshot,
     now_ns: i64,
-    /// Since when each unhealthy asset has been so, and whether it is broken. A server that returns resets
-    /// this, unless the asset has a lasting gap.
+    /// For each unhealthy asset, the time at which it became unhealthy, and whether it is broken. The time is
+    /// reset when one of its servers returns, unless the asset has a persistent gap.
     unhealthy: BTreeMap<AssetKey, (i64, bool)>,
     /// The earlier condition of each asset that had a replica which could not write, or a persistent gap.
     failed: BTreeMap<AssetKey, &'a AssetCondition>,
@@ -233,16 +236,16 @@ impl<'a> InventoryBuilder<'a> {
     fn condition(&self, asset: &JudgedAsset<'_>) -> AssetCondition {
         let mut condition = AssetCondition::of(asset);
         let Some(earlier) = self.failed.get(asset.key) else { return condition };
-        // A gap stops being provable when a consumer's leader moves to the incomplete replica, so it counts
-        // for as long as that replica has fewer messages. A restart of its server may have been a rebuild,
-        // and calls for new proof.
+        // Keep reporting a known gap for as long as the replica has fewer messages. The gap cannot always be
+        // proven again, because a consumer's leader may move to the incomplete replica. After a server
+        // restart, require new proof, because the replica may have been rebuilt.
         let with_gaps = earlier.flaws.iter().filter(|(_, state)| **state == ReplicaState::Holes);
         for (peer, state) in with_gaps.filter(|(peer, _)| asset.may_be_short(**peer)) {
             let has_stayed =
                 self.snapshot.servers.get(peer).is_some_and(|it| self.refresh.has_stayed(*peer, &it.run));
             if has_stayed && asset.replicas.contains_key(peer) {
                 let flaw = condition.flaws.entry(*peer).or_insert(*state);
-                // Otherwise a moment of lag would erase the record of the gap.
+                // The gap overrides transient states, so that a moment of lag doesn't erase it.
                 *flaw = if flaw.is_broken() { *flaw } else { *state };
             }
         }

@@ -26,7 +26,8 @@ pub(crate) struct Failures {
     /// The error of the latest attempt.
     pub(crate) reason: String,
     latest: Stamp,
-    /// The group that the alert is about. One connection serves all groups, so one alert is enough for it.
+    /// The meta group under which the alert is raised. All groups share one connection, so a connection
+    /// failure alerts in only one of them.
     group: Name,
 }
 

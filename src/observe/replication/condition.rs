@@ -21,7 +21,8 @@ pub(crate) struct AssetCondition {
     pub(crate) errors: BTreeMap<PeerId, Arc<str>>,
     /// How many of the configured replicas are assigned to no server.
     pub(crate) unassigned: usize,
-    /// How many voters the asset's Raft group has that hold no replica, and never vote.
+    /// The number of voters in the asset's Raft group that hold no replica. They count towards its size but
+    /// never vote.
     pub(crate) stale_voters: usize,
     /// Whether the asset has no working leader although enough replicas run to elect one.
     pub(crate) leaderless: bool,
@@ -35,7 +36,8 @@ pub(crate) struct AssetCondition {
 pub enum Availability {
     /// The asset has no quorum or no leader.
     Unavailable,
-    /// The asset works, but a replica is broken, or the next failure would leave it without a quorum in sync.
+    /// The asset works, but either a replica is broken, or one more failure would leave too few in-sync
+    /// replicas for a quorum.
     #[serde(other)]
     Degraded,
 }

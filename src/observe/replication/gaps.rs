@@ -21,10 +21,12 @@ use crate::observe::asset_snapshot::{
 
 /// The most samples that are taken.
 const SAMPLES_MAX: usize = 12;
-/// To rule out a gap, the samples without it must outnumber those with it by this margin. In a busy queue,
-/// about 3 in 100 samples hide a small gap, and `--wait` would retry until one call missed it.
+/// A gap is ruled out once the samples that show no gap lead by this margin. One sample is not enough: in a
+/// busy queue, about 3 in 100 samples hide a small gap, and `ok-to-stop --wait` would retry until it drew one
+/// of those.
 const NO_GAP_MARGIN: usize = 3;
-/// How many samples must show a gap. About 1 in 10 shows a difference in a healthy, busy queue.
+/// How many samples must show a gap to confirm it. Even in a healthy, busy queue, about 1 sample in 10 shows
+/// a difference.
 const GAP_SAMPLES_MIN: usize = 5;
 /// The interval between a server's removals of messages with an expired TTL, which run at most four times a
 /// second.
@@ -50,7 +52,7 @@ pub(crate) fn sample_wanted(earlier: &AssetSnapshot, later: &AssetSnapshot) -> O
 /// How the replicas of one stream differ.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Comparison {
-    /// How many fewer messages the first replica of each pair persistently has than the second.
+    /// For each pair of replicas (A, B), the number of messages by which A persistently falls short of B.
     shortfalls: BTreeMap<(PeerId, PeerId), Shortfall>,
     /// The detail that the next sample needs; `None` if the result is final.
     next_sample: Option<ListDetail>,
@@ -113,7 +115,8 @@ impl Comparison {
         self.shortfalls.get(&(peer, other)).map(|it| it.messages)
     }
 
-    /// Whether the replica on this server persistently has fewer messages than another, needed or not.
+    /// Whether the replica on `peer` persistently has fewer messages than another replica, even if the
+    /// difference is not a gap.
     pub(crate) fn is_short(&self, peer: PeerId) -> bool {
         self.shortfalls.keys().any(|(own, _)| *own == peer)
     }
@@ -132,8 +135,9 @@ struct Votes {
     equal: usize,
     /// The size of the shortfall in each sample in which the replica had fewer messages.
     fewer: Vec<u64>,
-    /// How many samples in `fewer` show less than the stream needs. `enough` counts those that show enough,
-    /// and samples without the necessary consumer data count in neither.
+    /// Of the samples in `fewer`, the number in which the replica has fewer messages than a complete replica
+    /// must have. `enough` counts those in which it has enough. Samples without the necessary consumer data
+    /// count in neither.
     below_need: usize,
     enough: usize,
     is_gap: bool,
@@ -205,7 +209,8 @@ impl<'a> Pair<'a> {
         Some((*sample.replicas.get(&self.peer)?, *sample.replicas.get(&self.other)?))
     }
 
-    /// Whether the counts rule out a gap, however far apart the replies were.
+    /// Whether the counts rule out a gap, regardless of how much time passed between the two servers'
+    /// replies.
     fn is_clearly_complete(&self) -> bool {
         let all = || self.listed.into_iter().chain(self.samples.iter().filter_map(|it| self.counts(it)));
         let other_front = all().map(|(_, other)| other.front()).max().unwrap_or(0);
@@ -215,8 +220,8 @@ impl<'a> Pair<'a> {
         let holds_the_rest = |(own, _): &(ReplicaCounts, ReplicaCounts)| {
             !own.has_interior_deletes() && (self.front_is_expiring() || other_front >= own.front())
         };
-        // Equal counts prove nothing in a queue, where acknowledgements that only the other replica has
-        // applied can offset a gap.
+        // In a queue, equal counts don't rule out a gap: the other replica may just have applied more acks,
+        // which lowers its count too.
         let agree = self.before.settings.retention == Retention::Limits
             && all().any(|(own, other)| (own.last, own.messages) == (other.last, other.messages));
         agree
@@ -226,7 +231,7 @@ impl<'a> Pair<'a> {
             || twice(|(own, other)| own.removed() == other.removed())
     }
 
-    /// Returns the votes, and whether they settle the comparison.
+    /// Tallies the samples for and against a gap. Also returns whether the tally is conclusive.
     fn votes(&self) -> (Votes, bool) {
         let mut votes = Votes::default();
         // The stream is idle, so further samples would show the same counts.
@@ -246,7 +251,8 @@ impl<'a> Pair<'a> {
         (votes, false)
     }
 
-    /// Adds the vote of the first of two successive samples.
+    /// Adds the first of two successive samples to the tally. The second shows which messages were about to
+    /// be removed.
     fn vote(&self, votes: &mut Votes, samples: [&StreamSample; 2]) {
         let [Some((own, other)), Some((_, next))] = samples.map(|sample| self.counts(sample)) else { return };
         let in_front = own.front().saturating_sub(other.front());
@@ -265,8 +271,9 @@ impl<'a> Pair<'a> {
                 None => {}
             }
         } else {
-            // A message that only one replica has received yet changes either its message count or its
-            // removed count, so a match in either is enough.
+            // One replica may receive a new message before the other. That raises its message count or, if
+            // the message replaces an old one, its removed count. So the replicas count as equal if either
+            // number matches.
             let differences =
                 [own.messages.abs_diff(other.messages), own.removed().abs_diff(other.removed())];
             votes.equal += usize::from(differences.iter().any(|difference| *difference <= passing));
@@ -280,8 +287,8 @@ impl<'a> Pair<'a> {
         settings.has_ttls && !(self.apart > TTL_STEP && then.front() == now.front())
     }
 
-    /// Returns how many sequences at the front the other replica is about to remove. A difference of that
-    /// size is normal while a limit is being enforced, and isn't worth a note.
+    /// Returns how many of its oldest sequences the other replica is about to remove. A difference of that
+    /// size is normal while a limit is being enforced, and isn't reported.
     fn about_to_be_removed(&self) -> u64 {
         let [(_, then), (_, now)] = self.listed;
         if self.front_is_expiring() {
@@ -297,12 +304,14 @@ impl<'a> Pair<'a> {
     /// one.
     fn limits_explain_front(&self, other: ReplicaCounts) -> bool {
         let settings = self.before.settings;
-        // Everything before the replica's own oldest message is older still. The other replica's oldest
-        // message would prove nothing, because a whole backlog of recent messages can follow it.
+        // If this replica's oldest message is close to `max_age`, the earlier messages that it is missing may
+        // simply have expired. The age of the other replica's oldest message would not show that, because
+        // many recent messages can follow it.
         let is_expiring =
             settings.max_age_ns > 0 && self.oldest_age_ns >= settings.max_age_ns - EXPIRY_MARGIN_NS;
-        // A raised limit is not accepted as an explanation for a queue, because every gap in a queue reaches
-        // the front just as a consumer needs those messages.
+        // A recently raised limit can also explain a later first sequence, but not in a queue. There, that
+        // excuse would hide every gap just when a consumer needs the missing messages, because they are then
+        // the oldest.
         let may_have_raised_limit =
             settings.retention == Retention::Limits && settings.has_limit && other.front() > 1;
         settings.has_ttls || is_expiring || may_have_raised_limit
@@ -319,11 +328,12 @@ impl<'a> Pair<'a> {
     }
 }
 
-/// Returns the minimum count that the replica `own` should have, given a count from other servers. `same` and
-/// `next` each hold that count and the last sequence, in the replica's own sample and in the next.
+/// Returns the minimum count that the replica `own` should have, based on a reference count from other
+/// servers. `same` and `next` hold that count and the last sequence, from `own`'s sample and from the
+/// following sample.
 ///
-/// Messages that the replica has yet to receive are not expected. Nor are messages that are gone by the next
-/// sample, because in a draining queue the server that responds last always has the fewest.
+/// The result excludes messages that the replica has not received yet. It also excludes messages that are
+/// gone by the next sample, because in a draining queue the server that responds last always has the fewest.
 fn expected_count(own: ReplicaCounts, [same, next]: [(u64, u64); 2]) -> u64 {
     let received = |(count, last): (u64, u64)| count.saturating_sub(last.saturating_sub(own.last));
     // If the replica is ahead of the others, only their next sample covers all the messages that it has.

@@ -41,7 +41,7 @@ const DAY_NS: u64 = 86_400_000_000_000;
 
 /// A replica has a gap only if another replica still has the missing messages.
 #[test]
-fn gap_detection_from_replica_counts() {
+fn gap_requires_another_replica_to_have_the_messages() {
     let queue: Edit = |cluster| {
         cluster.change_all("S", "/config/retention", "workqueue");
         cluster.change(1, "S", "/consumer_detail/0/num_pending", 1000);
@@ -129,7 +129,7 @@ fn empty_mirror_followers_are_in_sync() {
 }
 
 #[test]
-fn lag_from_recent_writes_is_in_sync() {
+fn follower_lagging_only_by_recent_writes_is_in_sync() {
     let setup = |cluster: &mut FakeCluster| {
         cluster.change(1, "S", "/cluster/replicas/1/lag", 236);
         cluster.change(1, "S", "/consumer_detail/0/cluster/replicas/1/lag", 236);
@@ -145,7 +145,7 @@ fn lag_from_recent_writes_is_in_sync() {
 }
 
 #[test]
-fn availability_of_broken_streams() {
+fn broken_streams_are_degraded_or_unavailable() {
     use Availability::{Degraded, Unavailable};
     fn stale_voter(cluster: &mut FakeCluster) {
         cluster.voters = Some([("S".to_owned(), 4)].into());

@@ -27,7 +27,8 @@ const JOINED_MAX: usize = 16;
 #[derive(Clone, Debug, Default)]
 pub(super) struct GroupChanges {
     leader: Option<(PeerId, Name)>,
-    /// The last leader, if it announced its stop. It may respond again before another one is seen to lead.
+    /// The previous leader, if it announced its stop. This is remembered because it may restart and respond
+    /// again before we see a new leader.
     stopped: Option<PeerId>,
     leaders: VecDeque<LeaderChange>,
     /// The peers named in recent leader-elected advisories, oldest first.
@@ -37,7 +38,7 @@ pub(super) struct GroupChanges {
     shrunk: Option<Shrunk>,
     /// The peers that joined the group while we watched, and when.
     joined: VecDeque<(Stamp, PeerId)>,
-    /// Since when more requests than allowed have waited at the leader.
+    /// How long the leader's pending API requests have been above the threshold.
     pending: Option<Streak>,
 }
 
@@ -110,7 +111,8 @@ impl GroupChanges {
     fn track_reported_elections(&mut self, view: &GroupView, epoch: &EpochData) {
         let now = epoch.closed;
         let is_recent = |at: Stamp| now.since(at) <= REPORTED_ELECTION_MAX_AGE;
-        // An old report must not hide a new one from the same server.
+        // Drop expired advisories first, so that a new advisory from the same server isn't taken for a
+        // duplicate.
         self.reported.retain(|(at, _)| is_recent(*at));
         for (at, advisory) in &epoch.advisories {
             let of_the_group = advisory.kind == AdvisoryKind::Elected
@@ -161,9 +163,9 @@ impl GroupChanges {
         }
     }
 
-    /// Returns a short-lived leader between `from` and `to` that only the advisories show. The last advisory
-    /// must name `to`. If `from` and `to` are the same peer, the replies must also have shown an interruption
-    /// of its leadership.
+    /// Returns a peer that, according to the advisories, briefly led between the leaders `from` and `to`. The
+    /// last advisory must name `to`. If `from` and `to` are the same peer, a recent poll must also have shown
+    /// a break in its leadership.
     fn reported_between(&mut self, from: PeerId, to: PeerId, same: bool, now: Stamp) -> Option<PeerId> {
         if self.reported.back().is_none_or(|(_, last)| *last != to) {
             return None;

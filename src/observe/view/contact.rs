@@ -23,10 +23,10 @@ pub(super) struct LeaderTerm {
     pub(super) began: Option<TermStart>,
 }
 
-/// When a leader took over, as far as we saw it.
+/// The interval within which a leader's term began, according to our polls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct TermStart {
-    /// The last moment that showed another leader or none.
+    /// The last time at which we saw a different leader, or no leader.
     pub(super) after: Stamp,
     /// The end of the first epoch that showed this leader.
     pub(super) seen: Stamp,
@@ -54,12 +54,13 @@ pub(super) fn contact_in_term(row: &Row, led_for: Option<TermLength>) -> Option<
     row.last_contact().filter(|ago| led_for.is_none_or(|led| *ago <= led.at_most))
 }
 
-/// A silent peer counts as alive only if the leader heard from it more than this long after the start of the
-/// first epoch that it missed. The margin covers a peer that died during that epoch.
+/// The margin for deciding that a silent peer is still alive. The leader's last contact must be more than
+/// this long after the start of the peer's first missed poll, because the peer may have died during that
+/// poll.
 pub(super) const HEARD_LATER_MIN: Duration = Duration::from_secs(1);
 
-/// Whether the leader has heard from the peer since the peer stopped responding to us. If both lost the peer
-/// at the same moment, the leader's last contact is older than the silence.
+/// Whether the leader has heard from the peer since the peer stopped responding to us. This is false after a
+/// crash, which ends both kinds of contact at once.
 pub(super) fn leader_still_hears(row: &Row, silence: Option<Streak>, epoch: &EpochData) -> bool {
     let Some(silence) = silence else { return false };
     row.last_contact().is_some_and(|ago| ago + HEARD_LATER_MIN < epoch.opened.since(silence.since))

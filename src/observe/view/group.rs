@@ -48,7 +48,7 @@ pub(super) fn merge_all(
     let reply_index = ReplyIndex::new(epoch);
     let mut views = Vec::with_capacity(replies_by_group.len());
     let mut superseded = BTreeSet::new();
-    // Groups with a peer that responds come first: they may have taken over peers of the others.
+    // Merge the responding groups first, because peers of the silent groups may have moved into them.
     let (heard, unheard): (Vec<_>, Vec<_>) =
         replies_by_group.into_iter().partition(|(_, replies)| !replies.members.is_empty());
     let mut merge_one =
@@ -103,9 +103,9 @@ impl<'a> RespondingGroups<'a> {
         Self(by_cluster)
     }
 
-    /// Whether a responding group in one of the same clusters has replaced the silent `group`. Either it has
-    /// most of the same peers (the domain was changed), or it has the same domain and a leader with a
-    /// complete list (the servers were replaced).
+    /// Whether the silent `group` has been replaced by a responding group in one of its clusters. After a
+    /// domain change, the new group has most of the same peers. After a replacement of the servers, it has
+    /// the same domain, and a leader with a complete peer list.
     fn supersedes(&self, group: &GroupHistory, history: &History) -> bool {
         let is_member = |view: &GroupView, peer: &PeerId| {
             view.peer(*peer).is_some_and(|peer| peer.member)
@@ -115,7 +115,8 @@ impl<'a> RespondingGroups<'a> {
         in_its_place.into_iter().any(|view| {
             let has_complete_list = view.authority.as_ref().is_some_and(|authority| authority.complete);
             if view.domain == group.domain {
-                // A cluster has one group per domain. Its servers may have been installed anew.
+                // A cluster has only one meta group per domain, so this group replaces the old one even if
+                // all its servers are new.
                 return has_complete_list;
             }
             let members = group.members.iter().filter(|peer| is_member(view, peer)).count();
@@ -269,9 +270,9 @@ impl MergeContext<'_> {
 
     /// Whether a server that is in no meta group responds from one of this group's clusters.
     fn neighbours_answer(&self, group: &GroupHistory) -> bool {
-        // A server without a `jetstream` block reports no domain, so its site is unknown if several sites
-        // share its cluster name. `group` is chained in because it is taken out of the history during the
-        // merge.
+        // A server without a `jetstream` block reports no domain, so we cannot assign it to a group if
+        // several groups share its cluster name. `group` is added explicitly because it is absent from the
+        // history during the merge.
         let has_namesake =
             |peer: &PeerId| self.epoch.heard(&ServerKey { domain: Name::default(), peer: *peer });
         let all = || self.history.groups().map(|(_, other)| other).chain([group]);
@@ -364,8 +365,8 @@ impl MergeContext<'_> {
         heard: impl Fn(PeerId) -> (Option<&'b Row>, Option<(&'b Reply, &'b Meta)>),
         opinions: &Opinions<'_>,
     ) -> Vec<PeerView> {
-        // Two responding peers are enough to know, for every peer, that some other peer responded. A server
-        // that is in no peer list counts too.
+        // Each peer needs to know whether any other peer responded, so it is enough to find two responders. A
+        // server that is in no peer list counts too.
         let counts = |id: &PeerId| group.members.contains(id) || !view.outsiders.is_empty();
         let lives = |id: PeerId| {
             heard(id).1.is_some_and(|(reply, _)| reply.server.domain == group.domain)
@@ -406,7 +407,7 @@ impl MergeContext<'_> {
         peers
     }
 
-    /// Returns the leader that peers name, if its response could not be read.
+    /// Returns the leader that the peers report, if that leader's own response was unreadable.
     fn unreadable_leader(&self, group: &GroupHistory, members: &PeerReplies<'_>) -> Option<Name> {
         if self.epoch.counts.rejected == 0 {
             return None;
@@ -428,8 +429,8 @@ impl MergeContext<'_> {
         group.quorum.is_some_and(|quorum| ids.iter().filter(lives).count() as u64 >= quorum)
     }
 
-    /// Whether the quorum cannot have survived behind a partition: some silent peers are known to be down,
-    /// and the rest are too few.
+    /// Whether we can rule out a working quorum on the other side of a partition. That is the case if some
+    /// silent peers are known to be down, and the other silent peers are too few for a quorum.
     fn lost_one_by_one(&self, group: &GroupHistory) -> bool {
         let is_down = |id: &PeerId| {
             let trackers = group.peers.get(id).map(|peer| &peer.trackers);
@@ -465,8 +466,9 @@ fn one_reply_per_peer<'a>(replies: &GroupReplies<'a>, inconsistent: &mut Inconsi
     members
 }
 
-/// Whether a peer counts as online: neither offline nor out of contact. A peer that the leader has not heard
-/// from yet in its term counts if it responds. So does a flagged peer that responds and is in contact.
+/// Whether a peer counts as online, which normally means that it is neither flagged offline nor out of
+/// contact with the leader. A peer that responds to us also counts if a new leader has not heard from it yet,
+/// or if it is flagged but in contact.
 fn is_online(peer: &PeerView, lost_contact: Duration) -> bool {
     // A server that responds with JetStream disabled takes no part, however recently the leader heard from
     // it.

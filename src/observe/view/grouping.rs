@@ -22,7 +22,7 @@ pub(super) struct GroupReplies<'a> {
     pub(super) members: Vec<(&'a Reply, &'a Meta)>,
 }
 
-/// Replies that are connected by the peers that they name.
+/// A connected component of replies. Two replies are connected if they mention the same peer.
 #[derive(Default)]
 struct Component<'a> {
     members: Vec<(&'a Reply, &'a Meta)>,
@@ -36,7 +36,7 @@ struct Component<'a> {
 }
 
 impl<'a> Component<'a> {
-    /// Adds a peer, which is remembered in `group`.
+    /// Adds a peer to the component. `group` is the peer's group according to the history.
     fn add(&mut self, peer: PeerId, domain: &'a Name, group: Option<&Name>) {
         self.first = self.first.into_iter().chain([(peer, domain)]).min();
         self.peers += 1;
@@ -99,9 +99,9 @@ pub(super) fn group_replies<'a>(
     groups
 }
 
-/// Whether unknown peers without a complete list belong to their domain's first group, because they are in
-/// its cluster and some of its peers are still unknown. This happens when monitoring began on one side of a
-/// partition.
+/// Whether these previously unseen peers, which sent no complete peer list, belong to their domain's first
+/// group. They do if they are in that group's cluster and the group still has unidentified peers. This
+/// happens when monitoring began on one side of a partition.
 fn completes_first_group(component: &Component<'_>, history: &History) -> bool {
     let domain = component.domain();
     let Some(group) = history.group(&base_key(&domain)) else { return false };

@@ -7,10 +7,11 @@ use crate::base::rules::Rules;
 use crate::observe::epoch::EpochData;
 use crate::observe::wire::Reply;
 
-/// Returns the view of the one meta group that these replies form. They must be all replies of a
-/// domain, one for each server and ordered by peer.
+/// Returns the view of a domain's meta group, if it is completely healthy. `replies` must hold one reply from
+/// each server of the domain, ordered by peer.
 ///
-/// Returns `None` unless all follow one leader that lists exactly them, as current, and nothing is unusual.
+/// Returns `None` unless all servers follow one leader, the leader lists exactly these servers and all as
+/// current, and nothing else is unusual.
 pub fn healthy_group(replies: &[Arc<Reply>], epoch: &EpochData, rules: &Rules) -> Option<GroupView> {
     let domain = &replies.first()?.server.domain;
     let mut part = epoch.clone();

@@ -35,14 +35,14 @@ pub use saved::{AlertedGroup, SavedHistory, read_leniently};
 
 /// A server that is in no meta group is still expected for this long after its last response.
 const OUTSIDER_EXPECTED: Duration = Duration::from_secs(60);
-/// An epoch waits for a server that has responded to this many consecutive epochs. While there is no such
-/// server, it waits for every server that did not miss the last epoch.
+/// How many consecutive epochs a server must respond to before later epochs wait for it. If no server
+/// qualifies yet, an epoch waits for all servers that did not miss the previous one.
 const RESPONSES_MIN: u32 = 2;
 /// Caps the response time that is learned from a late response, because a longer reply timeout would slow
 /// down detection for little benefit.
 const LATENESS_MAX: Duration = Duration::from_secs(1);
-/// At most this many groups are remembered. Those that have been silent for longest are forgotten first, then
-/// the newest.
+/// The maximum number of groups in the history. The groups that have been silent for longest are evicted
+/// first, and on a tie the newest.
 const GROUPS_MAX: usize = 4_096;
 /// A group is forgotten when no peer has responded for this long.
 const GROUP_TTL: Duration = Duration::from_secs(7 * 24 * 60 * 60);
@@ -94,7 +94,7 @@ pub(super) struct ServerHistory {
     pub(super) last_heard: Stamp,
     /// How many consecutive epochs the server has missed.
     missed: u32,
-    /// To how many consecutive epochs the server has responded, including those before a restart.
+    /// The number of consecutive epochs in which the server responded. A restart doesn't reset it.
     answered: u32,
     /// How long the server takes to respond: the last delay, or a recent longer one.
     delay: Duration,
@@ -111,7 +111,8 @@ pub(super) struct ServerHistory {
 pub(super) struct GroupHistory {
     pub(super) domain: Name,
     pub(super) clusters: BTreeSet<Name>,
-    /// The peers of the last complete authoritative list. Before the first one, the peers that responded.
+    /// The peers in the leader's last complete peer list. Until such a list arrives, the peers that have
+    /// responded.
     pub(super) members: BTreeSet<PeerId>,
     pub(super) has_list: bool,
     /// Whether `members` is complete. It isn't if it was restored from alerts, which name only the affected
@@ -143,8 +144,8 @@ pub(super) struct GroupHistory {
     pub(super) unheard: Option<Streak>,
     /// The peers that were last known to be online, and when that was.
     pub(super) last_online: Option<(BTreeSet<PeerId>, Stamp)>,
-    /// The value of `last_online` before a gap in monitoring, during which these peers may have committed a
-    /// removal. Cleared by the next complete peer list.
+    /// A copy of `last_online` from before a gap in monitoring. These peers may have committed a peer removal
+    /// during the gap. Cleared by the next complete peer list.
     pub(super) online_before_gap: Option<(BTreeSet<PeerId>, Stamp)>,
     pub(super) peers: BTreeMap<PeerId, PeerHistory>,
     pub(super) changes: GroupChanges,
@@ -203,7 +204,7 @@ impl History {
         self.servers.get(key).map(Box::as_ref)
     }
 
-    /// Returns when this watcher first received a response from the peer's current run.
+    /// Returns the time of this watcher's first response from the peer's current server process.
     pub(crate) fn run_first_heard(&self, domain: &Name, peer: PeerId) -> Option<Stamp> {
         let server = self.server(&ServerKey { peer, domain: domain.clone() })?;
         server.runs.new_run().map(|new| new.at).or(server.first_heard)
@@ -301,8 +302,8 @@ impl History {
         }
     }
 
-    /// Whether we have watched without a gap since then, so that we would have received every event of a
-    /// server.
+    /// Whether monitoring has been uninterrupted since `moment`, so that we cannot have missed a server's
+    /// event.
     pub(super) fn watched_since(&self, moment: Stamp) -> bool {
         self.blind_until.is_none_or(|blind| moment.has_reached(blind))
     }

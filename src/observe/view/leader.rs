@@ -30,8 +30,8 @@ pub(super) fn complete(meta: &Meta) -> bool {
     meta.unreadable_rows == 0 && i64::try_from(meta.rows.len() + 1) == Ok(meta.size)
 }
 
-/// Whether a claim to lead comes with a list, even if that cannot be read. A leader without a peer list has
-/// no peers: servers that were all renamed keep electing such leaders forever (measured, 2.12.8).
+/// Whether a self-declared leader sent a peer list, readable or not. A leader without a list has no
+/// followers. If all servers are renamed, they keep electing such leaders forever (measured, 2.12.8).
 pub(super) fn has_list(meta: &Meta) -> bool {
     !meta.rows.is_empty() || meta.unreadable_rows > 0 || meta.size <= 1
 }
@@ -56,10 +56,11 @@ pub(super) fn false_claims(members: &PeerReplies<'_>, inconsistent: &mut Inconsi
     }
 }
 
-/// Returns the leader whose list counts. A claimant without a peer list is ignored. If there is only one
-/// claimant, its list counts, however stale it is. Among several, a claimant whose rows are all stale loses.
-/// Then the one that more peers name wins, and then the one that is in contact with a majority. If two are
-/// still equal, no list counts.
+/// Chooses the authoritative leader among the servers that claim to lead. Claimants without a peer list are
+/// ignored, and a sole claimant wins however stale its list is.
+///
+/// Among several claimants, one whose rows are all stale loses. The next criteria are the number of
+/// followers, and then contact with a majority. A tie leaves the group without an authoritative leader.
 pub(super) fn authority<'a>(
     claimants: &[(&'a Reply, &'a Meta)],
     members: &PeerReplies<'_>,
@@ -103,7 +104,8 @@ pub(super) fn list_of<'a>(
             inconsistent.note(format!("the leader {leader} lists itself"));
         } else if let Some(other) = list.insert(row.peer, row) {
             repeated += 1;
-            // The worse of two rows counts: offline, then not current, then longer without contact.
+            // If a peer is listed twice, keep the worse row. Compare `offline` first, then `current`,
+            // `active` and `lag`.
             let badness = |row: &Row| (row.offline, !row.current, row.active_ns, row.lag);
             if badness(other) > badness(row) {
                 list.insert(row.peer, other);
@@ -134,7 +136,7 @@ pub(super) fn list_of<'a>(
     list
 }
 
-/// Returns the leader if all peers that name a leader agree on it, and its own reply is not among `members`.
+/// Returns the leader that the peers follow, if they agree on one and its own reply is not among `members`.
 pub(super) fn silent_leader(members: &PeerReplies<'_>) -> Option<PeerId> {
     let mut named = members.values().filter_map(|(_, meta)| meta.leader_id);
     let first = named.next().filter(|leader| !members.contains_key(leader))?;
@@ -152,8 +154,8 @@ fn differ<T: PartialEq>(mut all: impl Iterator<Item = T>) -> bool {
 }
 
 impl GroupHistory {
-    /// Remembers who leads, and since when we know it. A leader that already led when we began to watch may
-    /// have led for a long time.
+    /// Records the current leader, and when its term began. The start is unknown if the term began before
+    /// monitoring did.
     pub(super) fn track_leader(
         &mut self,
         authority: Option<&Authority>,
@@ -203,8 +205,8 @@ impl GroupHistory {
             self.claimed = claims_of(false).then(|| Streak::again(self.claimed, epoch));
             let settled = self.claimed.is_some_and(|claim| claim.duration() >= LEADERLESS_MIN);
             let running = self.leaderless.is_some();
-            // The leaderless timer starts when no claimant has a peer list. A claim without enough followers
-            // stops it only after lasting longer than an election.
+            // The leaderless timer starts when no server claims to lead with a peer list. A claimant with too
+            // few followers stops the timer only once its claim has lasted longer than an election.
             let goes_on = !claims_of(true) || (running && !settled);
             self.leaderless = goes_on.then(|| Streak::again(self.leaderless, epoch));
         }
@@ -215,8 +217,9 @@ impl GroupHistory {
         self.disagreement = disagree.then(|| Streak::again(self.disagreement, epoch));
         let sizes = members.values().map(|(_, meta)| meta.size).filter(|size| *size > 0);
         self.sizes = differ(sizes).then(|| Streak::again(self.sizes, epoch));
-        // A peer whose row or flag cannot be read may be online. So may one that has just come back: its
-        // leader hears from it within a heartbeat, and its flag remains for a moment.
+        // Give two kinds of peers the benefit of the doubt: those whose row or `offline` flag is unreadable,
+        // and those that have just returned. The leader needs up to a heartbeat to hear from a returning
+        // peer, and clears its flag a moment later.
         let is_back = |peer: &&PeerView| {
             let lately = |back| epoch.closed.since(back) <= HEARD_LATELY;
             let answers_again = peer.answer == Answer::Member && peer.back_since.is_some_and(lately);
@@ -233,11 +236,12 @@ impl GroupHistory {
         };
     }
 
-    /// Whether there is positive evidence for a leader: its complete list shows contact with a quorum, or a
-    /// quorum of peers name it. A peer that responds without following the leader is no such evidence,
-    /// because a leader that was isolated claims to lead until it hears of a later term. Such a leader still
-    /// lists its old contacts, and its followers still name it for some seconds. So after a time without a
-    /// leader, only recent contact with a quorum shows that there is one again.
+    /// Whether the group demonstrably has a leader: either the leader's complete list shows contact with a
+    /// quorum, or a quorum of peers follows it. Peers that merely respond don't count, because an isolated
+    /// leader claims to lead until it learns of a later term.
+    ///
+    /// After a leaderless period, only recent contact with a quorum counts. A stale leader still lists its
+    /// old contacts, and its followers still report it as their leader for some seconds.
     pub(super) fn is_led(&self, view: &GroupView, members: &PeerReplies<'_>) -> bool {
         let Some(authority) = &view.authority else { return false };
         let Some(quorum) = view.quorum else { return true };
@@ -259,16 +263,19 @@ impl GroupHistory {
         };
         let supports = |peer: &&PeerView| match peer.row.as_ref().and_then(Row::last_contact) {
             Some(ago) => ago <= HEARD_LATELY,
-            // The leader itself has no row, and it may not have heard from the peer yet in its term.
+            // There is no contact time for the leader itself, or for a peer that it has not yet heard from in
+            // this term.
             None => peer.leader || follows(peer),
         };
         view.peers.iter().filter(supports).count() as u64
     }
 
-    /// Whether a quorum of peers, or all that respond, name one leader that sends us no readable reply. A
-    /// leader that responds but does not claim to lead, or has no list, leads nobody. Peers stop naming a
-    /// lost leader after some seconds (measured: 3.5 to 7.5 s), so in the long run only a running leader is
-    /// followed.
+    /// Whether the peers follow a leader from which we get no readable reply. This requires a quorum of
+    /// peers, or all responding peers. A server that does reply, but without a claim to lead or a peer list,
+    /// doesn't qualify.
+    ///
+    /// Peers stop reporting a lost leader after 3.5 to 7.5 s (measured), so a leader that they report for
+    /// longer must be running.
     pub(super) fn follows_hidden_leader(&self, members: &PeerReplies<'_>) -> bool {
         let mut followers: BTreeMap<PeerId, u64> = BTreeMap::new();
         for leader in members.values().filter_map(|(_, meta)| meta.leader_id) {
@@ -277,7 +284,8 @@ impl GroupHistory {
             }
         }
         let is_followed = |(leader, count): (&PeerId, &u64)| {
-            // The leader counts too. A peer that was just started names no leader for a moment.
+            // Count the leader itself too, because a follower that has just started briefly reports no
+            // leader.
             let known = self.followers_of(*leader, members) + u64::from(self.members.contains(leader));
             // A server that was removed keeps naming its last leader, and is no part of a quorum.
             let voters = if self.knows_all { known } else { known.max(*count) };
@@ -286,7 +294,7 @@ impl GroupHistory {
         followers.iter().any(is_followed)
     }
 
-    /// Returns how many known peers that respond name this leader, including itself.
+    /// Counts the known peers whose reply reports `leader` as the leader, including `leader` itself.
     fn followers_of(&self, leader: PeerId, members: &PeerReplies<'_>) -> u64 {
         let of_it = |(id, (_, meta)): &(&PeerId, &(&Reply, &Meta))| {
             self.members.contains(*id) && meta.leader_id == Some(leader)
@@ -294,9 +302,11 @@ impl GroupHistory {
         members.iter().filter(of_it).count() as u64
     }
 
-    /// Whether a quorum of known peers follows a known peer that claims to lead without a peer list, and no
-    /// other has claimed to lead since the group lost its leader. A server that was just started lists only
-    /// peers that it has already heard from. Servers that were all renamed are not known peers.
+    /// Whether a quorum follows a leader that has no peer list yet. That can happen just after a start,
+    /// because a server lists only the peers that it has heard from.
+    ///
+    /// The leader must be the only claimant since the group became leaderless. It and its followers must also
+    /// be known peers, which excludes a group whose servers were all renamed.
     pub(super) fn is_claim_followed(&self, view: &GroupView, members: &PeerReplies<'_>) -> bool {
         let mut claimants = members.iter().filter(|(_, (reply, meta))| claims(reply, meta));
         let (Some((leader, _)), None) = (claimants.next(), claimants.next()) else { return false };

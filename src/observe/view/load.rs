@@ -40,7 +40,7 @@ impl Growth {
     }
 }
 
-/// Whether a peer responds from the same run of its server as before.
+/// Whether a peer's server has restarted. A run is one lifetime of a server process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Run {
     /// This is the server's first response, so nothing is known about an earlier run.
@@ -161,8 +161,8 @@ pub(super) struct StorageHistory {
 }
 
 impl StorageHistory {
-    /// Samples the stored amount and returns how much it has grown recently. Below half of the available
-    /// space, nothing is tracked.
+    /// Samples the peer's storage usage and returns its recent growth. Growth is tracked only while at least
+    /// half of the available space is used.
     pub(super) fn record(&mut self, usage: &Usage, now: Stamp) -> Option<Growth> {
         let room = [usage.max_storage, usage.reserved_storage].into_iter().filter_map(Reading::get);
         let room = room.filter(|room| *room > 0);
@@ -203,7 +203,7 @@ mod tests {
 
     /// Growth is reported after a minute, measured over the last ten, and reset by a deletion.
     #[test]
-    fn storage_growth_rate() {
+    fn measures_recent_storage_growth() {
         let mut history = StorageHistory::default();
         assert_eq!(grown(&mut history, 0, 499), None, "below half of the room nobody asks");
         assert_eq!(grown(&mut history, 10, 600), None);
@@ -254,7 +254,7 @@ mod tests {
 
     /// A new server ID is a restart, unless the version changed or both IDs respond at the same time.
     #[test]
-    fn restart_detection_from_server_ids() {
+    fn detects_restart_from_changed_server_id() {
         check(&[(0, "A", "2.14.6")], None);
         check(&[(0, "A", "2.14.6"), (1, "A", "2.14.6")], None);
         check(&[(0, "A", "2.14.6"), (1, "B", "2.14.6")], Some((1, 1)));
@@ -264,7 +264,7 @@ mod tests {
         // Two servers with the same name both respond to each request, in any order.
         check(&[(0, "A", "2.14.6"), (0, "B", "2.14.6"), (1, "B", "2.14.6"), (1, "A", "2.14.6")], None);
         check(&[(0, "A", "2.14.6"), (0, "B", "2.14.6"), (1, "A", "2.14.6"), (1, "B", "2.14.6")], None);
-        // Nothing is known about a run without an ID.
+        // A response without a server ID is no evidence of a restart.
         check(&[(0, "A", "2.14.6"), (1, "", "2.14.6"), (2, "A", "2.14.6")], None);
         // A restart that was long ago is not reported any more.
         check(&[(0, "A", "2.14.6"), (1, "B", "2.14.6"), (602, "B", "2.14.6")], None);
@@ -272,7 +272,7 @@ mod tests {
 
     /// A restart is reported only if this watcher has seen the previous run, and so knows its version.
     #[test]
-    fn restart_detection_after_takeover() {
+    fn restart_is_reported_only_if_previous_run_was_seen() {
         let mut runs = RunHistory::default();
         runs.receive(&Name::new("A"), &server("B", "2.14.6"), at(0), at(9));
         assert_eq!(runs.view(at(9)), Run::Same, "it may have been an upgrade");

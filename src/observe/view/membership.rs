@@ -39,8 +39,8 @@ pub(super) struct MembershipEvidence<'a> {
 }
 
 impl MembershipEvidence<'_> {
-    /// Learns names, peers, size and quorum from a list. Before the first list, it learns them from the peers
-    /// that respond and the peers that they list.
+    /// Updates the group's peers, their names, its size and its quorum from the leader's peer list. Until the
+    /// first such list arrives, the other peers' replies are used instead.
     pub(super) fn learn(&self, group: &mut GroupHistory) {
         self.learn_names_and_clusters(group);
         match (self.authority, self.leader) {
@@ -57,9 +57,9 @@ impl MembershipEvidence<'_> {
         }
     }
 
-    /// Completes a membership that was restored from alerts, which name only the affected peers. It adds the
-    /// peers in the replies' lists and, up to 2.14, where only a leader sends a list, the responding servers
-    /// themselves. Nothing is added if the total would exceed the known size.
+    /// Adds the remaining peers to a group that was restored from alerts, which name only the affected peers.
+    /// The peers come from the lists in the replies. Up to 2.14 only a leader sends a list, so the responding
+    /// servers themselves are added. Nothing is added if the total would exceed the known size.
     fn learn_remaining_peers(&self, group: &mut GroupHistory) {
         if group.size.is_none_or(|size| group.members.len() as u64 >= size) {
             return;
@@ -140,8 +140,9 @@ impl MembershipEvidence<'_> {
         }
     }
 
-    /// Whether enough peers could have agreed on the smaller list. Listed peers count if they respond, or if
-    /// the leader has heard from them since we first saw that list. Removed peers count if they have left.
+    /// Whether a quorum could have committed the removal that shrank the leader's list. A remaining peer
+    /// counts as a vote if it responds, or if the leader has heard from it since the list shrank. A removed
+    /// peer counts if it confirms that it has left.
     fn is_agreed(
         &self,
         group: &GroupHistory,
@@ -167,16 +168,16 @@ impl MembershipEvidence<'_> {
         agreeing as u64 >= self.quorum(meta, listed.len() as u64)
     }
 
-    /// Whether a peer responds and may have agreed to the leader's list. One that has just come back cannot
-    /// have: it still reports the old size, and the leader has not heard from it recently.
+    /// Whether a responding peer may have voted for the leader's new peer list. False for a peer that has
+    /// just returned, which still reports the old size and has had no recent contact with the leader.
     fn may_have_voted(&self, id: PeerId, list: &Meta) -> bool {
         let ago = self.list.get(&id).and_then(|row| row.last_contact());
         let is_unheard = ago.is_some_and(|ago| ago > HEARD_LATELY);
         self.members.get(&id).is_some_and(|(_, own)| own.size <= list.size || !is_unheard)
     }
 
-    /// Whether a peer may have voted during a gap in monitoring. It cannot have if the leader's last contact
-    /// with it was no later than the start of the gap.
+    /// Whether a peer may have voted during a gap in monitoring. False if the leader has not heard from the
+    /// peer since the gap began.
     fn was_online_in_gap(&self, group: &GroupHistory, id: PeerId) -> bool {
         let Some((online, until)) = &group.online_before_gap else { return false };
         let ago = self.list.get(&id).and_then(|row| row.last_contact());
@@ -201,7 +202,8 @@ impl MembershipEvidence<'_> {
         let rows = self.members.values().flat_map(|(_, meta)| &meta.rows);
         let listed: BTreeSet<PeerId> = rows.map(|row| row.peer).collect();
         if !listed.is_empty() {
-            // While there is a leader, no server lists itself; without one, servers of 2.15 do.
+            // A server with a leader omits itself from its list, so add it here. A 2.15 server without a
+            // leader lists itself.
             let led = self.members.iter().filter(|(_, (_, meta))| meta.leader_id.is_some());
             group.members = led.map(|(id, _)| *id).chain(listed).collect();
         } else if self.leaders_keep_changing(group) {
@@ -278,8 +280,8 @@ pub(super) fn peer_ids(
     ids
 }
 
-/// Names the peers that neither responded nor were named by a leader, using any peer's list or the saved
-/// names. A name is accepted only if the peer's ID is derived from it.
+/// Fills in the peer names that are still unknown, from any server's peer list or from the saved names. A
+/// name is accepted only if it hashes to the peer's ID.
 pub(super) fn learn_names(
     group: &mut GroupHistory,
     members: &PeerReplies<'_>,

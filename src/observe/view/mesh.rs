@@ -16,7 +16,7 @@ use crate::observe::wire::Statsz;
 use gateways::Gateways;
 use stalls::RouteStalls;
 
-/// Routes are compared in groups of up to this many peers, and checked in systems of up to this many servers.
+/// The size limit for detecting missing routes, both in peers per group and in servers per system.
 pub(crate) const MESH_MAX: usize = 64;
 /// A route counts as missing after this long. A dropped route reconnects in 1.0 to 1.6 s (measured).
 const MISSING_MIN: Duration = Duration::from_secs(3);

@@ -28,7 +28,8 @@ pub(crate) struct HealthReport {
 pub(crate) enum HealthRequest {
     Healthz,
     Raftz,
-    /// A `HEALTHZ` at the server's own address, which only shows that it runs.
+    /// A `HEALTHZ` request over a direct connection to the server. The reply shows only that the server is
+    /// running.
     Direct,
 }
 
@@ -48,7 +49,8 @@ pub(crate) struct MetaHealth {
 }
 
 impl MetaHealth {
-    /// A server keeps a write error until it restarts (nats-server `server/raft.go`, `setWriteErrLocked`).
+    /// Returns the server's meta log write error, which persists until it restarts (nats-server
+    /// `server/raft.go`, `setWriteErrLocked`).
     pub(crate) fn write_error(&self) -> Option<&str> {
         self.reports.values().find_map(|report| report.write_error.as_deref())
     }
@@ -57,8 +59,9 @@ impl MetaHealth {
         self.reports.values().any(|report| report.is_out)
     }
 
-    /// Whether a peer that misses our polls responds on a direct connection. A server that has just started
-    /// or resumed from a freeze does that until its routes are up, so in those cases it must respond twice.
+    /// Whether a peer that misses our polls still responds on a direct connection. After a restart or a
+    /// possible freeze, two direct responses are required, because the server's routes may simply not be up
+    /// yet.
     pub(crate) fn replies_directly(&self, peer: &PeerView, may_have_thawed: bool) -> bool {
         let has_started = !peer.server_id.is_empty() && peer.server_id != self.run;
         let lasts = |(first, last): (Stamp, Stamp)| last.since(first) >= HEALTH_REQUEST_INTERVAL / 2;

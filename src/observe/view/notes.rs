@@ -13,7 +13,7 @@ use crate::observe::wire::{Advisory, AdvisoryKind};
 /// Adds the notes about an epoch.
 pub(super) fn of_epoch(epoch: &EpochData, groups: &[GroupView], rules: &Rules, remarks: &mut Remarks) {
     for (_, advisory) in &epoch.advisories {
-        // Anyone can publish an advisory under a name that no peer has.
+        // Ignore advisories about unknown servers, because any client in the system account can publish one.
         if groups.iter().any(|group| group.peer(advisory.peer).is_some())
             && let Some(text) = describe_advisory(advisory)
         {
@@ -33,7 +33,8 @@ pub(super) fn of_epoch(epoch: &EpochData, groups: &[GroupView], rules: &Rules, r
     }
 }
 
-/// Describes what a server reported about itself. It is only a note: an operator may have done it on purpose.
+/// Describes a server's advisory. The text becomes a note rather than a warning, because an operator may have
+/// caused the event on purpose.
 fn describe_advisory(advisory: &Advisory) -> Option<String> {
     let name = printable(advisory.name.as_str());
     Some(match &advisory.kind {

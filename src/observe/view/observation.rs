@@ -6,7 +6,8 @@ use crate::base::rules::Rules;
 use crate::observe::epoch::EpochData;
 use crate::observe::wire::{Meta, Reply, Row};
 
-/// At most this many reporters and routes are listed for one peer. All of them count as evidence.
+/// The maximum number of other servers' opinions, and of routes, that a peer's view lists. Those beyond the
+/// limit still count as evidence.
 pub(super) const REPORTERS_MAX: usize = 64;
 
 pub(crate) struct Observation<'a> {

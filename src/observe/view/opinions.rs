@@ -47,7 +47,7 @@ impl<'a> Opinions<'a> {
         self.opinions.iter().map(|(peer, ..)| peer)
     }
 
-    /// Returns how many lists there are, without the peer's own.
+    /// Returns how many servers other than `peer` sent a peer list.
     pub(super) fn lists_besides(&self, peer: PeerId) -> u64 {
         (self.reporters.len() - usize::from(self.reporters.binary_search(&peer).is_ok())) as u64
     }

@@ -94,7 +94,8 @@ impl PeerEvidence<'_> {
         shown.answers_statsz = epoch.asked_statsz && statsz.is_some();
         if *answer != Answer::None || shown.answers_statsz {
             let server = observation.reply.map(|(reply, _)| &reply.server).or(statsz.map(|own| &own.server));
-            // If this version stops responding in lame duck mode, any response disproves the announcement.
+            // Some versions never respond in lame duck mode. For those, a response clears the stop
+            // announcement unless the leader flags the peer as offline.
             let is_flagged = observation.row.is_some_and(|row| row.offline);
             let server = server.filter(|own| is_flagged || responds_in_lame_duck_mode(own.version.as_str()));
             trackers.announcement.on_response(epoch.opened, server.map(|server| &server.id));
@@ -171,8 +172,8 @@ impl PeerEvidence<'_> {
     /// the other clusters' gateway connections to that cluster are used instead.
     fn deliver_routes(&self, cluster: &Name, trackers: &mut Trackers, shown: &mut Symptoms) {
         let Observation { id, group, epoch, .. } = self.observation;
-        // A connection counts as lost only if the server's list is complete, because it may be an unreadable
-        // entry.
+        // Count an unlisted connection as lost only if the whole list was readable. Otherwise it may be one
+        // of the unreadable entries.
         let reported = |by: &Statsz, held: bool, complete: bool| {
             (held || complete).then(|| (by.server.name.clone(), if held { Route::Held } else { Route::Lost }))
         };
@@ -200,7 +201,7 @@ impl PeerEvidence<'_> {
             Some(_) => trackers.routes.on_held(shown.answers_statsz, &trackers.silence),
             None => {}
         }
-        // If two runs of one reporter responded, the one that holds a connection counts.
+        // If two processes responded under one server name, prefer the one that has a connection to the peer.
         listed.extend(routes.into_iter().take(REPORTERS_MAX).rev());
     }
 

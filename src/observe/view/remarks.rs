@@ -8,7 +8,7 @@ use super::{ClusterView, GroupView};
 use crate::base::name::{Name, PeerId};
 use crate::observe::wire::Server;
 
-/// At most this many entries are in each list of a view, besides the caveats.
+/// The maximum length of each list of remarks in a view. Caveats don't count towards it.
 const LISTED_MAX: usize = 32;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,7 +92,8 @@ impl Remarks {
     }
 }
 
-/// Finds the groups of a scope. Its tables are made on first use, because most epochs have no remarks.
+/// Looks up the groups that a remark is about. The tables are built on first use, because most epochs have no
+/// remarks.
 struct GroupIndex<'a> {
     groups: &'a [GroupView],
     by_domain: OnceCell<BTreeMap<&'a Name, Vec<&'a GroupView>>>,
@@ -104,7 +105,7 @@ impl<'a> GroupIndex<'a> {
         Self { groups: &view.groups, by_domain: OnceCell::new(), by_run: OnceCell::new() }
     }
 
-    /// Returns the keys of the group, or of the groups that have the server as a peer.
+    /// Returns the keys of the groups in `scope`. For a server, these are the groups in which it is a peer.
     fn groups_of<'s>(&self, scope: &'s RemarkScope) -> Vec<&'s Name>
     where
         'a: 's,

@@ -16,7 +16,7 @@ pub(super) struct ReplyIndex<'a> {
     epoch: &'a EpochData,
     /// The domain and cluster of each responding server that is in no meta group.
     with_non_members: OnceCell<BTreeSet<(Name, Name)>>,
-    /// The names of clusters that several groups have.
+    /// The cluster names that occur in more than one meta group.
     shared_clusters: OnceCell<BTreeSet<Name>>,
     /// The IDs of the servers that should have responded and did not.
     missing: OnceCell<BTreeSet<PeerId>>,
@@ -87,7 +87,8 @@ impl<'a> ReplyIndex<'a> {
         let key = ServerKey { domain: Name::default(), peer: member.peer };
         let (Some(old), Some(new)) = (history.server(member), history.server(&key)) else { return false };
         let follows = new.first_heard.is_some_and(|first| !old.last_heard.has_reached(first));
-        // A restored history contains only peers, so it cannot rule out that the other server existed before.
+        // Saved history contains only peers, so it cannot show whether the server without a domain already
+        // existed. Rely only on our own observations.
         let was_watched = old.first_heard.is_some() || history.watched_since(old.last_heard);
         let is_off =
             |reply: &Reply| reply.jetstream == JetStream::Disabled && reply.server.cluster == old.cluster;

@@ -15,7 +15,8 @@ use crate::base::stamp::{Stamp, millis};
 use crate::observe::epoch::EpochData;
 use stops::Stops;
 
-/// This many crashes of one server, or of leaders, within [`LOOP_WINDOW`] are a loop.
+/// The number of crashes within [`LOOP_WINDOW`] that makes a crash loop. They can be crashes of one server,
+/// or of successive leaders.
 const LOOP_MIN: usize = 3;
 /// A loop ends after this long without a restart.
 pub(crate) const LOOP_WINDOW: Duration = Duration::from_secs(300);
@@ -34,8 +35,8 @@ pub(crate) struct Restarts {
     last_loop: Option<CrashLoop>,
     /// The server IDs restored from saved state. Each is kept until its server responds.
     earlier: BTreeMap<PeerId, EarlierRun>,
-    /// The runs that fell silent without an announcement. They have crashed if another run responds, even if
-    /// the watcher has restarted by then.
+    /// The server processes that stopped responding without announcing a stop. Each counts as a crash once
+    /// its server returns with a new ID, even if the watcher has restarted in between.
     silent: BTreeMap<PeerId, SilentRun>,
     /// The server ID of each peer that was seen as leader, kept until the peer responds as a follower.
     leaders: BTreeMap<PeerId, Name>,
@@ -80,7 +81,8 @@ pub(crate) struct Crash {
 pub(crate) struct CrashLoop {
     pub(crate) since: Stamp,
     pub(crate) restarts: u64,
-    /// The last restart, or a later time at which one of its servers was down.
+    /// The time of the loop's last restart or, if later, the last time at which one of the crashing servers
+    /// was down.
     until: Stamp,
 }
 
@@ -89,7 +91,7 @@ fn keep<T>(list: &mut VecDeque<T>, item: T) {
     list.drain(..list.len().saturating_sub(KEPT_MAX));
 }
 
-/// Whether a peer is the last `leader` that was seen, or was replaced as the leader after this time.
+/// Whether `peer` is the last known leader (`leader`), or lost the leadership after `since`.
 fn has_led_since(group: &GroupView, peer: PeerId, leader: Option<PeerId>, since: Option<Stamp>) -> bool {
     leader == Some(peer) || group.leader_changes.iter().any(|it| it.from.0 == peer && Some(it.at) > since)
 }
@@ -194,8 +196,8 @@ impl Restarts {
                 self.announced.on_upgrade(&new.after);
                 return self.mark_stopped(&new.after);
             }
-            // The server was unseen for a long time without missing an epoch, so the watcher itself was away
-            // and may have missed a stop announcement.
+            // The server's last response is old, yet it missed no poll. So the watcher itself was not
+            // polling, and may have missed a stop announcement.
             (Some(new), _)
                 if !is_ours
                     && silent.is_none()
@@ -235,8 +237,8 @@ impl Restarts {
         let at = Stamp::at_wall(now.wall_ns().saturating_sub(ago_ns), now);
         // If no peer responds, the flag is stale and may predate the restored run.
         let earlier = (group.answering > 0).then(|| self.earlier.remove(&peer.id)).flatten();
-        // Ignore an outdated run, which may have crashed. Attributing the stop to it would retract that crash
-        // and count this stop twice.
+        // Ignore a saved server ID that was last confirmed too long ago, because that process may have
+        // crashed since. Attributing this stop to it would erase the crash and count the stop twice.
         let earlier = earlier.filter(|earlier| at.since(earlier.confirmed) <= SAME_RUN_WITHIN);
         self.on_stop(at, peer.id, earlier.as_ref().map_or(&peer.server_id, |earlier| &earlier.run));
     }
@@ -255,8 +257,8 @@ impl Restarts {
         }
     }
 
-    /// Remembers the run of a peer that does not respond, unless it is known to be alive or announced its
-    /// stop.
+    /// Records the server ID of a silent peer, so that a later restart counts as a crash. Skips peers that
+    /// are known to be alive or announced their stop.
     fn track_silence(&mut self, peer: &PeerView, led: bool, now: Stamp) {
         let symptoms = &peer.symptoms;
         if peer.has_other_sign_of_life() || symptoms.announced.is_some() || symptoms.flag_announced {

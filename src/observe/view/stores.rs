@@ -87,7 +87,8 @@ impl PeerStore {
 #[derive(Clone, Debug, Default)]
 struct GroupStores {
     members: BTreeMap<PeerId, PeerStore>,
-    /// Since when a quorum of emptied peers has had a leader.
+    /// The time since which the group has had a leader while a quorum of its peers has empty stores after a
+    /// restart.
     empty_since: Option<Stamp>,
     loss: Option<LostStores>,
 }
@@ -164,7 +165,7 @@ impl GroupStores {
         let has_lasted = self.empty_since.is_some_and(|since| now.since(since) >= RECREATED_WITHIN);
         if is_empty && (before.bytes > 0 || has_lasted) {
             let running = self.loss.as_ref().filter(|loss| !loss.is_over);
-            // Streams that were created again and lost again do not make the first loss smaller.
+            // If the streams were recreated and lost again, keep reporting the larger loss.
             let bytes = running.and_then(|loss| loss.bytes).max(Some(before.bytes));
             let (since, members) = (running.map_or(now, |loss| loss.since), emptied().map(|(id, _)| *id));
             self.loss =

@@ -10,7 +10,7 @@ use crate::observe::epoch::EpochData;
 pub struct Streak {
     /// When the first epoch that showed the condition opened.
     pub since: Stamp,
-    /// When the last epoch that showed the condition ended. Later epochs may have shown nothing at all.
+    /// The end of the last epoch that showed the condition. Later epochs without any data don't advance it.
     pub until: Stamp,
     /// How many consecutive epochs have shown the condition.
     pub epochs: u32,

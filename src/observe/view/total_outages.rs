@@ -17,12 +17,12 @@ use crate::base::stamp::{Stamp, millis};
 
 /// The minimum duration of a rolling restart. If all servers restart faster, they were down together.
 const ROLLING_RESTART_MIN: Duration = Duration::from_secs(3);
-/// By this time after its first response, a server has connected to the other clusters that run. It dials its
+/// How long after its first response a server may need to connect to the other running clusters. It dials its
 /// gateways 1 s after it starts, and can win an election before that (nats-server `server/gateway.go`,
 /// `startGateways`).
 const GATEWAYS_DIALED: Duration = Duration::from_secs(3);
-/// A server that ran throughout may go on sending into its old gateway connection until the pings time out,
-/// which took up to 53 s (measured, 2.12.8 and 2.15.3).
+/// How long a surviving server may keep using a dead gateway connection before its pings time out. We
+/// measured up to 53 s (2.12.8 and 2.15.3).
 const STALE_GATEWAY_MAX: Duration = Duration::from_secs(60);
 
 /// Why no responses were received from a group.
@@ -254,11 +254,11 @@ impl GroupOutages {
     }
 }
 
-/// Whether a peer of a supercluster may be running although neither we nor the new leader receive anything
-/// from it. Each direction of a gateway has its own connection, so the restarted servers reach a running
-/// cluster before it reaches them.
+/// Whether a peer in another cluster may be running although neither we nor the new leader hear from it. Each
+/// direction of a gateway has its own connection, so restarted servers can reconnect to a surviving cluster
+/// before that cluster reconnects to them.
 fn may_run_unheard(peer: &PeerView, mesh: Option<&RouteMesh>, back_for: Duration) -> bool {
-    // The connections to a peer are requested only after it has missed an epoch.
+    // We ask the other servers about their connections to a peer only after the peer has missed an epoch.
     let were_requested = peer.symptoms.silence.is_some_and(|silence| silence.epochs >= SILENT_EPOCHS_MIN);
     let is_connected = peer.symptoms.routes_held
         || mesh.is_some_and(|mesh| mesh.gateways.is_connected_but_silent(&peer.cluster));
@@ -281,7 +281,8 @@ impl TotalOutageFacts {
                 None => {}
             }
         }
-        // A peer that stays away must not hide the outage, unless the new leader hears from it.
+        // A peer that has not returned counts as down, so that it doesn't block the outage report. The
+        // exception is a peer that the new leader hears from, or that may still be running.
         let is_down = |id: &PeerId| {
             group.online.is_some() && group.peer(*id).is_none_or(|peer| !peer.online && !may_run(peer))
         };

@@ -21,7 +21,7 @@ pub struct ClusterView {
     pub groups: Vec<GroupView>,
     /// How many of the groups have a peer that responds.
     pub answering_groups: usize,
-    /// The keys of groups that continue under another key. Everything known under the old keys is obsolete.
+    /// The old keys of groups that now have a different key. Any state stored under these keys is obsolete.
     pub superseded: BTreeSet<Name>,
     /// Every server that responded, ordered by domain and name.
     pub servers: Vec<ServerView>,
@@ -165,10 +165,10 @@ pub struct GroupView {
     /// online. A peer that is flagged offline still counts if it responds normally and the leader is in
     /// contact with it.
     pub online: Option<u64>,
-    /// The peers that were online in the last epoch that showed it, if that is recent enough.
+    /// The most recent known set of online peers; `None` if it is too old.
     pub last_online: Option<BTreeSet<PeerId>>,
-    /// Since when the responding peers have had no leader. A claim to lead doesn't reset this if it is
-    /// shorter than an election or has no peer list.
+    /// How long the responding peers have had no leader. A server's claim to lead doesn't reset this if the
+    /// claim is briefer than an election, or comes without a peer list.
     pub leaderless: Option<Streak>,
     /// Since when a peer has claimed to lead with too few followers, or without a peer list.
     pub claimed: Option<Streak>,
@@ -186,8 +186,8 @@ pub struct GroupView {
     pub led_for: Option<TermLength>,
     /// How many peers the authoritative leader has heard from within the last 2 s, including itself.
     pub heard_by_leader: u64,
-    /// The leader that the responding peers name, if they all name the same one and it does not respond
-    /// itself. Peers that name no leader do not count.
+    /// The leader that the responding peers agree on, if that leader does not respond itself. Peers that
+    /// report no leader are ignored.
     pub silent_leader: Option<PeerId>,
     /// Whether a quorum of peers, or all that respond, follow one leader that does not respond to us or whose
     /// response cannot be read.
@@ -204,9 +204,9 @@ pub struct GroupView {
     pub neighbours_answer: bool,
     /// Since when peers have reported different sizes, and the size that each peer reports.
     pub sizes: Option<(Streak, BTreeMap<Name, i64>)>,
-    /// The leader that peers name, if its response cannot be read.
+    /// The leader that the peers report, if that leader's own response is unreadable.
     pub unreadable_leader: Option<Name>,
-    /// Since when a complete list has shown fewer peers online than the quorum.
+    /// How long the leader's complete peer list has shown too few online peers for a quorum.
     pub short: Option<Streak>,
     /// Since when peers have named different leaders.
     pub disagreement: Option<Streak>,
@@ -220,7 +220,7 @@ pub struct GroupView {
     pub joined: Vec<(Stamp, PeerId)>,
     /// How many API requests wait at the leader.
     pub pending: Option<u64>,
-    /// Since when more requests than allowed have waited at the leader.
+    /// How long the leader's pending API requests have been above the threshold.
     pub pending_over: Option<Streak>,
     /// The peers, ordered by ID.
     pub peers: Vec<PeerView>,
@@ -250,9 +250,9 @@ impl GroupView {
         1 + self.peers.iter().filter(|peer| peer.leader_heard.is_some_and(lately)).count() as u64
     }
 
-    /// Whether the leader's contact times can be trusted: a quorum of peers responds or is unreachable only
-    /// for us, and the leader has recently heard from a quorum. Otherwise both the leader and the watcher may
-    /// be on the minority side of a partition.
+    /// Whether the leader's contact times can be trusted. The leader must have heard from a quorum recently,
+    /// and a quorum must either respond to us or be unreachable only for us. Otherwise both the leader and
+    /// the watcher may be on the minority side of a partition.
     pub fn has_majority(&self) -> bool {
         let hidden = self.peers.iter().filter(|peer| peer.symptoms.leader_still_hears).count() as u64;
         self.quorum.is_some_and(|quorum| self.answering + hidden >= quorum && self.heard_by_leader >= quorum)
@@ -280,9 +280,11 @@ impl GroupView {
     }
 }
 
-/// A leader's list that omits peers of the last agreed list, although too few peers could have agreed on the
-/// removal. A leader without a majority shrinks its own list (measured: 2.10.25 at once and to nothing,
-/// 2.12.8 and 2.15.1 by one). The old peers and the old quorum remain valid.
+/// A peer removal that shows in the leader's list, but that no quorum could have committed. The old peers and
+/// the old quorum remain valid.
+///
+/// A leader shrinks its list even without a majority. We measured that 2.10.25 does so at once and down to an
+/// empty list, while 2.12.8 and 2.15.1 drop one peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnagreedRemoval {
     /// Since when the list has been smaller.
@@ -341,7 +343,7 @@ pub struct Authority {
     pub complete: bool,
     /// Whether the list has a row for every peer, including unreadable rows.
     pub accounts_for_all: bool,
-    /// For how many peers the list does not show whether they are online: their rows or flags are unreadable.
+    /// The number of peers whose state is unknown, because their row or its `offline` flag is unreadable.
     pub uncertain: u64,
 }
 
@@ -381,13 +383,13 @@ pub struct PeerView {
     /// Whether we have watched without a gap since the peer's last response, and so would have received a
     /// stop announcement.
     pub watched_since_heard: bool,
-    /// How many lists of other reporters flag the peer offline, and how many such lists there are. The first
-    /// number is 0 if there is an authoritative list.
+    /// How many other servers flag the peer as offline, and how many other servers sent a peer list. The
+    /// first number is 0 if there is an authoritative list from the leader.
     pub hearsay: (u64, u64),
     /// The peer's state in each server's peer list, ordered by that server's name. Only the first few are
     /// listed.
     pub opinions: Vec<(Name, Opinion)>,
-    /// How many more reporters there are. They count as evidence too.
+    /// How many entries were left out of `opinions`. They still count as evidence.
     pub more_opinions: usize,
     /// When the peer last responded.
     pub last_heard: Option<Stamp>,
@@ -403,13 +405,13 @@ pub struct Symptoms {
     /// Since when the peer has responded without being current, with its lag in the first and the last such
     /// epoch.
     pub behind: Option<(Streak, u64, u64)>,
-    /// Whether the authoritative list flags the peer offline. This also holds if the list did so last, and
-    /// now omits the peer without an agreed removal.
+    /// Whether the leader's list flags the peer as offline. Stays true if the flagged peer then disappears
+    /// from the list through an uncommitted removal.
     pub flagged: bool,
     /// For how many consecutive epochs the authoritative list has flagged the peer offline.
     pub flag_epochs: u32,
-    /// Whether the flag came so soon after the peer's last activity that its stop must have been announced.
-    /// This also holds while no list is authoritative, if the last one showed it.
+    /// Whether the `offline` flag appeared so soon after the peer's last activity that the peer must have
+    /// announced its stop. Keeps its last value while there is no authoritative list.
     pub flag_announced: bool,
     /// Whether the leader has heard from the peer since it stopped responding to us.
     pub leader_still_hears: bool,
@@ -417,34 +419,35 @@ pub struct Symptoms {
     pub answers_statsz: bool,
     /// The end of the last epoch in which the silent peer still responded to `STATSZ`.
     pub statsz_until: Option<Stamp>,
-    /// Whether the last leader that reported on the peer had lost contact, and it has shown no activity
+    /// Whether the last leader to list the peer had lost contact with it, and the peer has shown no activity
     /// since.
     pub contact_lost_earlier: bool,
     /// The consecutive epochs that the peer has missed while others of its group responded.
     pub silence: Option<Streak>,
-    /// The first epoch since the peer's last response in which we were connected to it and no server
-    /// responded.
+    /// The start of the first epoch in which no server responded while we were connected to this peer.
+    /// Cleared when the peer responds.
     pub stalled_since: Option<Stamp>,
     /// For how many consecutive epochs no server of the peer's cluster had a route to it.
     pub disconnected_epochs: u32,
-    /// Whether each server of the peer's cluster holds a route to it, if this epoch asked. Only the first
-    /// ones are listed, those that hold a route before those that do not.
+    /// For each server in the peer's cluster, whether it has a route to the peer. Empty unless this epoch
+    /// requested the routes. If there are too many servers, those with a route are kept first.
     pub routes: BTreeMap<Name, Route>,
-    /// How many more servers reported their routes. They count as evidence too.
+    /// How many entries were left out of `routes`. They still count as evidence.
     pub more_routes: usize,
-    /// Whether each server of other clusters holds a gateway connection to the peer's cluster, if no server
-    /// of its own cluster responds. Only the first ones are listed.
+    /// For each server in another cluster, whether it has a gateway connection to the peer's cluster. Filled
+    /// in only if no server in the peer's cluster responds, and truncated if there are too many.
     pub gateways: BTreeMap<Name, Route>,
-    /// Whether a server held a route to the peer during this silence, so that its process did not end at
-    /// once.
+    /// Whether any route to the peer stayed open after it stopped responding, which shows that its process
+    /// did not exit at once.
     pub routes_held: bool,
-    /// Whether no server held a route to the peer for some time during this silence, even if one does again.
+    /// Whether all routes to the peer were closed for a while during its current silence, even if one has
+    /// reopened.
     pub routes_closed: bool,
-    /// The servers of the peer's cluster that have received nothing from it over their route for more than
-    /// 2 s of its silence, each with the minimum time that this has lasted.
+    /// The servers whose route from the silent peer has delivered nothing for more than 2 s, each with a
+    /// lower bound on that idle time.
     pub receive_nothing: BTreeMap<Name, Duration>,
-    /// The servers of the peer's cluster that received something from it over their route within the last
-    /// 2 s, while it does not respond to us.
+    /// The servers whose route from the peer delivered a message within the last 2 s, although the peer does
+    /// not respond to us.
     pub still_receive: BTreeSet<Name>,
     /// The stream that filled the peer's storage, by its own report. The name is empty if it named no stream.
     pub out_of_storage: Option<Name>,
@@ -485,8 +488,8 @@ impl PeerView {
         self.symptoms.leader_still_hears || self.symptoms.answers_statsz
     }
 
-    /// Whether the peer announced its stop, or lost its routes while we could not have been on the minority
-    /// side of a partition.
+    /// Whether the peer announced its stop or lost all its routes. Lost routes don't count if we may have
+    /// been on the minority side of a partition.
     pub(crate) fn is_known_to_be_down(&self) -> bool {
         self.symptoms.announced.is_some() || self.symptoms.flag_announced || self.symptoms.routes_closed
     }
@@ -499,8 +502,8 @@ impl PeerView {
         self.symptoms.flagged && lives && self.contact == Contact::Fresh
     }
 
-    /// Whether the peer responds again, but the leader has had no contact with it since. That contact was
-    /// lost during the silence and is no new evidence.
+    /// Whether the peer responds to us again, but the leader has not heard from it yet. The missing contact
+    /// is then left over from the outage, and doesn't indicate a new fault.
     pub fn is_coming_back(&self, now: Stamp) -> bool {
         let Contact::Away(away) = self.contact else { return false };
         self.answer == Answer::Member && self.back_since.is_some_and(|back| now.since(back) < away)
@@ -534,8 +537,8 @@ pub enum Contact {
     Unknown,
     /// The peer is current, or the last contact is within the limit.
     Fresh,
-    /// The peer is not current. Holds the time since the last contact. If the leader has had no contact in
-    /// its term, it holds the time since we first saw that.
+    /// The peer is not current. Holds the time since the leader's last contact or, if there was none in this
+    /// term, how long we have observed the lack of contact.
     Away(Duration),
 }
 

@@ -21,12 +21,14 @@ struct UnheardSince {
     /// The server ID. A restart resets the timer.
     run: Name,
     elapsed: Duration,
-    /// When the last epoch opened, if it showed that the leader does not hear from the peer.
+    /// The start of the last epoch if the timer is running; `None` if that epoch did not show a lack of
+    /// leader contact.
     running_at: Option<Stamp>,
 }
 
 impl UnheardPeers {
-    /// Returns how long no leader has heard from the peer; `None` unless the last epoch showed that too.
+    /// Returns how long no leader has heard from the peer; `None` unless the last epoch confirmed the lack of
+    /// contact.
     pub(crate) fn elapsed(&self, peer: PeerId) -> Option<Duration> {
         self.0.get(&peer).filter(|clock| clock.running_at.is_some()).map(|clock| clock.elapsed)
     }

@@ -81,8 +81,9 @@ impl Field {
 /// How many fields [`Usage`] has.
 const READINGS: usize = 8;
 
-/// The extra numbers that one [`Reading`] carries. No other type on the way from a reply to the checks has a
-/// private field, so the numbers are spread over the readings of a [`Usage`].
+/// One [`Reading`]'s share of the [`ExtraUsage`] numbers. They are spread over the readings of a [`Usage`]
+/// because the other types between a reply and the checks have only public fields, so a new field there would
+/// break the API.
 pub(super) type Slots = [Option<NonZeroU64>; FIELDS.len().div_ceil(READINGS)];
 
 impl Usage {

@@ -42,8 +42,8 @@ pub struct Raft {
     pub term: Option<u64>,
     /// Whether the peer has known any leader since it started.
     pub ever_had_leader: bool,
-    /// Whether the peer only observes the group of the hub that its leaf node extends. An observer cannot
-    /// take part in an election.
+    /// Whether the peer is a Raft observer, as a leaf node that extends its hub's meta group is. An observer
+    /// cannot take part in an election.
     pub observer: bool,
     /// Set if the peer's write-ahead log has failed. Contains the error if the server sends it (most versions
     /// do not).
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_raftz_and_healthz_replies() {
+    fn malformed_health_replies_are_rejected_or_partly_read() {
         let decode = |data: &str| decode_raftz(format!("{{{SERVER},{data}}}").as_bytes());
         assert_eq!(decode(r#""data":{"APP":{"x":{}}}"#).unwrap(), None);
         assert_eq!(decode(r#""data":null"#).unwrap(), None);

@@ -151,8 +151,8 @@ pub(super) struct Snapshot {
     pub(super) last_duration: Option<Amount>,
 }
 
-/// Returns a time in seconds since 1970. In place of no time, servers send the first day of the year 1, which
-/// gives 0.
+/// Converts a timestamp to seconds since 1970. Returns 0 for Go's zero time (year 1), which servers send for
+/// an unset time.
 pub(super) fn seconds(time: &str) -> i64 {
     if time.starts_with("0001") {
         return 0;
@@ -221,8 +221,8 @@ impl JszData<'_> {
                 JetStream::Member(meta)
             }
             (None, None) => return Err(malformed("`disabled` is not a boolean", Some(server))),
-            // Every JetStream report contains the configuration. Other endpoints respond in the same
-            // envelope.
+            // A `JSZ` reply always contains `config`. Without it, this may be another endpoint's reply, which
+            // has the same envelope.
             (Some(false), None) if self.config.is_none() => {
                 return Err(malformed("the data is not a JetStream report", Some(server)));
             }

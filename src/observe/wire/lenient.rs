@@ -34,8 +34,8 @@ impl<'a> Text<'a> {
         server(&fields, &mut Flaws::default())?.into_server().ok()
     }
 
-    /// Splits a payload into its parts. `error` is the reason why it could not be decoded as a whole. It is
-    /// returned if the payload names no server.
+    /// Splits a payload into its parts. `error` is the strict decoder's error, which is returned if the
+    /// payload names no server.
     pub(super) fn open(&self, error: &serde_json::Error) -> Result<Envelope<'_>, Reject> {
         let mut flaws = Flaws::default();
         if matches!(self.0, Cow::Owned(_)) {

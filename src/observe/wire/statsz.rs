@@ -133,12 +133,13 @@ impl StatszData<'_> {
     }
 }
 
-/// Returns one route for each peer, given the peer and the received message count of each connection.
+/// Combines the connections to each peer into one route. Each connection is given as its peer and its
+/// received message count.
 ///
-/// Applications can keep the pool of a route busy while the system account's own connection delivers nothing,
-/// so the pool does not count. `STATSZ` names no accounts, but it lists the whole pool of one peer after the
-/// other, and then the connections of pinned accounts (nats-server 2.10 to 2.15, `server/route.go`,
-/// `forEachRoute`). Other pinned accounts cannot be distinguished from the system account.
+/// Pooled connections are not counted, because application traffic could hide a stall on the system account's
+/// dedicated connection. `STATSZ` names no accounts, so we rely on its order: first each peer's pool, then
+/// the connections of pinned accounts (nats-server 2.10 to 2.15, `server/route.go`, `forEachRoute`). Other
+/// pinned accounts cannot be distinguished from the system account.
 fn system_routes(connections: &[(PeerId, Option<u64>)]) -> Vec<RouteTo> {
     let mut by_peer: BTreeMap<PeerId, Vec<Option<u64>>> = BTreeMap::new();
     connections.iter().for_each(|(peer, received)| by_peer.entry(*peer).or_default().push(*received));

@@ -18,7 +18,8 @@ use super::{JetStream, Meta, REPLY_BYTES_MAX, Reject, Reply, Row, Usage, UsageFi
 use crate::base::name::{Name, PeerId};
 use token::{after_prefix, ignored_string, integer, natural, number, string};
 
-/// Larger replies are left to the decoder. Leaders of about 2,000 peers send such replies.
+/// Larger replies get no template and are always fully decoded. A leader's reply reaches this size at about
+/// 2,000 peers.
 const TEMPLATE_BYTES_MAX: usize = 256 << 10;
 /// At most this many templates are kept: enough for the usual replies of a few versions. An unusual reply is
 /// compared with each of them in vain.
@@ -33,7 +34,7 @@ pub struct Template {
     /// The text that stays the same, without the placeholders.
     fixed: Box<[u8]>,
     placeholders: Box<[Placeholder]>,
-    /// What the decoder produces for such a reply, without its strings.
+    /// A decoded reply with its variable strings cleared. It is cloned and filled in for each payload.
     blank: Reply,
 }
 
@@ -62,7 +63,7 @@ enum Value {
     Active,
     /// `lag` of a row
     Lag,
-    /// A number of the server's load, or the inside of the string with the time of its last snapshot.
+    /// A load figure: either a number, or the timestamp string of the server's last snapshot.
     Usage(UsageField),
 }
 
@@ -125,9 +126,8 @@ impl Template {
         (template.read(std::str::from_utf8(payload).ok()?)? == *reply).then_some(template)
     }
 
-    /// Compares a payload with the template. Calls `fill` for each placeholder whose value the decoder uses,
-    /// with the payload from there on; `fill` returns the length of the value. Returns `None` if the payload
-    /// does not fit.
+    /// Matches a payload against the template; `None` if it does not fit. At each placeholder that the
+    /// decoder uses, `fill` is called with the rest of the payload, and must return the length of the value.
     fn walk<'a>(
         &self,
         payload: &'a [u8],
@@ -224,7 +224,7 @@ fn blank(mut reply: Reply) -> Reply {
     reply
 }
 
-/// Stores a string. `rows` is the number of rows that began before it.
+/// Sets a string field of `reply`. `rows` is the number of replica rows that have started so far.
 fn set_text(reply: &mut Reply, field: Text, rows: usize, text: &str) -> Option<()> {
     let server = &mut reply.server;
     match field {
@@ -266,8 +266,8 @@ fn row_of(reply: &mut Reply, rows: usize) -> Option<&mut Row> {
     reply.jetstream.meta_mut()?.rows.get_mut(rows.checked_sub(1)?)
 }
 
-/// Returns the string of the last reply at this position, if it was kept as it was sent. A name that was
-/// shortened or derived from another one never equals the new payload.
+/// Returns the value of the string field `text` in the last reply, for comparison with the new payload. A
+/// value that the decoder truncated or derived from another field simply fails to match.
 #[inline(always)]
 fn reported<'a>(text: Text, last: &'a Reply, row: Option<&'a Row>) -> Option<&'a [u8]> {
     let server = &last.server;
@@ -299,8 +299,7 @@ impl Changes {
     }
 }
 
-/// The templates of recent replies, each with how many it has read recently. The most frequent is tried
-/// first.
+/// The templates of recent replies, each with its recent number of matches. The most used is tried first.
 #[derive(Debug, Default)]
 pub struct Templates {
     known: Vec<(Arc<Template>, u32)>,
@@ -375,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn changed_counters_reuse_last_reply() {
+    fn last_reply_is_reused_if_only_counters_change() {
         assert!(repeats(REPLY));
         for (from, to) in [
             ("\"seq\":41", "\"seq\":4294967296"),
@@ -398,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn changed_strings_fit_template() {
+    fn reply_with_changed_strings_still_fits_template() {
         for (from, to) in [
             ("\"s2\"", "\"s4\""),
             ("\"s2\"", "\"Server name unknown at this time (peerID: x)\""),
@@ -430,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn other_changes_do_not_reuse_last_reply() {
+    fn last_reply_is_not_reused_if_more_than_counters_change() {
         for (from, to) in [
             ("\"s2\"", "\"s4\""),
             ("\"lag\":3", "\"lag\":4"),
@@ -463,7 +462,7 @@ mod tests {
 
     /// An escaped path still fits the template. After too many failures, no new templates are built.
     #[test]
-    fn windows_paths_and_failure_limit() {
+    fn escaped_paths_get_templates_but_repeated_failures_pause_building() {
         for path in [r"C:\\nats\\data", r"D:\\", r"/a\u0026b"] {
             let text = REPLY.replace("/data", path);
             assert!(template(&text).is_some() && repeats(&text), "{path}");
@@ -478,7 +477,8 @@ mod tests {
         assert!(templates.decode_jsz(REPLY.as_bytes()).unwrap().1.is_some());
     }
 
-    /// Changes each value in turn. A field that only some of the decoders know gives different replies.
+    /// Changes each value of a reply in turn and compares the decoders' results, which would differ if one
+    /// decoder missed that field.
     #[test]
     fn all_decoders_read_same_fields() {
         let complete = REPLY

@@ -39,7 +39,8 @@ fn empty_name_hash_means_no_leader() {
     assert_eq!((meta.leader, meta.leader_id), (None, None));
 }
 
-/// Checks the decoded load and the number of flaws. `data` and `meta` are fields, `max_storage` is a value.
+/// Asserts the decoded load and the number of flaws. `data` and `meta` are JSON fields to insert into the
+/// reply, and `max_storage` is a JSON value.
 #[track_caller]
 fn check_usage(data: &str, max_storage: &str, meta: &str, expected: [Option<u64>; 7], flaws: usize) {
     let text = format!(
@@ -72,7 +73,7 @@ fn decodes_usage_and_drops_invalid_values() {
         [None, None, Some(0), None, Some(0), None, None],
         0,
     );
-    // A server that subtracted too much, and impossible durations.
+    // Counters that have underflowed, and impossible durations.
     let huge = r#""streams":-1,"storage":18446744073709551615,"reserved_storage":1152921504606846977,"#;
     check_usage(
         huge,
@@ -96,7 +97,7 @@ fn decodes_disabled_and_standalone() {
 }
 
 #[test]
-fn reject_reasons_for_bad_replies() {
+fn bad_replies_are_rejected_with_a_reason() {
     use RejectReason::{Malformed, ServerError, TooLarge};
     rejected("", Malformed, "EOF");
     rejected("{}", Malformed, "missing field `server`");
@@ -114,7 +115,7 @@ fn reject_reasons_for_bad_replies() {
 }
 
 #[test]
-fn malformed_reply_keeps_sender() {
+fn malformed_reply_still_identifies_sender() {
     let complete = reply(r#"{"leader":"s1","cluster_size":1}"#);
     let cut = &complete[..complete.len() - 3];
     let data = |data: &str| format!(r#"{{"server":{{"name":"s1"}},"data":{data}}}"#);
@@ -143,7 +144,7 @@ fn malformed_reply_keeps_sender() {
     assert_eq!(decode_jsz(disabled.as_bytes()).unwrap().jetstream, JetStream::Disabled);
 }
 
-/// Returns the reply of a peer in one line, and its flaws.
+/// Decodes a reply with this `meta_cluster` JSON. Returns a one-line summary and the reply's flaws.
 fn read(meta: &str) -> (String, Vec<String>) {
     let text = reply(meta);
     let decoded = decode_jsz(text.as_bytes()).unwrap_or_else(|reject| panic!("{meta}: {reject:?}"));
@@ -268,7 +269,7 @@ fn out_of_range_numbers_are_clamped() {
 }
 
 #[test]
-fn duplicate_json_fields() {
+fn duplicate_json_field_uses_worse_flag_or_last_value() {
     check_read(&[
         // For flags the worse value wins, for other fields the last readable one.
         (
@@ -367,7 +368,7 @@ fn invalid_server_fields_are_skipped() {
 }
 
 #[test]
-fn deeply_nested_and_long_payloads() {
+fn huge_or_deeply_nested_payloads_do_not_crash_decoder() {
     let deep = "[".repeat(1 << 20) + &"]".repeat(1 << 20);
     let meta = format!(r#"{{"leader":"s1","cluster_size":3,"x":{deep},"replicas":[{deep}],"name":{deep}}}"#);
     let meta = &meta[..meta.len().min(REPLY_BYTES_MAX)];
@@ -381,7 +382,7 @@ fn deeply_nested_and_long_payloads() {
 }
 
 #[test]
-fn negative_size_and_active_are_kept() {
+fn negative_cluster_size_and_active_time_are_kept() {
     let text = reply(r#"{"cluster_size":-1,"replicas":[{"name":"s2","peer":"noC8kOtg","active":-5}]}"#);
     let JetStream::Member(meta) = decode_jsz(text.as_bytes()).unwrap().jetstream else { panic!("no member") };
     assert_eq!((meta.size, meta.rows[0].active_ns), (-1, -5));
@@ -442,7 +443,7 @@ fn places_below(value: &Value, place: String, places: &mut Vec<String>) {
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn mutated_real_replies_keep_sender() {
+fn corrupted_real_replies_still_identify_sender() {
     use serde_json::json;
     let odd = [json!(null), json!(-1), json!(1e300), json!("x"), json!([7]), json!({"a": {}}), json!(true)];
     let mut tried = 0;
@@ -476,7 +477,7 @@ fn mutated_real_replies_keep_sender() {
 }
 
 #[test]
-fn unreadable_row_keeps_leader() {
+fn unreadable_replica_row_leaves_rest_of_reply_intact() {
     let mut leaders = 0;
     for real in real_replies() {
         let JetStream::Member(complete) = decode_jsz(real.to_string().as_bytes()).unwrap().jetstream else {

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 /// The releases that metawatch is tested with.
 pub(crate) const TESTED: RangeInclusive<(u32, u32)> = (2, 10)..=(2, 15);
 
-/// Major, minor and patch number, and whether it is a release, not a pre-release.
+/// The major, minor and patch numbers, and a flag that is false for a pre-release.
 pub type Version = (u32, u32, u32, bool);
 
 /// Parses a version; `None` if the text is not a version.
@@ -79,13 +79,13 @@ pub(crate) fn hides_write_error_from_healthz(text: &str) -> bool {
     version(text).is_some() && has_raftz(text) && !healthz_names_write_errors(text)
 }
 
-/// Whether `HEALTHZ` names a write error, and the Raft node stops (nats-server `server/raft.go`,
-/// `setWriteErrLocked`).
+/// Whether this version reports a write error in `HEALTHZ`, and stops the affected Raft node (nats-server
+/// `server/raft.go`, `setWriteErrLocked`).
 pub(crate) fn healthz_names_write_errors(text: &str) -> bool {
     numbers(text) >= Some((2, 14, 0))
 }
 
-/// Whether a `HEALTHZ` about a stream leaves the server as it is. Before 2.11.5 the check may reset a Raft
+/// Whether a `HEALTHZ` request for a stream is free of side effects. Before 2.11.5 the check may reset a Raft
 /// node, and before 2.10.25 it also starts streams (nats-server `server/jetstream_cluster.go`,
 /// `isStreamHealthy`).
 pub(crate) fn healthz_is_read_only(text: &str, is_replicated: bool) -> bool {
@@ -102,8 +102,8 @@ pub(crate) fn keeps_stale_voters(text: &str) -> bool {
     numbers(text).is_none_or(|it| it < (2, 15, 0))
 }
 
-/// Whether a crash brings back what a rollup has removed, even in a stream without a limit for each subject.
-/// Measured: 2.10.25 does that; 2.11.11, 2.12.8 and 2.15.3 did not.
+/// Whether a crash on this version brings back messages that a rollup removed, even without a per-subject
+/// limit. We measured that on 2.10.25, but not on 2.11.11, 2.12.8 or 2.15.3.
 pub(crate) fn undoes_rollups(text: &str) -> bool {
     numbers(text).is_some_and(|it| it < (2, 11, 0))
 }

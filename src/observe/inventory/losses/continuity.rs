@@ -28,11 +28,12 @@ pub(crate) struct ProcessContinuity {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct ServerProcess {
     id: Name,
-    /// How many streams the server listed. `given_up` is the largest drop in its stream count since then.
+    /// How many streams the server listed in the last inventory. `given_up` is the largest drop in its stream
+    /// count since then.
     streams: u64,
     given_up: u64,
-    /// Whether the server was offline while the others had a quorum. Its streams may have been deleted
-    /// unseen.
+    /// Whether the server was offline while the others had a quorum. If so, its streams may have been deleted
+    /// without our noticing.
     was_away: bool,
 }
 
@@ -86,8 +87,8 @@ impl ProcessContinuity {
         self.has_ended && !self.processes.is_empty() && !self.processes.iter().any(has_stayed)
     }
 
-    /// Whether one of these servers stayed online for as long as the group had a quorum, so that its stream
-    /// count would have revealed a deletion.
+    /// Whether we would have noticed the deletion of a stream on `members`. That requires one of them to have
+    /// stayed online, reporting its stream count, for as long as the group had a quorum.
     pub(crate) fn has_watched(&self, members: &BTreeSet<PeerId>) -> bool {
         members.iter().any(|peer| self.processes.get(peer).is_some_and(|run| !run.was_away))
     }

@@ -11,9 +11,9 @@ use crate::observe::asset_snapshot::{Asset, ReplicaCounts, Retention, StreamSamp
 /// How many tokens of a filter are compared.
 const TOKENS_MAX: usize = 32;
 
-/// Whether the replica on `peer`, which has fewer messages than that on `other`, has less than the stream
-/// needs in the first of two successive samples. Returns `None` if that depends on consumers, and the samples
-/// do not list them.
+/// Whether the replica on `peer` has fewer messages than a complete replica must have, in the first of two
+/// successive samples. `other` hosts a replica with more messages. Returns `None` if the answer depends on
+/// consumer data that the samples don't include.
 pub(super) fn is_below_need(
     stream: &Asset,
     peer: PeerId,
@@ -35,11 +35,13 @@ pub(super) fn is_below_need(
         if settings.limits_each_subject && it.subjects > 0 { it.subjects } else { it.messages }
     };
     let of_other = [sample.replicas.get(&other)?, next.replicas.get(&other)?].map(|it| (count(it), it.last));
-    // A replica that has lost a block can keep its old number of subjects.
+    // Cap the subject count at the message count, because a replica that lost a storage block can still
+    // report its old number of subjects.
     let missing = expected_count(own, of_other).saturating_sub(count(&own).min(own.messages));
 
-    // With deletes, TTLs or rollups, a crash can bring back removed subjects, but hardly the same subjects on
-    // two servers. So the other replicas must agree with each other.
+    // With deletes, TTLs or rollups, a crash can bring back removed subjects and inflate a replica's count.
+    // That is unlikely to happen identically on two servers, so require the other replicas to agree with each
+    // other.
     let may_undo_deletes = settings.limits_each_subject && settings.allows_deletes;
     let others_must_agree = may_undo_deletes || settings.has_ttls || settings.may_undo_rollups;
     let others = || sample.replicas.iter().filter(|(server, _)| **server != peer).map(|(_, it)| count(it));
@@ -102,7 +104,7 @@ mod tests {
     use super::Filters;
 
     #[test]
-    fn subject_filter_overlap() {
+    fn detects_overlapping_subject_filters() {
         for (index, other) in ["a.b", "a.*", ">", "*.>", "a", "a.c", "a.b.>", "b.*"].into_iter().enumerate() {
             for (counted, asked) in [("a.b", other), (other, "a.b")] {
                 let mut filters = Filters::default();

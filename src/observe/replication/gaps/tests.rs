@@ -164,7 +164,7 @@ fn leftover_expired_messages_are_not_gaps() {
 }
 
 #[test]
-fn undone_rollup_on_2_10_is_not_gap() {
+fn rollup_undone_by_crash_on_2_10_is_not_a_gap() {
     let rollups: Edit = |cluster| cluster.change_all("S", "/config/allow_rollup_hdrs", true);
     let old: Edit = |cluster| cluster.version = "2.10.25";
     expect("one keeps the messages", &[rollups, old], [40, 150, 40], &[]);
@@ -172,9 +172,9 @@ fn undone_rollup_on_2_10_is_not_gap() {
     expect("later versions keep none", &[rollups], [40, 150, 40], &[1, 3]);
 }
 
-/// Returns the counts of a stream that passes `rate` messages per second and retains 700 old messages, of
-/// which s3 is missing `gap`. A third of the replies are up to 40 ms late, and in a queue some replicas have
-/// not applied the latest acks.
+/// Returns the replica counts of a busy stream, with `rate` new messages per second and 700 retained old
+/// messages. s3 is missing `gap` of the old messages. A third of the replies are up to 40 ms late, and in a
+/// queue some replicas have not applied the latest acks.
 fn busy(random: &mut Random, list: usize, rate: u64, is_queue: bool, gap: u64) -> Stores {
     let ms = if list == 0 { 0 } else { 1_050 + 50 * list as u64 };
     [0, 0, gap].map(|gap| {
@@ -186,7 +186,7 @@ fn busy(random: &mut Random, list: usize, rate: u64, is_queue: bool, gap: u64) -
 
 /// Traffic must neither hide a real gap nor cause a false one.
 #[test]
-fn gap_detection_under_traffic() {
+fn traffic_neither_hides_nor_fakes_a_gap() {
     let kinds: [(&str, Edit, u64, u64); 4] = [
         ("bucket", |_| {}, 600, 231),
         ("bucket", |_| {}, 600, 1),
@@ -237,7 +237,7 @@ fn swinging(list: usize) -> Stores {
 
 /// Samples that never agree are reported as unclear. They neither prove a gap nor clear a persistent one.
 #[test]
-fn unstable_counts_keep_confirmed_gap() {
+fn fluctuating_counts_do_not_clear_confirmed_gap() {
     let found = compare(interest, |cluster, list| store(cluster, swinging(list)));
     assert_eq!(
         (found.with_gaps, found.difference, found.samples),
@@ -280,9 +280,10 @@ fn gate(setup: Edit, strict: bool, mut stores: impl FnMut(usize) -> Stores) -> G
     evidence.decision(&stop)
 }
 
-/// Overloaded servers cause no false gap, and hide only a gap that is within the variation of their counts.
+/// Delayed acks on overloaded servers must not cause a false gap. They may hide a real gap only if it is
+/// within the fluctuation of the counts.
 #[test]
-fn gap_detection_with_delayed_acks() {
+fn delayed_acks_cause_no_false_gap() {
     // How many acks the leader and a follower have yet to apply in each sample, at 200 messages a second.
     let unapplied = [[30, 0], [2, 45], [14, 1], [0, 25], [60, 3], [1, 20], [35, 2], [3, 50]];
     let starved = |gap: u64| {
@@ -298,7 +299,7 @@ fn gap_detection_with_delayed_acks() {
 
 /// The server that responds last has the fewest messages, which must not count as a gap.
 #[test]
-fn slow_reply_in_draining_queue() {
+fn slow_reply_in_draining_queue_is_not_a_gap() {
     for (leftovers, gap, with_gaps) in [(0, 0, &[][..]), (900, 0, &[]), (0, 400, &[3])] {
         let found = compare(work_queue, |cluster, list| {
             let backlog = 50_000 - 250 * list as u64;
@@ -324,7 +325,7 @@ fn detects_gap_in_growing_stream() {
 }
 
 #[test]
-fn unproven_gap_blocks_only_strict_stop() {
+fn unproven_gap_blocks_stop_only_in_strict_mode() {
     type Counts = fn(usize) -> Stores;
     let cases: [(&str, Edit, Counts, Safety); 5] = [
         (
@@ -361,7 +362,7 @@ fn unproven_gap_blocks_only_strict_stop() {
 
 /// A replica with a gap may stop if a complete replica and a voting quorum remain.
 #[test]
-fn stopping_replica_with_gap() {
+fn replica_with_gap_may_stop_if_quorum_remains() {
     let lagging: Edit = |cluster| cluster.change(1, "S", "/cluster/replicas/1/lag", 5_000);
     let cases: [(Edit, _, _); 4] = [
         (|_| {}, [40, 32, 32], Safety::Safe),
@@ -375,7 +376,7 @@ fn stopping_replica_with_gap() {
 }
 
 #[test]
-fn r5_gap_blocks_stopping_other_replicas() {
+fn gap_in_r5_stream_blocks_stopping_complete_replicas() {
     let mut cluster = FakeCluster::new(6, &[("S", &[1, 2, 3, 4, 5])]);
     cluster.store(2, "S", [1, 1_000, 917]);
     let stop = |server: u8| StopRequest { servers: vec![format!("s{server}")], ..StopRequest::default() };
@@ -447,7 +448,7 @@ fn gap_persists_until_repair_or_restart() {
 }
 
 #[test]
-fn missed_sample_counts_as_list_failure() {
+fn missing_sample_counts_as_failure_to_list_streams() {
     let found = compare(interest, |cluster, list| {
         store(cluster, busy(&mut Random::new(1), list, 200, true, 8));
         cluster.mute.extend((list == 3).then_some(2));

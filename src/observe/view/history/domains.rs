@@ -106,8 +106,10 @@ impl DomainMoves {
     }
 
     /// Detects domain changes: a peer is missing while a server with its name and cluster responds under
-    /// another domain. Returns the old keys of such peers whose group is not known yet, which the epoch
-    /// expected only because their leader lists them.
+    /// another domain.
+    ///
+    /// Returns the old keys of the moved peers that are in no known group yet. The epoch expected those keys
+    /// only because a leader lists the peers.
     fn detect(&mut self, epoch: &EpochData, history: &History) -> BTreeSet<ServerKey> {
         let missing: BTreeMap<PeerId, &ServerKey> =
             epoch.missing().map(|server| (server.key.peer, &server.key)).collect();
@@ -176,7 +178,8 @@ impl History {
     }
 }
 
-/// Whether a peer follows a leader in its own cluster that responds only under this other domain.
+/// Whether the sender of `reply` follows a leader that is in the same cluster, but responds only under the
+/// different domain `domain`.
 fn follows_into(domain: &Name, reply: &Reply, epoch: &EpochData) -> bool {
     let Some(leader) = reply.jetstream.meta().and_then(|meta| meta.leader_id) else { return false };
     !epoch.heard(&key(&reply.server.domain, leader))

@@ -26,7 +26,7 @@ const ROUTE_CHECK_EVERY: Duration = Duration::from_secs(10);
 const ROUTE_CHECK_SETTLE: Duration = Duration::from_millis(250);
 
 impl History {
-    /// Returns the plan of the next epoch: who should respond, whom to wait for, and for how long at most.
+    /// Plans the next epoch: the servers that should respond, the servers to wait for, and the timeout.
     pub fn plan(&self, number: u64, now: Stamp, timeout: Duration) -> Plan {
         self.plan_with_routes(number, now, timeout, BTreeSet::new())
     }
@@ -94,8 +94,8 @@ impl History {
         self.groups.values().filter(|group| has_one(group)).map(|group| &group.domain).collect()
     }
 
-    /// Returns the domains to which the request for routes can be limited; none if all servers must get it.
-    /// Only routes in the domain of a silent peer are evidence about it.
+    /// Returns the domains that need the `STATSZ` request, or an empty list if it must go to all servers.
+    /// Only the routes within a silent peer's own domain are evidence about that peer.
     fn statsz_domains(&self, silent: BTreeSet<&Name>) -> Vec<Name> {
         let can_be_named = |domain: &&Name| !domain.is_empty() && !domain.may_be_truncated();
         let saves_replies = silent.len() <= STATSZ_DOMAINS_MAX && silent.len() < self.group_of.len();

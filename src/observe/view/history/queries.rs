@@ -20,8 +20,8 @@ impl History {
         Some(&self.group(&group.key)?.peers.get(&peer.id)?.trackers)
     }
 
-    /// Returns when a silent peer was last known to be alive, from its `STATSZ` reply or its leader's
-    /// contact.
+    /// Returns the last time at which a silent peer was known to be alive, from its `STATSZ` reply or its
+    /// leader's contact.
     pub(crate) fn last_sign_of_life(&self, group: &Name, peer: PeerId) -> Option<Stamp> {
         self.group(group)?.peers.get(&peer)?.trackers.silence.last_sign_of_life()
     }
@@ -57,7 +57,7 @@ impl History {
         group.peer(self.connected_to?)
     }
 
-    /// Returns when a peer first responded, if this watcher saw that.
+    /// Returns the time of a peer's first response, if this watcher received that response itself.
     pub(crate) fn first_heard(&self, group: &GroupView, peer: PeerId) -> Option<Stamp> {
         self.server_of(group, peer)?.first_heard
     }
@@ -66,8 +66,8 @@ impl History {
         Some(self.server_of(group, peer)?.runs.new_run()?.at)
     }
 
-    /// Returns the only peer that responds, if it has had no route since it started. The silence of the
-    /// others then says nothing about them.
+    /// Returns the only responding peer, if it has had no route since it started. Our requests then cannot
+    /// reach the other peers, so their silence doesn't mean that they are down.
     pub(crate) fn started_alone<'a>(&self, group: &'a GroupView) -> Option<&'a PeerView> {
         let (id, knows_nobody) = self.mesh(group)?.alone()?;
         let others = || group.peers.iter().filter(|peer| peer.id != id);
@@ -94,7 +94,8 @@ impl History {
         self.trackers_of(group, peer).is_some_and(|of| of.routes.went_stale())
     }
 
-    /// Whether this is the first epoch in which a silent peer whose routes went stale shows activity again.
+    /// Whether a silent peer resumed activity in this epoch, for the first time since its routes went stale
+    /// (open but idle).
     pub(crate) fn has_just_revived(&self, group: &GroupView, peer: &PeerView) -> bool {
         let revived = self.trackers_of(group, peer).and_then(|of| of.routes.revived());
         peer.symptoms.silence.is_some_and(|silence| revived == Some(silence.until))
@@ -113,8 +114,8 @@ impl History {
         with(Answer::Member).any(|peer| self.run_first_heard(&group.domain, peer.id) <= Some(lost_at))
     }
 
-    /// Whether a peer does not respond although we are connected to it, or our own server holds a route to
-    /// it.
+    /// Whether a peer is silent although our requests should reach it: we are connected either to the peer
+    /// itself or to a server with a route to it.
     pub(crate) fn is_within_reach(&self, group: &GroupView, peer: &PeerView) -> bool {
         let own = self.own_server(group).filter(|own| own.cluster == peer.cluster);
         let is_lost = |own: &PeerView| {
@@ -125,8 +126,8 @@ impl History {
         peer.answer == Answer::None && own.is_some_and(reaches)
     }
 
-    /// Whether a silent peer that we should be able to reach has flooded its routes since it stopped
-    /// responding, and is still sending.
+    /// Whether a peer that should be reachable has sent heavy traffic over its routes since it stopped
+    /// responding to us, and is still sending.
     pub(crate) fn is_flooding(&self, group: &GroupView, peer: &PeerView) -> bool {
         self.trackers_of(group, peer).is_some_and(|of| of.routes.is_flooding())
             && self.is_within_reach(group, peer)

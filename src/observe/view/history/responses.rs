@@ -134,9 +134,9 @@ impl History {
         }
     }
 
-    /// Records that a server was alive at `at`, because it responded, however late, to a request sent then.
-    /// That shortens its silence, may cancel an earlier stop announcement, and shows that its group is
-    /// reachable.
+    /// Records that a server was alive at `at`, the time of a request to which it responded late. This
+    /// shortens the server's recorded silence, may cancel an earlier stop announcement, and marks its group
+    /// as reachable.
     fn was_alive(&mut self, server: &Server, at: Stamp) {
         let group_of = self.group_of.get(&server.domain);
         let Some(group) = group_of.and_then(|group_of| group_of.get(&server.peer)) else { return };

@@ -51,7 +51,8 @@ pub(super) struct GroupRuns {
     leader: Option<PeerId>,
     members: BTreeMap<PeerId, PeerStore>,
     restarts: TrackerFields,
-    /// See [`History::restore_missing_groups`]. Releases up to 0.5.0 neither write nor read it.
+    /// The group's saved peers, for [`History::restore_missing_groups`]. Releases up to 0.5.0 neither write
+    /// nor read this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     membership: Option<SavedGroup>,
     #[serde(flatten)]
@@ -116,8 +117,8 @@ impl History {
         };
         let groups: BTreeMap<_, _> = self.groups().map(of).collect::<Option<_>>()?;
         let peers = self.groups().flat_map(|(_, group)| group.peers.values());
-        // Without a leader, no server may list a peer that is away. Its name must outlast the next restart
-        // too.
+        // Save the previously restored names again, because without a leader the servers may not list a peer
+        // that is down.
         let names = self.restored_names.merged_with(peers.filter_map(|peer| peer.name.as_ref()));
         (!groups.is_empty()).then_some(SavedRuns {
             at_ns: now.wall_ns(),
@@ -152,7 +153,8 @@ impl History {
         }
     }
 
-    /// Whether a server outside the group could pass for a peer that has lost its `jetstream` block.
+    /// Whether a server without a domain has the same name and cluster as one of the group's peers. It could
+    /// be mistaken for that peer restarted without its `jetstream` block.
     fn has_namesake(&self, group: &GroupHistory) -> bool {
         let without_domain = |peer: &PeerId| self.server(&ServerKey { peer: *peer, domain: Name::default() });
         !group.domain.is_empty()
@@ -200,18 +202,20 @@ impl History {
         let peers =
             || epoch.replies.iter().filter(|it| saved.has_member(&it.server) && !is_of_other_site(it));
         if peers().any(|reply| has_meta(reply)) {
-            // An open alert about the old domain resolves only if its group is there to be superseded.
+            // The peers respond, but possibly under a new domain. If the old domain has an open alert,
+            // restore its group anyway: the alert resolves only when the new group supersedes the old one.
             return Some(self.group(key).is_some() && peers().all(|it| it.server.domain != saved.domain));
         }
         let is_down = !epoch.replies.is_empty() && peers().next().is_none();
-        // If JetStream is disabled on every server of the system, the watcher is blind, which pages already.
+        // Require JetStream on some other server. If it is disabled everywhere, the watcher reports itself as
+        // blind, which already pages.
         let is_disabled = peers().all(|reply| reply.jetstream == JetStream::Disabled)
             && epoch.replies.iter().any(|reply| has_meta(reply));
         (is_down || is_disabled).then_some(true)
     }
 
-    /// Records that no other server had the names of these peers, so that a reply without a domain counts as
-    /// theirs.
+    /// Marks a restored group's peers as seen by this watcher. A reply with a peer's name but no domain is
+    /// then attributed to that peer, rather than to an unrelated server.
     fn mark_peers_as_seen(&mut self, key: &Name) {
         let Some(group) = self.groups.get(key) else { return };
         for peer in &group.members {
@@ -225,8 +229,8 @@ impl History {
 
     /// Applies the restored state to a group that is about to be merged.
     pub(super) fn apply_restored_runs(&mut self, key: &Name, group: &mut GroupHistory) {
-        // A group with a saved alert is merged even before any server replies, and may still have to be
-        // restored.
+        // Keep the saved state for later if the group has not responded yet. A group with a saved alert gets
+        // here before any reply, and its peers may still have to be restored.
         if group.first_heard.is_none()
             && self.restored_runs.get(key).is_some_and(|it| it.runs.membership.is_some())
         {

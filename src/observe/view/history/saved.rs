@@ -26,7 +26,7 @@ use crate::observe::wire::Server;
 
 /// The version of the document. A document of another version is ignored, and its contents are learned again.
 const SAVED_VERSION: u32 = 1;
-/// The approximate maximum size of the document in bytes. The last groups beyond it are left out.
+/// The approximate maximum size of the saved history in bytes. Groups that don't fit are left out.
 const BYTES_MAX: usize = 4 << 20;
 /// The approximate size of a peer in bytes, without its names.
 const PEER_BYTES: usize = 64;
@@ -74,13 +74,15 @@ pub(super) struct SavedGroup {
     rescue: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     leader: Option<PeerId>,
-    /// How long the leader has led, at most and at least. Absent if it already led when watching began.
+    /// The upper and lower bounds on the length of the leader's term. Absent if the term began before
+    /// monitoring did.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     led_ms: Option<(u64, u64)>,
     /// The time since any peer last responded. Absent if a peer responded in the last epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     unheard_ms: Option<u64>,
-    /// A removal that too few peers could agree on: its age, the reported size, and the removed peers.
+    /// A peer removal that no quorum could have committed: its age, the reported group size, and the removed
+    /// peers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     unagreed: Option<(u64, u64, BTreeSet<PeerId>)>,
     #[serde(flatten)]
@@ -340,8 +342,8 @@ impl SavedServer {
             stopped: false,
             member: !self.no_member,
             member_run: self.member_run.clone().unwrap_or_else(|| self.run.clone()),
-            // The version is not known. A restart in the meantime may have been an upgrade, so it is not
-            // reported.
+            // The server's version is not saved. A restart during the takeover therefore cannot be told from
+            // an upgrade, and is not reported.
             runs: RunHistory::default(),
         }
     }

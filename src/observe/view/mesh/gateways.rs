@@ -26,8 +26,9 @@ const RECONNECT_MAX: Duration = Duration::from_secs(35);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Gateways {
     outages: BTreeMap<[Name; 2], GatewayOutage>,
-    /// The pairs that needed a gateway in the last epoch. The gateways to a cluster that crashes all close at
-    /// once, and then no reply shows that it belongs to the supercluster.
+    /// The pairs of clusters that needed a gateway in the last epoch. They are remembered because all
+    /// gateways to a crashed cluster close at once, after which no reply shows that it belongs to the
+    /// supercluster.
     pairs: Vec<[Name; 2]>,
     /// The clusters from which no peer responded, although a peer listed a gateway to them.
     connected_but_silent: BTreeSet<Name>,
@@ -81,8 +82,8 @@ impl Gateways {
         !self.pairs.is_empty()
     }
 
-    /// Whether a peer holds a connection into this cluster, from which no peer responds. An empty name stands
-    /// for any cluster.
+    /// Whether a peer has a gateway connection to `cluster`, although no peer in `cluster` responds. An empty
+    /// name matches any cluster.
     pub(in crate::observe::view) fn is_connected_but_silent(&self, cluster: &Name) -> bool {
         self.connected_but_silent.iter().any(|name| cluster.is_empty() || name == cluster)
     }
@@ -188,9 +189,9 @@ impl<'a> Clusters<'a> {
             }
         }
         clusters.has_unplaced = !unplaced.is_empty();
-        // Peers behind a broken gateway never respond to us, so their cluster is unknown. If their leader
-        // still hears from them, assume that they run in the unknown clusters to which other servers have
-        // gateways.
+        // Peers behind a broken gateway never respond to us, so we don't know their cluster. If the leader
+        // still hears from such a peer, assume that the unidentified clusters in the gateway lists are
+        // running.
         if unplaced.into_iter().any(runs) {
             let others = clusters.listed.values().flatten().filter(|name| !clusters.known.contains(*name));
             clusters.running.extend(others);
@@ -208,8 +209,8 @@ impl<'a> Clusters<'a> {
         (is_listed || !self.partial.contains(from)).then_some(is_listed)
     }
 
-    /// Returns the pairs that need a gateway: those that other gateways join into one supercluster. Leaf
-    /// nodes can extend a meta group, too, and have no gateway to their hub.
+    /// Returns the pairs of clusters that should have a gateway, which is every pair within a supercluster.
+    /// Sharing a meta group is not enough, because a leaf node can join its hub's group without a gateway.
     fn pairs(&self) -> Vec<[Name; 2]> {
         let mut superclusters: Vec<BTreeSet<&Name>> = Vec::new();
         for (from, listed) in &self.listed {

@@ -18,7 +18,7 @@ use crate::observe::wire::version;
 const IDLE_MAX: Duration = Duration::from_secs(13);
 /// Replaces [`IDLE_MAX`] for servers before 2.10.21.
 const IDLE_MAX_OF_OLD: Duration = Duration::from_secs(33);
-/// For this long before a route counts as stalled, every epoch requests its message count.
+/// Once an idle route is within this time of counting as stalled, every epoch requests its message count.
 const STALL_CHECK_WINDOW: Duration = Duration::from_secs(4);
 
 /// The message counter of a route in one direction.

@@ -8,10 +8,11 @@ use crate::base::stamp::{Stamp, millis};
 use crate::observe::view::ages::{HistoryTimes, TrackerFields};
 use crate::observe::view::{GroupView, PeerView};
 
-/// This many consecutive stops no longer count as planned. A change and its rollback need only two.
+/// The number of consecutive clean stops at which a server's stops no longer count as planned. A
+/// configuration change and its rollback take only two.
 const REPEATED_MIN: usize = 3;
-/// Stops are in a row if they are at most this far apart. Kubernetes waits up to 5 minutes before the next
-/// start, and the probe and lame duck mode take minutes, too.
+/// The maximum time between two stops that count as consecutive. Kubernetes waits up to 5 minutes before the
+/// next start, and the liveness probe and lame duck mode take minutes too.
 const APART_MAX: Duration = Duration::from_secs(600);
 /// Two stops of one peer within this time are the same stop. The time may come from the leader's last
 /// contact, which is up to one Raft heartbeat before the announcement.

@@ -19,11 +19,12 @@ pub(crate) struct OfflineFlagTracker {
 enum State {
     #[default]
     Clear,
-    /// Set, but possibly because a server with the same name stopped elsewhere. Epochs are not counted in
-    /// this state.
+    /// The flag is set, but possibly because a server with the same name stopped elsewhere. Epochs are not
+    /// counted in this state.
     Uncertain,
-    /// Set for `epochs` epochs. `announced` means that a stop announcement must have caused the flag, because
-    /// the server's periodic check sets it only after 150 s of silence.
+    /// The flag has been set for `epochs` epochs. `announced` is true if the flag appeared so early that the
+    /// peer must have announced its stop. Without an announcement, the leader sets it only after 150 s of
+    /// silence.
     Set { epochs: u32, announced: bool },
 }
 

@@ -9,7 +9,7 @@ use crate::observe::view::{Answer, Contact, Streak, Symptoms};
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct LeaderContact {
-    /// Since when a leader's row has shown no contact in the leader's term.
+    /// The time at which we first saw that the leader has had no contact with the peer in its current term.
     none_since: Option<Stamp>,
     /// Whether the last row showed a lost contact, and the peer has shown no activity since.
     lost: bool,
@@ -42,8 +42,9 @@ impl LeaderContact {
             (self.none_since, self.lost) = (None, false);
             return Contact::Fresh;
         }
-        // Use a large `active` only if it certainly lies within this leader's term. Otherwise measure with
-        // our own clock, excluding the time in which an earlier leader still heard from the peer.
+        // Trust `active` only if the contact certainly happened in this leader's term. Otherwise measure the
+        // time without contact by our own clock, excluding any time in which an earlier leader still heard
+        // from the peer.
         let active = active.filter(|active| group.led_for.is_none_or(|led| *active <= led.at_least));
         let missed = silence.streak().map_or(epoch.opened, |streak| streak.since);
         let missed = silence.leader_heard_until().map_or(missed, |until| until.max(missed));

@@ -25,7 +25,7 @@ use crate::observe::wire::Server;
 pub(crate) const ROUTE_TIMEOUT_MIN: Duration = Duration::from_secs(60);
 /// At most this many servers have their counters remembered for one peer.
 const COUNTED_MAX: usize = 256;
-/// From this many messages a second on one route, a server counts as loaded. An idle one sends a few.
+/// The messages per second at which a route counts as flooded. An idle server sends only a few.
 const FLOOD_MIN: u128 = 500;
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -42,8 +42,8 @@ pub(crate) struct RouteTracker {
     went_stale: bool,
     /// The first epoch in which the peer showed activity again after its connections went stale.
     revived: Option<Stamp>,
-    /// Whether the connections stayed open until pings could time out. In a one-way partition, the peer still
-    /// sends on them.
+    /// Whether the connections stayed open long enough for a ping timeout to explain their closing. Unlike
+    /// `went_stale`, this covers a one-way partition, in which the peer keeps sending.
     outlived_pings: bool,
     flooded: bool,
     /// How many messages each server has received from the peer, by server ID.
@@ -81,9 +81,9 @@ impl State {
     fn on_lost(&mut self, epoch: &EpochData, silence: &SilenceTracker) {
         let EpochData { opened, closed, .. } = *epoch;
         let (since, epochs) = self.lost().unwrap_or((opened, 0));
-        // Time the loss itself, because the silence may have begun with a lost response for which an epoch
-        // waited for seconds. Wait longer if the leader still heard from the peer, because its silence then
-        // says nothing about when it failed.
+        // Measure from the loss of the connections, not from the start of the silence, which may be seconds
+        // earlier if a response was lost. Require a longer loss if the leader heard from the peer during the
+        // silence, because the silence then doesn't show when the peer failed.
         let least = if silence.leader_heard_until().is_some() { SILENCE_MIN } else { DISCONNECTED_MIN };
         // Measure up to when the request was sent. A request without a route is dropped at once, and the peer
         // may have reconnected while the epoch waited for others.
@@ -126,7 +126,8 @@ impl RouteTracker {
 
     /// Records that a server has a connection to the peer, or that the peer responded to `STATSZ` (`lives`).
     pub(crate) fn on_held(&mut self, lives: bool, silence: &SilenceTracker) {
-        // If all connections to the peer had closed, it was not frozen: it is being started.
+        // A connection that appears after all had closed indicates that the peer is restarting, not that it
+        // is frozen.
         let reopened = self.closed_epochs >= STANDING_EPOCHS_MIN;
         (self.state, self.our_side, self.were_held) = (State::Open, State::Open, lives || !reopened);
         if !reopened {
@@ -139,8 +140,8 @@ impl RouteTracker {
         // Require real activity, because a gap in monitoring also restarts the silence timer.
         let has_life = lives || alive.is_some_and(lately);
         if self.went_stale && has_life {
-            // Only the first activity can be the end of a freeze. A partly partitioned peer sends
-            // intermittently.
+            // Record only the first activity as the possible end of a freeze, because a partly partitioned
+            // peer goes quiet and resumes repeatedly.
             self.revived.get_or_insert(streak.until);
         }
         self.went_stale = !has_life && (self.went_stale || !lately(streak.since));

@@ -14,7 +14,8 @@ const HEARD: (&str, &str) = ("leader_hears", "leader_heard_ms");
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct SilenceTracker {
     streak: Option<Streak>,
-    /// Whether we were blind for so long during the streak that the peer may have been back.
+    /// Whether monitoring was interrupted during the silence for so long that the peer may have recovered
+    /// unnoticed.
     interrupted: bool,
     statsz_until: Option<Stamp>,
     leader_heard_until: Option<Stamp>,
@@ -48,9 +49,10 @@ impl SilenceTracker {
             self.interrupted = self.streak.is_some_and(|streak| opened.since(streak.until) > SILENCE_MIN);
         }
         self.statsz_until = self.streak.and(answers_statsz.then_some(closed).or(self.statsz_until));
-        // An epoch without any response counts only against the server that we were connected to, or against
-        // all if a recording doesn't name it. Forget the stall after a gap that is longer than a failover,
-        // because the peer may have been healthy in between.
+        // A stall is an epoch in which no server responds. It is blamed only on the server that we were
+        // connected to, or on all servers if a recording doesn't identify ours. Forget the stall if the
+        // peer's silence began later than a failover can explain, because the peer may have been healthy in
+        // between.
         let gap = self.streak.zip(self.stalled_since).map(|(streak, since)| streak.since.since(since));
         let is_ours = connected_to.is_none_or(|own| own == observation.id);
         if gap.is_some_and(|gap| gap > observation.rules.gap_max() + SILENCE_MIN) {
@@ -69,8 +71,9 @@ impl SilenceTracker {
     /// Records a fresh leader contact. Returns whether the leader has heard from the peer since it stopped
     /// responding to us.
     pub(crate) fn on_contact(&mut self, observation: &Observation<'_>) -> bool {
-        // A peer that was only unreachable for us at first may have failed since. Its silence cannot confirm
-        // when, so it gets a slightly longer limit.
+        // Require recent leader contact, because a peer that at first was unreachable only for us may have
+        // failed since. The limit is slightly longer than usual, because the peer was already silent and so
+        // only the leader can show the failure.
         let limit = observation.rules.lost_contact_silent + HEARD_LATELY;
         let row = observation.row.filter(|row| row.last_contact().is_some_and(|ago| ago <= limit));
         let heard = row.is_some_and(|row| leader_still_hears(row, self.streak, observation.epoch));
@@ -96,8 +99,8 @@ impl SilenceTracker {
     pub(super) fn save(&self, fields: &mut TrackerFields, now: Stamp) {
         fields.put("silent_ms", self.streak.map(|streak| (millis(now.since(streak.since)), streak.epochs)));
         fields.put_time("down_ms", self.down_since, now);
-        // Evidence from the last epoch is saved as a flag instead of an age, so that it stays current for as
-        // long as the saved history is confirmed.
+        // Save evidence from the last epoch as a flag instead of an age. The evidence then stays current each
+        // time that the watcher confirms its saved history.
         for ((holds, age), until) in [(STATSZ, self.statsz_until), (HEARD, self.leader_heard_until)] {
             if self.streak.is_some_and(|streak| until >= Some(streak.until)) {
                 fields.put(holds, true);

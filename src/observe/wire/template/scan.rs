@@ -28,7 +28,8 @@ enum Place {
 }
 
 impl Place {
-    /// Returns the position of a field's value; `None` for `error`, which never stays the same for long.
+    /// Classifies the field `name` of this object. Returns `None` for `error`, because error replies change
+    /// too often to be worth a template.
     fn field(self, name: &[u8]) -> Option<Self> {
         let text = |text| Self::Used(Value::Text(text));
         let usage = |field| Self::Used(Value::Usage(field));
@@ -135,7 +136,8 @@ impl<'a> Scan<'a> {
             }
             b'-' | b'0'..=b'9' => {
                 let length = number(self.rest());
-                // An integer that is followed by something else is a fraction. It is kept as fixed text.
+                // Digits that are not followed by a delimiter belong to a floating-point number, which is
+                // kept as fixed text.
                 let is_integer =
                     length.is_some_and(|length| matches!(self.rest().get(length), Some(b',' | b'}' | b']')));
                 match (place, length) {

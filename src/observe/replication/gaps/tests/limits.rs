@@ -4,8 +4,8 @@ use super::{Difference, Edit, bucket, compare, interest, store, work_queue};
 
 const LIMITS: [&str; 3] = ["/config/max_age", "/config/max_bytes", "/config/max_msgs"];
 
-/// Compares a stream that grows by `rate` messages per list. s3 starts `front` sequences later than the
-/// others, and lacks `inside` further messages.
+/// Compares the replicas of a stream that grows by `rate` messages per snapshot or sample. s3 is missing the
+/// first `front` messages, and `inside` later ones.
 fn growing(setup: Edit, limit: Option<&'static str>, rate: u64, front: u64, inside: u64) -> (Vec<u8>, bool) {
     let found = compare(setup, |cluster, list| {
         limit.into_iter().for_each(|limit| cluster.change_all("S", limit, 86_400_000_000_000_u64));
@@ -18,7 +18,7 @@ fn growing(setup: Edit, limit: Option<&'static str>, rate: u64, front: u64, insi
 }
 
 #[test]
-fn raised_limit_explains_later_first_seq() {
+fn later_first_seq_after_raised_limit_is_not_a_gap() {
     for rate in [0, 10] {
         assert_eq!(growing(|_| {}, None, rate, 4, 0).0, [3]);
         for limit in LIMITS {
@@ -29,7 +29,7 @@ fn raised_limit_explains_later_first_seq() {
 }
 
 #[test]
-fn gap_at_front_of_queue() {
+fn detects_gap_at_front_of_queue() {
     for queue in [interest, work_queue] {
         for limit in LIMITS.map(Some).into_iter().chain([None]) {
             for (rate, inside) in [(0, 0), (10, 0), (0, 1), (10, 1)] {
@@ -40,7 +40,7 @@ fn gap_at_front_of_queue() {
 }
 
 #[test]
-fn lost_first_block_below_limit() {
+fn detects_lost_first_block_in_stream_below_its_limit() {
     for limit in LIMITS {
         let found = compare(
             |cluster| cluster.change_all("S", limit, 86_400_000_000_000_u64),
@@ -51,7 +51,7 @@ fn lost_first_block_below_limit() {
 }
 
 #[test]
-fn max_age_explains_only_expiring_messages() {
+fn missing_messages_are_a_gap_unless_near_max_age() {
     // The oldest message of s1 and s2 is about to expire. `age` is that of the oldest message on s3.
     for (what, max_age, age, counts, with_gaps) in [
         ("clock skew", 3_600_u64, Some(3_550), [305, 1_000, 696], &[][..]),
@@ -73,14 +73,14 @@ fn max_age_explains_only_expiring_messages() {
 }
 
 #[test]
-fn lost_queue_backlog_despite_max_age() {
+fn detects_lost_queue_backlog_despite_max_age() {
     for rate in [0, 10] {
         assert_eq!(growing(interest, Some(LIMITS[0]), rate, 700, 0).0, [3]);
     }
 }
 
 #[test]
-fn lost_first_block_in_kv_bucket() {
+fn detects_lost_first_block_in_kv_bucket() {
     assert_eq!(growing(bucket, None, 0, 500, 0).0, [3]);
 }
 

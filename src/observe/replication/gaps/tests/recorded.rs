@@ -54,7 +54,7 @@ fn ask(stream: &Value, strict: bool) -> Safety {
 
 /// Real gaps block the stop, and leftover messages on one replica do not.
 #[test]
-fn ok_to_stop_on_recorded_counts() {
+fn only_real_gaps_block_stop_in_recorded_counts() {
     for stream in one_in(3, recordings("holes")) {
         if stream["situation"] == "hole-on-the-consumers-leader" {
             assert_eq!([ask(&stream, false), ask(&stream, true)], [Safety::Safe, Safety::Unknown]);
