@@ -1,4 +1,5 @@
-//! Replaces files atomically, and opens only the expected kind of file.
+//! Helpers for replacing a file atomically, and for opening a path without following a symlink or blocking on
+//! a pipe.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -38,8 +39,8 @@ pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> io::Result<File> {
     temporary.persist(path).map_err(|failed| failed.error)
 }
 
-/// Removes the temporary files that a crash during [`replace`] left. No other process may be replacing the
-/// file now.
+/// Removes temporary files left behind by a crash during [`replace`]. The caller must ensure that no other
+/// process is replacing the file at the same time.
 pub fn remove_leftovers(path: &Path) -> io::Result<()> {
     let prefix = temporary_prefix(path);
     for entry in std::fs::read_dir(parent_dir(path))? {
@@ -47,8 +48,8 @@ pub fn remove_leftovers(path: &Path) -> io::Result<()> {
         let name = entry.file_name();
         let name = name.to_string_lossy();
         let rest = name.strip_prefix(prefix.to_string_lossy().as_ref());
-        // A dot in the random part means that this belongs to another file, such as `state.eu` next to
-        // `state`.
+        // Temporary names end in `RANDOM.new`. If `RANDOM` seems to contain a dot, the entry is the temporary
+        // file of a longer name, such as `state.eu` instead of `state`, and must be kept.
         if rest.and_then(|rest| rest.strip_suffix(".new")).is_some_and(|random| !random.contains('.')) {
             std::fs::remove_file(entry.path())?;
         }
@@ -116,7 +117,7 @@ mod tests {
 
     #[cfg(unix)]
     #[test]
-    fn rejects_devices_and_follows_symlinks() {
+    fn target_must_resolve_to_regular_file() {
         assert_eq!(file_at(Path::new("/dev/null")), Err("it is not a regular file"));
         let dir = tempfile::tempdir().unwrap();
         let (file, link) = (dir.path().join("file"), dir.path().join("link"));

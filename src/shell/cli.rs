@@ -353,8 +353,8 @@ pub struct Refused {
     pub code: u8,
 }
 
-/// Parses the arguments in `words`. `rules` locates the threshold flags in the result, so that flags that
-/// depend on each other can be defaulted and validated.
+/// Parses the command line `words`. The `rules` callback extracts the threshold flags from the parsed value,
+/// so that interdependent thresholds can be given defaults and validated.
 pub(crate) fn read<T: FromArgMatches>(
     command: &clap::Command,
     words: &[OsString],
@@ -376,7 +376,8 @@ pub(crate) fn read<T: FromArgMatches>(
     }
 }
 
-/// Adds the exit code to an error: 0 for help, 3 where a verdict is expected, otherwise 1.
+/// Pairs a clap error with its exit code: 0 for help, 3 (UNKNOWN) for `check` and `ok-to-stop`, and 1
+/// otherwise.
 fn with_exit_code(mut error: clap::Error, command: &clap::Command, words: &[OsString]) -> Refused {
     hide_stray_value(&mut error, words);
     let wrong = if intended_subcommand(command, words).is_some_and(|name| VERDICT_COMMANDS.contains(&name)) {
@@ -387,8 +388,8 @@ fn with_exit_code(mut error: clap::Error, command: &clap::Command, words: &[OsSt
     Refused { code: if error.use_stderr() { wrong } else { 0 }, error: Box::new(error) }
 }
 
-/// Redacts an unexpected argument from a usage error. After a flag, it may be a second key, or the rest of a
-/// password that contains a space.
+/// Redacts an unexpected argument from a usage error. An argument that follows a flag may be secret, such as
+/// a second key or the second word of an unquoted password.
 fn hide_stray_value(error: &mut clap::Error, words: &[OsString]) {
     use clap::error::{ContextKind, ContextValue, ErrorKind};
     let is_for_command = error.kind() == ErrorKind::InvalidSubcommand;
@@ -409,8 +410,8 @@ fn hide_stray_value(error: &mut clap::Error, words: &[OsString]) {
     error.insert(context, ContextValue::String(hidden));
 }
 
-/// Returns the flag for a secret, such as `--password`, whose value starts with a hyphen and was mistaken for
-/// the flag `stray`.
+/// Finds the secret flag, such as `--password`, whose value clap reported as the unknown flag `stray`. That
+/// happens when the value starts with a hyphen.
 fn secret_flag_before<'a>(stray: &str, words: &'a [OsString]) -> Option<&'a str> {
     const SECRETS: [&str; 12] = [
         "user",

@@ -1,4 +1,4 @@
-//! The clocks of the shell. Nothing else reads the system's clocks.
+//! Wall and monotonic time for the I/O layer. No other module reads the system clocks.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use crate::base::stamp::Stamp;
 
-/// The shortest suspend of the host that is detected, in milliseconds.
+/// Host suspends shorter than this many milliseconds are ignored as measurement noise.
 const SLEEP_MIN_MS: u64 = 100;
 
 /// Reads the wall clock, and a monotonic clock that starts when this value is created.

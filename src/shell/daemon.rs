@@ -75,7 +75,8 @@ pub struct RunOptions {
     pub notify: Option<NotifyOptions>,
 }
 
-/// The configuration of a watcher. New settings go here, because the public [`RunOptions`] cannot grow.
+/// The full configuration of a watcher. New settings go here, because adding a field to the public
+/// [`RunOptions`] would be a breaking change.
 pub(crate) struct RunConfig {
     pub(crate) options: RunOptions,
     /// How the recording is kept from filling the disk.
@@ -95,10 +96,10 @@ impl RunConfig {
     }
 }
 
-/// Watches until `shutdown` is ready. Fails when something that it needs cannot be used at the start (such as
-/// a file), or when a task that it needs ends early.
+/// Runs a watcher until `shutdown` completes. Fails if a required resource, such as a file, is unusable at
+/// startup, or if an essential task exits early.
 ///
-/// Without a connection it waits for one, without a time limit.
+/// If no server is reachable, keeps trying to connect indefinitely.
 pub(crate) async fn watch(
     config: &ConnectConfig,
     run: RunConfig,
@@ -174,8 +175,8 @@ pub(crate) async fn watch(
     run_and_stop(driver, task, shutdown).await
 }
 
-/// Runs the watcher until it is shut down or fails. Then stops polling, and waits for what is still being
-/// written.
+/// Runs the watcher until it is shut down or fails. Then stops polling, and waits for pending writes to
+/// finish.
 async fn run_and_stop(
     mut driver: Driver,
     task: tokio::task::JoinHandle<EpochTask>,
@@ -245,8 +246,8 @@ fn writer_of(
     state: StateFile,
     saved: mpsc::Sender<Result<(), String>>,
 ) -> Result<StateWriter<ReplicatedState>, Failure> {
-    // Only one state is written at a time, so the channel has room. Without a receiver, nobody needs the
-    // result.
+    // Ignore send errors. The channel can't be full, because only one write runs at a time, and a closed
+    // channel means that nobody needs the result.
     let writer = state.into_writer(move |result| drop(saved.try_send(result)));
     writer.map_err(|error| {
         let message = format!("cannot start the thread that writes the state file: {error}");
@@ -458,7 +459,7 @@ impl Driver {
         }
     }
 
-    /// Handles events of the polling connection. Returns those that the daemon needs.
+    /// Handles the polling connection's events, and returns the subset that must be passed on to the daemon.
     fn handle_connection_events(&mut self, news: &[LinkEvent]) -> Vec<LinkNews> {
         for news in news {
             self.requests.receive_link_news(news, "the polling connection", &self.prefix);
@@ -466,7 +467,8 @@ impl Driver {
         news.iter().filter_map(to_daemon_event).collect()
     }
 
-    /// Sums the loss counters of all tasks by kind. `in_epochs` holds the polling task's counters.
+    /// Totals every task's counts of dropped messages and failed operations, by kind. `in_epochs` holds the
+    /// counts of the polling task.
     fn lost(&self, in_epochs: Vec<(LossKind, u64)>) -> Vec<(LossKind, u64)> {
         let unsynced = self.writer.as_ref().map_or(0, StateWriter::unsynced);
         let own = [
@@ -553,8 +555,8 @@ pub(super) fn log(line: &Line) {
     }
 }
 
-/// Logs an event. One that only adds a diagnosis is logged at debug level, because its incident has been
-/// logged already.
+/// Logs an alert event. An event that only adds a diagnosis is logged at debug level, because its incident
+/// has already been logged.
 fn announce(event: &AlertEvent) {
     let AlertEvent { summary, check, incident, seq, .. } = event;
     match (event.state, event.severity) {

@@ -189,7 +189,7 @@ impl<'a> Demo<'a> {
         self.start_again(&name, begun, style).await
     }
 
-    /// Runs a metawatch command against the server `through`, and prints its output.
+    /// Runs a metawatch command and prints its output. `through` names the server to connect to.
     fn run_and_print(&mut self, words: &[&str], through: &str) -> Result<(), Failure> {
         let output = self.cluster.run_command(words, through).map_err(failed)?;
         for line in folded(&output, WIDTH - 3).lines() {

@@ -39,7 +39,7 @@ use probe::{ExpectedReplies, Probe, Responses};
 use watcher_subscriptions::WatcherSubscriptions;
 
 const STREAM_NAMES: &str = "$JS.API.STREAM.NAMES";
-/// How often to request the user info. Any server may respond, and this many attempts are enough to get a
+/// How many times to request the user info. Any server may respond, so it can take several attempts to get a
 /// reply from the connected server.
 const USER_INFO_TRIES: usize = 20;
 /// The minimum time to listen for watchers. Even after one active watcher is found, a second one may be
@@ -138,7 +138,8 @@ enum Visibility {
 
 async fn user_info(probe: &mut Probe) -> Option<UserInfo> {
     let server_id = probe.client().server_info().server_id;
-    // Only the first reply arrives, and up to 2.10 it may come from any server.
+    // Retry until the connected server responds. We receive only the first reply to each request, and up to
+    // nats-server 2.10 any server may send it.
     for _ in 0..USER_INFO_TRIES {
         let responses = probe.request(USER_INFO, "", ExpectedReplies::One).await;
         let (payload, _) = responses.replies.first()?;
@@ -205,8 +206,8 @@ impl Examination<'_> {
             name: info.map(|info| info.account.as_str()).filter(|name| !name.is_empty()),
             heard: step.view.servers.len(),
             nobody_answers: jsz.no_responders,
-            // In the system account, the connected server responds to requests for its own ID. "No
-            // responders" therefore means that only the `PING` subjects are imported.
+            // A real system account user can address the connected server by its ID. If such a request gets
+            // "no responders", the user is in another account that imports only the `PING` subjects.
             imported: to_one.clone().any(|(_, responses)| responses.no_responders),
         };
         let mut account = judge::account(&facts);
@@ -298,8 +299,9 @@ async fn try_requests<'a>(
 ) -> BTreeMap<&'a str, Responses> {
     let requests = rights.iter().filter(|permission| permission.trial == Trial::Request);
     let mut subjects: Vec<&str> = requests.map(|permission| permission.tried.as_str()).collect();
-    // Send the connected server's `STATSZ` first, because the `JSZ` poll needs its server count. The poll
-    // then shows how many replies the other requests can expect.
+    // Request the connected server's `STATSZ` first, because its server count tells the `JSZ` poll how many
+    // replies to expect. Send `JSZ` second, because the remaining broadcasts wait for as many replies as
+    // `JSZ` received.
     let own_statsz = format!("$SYS.REQ.SERVER.{server_id}.STATSZ");
     subjects.sort_by_key(|subject| (*subject != own_statsz, *subject != PING_JSZ));
     let mut by_subject: BTreeMap<&str, Responses> = BTreeMap::new();

@@ -1,5 +1,5 @@
-//! Receives alerts and heartbeats and posts them as [`crate::tools::forward`] decides, each post in a task of
-//! its own.
+//! The I/O of `metawatch forward`: subscribes to alerts and heartbeats, and sends each HTTP post in its own
+//! task. [`crate::tools::forward`] decides what to post.
 
 mod format;
 mod ping;
@@ -94,7 +94,8 @@ impl ForwardConfig {
     }
 }
 
-/// Forwards until `shutdown` is ready. Waits for a connection without a time limit.
+/// Forwards alerts until `shutdown` completes. If no server is reachable, keeps trying to connect
+/// indefinitely.
 pub(crate) async fn run(
     connection: &ConnectConfig,
     config: &ForwardConfig,
@@ -125,7 +126,8 @@ pub(crate) async fn run(
             failure.rejection.map_or(ConnectionStatus::NeverConnected, ConnectionStatus::Rejected),
         );
     };
-    // Even without a connection, receivers must learn that no heartbeat arrives.
+    // Run the forwarder while connecting, so that it can alert on missing heartbeats even if NATS is
+    // unreachable.
     let link = tokio::select! {
         biased;
         () = &mut shutdown => {
@@ -180,7 +182,7 @@ pub(crate) async fn test(
     env: &Env,
 ) -> Result<Vec<(String, Answer, String)>, Failure> {
     let receivers = receivers(config, env)?;
-    // The test pages real people, so an invalid flag must fail it before anything is sent.
+    // Validate `--ping-url` before sending anything, because the test alert pages real people.
     PingService::from_config(config, env)?;
     let now = Clock::new().now();
     let mut forward = forwarder(&receivers, config, now);
@@ -204,8 +206,8 @@ pub(crate) async fn test(
     Ok(answers)
 }
 
-/// Calls `--ping-url` once, if it is given. Returns the name of its service, and why it did not accept the
-/// ping.
+/// Calls `--ping-url` once. Returns the service's name and, if the ping failed, the error. Returns `None` if
+/// the flag isn't set.
 pub(crate) async fn test_ping(
     config: &ForwardConfig,
     env: &Env,
@@ -286,7 +288,8 @@ impl Driver {
                 if let Ok((receiver, result)) = done {
                     let now = self.clock.now();
                     let mut lines = self.forward.handle_response(receiver, &result.answer, now);
-                    // If a template renders nothing, the post counts as accepted, but nothing was delivered.
+                    // Don't log a successful delivery if no request was sent. That happens when a template
+                    // renders an empty body.
                     lines.retain(|line| result.has_response() || line.level > Level::Info);
                     lines.iter().for_each(log);
                     if let Some(clock_ns) = result.clock_ns {
@@ -297,7 +300,8 @@ impl Driver {
             }
             Some(()) = async { self.pinger.as_mut()?.join().await } => None,
             next = next => Some(next),
-            // This comes last: a heartbeat that is waiting to be read is not missing.
+            // Check the timer last, so that a heartbeat that has arrived but is still unread isn't reported
+            // as missing.
             () = wait_until(until) => {
                 self.forward.handle_timeout(self.clock.now()).iter().for_each(log);
                 None

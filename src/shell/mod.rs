@@ -21,7 +21,7 @@ mod host;
 pub mod http;
 pub mod service_manager;
 
-// The loops that carry out what the core decides.
+// The I/O loops that execute the decisions of the pure state machines.
 pub mod daemon;
 pub mod doctor;
 pub mod forward;

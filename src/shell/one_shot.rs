@@ -125,7 +125,8 @@ impl<'a> OneShotObserver<'a> {
         deadline: Option<Duration>,
     ) -> Self {
         let deadline = deadline.unwrap_or(Duration::MAX);
-        // The connection and the first epoch may each take the whole timeout.
+        // Limit the timeout to half the deadline, because connecting and the first poll can each use a full
+        // timeout.
         let timeout = config.timeout.min(deadline / 2);
         // Detect a frozen server within half of the timeout, which leaves the other half for failing over.
         let ping_interval = (timeout / 6).max(PING_INTERVAL_MIN);

@@ -42,9 +42,9 @@ impl NotifyOptions {
     }
 }
 
-/// Whether stderr goes to the journal, which adds the time to each line itself. `$JOURNAL_STREAM` names the
-/// device and the inode of the journal's stream. They are compared, because a process with another stderr
-/// inherits the variable, too (`systemd.exec(5)`).
+/// Whether stderr goes to the systemd journal, which timestamps each line itself. `$JOURNAL_STREAM` is
+/// inherited even if stderr is redirected, so its device and inode must match those of stderr
+/// (`systemd.exec(5)`).
 pub fn is_journal(env: &Env) -> bool {
     #[cfg(unix)]
     {
@@ -137,7 +137,7 @@ fn failure_status(failure: &Failure) -> String {
         None => message,
     };
     let as_variable = |word: &str| match word.strip_prefix("--") {
-        // `run` and `forward` have different variables for `--state`.
+        // Leave `--state` unchanged, because its variable differs between `run` and `forward`.
         None | Some("state") => word.to_owned(),
         Some(flag) => format!("METAWATCH_{}", flag.to_uppercase().replace('-', "_")),
     };

@@ -48,8 +48,8 @@ pub(crate) async fn in_background<T: Send + 'static>(
 pub(crate) fn as_utf8(mut text: Box<dyn Read>) -> io::Result<Box<dyn Read>> {
     let mut head = Vec::with_capacity(BOM_LEN_MAX);
     text.by_ref().take(BOM_LEN_MAX as u64).read_to_end(&mut head)?;
-    // Valid input starts with an ASCII character, so without a BOM, the position of its zero byte shows the
-    // byte order.
+    // Without a byte order mark, detect UTF-16 from the first character. Valid input starts with ASCII, so
+    // one of the first two bytes is zero, and its position gives the byte order.
     let unit: Option<fn([u8; 2]) -> u16> = match head[..] {
         [0xff, 0xfe, ..] | [1..=0xff, 0, ..] => Some(u16::from_le_bytes),
         [0xfe, 0xff, ..] | [0, 1..=0xff, ..] => Some(u16::from_be_bytes),

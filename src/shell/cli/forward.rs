@@ -58,7 +58,7 @@ pub struct ForwardFlags {
 }
 
 impl ForwardFlags {
-    /// Returns the addresses in the values of a flag, without empty ones.
+    /// Splits a flag's comma-separated values into URLs, and drops empty entries.
     pub(crate) fn addresses(values: &[Secret]) -> Vec<Secret> {
         addresses(values).into_iter().filter(|address| !address.expose().is_empty()).collect()
     }

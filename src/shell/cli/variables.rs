@@ -74,8 +74,8 @@ fn given(matches: &ArgMatches) -> Vec<Id> {
     ids
 }
 
-/// Returns an error message for the first two conflicting variables that are both set and apply to the
-/// subcommand `used`.
+/// Returns an error message if two conflicting environment variables are both set. Only variables that apply
+/// to the subcommand `used` are considered.
 fn contradicting_variables(command: &Command, used: Option<&str>, pairs: &[[Id; 2]]) -> Option<String> {
     let mut args: Vec<&Arg> = command.get_arguments().collect();
     if let Some(sub) = used.and_then(|name| command.find_subcommand(name)) {

@@ -52,7 +52,7 @@ pub(super) fn run(args: &CheckArgs, invocation: &Invocation<'_>, out: &mut Out) 
             Some(failure),
         ),
     };
-    // Scraped metrics must have the same series every time.
+    // Ignore `--problems` for Prometheus output, because every scrape must contain the same series.
     let whole = !flags.selection.problems || format == CheckFormat::Prometheus;
     let report = if whole { report } else { report.only_problems() };
     let (result, style) = (Report { check: &report, assets: &assets }, out.style());

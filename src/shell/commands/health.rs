@@ -64,8 +64,8 @@ impl HealthChecks {
         }
     }
 
-    /// Adds a warning for each server that reports a health error, but whose streams couldn't be listed to
-    /// verify it.
+    /// Warns about each server whose health check reported an error that we couldn't verify, because listing
+    /// the server's streams failed.
     pub(super) fn warn_of_unlisted(
         &self,
         result: &mut EpochResult,

@@ -24,8 +24,8 @@ use crate::shell::nats::connect::{LinkEvent, Operation, Retry, connect};
 use crate::shell::nats::service::history::request;
 use crate::shell::terminal::report::{self, Out};
 
-/// How often to send the request. Each attempt reaches an arbitrary watcher, which may be stuck or have no
-/// history.
+/// How many times to send the request. Each attempt reaches an arbitrary watcher, which may be stuck or have
+/// no history.
 const ATTEMPTS: u32 = 5;
 
 pub(super) const HELP: &str = "\
@@ -124,7 +124,7 @@ fn outages(incidents: &[IncidentRecord]) -> String {
     all.iter().flat_map(|(_, lines)| lines).map(|line| printable(line).into_owned() + "\n").collect()
 }
 
-/// Returns the start and the lines of each outage of an incident.
+/// Returns the start time and the output lines for each outage of an incident.
 fn paragraphs(record: &IncidentRecord) -> impl Iterator<Item = (&str, Vec<String>)> {
     let subject = if record.peer.is_some() { record.name.clone() } else { format!("group {}", record.group) };
     record.described_periods().enumerate().map(move |(place, (period, worst))| {

@@ -16,7 +16,7 @@ impl Invocation<'_> {
         ConnectConfig::resolve(self.connect, self.env)
     }
 
-    /// Returns the name of this watcher for commands without a connection.
+    /// Returns the watcher name to use in commands that don't connect to NATS.
     pub(super) fn name(&self) -> String {
         let variable = || self.env.variable("METAWATCH_CONNECTION_NAME").map(str::to_owned);
         self.connect.connection_name.clone().or_else(variable).unwrap_or_else(|| PREFIX.to_owned())

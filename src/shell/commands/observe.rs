@@ -105,8 +105,9 @@ pub(super) enum PollDepth {
     Verdict(Option<Duration>),
 }
 
-/// Applies a running watcher's causes to `result`, so that the command agrees with the notification that the
-/// user received. Returns the watcher's alerts about the selected `groups`.
+/// Copies the failure causes diagnosed by a running watcher into `result`, so that the command's output
+/// agrees with the notification that the user received. Returns the watcher's alerts about the selected
+/// `groups`.
 pub(super) fn adopt_causes(
     result: &mut EpochResult,
     watcher_reply: Result<WatcherReport, NoResponse>,
@@ -144,8 +145,8 @@ pub(super) fn with_connection(
     report
 }
 
-/// Evaluates the file at `path`, or else polls the servers and calls `then` on the same connection. In the
-/// second case, it also returns the connection settings for further requests.
+/// Evaluates the file at `path`, if given. Otherwise polls the servers, runs the `then` callback on the same
+/// connection, and also returns the connection settings for further requests.
 pub(super) fn observe_and_then(
     path: Option<&Path>,
     flags: &RuleFlags,

@@ -21,8 +21,8 @@ impl RecordFlags {
     /// Returns the rotation settings, and installs the SIGHUP handler. Must be called within a tokio runtime.
     pub(super) fn rotation(&self, records: bool) -> Rotation {
         let rotation = Rotation { max_bytes: self.record_max_size, ..Rotation::default() };
-        // A watcher in a terminal with no recording keeps the default handler, so that it exits when the
-        // terminal closes.
+        // Leave SIGHUP unhandled if the watcher runs in a terminal and isn't recording, so that closing the
+        // terminal still stops the process.
         if records || !std::io::IsTerminal::is_terminal(&std::io::stderr()) {
             set_on_hangup(rotation.reopen.clone());
         }

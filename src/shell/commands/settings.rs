@@ -14,7 +14,7 @@ pub(super) fn monitor(name: String, instance: impl Into<String>) -> Monitor {
 
 /// Returns a random instance ID for this process.
 pub(super) fn instance() -> String {
-    // The keys of the standard hasher are random.
+    // `RandomState` is seeded randomly, so the hash serves as a random number.
     let random = std::hash::RandomState::new().hash_one(std::process::id());
     format!("{random:016x}")
 }

@@ -30,9 +30,10 @@ pub(super) struct AuxStateFiles {
 }
 
 impl AuxStateFiles {
-    /// Opens the files beside this state file, and returns their contents, too.
+    /// Opens the auxiliary files next to the state file `state`. Returns their writers and their saved
+    /// contents.
     pub(super) fn open(state: Option<&Path>) -> (Self, AuxStateContents) {
-        // Each file has one write at a time, so the channel has room.
+        // One slot per file is enough, because each file has at most one write in progress.
         let (report, results) = mpsc::channel(AuxState::ALL.len());
         let open = |aux_state: AuxState| {
             let mut path = state?.as_os_str().to_owned();
@@ -49,13 +50,14 @@ impl AuxStateFiles {
         (Self { writers, results }, contents)
     }
 
-    /// Starts a write. If that is not possible, returns its result at once.
+    /// Starts a background write and returns `None`. If the write can't be started, returns the failure as an
+    /// input for the daemon.
     pub(super) fn save(&self, aux_state: AuxState, content: Arc<RawValue>) -> Option<Input> {
         let started = self.writers.get(&aux_state).is_some_and(|writer| writer.save(Content(content)));
         (!started).then(|| Input::AuxStateSaved(aux_state, Err("the writer thread has stopped".to_owned())))
     }
 
-    /// Returns the result of the next write; `None` if there are no files.
+    /// Waits for the next write to finish, and returns its result. Returns `None` if there are no files.
     pub(super) async fn saved(&mut self) -> Option<Input> {
         self.results.recv().await
     }

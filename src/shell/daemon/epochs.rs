@@ -46,8 +46,8 @@ pub(super) struct EpochTask {
 }
 
 impl EpochTask {
-    /// Starts the task. Returns it with the channels for its plans and its reports. The task ends when the
-    /// plan channel is closed.
+    /// Spawns the polling task. Returns its handle, a sender for epoch plans and a receiver for its reports.
+    /// The task ends when the sender is dropped.
     pub(super) fn start(self) -> (JoinHandle<Self>, mpsc::Sender<Plan>, mpsc::Receiver<EpochReport>) {
         let (plans, planned) = mpsc::channel(1);
         let (ended, reports) = mpsc::channel(super::REPORTS_MAX);
@@ -56,8 +56,9 @@ impl EpochTask {
 
     async fn run(mut self, mut plans: mpsc::Receiver<Plan>, reports: mpsc::Sender<EpochReport>) -> Self {
         let mut access = Access::default();
-        // Urgency is reported once per epoch: the collector stays urgent until the next epoch opens, and a
-        // reserve opens none.
+        // Whether `EpochReport::Urgent` has been sent since the last epoch. The collector keeps signalling
+        // urgency until the next epoch starts, so a reserve watcher, which never polls, would otherwise send
+        // the report endlessly.
         let mut urgent = false;
         loop {
             let until = self.clock.now().plus(IDLE);
@@ -69,8 +70,8 @@ impl EpochTask {
                     let span = tracing::debug_span!("epoch", number = plan.number);
                     let PollResult { gathered, trouble } = tokio::select! {
                         polled = self.poller.run(plan).instrument(span) => polled,
-                        // Only one plan is sent at a time, so this means that the channel was closed: the
-                        // daemon has stopped.
+                        // The daemon never sends a plan during an epoch, so `recv` can only complete here if
+                        // the daemon has stopped and closed the channel.
                         _ = plans.recv() => return self,
                     };
                     let collector = &mut self.poller.collector;

@@ -26,15 +26,17 @@ use crate::watcher::election::Role;
 /// The main loop runs at least this often, so that health checks can detect a hang. While this watcher isn't
 /// polling, the status page is updated at the same rate.
 pub(super) const LOOP_WAIT_MAX: Duration = Duration::from_secs(2);
-/// How far the history on the status page goes back, and its largest size in bytes.
+/// The limits of the incident history on the status page: its time span, and its size in bytes.
 const HISTORY: (&str, usize) = ("7d", 48 << 10);
-/// Before a reserve requests the active watcher's status, it waits this long times the number of watchers.
-/// That limits the active watcher to 50 requests a second.
+/// A reserve watcher multiplies this delay by the number of watchers, and waits that long before requesting
+/// the active watcher's status. The active watcher thus gets at most 50 requests a second.
 const DELAY_PER_WATCHER: Duration = Duration::from_millis(20);
-/// How long a status relayed from the active watcher is shown without an update. This outlasts a takeover.
+/// How long to keep showing the status fetched from the active watcher if no update arrives. This is long
+/// enough for a standby to take over.
 const RELAYED_FOR: Duration = Duration::from_secs(10);
 
-/// A watcher's status page. Without an HTTP server, the status is built only when a reserve requests it.
+/// A watcher's status page. Without an HTTP server, the status is built only when a reserve watcher requests
+/// it over NATS.
 #[derive(Debug, Default)]
 pub(super) struct StatusPage {
     server: Option<HttpServer>,
@@ -54,7 +56,8 @@ impl StatusPage {
         Ok(Self { server: options.map(HttpServer::start).transpose()?, ..Self::default() })
     }
 
-    /// Shows whether rejected credentials are the reason why there has been no connection yet.
+    /// Updates the status page before the first connection, showing whether the servers have rejected our
+    /// credentials.
     pub(super) fn show_connecting(&self, credentials_rejected: Option<Rejection>) {
         if let Some(server) = &self.server {
             let extra_fields = ExtraStatusFields { credentials_rejected, ..ExtraStatusFields::default() };
@@ -129,7 +132,7 @@ impl StatusPage {
     }
 }
 
-/// Returns the status that this watcher knows from its own epochs.
+/// Builds the status from this watcher's own polls, as opposed to a status fetched from the active watcher.
 fn own(
     daemon: &Daemon,
     roster: &Roster,

@@ -77,7 +77,7 @@ impl Cluster {
         NAMES.into_iter().filter(|name| !besides.contains(name))
     }
 
-    /// Starts a server, for the first time or again.
+    /// Starts or restarts the named server.
     pub(super) fn boot(&mut self, name: &str) -> io::Result<()> {
         let config = self.dir.path().join(format!("{name}.conf"));
         let log = self.dir.path().join(format!("{name}.log"));
@@ -122,7 +122,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Starts `metawatch run` with this same program.
+    /// Starts `metawatch run` as a child process, using the current executable.
     pub(super) fn watch(&mut self) -> io::Result<()> {
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["run", "--interval", "1s", "--state", "none"]);
@@ -132,7 +132,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Runs a metawatch command against the server `through`, and returns its stdout.
+    /// Runs a metawatch command and returns its stdout. `through` names the server to connect to.
     pub(super) fn run_command(&self, words: &[&str], through: &str) -> io::Result<String> {
         let mut command = Command::new(std::env::current_exe()?);
         command.args(words).args(["--format", "text", "--quiet"]);

@@ -1,4 +1,4 @@
-//! The streams of the demo, created as an application would.
+//! Creates the demo's streams in the same way as an application would.
 
 use async_nats::{Client, ConnectOptions};
 use serde_json::{Value, json};

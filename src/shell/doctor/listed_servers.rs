@@ -26,8 +26,8 @@ pub(super) async fn items(
         Connection::Alerts => false,
     };
     let trials = config.servers.iter().map(|server| async move {
-        // TLS verification and WebSocket requests need the host name, so their IP addresses can't be tested
-        // separately.
+        // With TLS or WebSockets we must connect by host name, so the IP addresses behind the name can't be
+        // tested individually.
         let needs_name = tls || server.is_websocket();
         let addresses = if needs_name { None } else { several_addresses(config, server).await };
         let addresses = addresses.unwrap_or_else(|| vec![server.clone()]);

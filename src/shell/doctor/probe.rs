@@ -21,7 +21,8 @@ use crate::tools::doctor::{Item, Operation};
 
 /// The longest wait for a reply.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// How long to wait for a permissions violation when the inbox is denied, so that no reply can arrive.
+/// How long to wait for a permissions violation if the user may not subscribe to its inbox, and therefore
+/// can't receive replies.
 const INBOX_DENIED_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long to collect trace events. The wait is extended if none of them has named a subscriber by then.
 const TRACE_WINDOW: Duration = Duration::from_millis(300);
@@ -35,8 +36,8 @@ const REPLIES_MAX: usize = 10_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ExpectedReplies {
     One,
-    /// One reply per server: wait for as many replies as [`Probe::poll`] received, or until they stop
-    /// arriving.
+    /// One reply per server. Collection ends once there are as many replies as [`Probe::poll`] received, or
+    /// when replies stop arriving.
     All,
 }
 
@@ -85,7 +86,7 @@ pub(super) struct Probe {
     reports: Vec<Vec<u8>>,
     /// How many servers responded to the poll.
     servers: Option<usize>,
-    /// Whether this user may not subscribe to replies.
+    /// Whether the server has denied the subscription to our reply inbox.
     is_inbox_denied: bool,
     /// Whether the probe fell back to [`SHIPPED_INBOX`], because the configured inbox prefix was denied.
     uses_shipped_inbox: bool,
@@ -133,8 +134,8 @@ impl Probe {
         }
     }
 
-    /// Requests `JSZ` from all servers, and waits as long as any other command does in its first epoch.
-    /// `statsz` is the connected server's reply, which contains the number of servers.
+    /// Requests `JSZ` from all servers, with the same timeout as the first poll of any other command.
+    /// `statsz` is the connected server's `STATSZ` reply, which contains the number of servers.
     pub(super) async fn poll(&mut self, statsz: Option<&Responses>) -> Responses {
         let (opened, number) = (self.clock.now(), self.send(super::PING_JSZ, "", &[]).await);
         let plan = History::default().plan(number, opened, self.timeout()).for_one_shot();
@@ -259,8 +260,8 @@ impl Probe {
             if responses.no_responders {
                 return (Tried::Granted, Reach::Nobody);
             }
-            // The absence of "no responders" proves that there is a subscriber only if we can receive
-            // responses.
+            // We normally infer a subscriber from not getting "no responders". That inference is invalid if
+            // this user can't receive responses at all.
             if self.is_inbox_denied || !reacted {
                 return (Tried::Granted, Reach::Unknown("unknown, because this user receives no responses"));
             }
@@ -298,8 +299,8 @@ impl Probe {
         }
         let reports = std::mem::take(&mut self.reports);
         let who: BTreeSet<String> = reports.iter().flat_map(|report| reached(report)).collect();
-        // A server may forward the message to a gateway without knowing of a subscriber there. So if the
-        // trace events name no subscriber, there is none.
+        // Trace events that name no subscriber mean that there is none. Not getting "no responders" isn't
+        // enough, because a server may forward a message to a gateway that has no subscriber.
         if who.is_empty() && !reports.is_empty() { Reach::Nobody } else { Reach::Somebody(who) }
     }
 
@@ -339,8 +340,8 @@ impl Probe {
         let until = self.until(self.timeout());
         let has_response = |responses: &Responses| responses.is_over() || !responses.replies.is_empty();
         while !self.denied.contains(&key) && !self.responses.get(&number).is_some_and(has_response) {
-            // The violation for the inbox arrives before this request is handled, and means that no reply
-            // will follow.
+            // Stop waiting for a reply once the inbox subscription has been denied. The server sends that
+            // denial before it handles this request.
             let cannot_get_reply = self.is_inbox_denied && !needs_violation;
             if cannot_get_reply || !self.receive(until).await {
                 break;

@@ -71,7 +71,8 @@ pub(super) fn replies(source: impl Read, name: &str) -> Result<Vec<Box<RawValue>
     Ok(replies)
 }
 
-/// Whether a file is the report of a server, or its first page. Further pages differ only in their accounts.
+/// Whether this archive entry is a server's JetStream report, or the first page of a paginated report. Later
+/// pages aren't needed, because they only list more accounts.
 fn is_report(path: &str) -> bool {
     let mut parts = path.rsplit(['/', '\\']);
     matches!(

@@ -1,5 +1,8 @@
-//! Evaluates the output of `curl HOST:8222/jsz`. A `/jsz` response doesn't name its server, so only the
-//! leader's can be identified: it lists the peers, and the leader that it names is not among them.
+//! Evaluates the output of `curl HOST:8222/jsz`.
+//!
+//! A `/jsz` response doesn't contain the name of the server that sent it, so only the meta leader's response
+//! can be attributed to a server. We recognize that response by its replica list, which contains every peer
+//! except the leader.
 
 mod selection;
 
@@ -26,7 +29,7 @@ struct Report<'a> {
     head: Head,
     /// The decoded response, with the server ID in place of the missing server name.
     reply: Reply,
-    /// `None` for a pasted table or excerpt.
+    /// The response's timestamp; `None` for a pasted table or excerpt, which has no timestamp.
     time: Option<i64>,
 }
 
@@ -69,7 +72,8 @@ impl<'a> Report<'a> {
         Assessment::new(&result, player.pipeline().alert_table()).status
     }
 
-    /// Returns the reply that the server would have sent over NATS, if it is the leader.
+    /// Converts the meta leader's `/jsz` response into the equivalent NATS `JSZ` reply. Returns `None` for
+    /// any other server.
     fn as_leader(&self) -> Option<Box<RawValue>> {
         let meta = self.reply.jetstream.meta().filter(|_| self.is_leader())?;
         let Head { server_id, now } = &self.head;
@@ -95,14 +99,15 @@ impl<'a> Report<'a> {
     }
 }
 
-/// The responses in a file that are evaluated.
+/// The `/jsz` responses selected from a file for evaluation.
 #[derive(Default)]
 pub(super) struct LatestResponses {
     /// The leaders' responses, converted to `JSZ` replies.
     pub(super) leaders: Vec<Box<RawValue>>,
-    /// A description of the peers that follow none of these leaders, by domain.
+    /// For each domain, text describing the peers that don't follow any server in `leaders`.
     dissenters: BTreeMap<Name, String>,
-    /// Whether a view was left out although no timestamp shows that it is outdated.
+    /// Whether we had to choose between views of the same meta group without timestamps to show which is
+    /// newer.
     has_unordered_views: bool,
 }
 
@@ -143,8 +148,8 @@ impl LatestResponses {
         })
     }
 
-    /// Removes what the pipeline concluded from the missing replies of the followers, which were never
-    /// queried. A follower counts as healthy if the leader has heard from it recently.
+    /// Corrects the findings about followers, which the pipeline sees as unresponsive although they were
+    /// simply never queried. A follower counts as healthy if the leader has heard from it recently.
     pub(super) fn correct(&self, result: &mut EpochResult) {
         let Step { view, findings, heartbeat, .. } = &mut result.step;
         let has_recent_contact = |row: &Row| row.last_contact().is_some_and(|ago| ago <= HEARD_LATELY);

@@ -18,14 +18,16 @@ use crate::shell::failure::{Failure, FailureKind};
 pub(super) use report::is_same_server;
 use responses::Responses;
 
-/// Longer input is read only as JSON. The report of 100 servers has about 35 KiB.
+/// The size limit for pasted text. Larger input is parsed only as JSON. For scale, a report of 100 servers is
+/// about 35 KiB.
 pub(super) const BYTES_MAX: usize = 250 << 10;
 const SKIPPED: &str =
     "part of the input may show an outage, but was not evaluated. Pass that part by itself, in full";
 
 /// The content of a paste.
 pub(super) enum Paste {
-    /// One `/jsz` response for each table, excerpt, response and reply.
+    /// Everything recognized in the paste, with each table, excerpt or JSON document converted to a `/jsz`
+    /// response.
     Views { responses: Vec<Box<RawValue>>, remarks: Vec<(RemarkKind, String)> },
     /// Only server replies or recorded polls, with the quote markers removed.
     Json(String),
@@ -85,7 +87,8 @@ fn parse(bytes: &[u8]) -> Result<Option<Paste>, Unusable> {
     let report::Reports { mut snapshots, mut remarks, other_table } = report::parse(&rest)?;
     let is_recording = text.contains("\"replies\":");
     let is_quoted = complete.ranges.len() > Responses::find(bytes).ranges.len();
-    // The JSON reader skips replies or `/jsz` responses if it gets both.
+    // Handle `/jsz` responses here if they are quoted, as in an email, or mixed with NATS replies. Given such
+    // a mix, the JSON reader would skip one of the two kinds.
     let is_pasted_jsz = !is_recording && complete.has_jsz() && (is_quoted || !complete.replies.is_empty());
     // A truncated recording or reply must not be mistaken for an excerpt.
     let is_json = snapshots.is_empty() && !is_pasted_jsz && (is_recording || rest.contains("\"server\":"));
@@ -118,7 +121,8 @@ fn without(text: &str, ranges: &[Range<usize>]) -> String {
     rest + &text[end..]
 }
 
-/// Whether text that the JSON reader has skipped is part of a report, or flags a peer as offline.
+/// Whether unparsed text might describe an outage, because it contains part of a report or marks a peer as
+/// offline.
 pub(super) fn may_show_outage(skipped: &[u8]) -> bool {
     let text = String::from_utf8_lossy(skipped);
     table::is_title(&text) || text.contains(report::NO_LEADER) || flags_offline(&text)
@@ -163,7 +167,7 @@ impl Snapshot {
             && self.replicas().next().is_some()
     }
 
-    /// Whether both are leaders' views of the same group.
+    /// Whether this snapshot and `earlier` each come from a leader of the same meta group.
     fn leads_group_of(&self, earlier: &Self) -> bool {
         let is_known = |snapshot: &Self| !snapshot.domain.is_empty();
         let domains_differ = is_known(self) && is_known(earlier) && self.domain != earlier.domain;

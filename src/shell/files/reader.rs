@@ -64,7 +64,8 @@ pub trait ReplaySink {
 /// What a file is read for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
-    /// Producing alert events. Bare replies inside a recording are skipped, because they have no poll time.
+    /// The file is replayed to produce alert events. In a recording, replies outside an epoch are skipped,
+    /// because they have no poll time.
     Events,
     Verdict,
 }
@@ -86,9 +87,9 @@ pub(super) struct InputReader<'a> {
     sink: &'a mut dyn ReplaySink,
     /// Whether the sink wants no more events.
     is_closed: bool,
-    /// Whether the first readable value was an epoch.
+    /// Whether the input is a recording, which is the case if its first readable value is an epoch.
     is_recording: Option<bool>,
-    /// Epochs and replies that cannot be played yet.
+    /// Epochs and replies that are buffered until enough input has been read to replay them.
     held: Vec<Box<RawValue>>,
     port_responses: Vec<Box<RawValue>>,
     held_bytes: usize,
@@ -96,11 +97,11 @@ pub(super) struct InputReader<'a> {
     last: Option<EpochResult>,
     events: u64,
     bad_lines: BadLines,
-    /// The line number of a damaged value that no usable value has followed.
+    /// The line at which the damaged end of the input begins. Reset if a usable value follows.
     damaged_tail_line: Option<u64>,
     /// Whether text that could not be read may show an outage.
     has_skipped_outage: bool,
-    /// Whether the input was read only as JSON because of its size.
+    /// Whether the input was too large to parse as pasted text, and was parsed only as JSON.
     is_over_paste_limit: bool,
 }
 
@@ -166,7 +167,7 @@ impl<'a> InputReader<'a> {
             }
             None => {}
         }
-        // A recording is in chronological order, so its later polls supersede a damaged one.
+        // Don't warn about skipped text in a recording, where later polls supersede a damaged poll.
         if self.has_skipped_outage && self.is_recording != Some(true) {
             remarks.push((RemarkKind::Warning, pasted::skipped_warning(self.is_over_paste_limit)));
         }
@@ -203,7 +204,8 @@ impl<'a> InputReader<'a> {
             Some(Paste::Json(unquoted)) => unquoted.into_bytes(),
             None => head,
         };
-        // Reading a terminal again would wait for a second end of input.
+        // Use only the bytes already read. If stdin is a terminal, another read would block until a second
+        // Ctrl-D.
         self.read_text(Box::new(Cursor::new(json)))?;
         Ok(Vec::new())
     }
@@ -277,7 +279,7 @@ impl<'a> InputReader<'a> {
         Ok(bad.inspect(|bad| self.report_unreadable(bad)).is_none())
     }
 
-    /// Returns why the value is skipped, if it is.
+    /// Handles one JSON value. Returns the reason if the value had to be skipped.
     fn handle_value(&mut self, line: u64, value: &RawValue) -> Result<Option<String>, Failure> {
         match item_of(value, line) {
             Ok(Item::Epoch(epoch)) => self.handle_epoch(&epoch, value)?,
@@ -335,9 +337,9 @@ impl<'a> InputReader<'a> {
             .for_each(|item| epochs.add(item));
         let mut epochs = epochs.into_vec();
         if self.purpose == Purpose::Verdict && self.is_recording == Some(false) {
-            // Sort by time, because an email has its newest replies at the top. Use the earliest reply of
-            // each epoch, so that the fast clock of a server that has since failed can't move a healthy state
-            // to the end.
+            // Sort the epochs by time, because an email has its newest part at the top. Date each epoch by
+            // its earliest reply. Otherwise, a server whose clock ran ahead before it failed could make an
+            // old, healthy epoch sort last.
             epochs.sort_by_cached_key(|epoch| {
                 epoch.replies.iter().copied().filter_map(sent_at).min().unwrap_or(i64::MAX)
             });

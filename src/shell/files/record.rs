@@ -29,7 +29,7 @@ use destination::Destination;
 const WAITING_MAX: usize = 4;
 /// How long to wait after a failure before trying again.
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
-/// How many bytes are kept of a reply that is not JSON.
+/// A reply that isn't JSON is truncated to this many bytes in the recording.
 const UNREADABLE_BYTES_MAX: usize = 4_096;
 
 /// A message's arrival time, subject and payload.
@@ -220,8 +220,8 @@ impl<W: Write, O: FnMut() -> io::Result<OpenFile<W>>> LineWriter<W, O> {
             Ok(()) if self.failed.take().is_some() => WriteResult::Resumed,
             Ok(()) => WriteResult::Written,
             Err(error) => {
-                // The file is opened again next time: it may have been moved away, and its last byte shows
-                // whether a line is incomplete.
+                // Close the file, so that the next write reopens it. That handles a file that was moved away,
+                // and detects whether this failure left a partial line.
                 self.file = None;
                 let reported = self.failed.replace(now).is_some();
                 if reported { WriteResult::Skipped } else { WriteResult::Failed(error) }
@@ -288,7 +288,8 @@ fn line(job: &Job) -> serde_json::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Returns the messages that are JSON, with their values. The others are added to `unreadable` as text.
+/// Parses each message's payload as JSON. Payloads that fail to parse are appended to `unreadable` as text
+/// instead.
 fn messages<'a>(all: &'a [Message], unreadable: &mut Vec<String>) -> Vec<(&'a Message, Box<RawValue>)> {
     let read =
         |message: &'a Message| Some((message, values(std::slice::from_ref(&message.2), unreadable).pop()?));

@@ -92,7 +92,8 @@ fn urls(config: &ConnectConfig) -> Vec<String> {
     config.servers.iter().map(|address| address.as_url_str().to_owned()).collect()
 }
 
-/// Returns the name of the default file that a process would have with these servers.
+/// Returns the stem of the default state file's name: a hash of the servers, prefix, connection name, context
+/// and receivers.
 fn file_stem(servers: &[String], config: &ConnectConfig, prefix: &str, receivers: &[&str]) -> String {
     let parts = [prefix, &config.name, config.context.as_deref().unwrap_or_default()];
     let mut hash = Sha256::new();
@@ -107,7 +108,8 @@ fn file_stem(servers: &[String], config: &ConnectConfig, prefix: &str, receivers
 pub trait Persistent: Serialize + DeserializeOwned + Send + 'static {
     /// The command that the file belongs to; `None` for a watcher.
     const OF: Option<&'static str>;
-    /// The consequence of having no state file, as it appears at the end of a log message, after "so".
+    /// The end of the log message about running without a state file. It follows the word "so", and explains
+    /// the consequence.
     const WITHOUT: &'static str;
     /// The consequence of moving a damaged file aside, for the log message.
     const SET_ASIDE: &'static str;
@@ -136,7 +138,7 @@ struct Header {
     sha256: String,
 }
 
-/// Why a file cannot be read. The text completes "the state file …".
+/// Why a state file can't be read. `why` is worded to follow "the state file" in a message.
 #[derive(Debug, PartialEq, Eq)]
 struct Unreadable {
     why: String,
@@ -257,7 +259,8 @@ impl StateFile {
                     .and_then(|bytes| replace(&path, &bytes, 0o600).map_err(|error| reason(&error)));
                 saved(written.map(|file| {
                     *newest.lock().unwrap_or_else(PoisonError::into_inner) = Some(file);
-                    // If the channel is full, the pending wake-up will sync this file.
+                    // A full channel is fine: the sync thread is already due to wake up, and will sync the
+                    // newest file.
                     woken.try_send(()).ok();
                 }));
             }
@@ -396,7 +399,7 @@ fn checksum(body: &[u8]) -> String {
     Sha256::digest(body).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Reads the content of the file; `None` if there is no file. The error completes "the state file …".
+/// Reads the saved state, or returns `None` if the file doesn't exist.
 fn read<T: Persistent>(path: &Path) -> Result<Option<T>, Unreadable> {
     let mut bytes = Vec::new();
     match open_regular(path, OpenOptions::new().read(true)) {

@@ -28,7 +28,8 @@ impl ReadBuffer {
         Self { source: BufReader::with_capacity(1 << 16, source), text: Vec::new(), line: 1, is_last: false }
     }
 
-    /// Reads more. Returns `false` if a line or a value is longer than [`VALUE_BYTES_MAX`].
+    /// Reads more input into the buffer. Returns `false` if a line or a value is longer than
+    /// [`VALUE_BYTES_MAX`].
     pub(super) fn grow(&mut self) -> io::Result<bool> {
         let unfinished = self.text.len();
         if unfinished > VALUE_BYTES_MAX {
@@ -56,14 +57,15 @@ impl ReadBuffer {
         &self.text
     }
 
-    /// Drops the first `bytes`, which end on `line`.
+    /// Discards `bytes` bytes from the front of the buffer. `line` is the line number at which the rest
+    /// starts.
     pub(super) fn advance(&mut self, bytes: usize, line: u64) {
         self.text.drain(..bytes);
         self.line = line;
     }
 }
 
-/// Whether a reply is recognizably from an endpoint other than `JSZ`. A damaged `JSZ` reply is not.
+/// Whether a reply clearly comes from an endpoint other than `JSZ`. Returns false for a damaged `JSZ` reply.
 pub(super) fn is_of_other_endpoint(reply: &RawValue) -> bool {
     /// Fields of `VARZ` and `CONNZ`, `ROUTEZ`, `GATEWAYZ`, `LEAFZ`, `SUBSZ` and `HEALTHZ`.
     const FIELDS: [&str; 6] =
@@ -98,7 +100,7 @@ pub(super) fn without_accounts(value: &RawValue) -> Box<RawValue> {
     shortened().unwrap_or_else(|| value.to_owned())
 }
 
-/// Returns when a server sent this reply, in nanoseconds.
+/// Returns the time at which the server sent this reply, in nanoseconds.
 pub(super) fn sent_at(reply: &RawValue) -> Option<i64> {
     #[derive(Deserialize)]
     struct Envelope {

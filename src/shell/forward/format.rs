@@ -12,7 +12,7 @@ pub(super) enum BodyFormat {
     Alertmanager,
     Webhook(Option<Arc<BodyTemplate>>),
     Slack,
-    /// Holds the routing key.
+    /// The PagerDuty Events API format, with the integration's routing key.
     PagerDuty(Secret),
 }
 

@@ -17,7 +17,7 @@ use crate::tools::forward::ping::{PingSchedule, outcome};
 /// The outside service that pages when the pings stop.
 #[derive(Clone)]
 pub(super) struct PingService {
-    /// The name for messages. It has neither the path nor the query, which are secrets.
+    /// The service's name in log messages. It omits the URL's path and query, which are secret.
     pub(super) name: String,
     url: Url,
     client: Client,
@@ -55,7 +55,7 @@ impl Pinger {
         Self { schedule: PingSchedule::new(service.name.clone(), now), service, in_flight: JoinSet::new() }
     }
 
-    /// Starts a ping if one is due. Returns when the next one is.
+    /// Starts a ping if one is due. Returns the time of the next ping.
     pub(super) fn poll(&mut self, forward: &Forward, now: Stamp) -> Option<Stamp> {
         let (is_due, line) = self.schedule.poll(forward, now);
         line.iter().for_each(log);

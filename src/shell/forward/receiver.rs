@@ -208,7 +208,7 @@ impl HttpReceiver {
         if let Some(key) = key.and_then(|key| HeaderValue::from_str(&printable(key)).ok()) {
             headers.entry("idempotency-key").or_insert(key);
         }
-        // This is a header because a plain webhook gets the event's body unchanged.
+        // Send this flag as a header, because a plain webhook must receive the event's JSON unchanged.
         if is_already_over {
             headers.insert("metawatch-already-over", HeaderValue::from_static("true"));
         }
@@ -246,7 +246,8 @@ pub(super) async fn read_beginning(mut response: Response) -> Vec<u8> {
     body
 }
 
-/// Hides every word of a secret. Going by words also finds a secret that was quoted or percent-encoded.
+/// Redacts `secrets` from `text`. Each secret is matched word by word, so that it is also found when quoted
+/// or percent-encoded.
 fn redacted(text: &str, secrets: &[String]) -> String {
     let is_gap = |character: char| !character.is_alphanumeric();
     let parts: Vec<&str> =
@@ -357,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn ca_file_with_byte_order_mark() {
+    fn accepts_ca_file_with_byte_order_mark() {
         let ca = rcgen::generate_simple_self_signed(["ca".to_owned()]).expect("a certificate").cert.pem();
         let file = tempfile::NamedTempFile::new().expect("a file");
         for (content, is_read) in

@@ -71,7 +71,7 @@ impl Saver {
         Ok((Self { file: Some((writer, save_result)), path: Some(path), ..Self::default() }, restored))
     }
 
-    /// Returns when to save, if there is something to save.
+    /// Returns the time of the next save, or `None` if there is nothing to save.
     pub(super) fn next_at(&self, forward: &Forward, now: Stamp) -> Option<Stamp> {
         let (_, result) = self.file.as_ref()?;
         let due = forward.revision() != self.revision || result.failing.load(Ordering::SeqCst);

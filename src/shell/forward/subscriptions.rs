@@ -21,8 +21,8 @@ use crate::tools::doctor::forwarders;
 use crate::tools::doctor::rights::SHIPPED_INBOX;
 use crate::tools::forward::{self, Forward};
 
-/// How long heartbeats are left unread while a history query is pending. They would report the same
-/// incidents, but without cause and advice.
+/// How long to hold back heartbeats while waiting for the reply to a history query. Both report missed
+/// incidents, but only the history includes their cause and advice.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The subscriptions of one connection.
@@ -74,7 +74,8 @@ fn status_after(event: &LinkEvent) -> Option<forward::ConnectionStatus> {
     match event {
         LinkEvent::Connected => Some(forward::ConnectionStatus::Up),
         LinkEvent::Disconnected => Some(forward::ConnectionStatus::Lost),
-        // One server's rejection says nothing about the others.
+        // These events don't change the status. In particular, if one server rejects our credentials, another
+        // may still accept them.
         LinkEvent::AuthorizationViolation
         | LinkEvent::PermissionDenied { .. }
         | LinkEvent::SlowConsumer

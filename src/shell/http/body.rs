@@ -67,8 +67,8 @@ impl StatusSnapshot {
     fn event(&self) -> Bytes {
         let event = || {
             let mut text = Vec::new();
-            // The status document is `null` before the first poll, so the rejection needs an event of its
-            // own.
+            // Report rejected credentials in a separate event, because the status document is still `null`
+            // before the first poll.
             if let Some(rejection) = self.rejection().filter(|_| self.document.status.is_none()) {
                 text.extend(format!("event: rejection\ndata: \"{}\"\n\n", rejection.as_str()).bytes());
             }
@@ -90,8 +90,8 @@ pub(super) enum ResponseBody {
 }
 
 impl ResponseBody {
-    /// Sends each snapshot from now on. At most one snapshot waits for a slow client, which misses those in
-    /// between.
+    /// Streams status snapshots as server-sent events. At most one snapshot is queued per client, so a slow
+    /// client skips intermediate updates.
     pub(super) fn events(
         mut snapshots: watch::Receiver<Arc<StatusSnapshot>>,
         permit: OwnedSemaphorePermit,

@@ -215,6 +215,7 @@ fn policy() -> HeaderValue {
         hash(page::SCRIPT),
         hash(page::STYLE)
     );
-    // The policy is plain ASCII, so this works. The fallback allows nothing, which is safe.
+    // The conversion can't fail, because the policy is plain ASCII. To be safe, the fallback policy blocks
+    // everything.
     HeaderValue::try_from(policy).unwrap_or(HeaderValue::from_static("default-src 'none'"))
 }

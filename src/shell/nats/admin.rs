@@ -1,4 +1,4 @@
-//! Finds out whether our NATS user may run the admin commands that the advice suggests.
+//! Checks whether our NATS user has permission to run the admin commands that metawatch suggests.
 
 use std::time::Duration;
 

@@ -36,7 +36,7 @@ pub(crate) async fn open_alerts(link: &FailoverHandle, prefix: &str) -> Result<V
     Ok(watcher_report(link, prefix).await?.alerts)
 }
 
-/// Returns the first reply that is a `T`.
+/// Sends a request to the watchers, and returns the first reply that deserializes as `T`.
 pub(in crate::shell) async fn query_watcher<T: DeserializeOwned>(
     link: &FailoverHandle,
     subject: String,

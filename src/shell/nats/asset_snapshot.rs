@@ -29,15 +29,16 @@ use crate::observe::replication::sample_wanted;
 const CONCURRENCY: usize = 8;
 /// The maximum number of streams whose health is requested from one server in one round.
 const HEALTH_MAX: usize = 256;
-/// The pause before a sample, so that messages that were being replicated during the previous one can arrive.
+/// The pause between two samples of the replicas' message counts, which lets in-flight replication finish.
 const SAMPLE_PAUSE: Duration = Duration::from_millis(50);
 /// An upper estimate of the size of one stream or consumer in a list without configurations.
 const ASSET_BYTES: u64 = 1_000;
-/// Replies are requested uncompressed up to this multiple of `max_payload`. By default, `max_pending` is 64
-/// times `max_payload`.
+/// Compression is requested if the estimated reply size exceeds this multiple of `max_payload`. For
+/// comparison, the default `max_pending` is 64 times `max_payload`.
 const UNCOMPRESSED_MAX: u64 = 8;
 
-/// Adds the lists of these servers to a snapshot. Each reply may take as long as `reply_timeout`.
+/// Requests each target server's list of streams and consumers, and adds it to `snapshot`. `reply_timeout`
+/// applies to each reply.
 pub(crate) async fn collect(
     link: &mut Link,
     mut snapshot: AssetSnapshot,
@@ -57,8 +58,8 @@ pub(crate) async fn collect(
     snapshot
 }
 
-/// Samples the message counts as often as the comparison of replicas requires, and adds the samples to the
-/// second snapshot.
+/// Samples the replicas' message counts until there is enough data to compare the replicas. The samples are
+/// added to the second snapshot in `both`.
 pub(crate) async fn compare(
     link: &mut Link,
     mut both: [AssetSnapshot; 2],
@@ -130,7 +131,8 @@ pub(crate) async fn count_voters(
     }
 }
 
-/// Adds the Raft groups of a server's system account, which an empty account name selects.
+/// Adds the Raft groups in a server's system account to `snapshot`. The request selects that account with an
+/// empty account name.
 pub(crate) async fn add_system_groups(
     link: &mut Link,
     snapshot: &mut AssetSnapshot,
@@ -142,8 +144,8 @@ pub(crate) async fn add_system_groups(
     snapshot.add_voters(target, ["".into()], replies);
 }
 
-/// Adds each server's health report for the streams that are missing from its list, where that request is
-/// safe. The `bool` of each stream is whether it is replicated.
+/// Requests a health check for each stream that a server should have listed but didn't, and adds the results
+/// to `snapshot`. Unsafe requests are skipped. Each entry of `streams` is `(server, stream, is_replicated)`.
 pub(crate) async fn explain(
     link: &mut Link,
     snapshot: &mut AssetSnapshot,
@@ -191,7 +193,8 @@ async fn list(
     replies.into_iter().next().ok_or_else(|| "no reply".to_owned())
 }
 
-/// Whether the lists of these servers must be compressed. That more than doubles a server's cost.
+/// Whether to request these servers' asset lists with gzip. Compression more than doubles a server's work, so
+/// it is used only for large lists and for servers outside our cluster.
 fn needs_gzip(link: &Link, targets: &[&TargetServer], detail: ListDetail) -> bool {
     let listed = |(streams, consumers): (u64, u64)| {
         streams.saturating_add(if detail >= ListDetail::Consumers { consumers } else { 0 })

@@ -37,7 +37,7 @@ use reply::InboxToken;
 
 /// The request that is broadcast in every epoch.
 pub(crate) const PING_JSZ: &str = "$SYS.REQ.SERVER.PING.JSZ";
-/// The second request, which is sent while a server is silent.
+/// An additional broadcast, sent only while some server isn't responding.
 pub(crate) const PING_STATSZ: &str = "$SYS.REQ.SERVER.PING.STATSZ";
 
 /// How many connection events are kept for [`Collector::take_news`]; more are dropped.
@@ -70,7 +70,7 @@ pub enum WakeReason {
     Connected,
 }
 
-/// What a collector does besides sending requests.
+/// Optional features of a [`Collector`].
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CollectorOptions {
     /// Whether to subscribe to server events.
@@ -153,7 +153,8 @@ impl<P: Transport> Collector<P> {
         }
     }
 
-    /// Runs one epoch. Dropping the future loses only what this epoch has received.
+    /// Runs one epoch. Cancelling the future discards the messages received for this epoch, but leaves the
+    /// collector usable.
     pub async fn epoch(&mut self, mut plan: Plan) -> EpochData {
         self.wait_for_failover().await;
         // Buffer pending messages first, so that their timestamps precede the start of the epoch.
@@ -179,12 +180,13 @@ impl<P: Transport> Collector<P> {
         self.receive_until_ended(open).await
     }
 
-    /// Listens until `at`, until the connection is back, or until something makes the next epoch urgent.
+    /// Receives messages between epochs. Returns at the deadline `at`, after a reconnect, or when a server
+    /// event calls for an immediate poll.
     pub async fn idle_until(&mut self, at: Stamp) -> WakeReason {
         self.listen(at, true).await
     }
 
-    /// Listens until `at` or until the connection is back. Urgent events do not end it.
+    /// Like [`Self::idle_until`], but server events don't end the wait early.
     pub async fn listen_until(&mut self, at: Stamp) -> WakeReason {
         self.listen(at, false).await
     }
@@ -210,7 +212,8 @@ impl<P: Transport> Collector<P> {
             if self.urgent && or_urgent {
                 return WakeReason::Event;
             }
-            // The timeout does not fire as long as a message is always ready, as in a flood.
+            // Check the deadline explicitly. During a flood a message is always ready, so the timeout would
+            // never fire.
             if self.clock.now().since(at) > GRACE {
                 return WakeReason::Time;
             }
@@ -310,8 +313,8 @@ impl<P: Transport> Collector<P> {
         }
     }
 
-    /// Returns whether the permissions allow a poll. Permissions that were denied long enough ago are
-    /// retried.
+    /// Returns whether we have the permissions to poll. A denied permission is tried again once its retry
+    /// interval has elapsed.
     async fn prepare_permissions(&mut self, now: Stamp) -> bool {
         if !self.permissions.may_use(Permission::Jsz, now)
             || !self.permissions.may_use(Permission::Inbox, now)
@@ -376,8 +379,8 @@ impl<P: Transport> Collector<P> {
         }
     }
 
-    /// Reads pending messages before the epoch times out, so that the servers aren't blamed if it was this
-    /// process that was slow.
+    /// Reads already queued messages before the epoch times out. Otherwise, a delay in this process would
+    /// make the servers look unresponsive.
     async fn drain_at_deadline(&mut self, open: &mut OpenEpoch, wake: tokio::time::Instant) {
         tokio::task::yield_now().await;
         let overslept = self.clock.instant(self.clock.now()).duration_since(wake) > OVERSLEPT;
@@ -466,7 +469,8 @@ impl<P: Transport> Collector<P> {
         });
     }
 
-    /// Handles a connection event. Keeps it for [`Self::take_news`] if others may need it.
+    /// Handles a connection event, and queues it for [`Self::take_news`] if it is relevant outside the
+    /// collector.
     fn handle_connection_event(&mut self, event: LinkEvent, now: Stamp) {
         match &event {
             LinkEvent::Connected => {

@@ -58,8 +58,8 @@ const SUBSCRIPTION_CAPACITY: usize = 2 * REPLIES_MAX;
 /// this limits the backlog during a burst to 2 MiB.
 const READ_BYTES: u16 = 16 << 10;
 
-/// A subscriber pings as often as a watcher with this poll interval, so that it fails over from a frozen
-/// server before the alert about that server is published.
+/// The poll interval from which a subscriber's ping interval is derived. It is short, so that the subscriber
+/// leaves a frozen server before the alert about that server is published.
 const SUBSCRIBER_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How many connection events may wait to be read.
@@ -228,7 +228,7 @@ pub(crate) fn pause(attempt: usize, rejected: bool) -> Duration {
 struct ConnectTimeout {
     /// The timeout for each IP address of a server, however many there are. It also applies to reconnects.
     address: Duration,
-    /// How long a server is tried alone before the next one is tried in parallel.
+    /// How long a connection attempt runs before an attempt on the next server starts in parallel.
     head_start: Duration,
 }
 
@@ -238,7 +238,7 @@ impl ConnectTimeout {
     }
 }
 
-/// Returns the time limit of this attempt. The first attempt is number 2.
+/// Returns the timeouts for a connection attempt. The caller counts `attempt` from 2.
 fn connect_timeout(config: &ConnectConfig, retry: Retry, attempt: usize) -> ConnectTimeout {
     match retry {
         Retry::Once => {
@@ -252,8 +252,8 @@ fn connect_timeout(config: &ConnectConfig, retry: Retry, attempt: usize) -> Conn
     }
 }
 
-/// Runs a [`round`], and a second one if the user's permissions turn out to require the other inbox prefix.
-/// The prefix of an existing client can't be changed.
+/// Connects with [`round`]. If the user's permissions turn out to require a different inbox prefix, connects
+/// again, because the prefix of an existing client can't be changed.
 async fn round_with_inbox(
     dialer: &Dialer,
     connect_timeout: ConnectTimeout,
@@ -294,15 +294,16 @@ async fn round(dialer: &Dialer, connect_timeout: ConnectTimeout) -> Result<(Link
         let rejection = Rejection::of(&failures.iter().map(attempt).collect::<Vec<_>>());
         return Err(diagnose::combine_failures(failures).with_rejection(rejection));
     };
-    // The timeout is needed because a client that has already been disconnected again accepts no commands.
+    // Add the advertised servers to the client's pool. This needs a timeout, because the call blocks if the
+    // new connection has already dropped.
     let advertised = link.client.server_info().connect_urls;
     timeout(RESPONSE_TIMEOUT, link.failover_handle().learn(&advertised)).await.ok();
     Ok((link, (!failures.is_empty()).then(|| diagnose::combine_failures(failures))))
 }
 
-/// Returns the first connection that succeeds. The servers `in_order` are started one by one, each with a
-/// head start. Those `in_parallel` then start together, because many of them may no longer exist. A slow
-/// attempt keeps running while later ones start.
+/// Races connection attempts, and returns the first to succeed. Attempts on the `in_order` servers start
+/// `head_start` apart. Attempts on the `in_parallel` servers then start all at once, because many of those
+/// servers may no longer exist. Starting an attempt doesn't cancel earlier ones.
 async fn first_to_connect<F: Future<Output = Result<Link, Failure>>>(
     in_order: &[ServerAddr],
     in_parallel: &[ServerAddr],
@@ -346,19 +347,19 @@ async fn first_to_connect<F: Future<Output = Result<Link, Failure>>>(
     }
 }
 
-/// Connects to a server by name. If the name resolves to several hosts, their IP addresses are also tried in
-/// parallel after a share of the head start, and become failover targets.
+/// Connects to a server by host name. If the name resolves to several hosts, their IP addresses are also
+/// tried in parallel after a short delay, and become failover targets.
 ///
-/// The name goes first, because a proxy may need it in the TLS handshake. It isn't enough by itself, because
-/// the client spends the full timeout on each address in turn, and doesn't report which one it is waiting
-/// for.
+/// The name is tried first, because a proxy may need it in the TLS handshake. The parallel attempts are
+/// needed because the client spends the full timeout on each address in turn, and doesn't report which
+/// address it is waiting for.
 async fn authenticate_at_any_address(
     dialer: &Dialer,
     server: ServerAddr,
     connect_timeout: ConnectTimeout,
 ) -> Result<Link, Failure> {
-    // Don't try an advertised name by IP address, which would skip `check_greeting`. The name may belong to
-    // another system by now.
+    // Only configured host names are also tried by IP address. An advertised name may now belong to another
+    // system, and connecting by IP address would skip `check_greeting`, which detects that.
     if !dialer.config.servers.contains(&server) {
         return authenticate(dialer, &server, connect_timeout).await;
     }
@@ -423,7 +424,8 @@ async fn attempt(
     // Probes get a short timeout, because a failover search may wait for all of them, even for a frozen
     // server.
     let probing = dialer.within(connect_timeout.head_start.max(RESPONSE_TIMEOUT).min(limit));
-    // A preferred address is trusted only for this attempt, because another system may get it later.
+    // Don't pass the preferred address on to reconnects. It is trusted without verification, and may later be
+    // reassigned to another system.
     let monitor = ConnectionMonitor::new(sender.clone(), probing.preferring(None));
     // The client resolves the host without a timeout, and then applies one to each address (async-nats 0.51,
     // `try_connect_to_server`). Our own lookup runs concurrently, so slow DNS delays the attempt only once.
@@ -526,7 +528,7 @@ mod tests {
 
     /// A watcher's timeout grows with each attempt, whereas a one-shot command always uses the full timeout.
     #[test]
-    fn connect_timeout_per_retry_mode() {
+    fn connect_timeout_grows_only_when_retrying_forever() {
         let flags = |servers: &str| ConnectFlags { server: Some(servers.into()), ..ConnectFlags::default() };
         let config = |servers| ConnectConfig::resolve(&flags(servers), &Env::default());
         let config = config("a,b").expect("a configuration");

@@ -24,8 +24,8 @@ use crate::shell::nats::connect::FailoverHandle;
 /// A peer counts as alive if its leader has heard from it within this time. That normally happens every
 /// second.
 const IN_CONTACT: Duration = Duration::from_secs(2);
-/// How long to wait for the first reply, and then again for the rest. The waits are separate, so that our
-/// latency to a distant server doesn't reduce its count.
+/// The timeout for the first reply, and then a second timeout for the remaining replies. With a single
+/// timeout, a distant server would seem to reach fewer peers just because of our latency to it.
 const REPLIES_WITHIN: Duration = Duration::from_millis(500);
 /// The backoff between two searches grows within these limits, because the servers may really be down.
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
@@ -36,7 +36,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(30);
 enum GroupReachability {
     All,
     Majority,
-    /// A majority responds, but a peer that is in contact with the leader doesn't.
+    /// A majority responds, but we get no reply from some peer that the leader can still reach.
     LessThanTheLeader,
     Minority,
     /// Not even the connected server responds. A ping timeout would take seconds longer to detect this.
@@ -111,8 +111,8 @@ impl Failover {
         }
         let delay = match reach {
             Some(GroupReachability::Minority | GroupReachability::Nobody) => Duration::ZERO,
-            // Wait, because a peer that has just crashed also appears to be in contact with the leader for
-            // this long.
+            // Delay the search, because the missing peer may simply have crashed. The leader's last contact
+            // with a crashed peer still looks recent for `IN_CONTACT`.
             Some(GroupReachability::LessThanTheLeader) => IN_CONTACT,
             Some(GroupReachability::All | GroupReachability::Majority) | None => {
                 self.due = None;
@@ -149,11 +149,11 @@ async fn reaches_more(there: Client, here: FailoverHandle) -> bool {
     poll_both(&there, &here).await.is_some_and(|(there, here)| there.len() > here.len().max(1))
 }
 
-/// Fails a watcher back to its first configured server whenever at least as many servers respond through it.
-/// Never returns.
+/// Reconnects a watcher to its first configured server whenever that server reaches at least as many servers
+/// as the current one. Never returns.
 ///
-/// Some server must respond through both connections, because the address of a retired server may have been
-/// reassigned to another system.
+/// At least one server must respond through both connections, because the address of a retired server may
+/// have been reassigned to another system.
 pub(crate) async fn fail_back(failover_handle: FailoverHandle) {
     let here = &failover_handle;
     let reaches_as_many = |there: Client| async move {

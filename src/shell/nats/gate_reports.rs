@@ -10,7 +10,7 @@ use crate::observe::gate_reports::GateReport;
 
 /// The size limit for a report. Larger messages are ignored.
 const BYTES_MAX: usize = 32 << 10;
-/// How long `ok-to-stop` delays its result while the reports are flushed.
+/// The longest time that `ok-to-stop` waits for its reports to be flushed before returning its result.
 const FLUSH_MAX: Duration = Duration::from_millis(250);
 
 /// Returns the subject for reports. It needs no additional permission, and 0.2.0 watchers ignore it because

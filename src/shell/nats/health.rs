@@ -60,7 +60,8 @@ impl<'a> Requester<'a> {
     }
 }
 
-/// Adds the health checks of these servers to a snapshot that has their lists.
+/// Runs health checks on these servers and adds the results to `snapshot`, which must already contain the
+/// servers' asset lists.
 pub(crate) async fn add_to(
     requester: &Requester<'_>,
     snapshot: &mut AssetSnapshot,
@@ -139,7 +140,8 @@ async fn check_group(
         let began = clock.now();
         (check(requester, target, snapshot, HealthErrors::Lasting).await, clock.now().since(began))
     });
-    // A check fails if the server's list failed, because some of its accounts may not have been checked.
+    // If listing a server's assets failed, treat its health check as failed too, because some accounts may
+    // not have been checked.
     let response = |((check, took), failure): ((Result<_, _>, _), Option<String>)| HealthResponse {
         check: check.and_then(|check| failure.map_or(Ok(check), Err)),
         took,
@@ -156,7 +158,8 @@ async fn of_each<'a, F: Future>(
     stream::iter(requests).buffered(CONCURRENCY).collect().await
 }
 
-/// Requests a server's list. Returns `None` if it has no assets, or its health can't be checked anyway.
+/// Requests a server's asset list. Returns `None` if the server has no assets, or if its health can't be
+/// checked.
 async fn list<D: DeserializeOwned + Send + 'static>(
     requester: &Requester<'_>,
     target: &TargetServer,

@@ -121,7 +121,8 @@ pub(crate) async fn collect(config: &ConnectConfig, prefix: &str, view: &Cluster
     if is_too_large(view) {
         return inventories;
     }
-    // Only a watcher knows what silent servers hold, and what a server had before its restart.
+    // Only a running watcher remembers which replicas an unresponsive server hosts, or which replicas a
+    // server had before it restarted.
     let has_failed = view.groups.iter().any(|group| group.size != Some(group.answering));
     if let Ok(link) = refresher.link().await {
         inventories = exchange::fetch(link, prefix, has_failed).await.unwrap_or_default();
@@ -200,7 +201,7 @@ impl InventoryTasks {
         Self { orders, results, health_rounds, health_responses, current, _tasks: tasks }
     }
 
-    /// Offers these inventories to commands.
+    /// Sets the inventories that this watcher returns when a CLI command requests them.
     pub(crate) fn serve(&self, inventories: Inventories) {
         self.current.send_replace(inventories);
     }
@@ -216,7 +217,8 @@ impl InventoryTasks {
         self.health_rounds.try_send(round).ok();
     }
 
-    /// Returns the result of the next refresh or round. Cancel safe.
+    /// Waits for the next inventory refresh or round of health checks to finish, and returns its result.
+    /// Cancel safe.
     pub(crate) async fn next(&mut self) -> Option<Input> {
         tokio::select! {
             refreshed = self.results.recv() => refreshed.map(Input::AssetsRefreshed),

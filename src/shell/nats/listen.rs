@@ -27,7 +27,8 @@ const PAYLOAD_BYTES_MAX: usize = 256 << 10;
 /// When to stop listening, and which alerts to report.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ListenOptions {
-    /// Stop after this many alerts: events, and incidents that only heartbeats reported.
+    /// Stop after this many alerts. Each event counts, and so does each incident learned only from a
+    /// heartbeat.
     pub count: Option<u64>,
     /// Report and count only alerts with this state.
     pub state: Option<State>,
@@ -59,7 +60,7 @@ pub enum ListenEvent<'a> {
     },
     /// A heartbeat.
     Heartbeat(Box<Heartbeat>),
-    /// An incident that heartbeats report, but of which no event was received.
+    /// An incident learned from a heartbeat, because its event was never received.
     Missed {
         /// When the heartbeat was sent.
         at: &'a str,
@@ -127,7 +128,7 @@ pub async fn listen(
     listen_with_details(config, prefix, options, shutdown, &mut |reported, _| emit(reported)).await
 }
 
-/// Like [`listen`], but also passes the details of each heartbeat's list of alerts.
+/// Like [`listen`], but the callback also receives the `ListDetails` that accompany a heartbeat's alerts.
 pub(crate) async fn listen_with_details(
     config: &ConnectConfig,
     prefix: &str,
@@ -236,7 +237,7 @@ impl Listener {
         emit(reported);
     }
 
-    /// Returns when to report missing heartbeats, unless one is received before.
+    /// Returns the deadline for the next heartbeat, after which heartbeats are reported as missing.
     fn quiet_at(&self) -> Option<Stamp> {
         let at = self.incidents.quiet_at().filter(|_| !self.heartbeats_denied)?;
         Some(self.started.plus(at))
@@ -248,7 +249,8 @@ impl Listener {
         }
     }
 
-    /// Reports what a heartbeat reveals about its senders. Returns the missed incidents that are to be reported.
+    /// Handles a heartbeat, and reports any change in who is publishing. Returns the incidents whose events
+    /// we missed, for the caller to report.
     fn heartbeat(
         &mut self,
         heartbeat: &Heartbeat,

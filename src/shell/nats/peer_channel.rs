@@ -39,8 +39,8 @@ const BATCH: usize = 64;
 const BYTES_MAX: usize = 1 << 20;
 /// The capacity of the queue for heartbeats and for reports of watchers with another protocol version.
 const WAKES_MAX: usize = 64;
-/// How long to wait for the echo of a state chunk. The other watchers don't wait longer for the next chunk
-/// either.
+/// How long to wait for the server to echo a chunk of replicated state back to us. The receiving watchers
+/// also give up on the next chunk after this time.
 const ECHO_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many batches may wait to be sent.
 const BATCHES_MAX: usize = 4;
@@ -129,7 +129,8 @@ impl PeerChannel {
         });
     }
 
-    /// Returns what is received next, or whether the oldest batch was sent. Cancel safe.
+    /// Waits for the next input for the daemon: something received from other watchers, or the result of
+    /// sending a queued batch. Cancel safe.
     pub async fn next(&mut self) -> Wake {
         let mut messages = Vec::new();
         tokio::select! {
@@ -157,8 +158,8 @@ impl PeerChannel {
         self.latest.send_replace(Some(message));
     }
 
-    /// Queues messages to be sent; [`Self::next`] reports whether that worked. Returns false if too many
-    /// batches wait.
+    /// Queues a batch of messages, whose send result is later reported by [`Self::next`]. Returns false if
+    /// the queue is full.
     pub fn tell(&self, messages: Vec<PeerMessage>) -> bool {
         self.batches.try_send(messages).is_ok()
     }
@@ -197,8 +198,8 @@ impl PeerSubscriptions {
     async fn next(&mut self) -> Option<Message> {
         match self {
             Self::Every(every) => every.next().await,
-            // The messages of others come first: what they sent before one of our own messages must be
-            // handled before it.
+            // Read the shared subject first. Anything that another watcher sent before our own message must
+            // be handled before our message's echo.
             Self::Few { all, own } => tokio::select! {
                 biased;
                 message = all.next() => message,
@@ -399,7 +400,8 @@ impl PeerSender {
     }
 }
 
-/// Other watchers drop a message whose server name exceeds [`NAME_MAX`] bytes. A character takes up to four.
+/// Shortens a server name to at most [`NAME_MAX`] bytes, because other watchers drop messages with longer
+/// names. A UTF-8 character takes up to four bytes.
 fn bounded_server_name(name: String) -> String {
     if name.len() <= NAME_MAX { name } else { elided(&name, NAME_MAX / 4) }
 }
@@ -421,7 +423,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn state_chunk_waits_for_echo_of_previous() {
+    async fn next_state_chunk_is_sent_after_previous_is_echoed() {
         let (client, mut server) = fake_server::connect().await;
         let mut peers = PeerChannel::start(client, Clock::new(), "p", "me").await;
         assert!(peers.tell((0..3).map(part).collect()));

@@ -98,8 +98,8 @@ impl<P: Transport> Poller<P> {
         PollResult { gathered, trouble }
     }
 
-    /// Runs the next epoch, and repeats it after a failover if another server reaches more servers. This is
-    /// for commands that evaluate single epochs.
+    /// Runs the next epoch. If another server turns out to reach more peers, fails over and repeats the
+    /// epoch. This is for commands that base their result on a single epoch.
     pub(crate) async fn next_at_best_server(
         &mut self,
         plan: impl Fn(u64, Stamp, Duration) -> Plan,
@@ -118,8 +118,8 @@ impl<P: Transport> Poller<P> {
         self.next(&plan).await
     }
 
-    /// Returns the address of the server that the epochs use. Further connections should prefer it, because a
-    /// configured one may be the server that was left.
+    /// Returns the address of the server that we poll through. Additional connections should prefer this
+    /// address, because we may have failed over from the configured server.
     pub(crate) fn address(&self) -> Option<ServerAddr> {
         self.failover.as_ref()?.address()
     }

@@ -96,8 +96,8 @@ impl Publisher {
         Self { orders, task: tokio::spawn(task.run(ordered)), lost }
     }
 
-    /// Queues an order. If the queue is full or closed, returns the failure report for the order. A dropped
-    /// heartbeat is only counted.
+    /// Queues an instruction for the publishing task. Returns a failure report if the queue is full or
+    /// closed, except for a heartbeat, which is just counted as dropped.
     pub fn order(&self, order: Order) -> Option<DeliveryReport> {
         self.order_with(order, &ListDetails::default())
     }
@@ -154,12 +154,12 @@ struct PublishTask {
     prefix: String,
     reports: mpsc::Sender<PublisherReport>,
     barrier: Barrier,
-    /// The events sent to streams that are not acknowledged yet.
+    /// The JetStream publishes that are awaiting an acknowledgement.
     storing: JoinSet<(u64, u64, Stored)>,
     /// The state of the connection that was last reported.
     known: AlertLink,
-    /// The generation of the separate connection when its last `Connected` event was handled. Until that
-    /// event, queued events may still refer to an earlier connection.
+    /// The alert connection's generation at the last `Connected` event that we handled. While this lags
+    /// behind the client's generation, queued events may still refer to an earlier connection.
     announced_generation: u64,
     /// The connection's generation at the last `check_connection`.
     checked_generation: u64,
@@ -198,12 +198,13 @@ impl PublishTask {
     }
 
     async fn report(&self, report: DeliveryReport) {
-        // Without a receiver, nobody needs the report.
+        // Ignore the error, because a closed channel means that nobody needs the report.
         self.reports.send(PublisherReport::Delivery(report)).await.ok();
     }
 
-    /// Checks the connection periodically. The client may drop its `Connected` event in a flood of other
-    /// events, so a generation that is unchanged since the last check is treated as connected too.
+    /// Runs periodically to detect a reconnect whose `Connected` event the client dropped in a flood of other
+    /// events. If a new connection has lasted for two checks without that event, acts as if the event had
+    /// arrived.
     async fn check_connection(&mut self) {
         let generation = self.connection.generation();
         let is_unchanged = std::mem::replace(&mut self.checked_generation, generation) == generation;
@@ -350,8 +351,9 @@ impl PublishTask {
         }
     }
 
-    /// Sends the pending heartbeat once there is a connection, or drops it after [`SEND_TIMEOUT`]. A failover
-    /// ends the current epoch, so its heartbeat can be ready just before the new connection is.
+    /// Sends the pending heartbeat once there is a connection, or drops it after [`SEND_TIMEOUT`]. The wait
+    /// is needed during a failover, which ends the current epoch and so produces a heartbeat before the
+    /// client has reconnected.
     async fn send_waiting_heartbeat(&mut self) {
         let Some((heartbeat, details, ordered)) = self.heartbeat.take() else { return };
         match self.connection.client() {
@@ -396,8 +398,8 @@ impl PublishTask {
     }
 }
 
-/// Publishes the copy of a critical event for subscribers that want only critical alerts. It follows the
-/// event on the same connection each time the event is published, so its outcome is not tracked separately.
+/// Publishes a copy of a critical event for subscribers that want only critical alerts. The copy is sent on
+/// the same connection after every publish of the original, so its delivery isn't tracked separately.
 async fn publish_critical(client: &Client, outgoing: &Outgoing) {
     let Some(copy) = outgoing.critical_copy() else { return };
     match timeout(SEND_TIMEOUT, publish(client, &copy)).await {

@@ -43,14 +43,15 @@ use query::AssetQuery;
 use rounds::RequestQueue;
 pub(crate) use rounds::Rounds;
 
-/// How many requests may wait for the watcher, and how many for an epoch. Further requests get a 429 error.
+/// The capacity of two request queues: requests not yet read by the watcher, and requests waiting for an
+/// epoch. Excess requests get a 429 error.
 const WAITING_MAX: usize = 64;
 /// The capacity of the outgoing queue: one response for every request that can be waiting, and as many
 /// errors.
 const RESPONSES_MAX: usize = 8 * WAITING_MAX;
 /// The largest body of a request, in bytes.
 const BODY_MAX: usize = 1_024;
-/// The most alerts in one reply; further ones are only counted.
+/// The maximum number of alerts listed in one reply. Any others are only counted.
 const ALERTS_MAX: usize = 1_000;
 
 /// The endpoints of the service.
@@ -71,8 +72,8 @@ enum EndpointKind {
 }
 
 impl EndpointKind {
-    /// Whether the first release had this endpoint. Permissions written for that release don't cover the
-    /// later endpoints, so denials of those aren't logged.
+    /// Whether this endpoint existed in the first release. A denied subscription to a newer endpoint isn't
+    /// logged, because permissions written for that release don't cover it.
     fn is_basic(self) -> bool {
         matches!(self, Self::View | Self::Alerts | Self::Check)
     }
@@ -201,8 +202,8 @@ impl Requests {
         }
     }
 
-    /// Responds to a request from `last`, the result of the last epoch if it is still current. Returns true
-    /// if the request needs a new epoch instead, in which case it waits in a bounded queue.
+    /// Handles a service request, responding immediately if `last` (the latest epoch's result, if still
+    /// current) is sufficient. Returns true if the request was instead queued to wait for a new epoch.
     pub(crate) fn receive(
         &mut self,
         incoming: Request,
@@ -339,7 +340,7 @@ impl Requests {
             self.rounds.is_some() || !matches!(kind, EndpointKind::Impact | EndpointKind::OkToStop)
         };
         let tasks: Vec<EndpointTask> = ENDPOINTS.into_iter().filter(is_offered).map(task_of).collect();
-        // The last token of an inbox is unique.
+        // Use the random last token of a new inbox as the unique service ID.
         let inbox = client.new_inbox();
         let id = inbox.rsplit('.').next().unwrap_or(&inbox).to_owned();
         let endpoints = tasks.iter().map(|task| task.endpoint.clone()).collect();
@@ -382,7 +383,7 @@ impl Drop for Service {
     }
 }
 
-/// A connection, and the rule for where replies may go.
+/// The client that sends replies, and the data for deciding which reply subjects are allowed.
 #[derive(Clone, Debug)]
 struct ReplyPolicy {
     client: Client,

@@ -1,4 +1,4 @@
-//! Performs the I/O that the [`EvidenceCollector`] of `ok-to-stop` requests.
+//! The I/O of `ok-to-stop`. [`EvidenceCollector`] decides which requests to send.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -30,8 +30,8 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// How many times to query a watcher, for one second each. If all attempts time out, the stop is not
 /// approved.
 const WATCHER_TRIES: usize = 3;
-/// How long a poll through one server waits for replies. `ALL_POLLS_TIMEOUT` covers all such polls including
-/// their connections, which take seven round trips for an advertised address with TLS.
+/// The reply timeout for a poll sent through one particular server. `ALL_POLLS_TIMEOUT` limits all such polls
+/// together, including connection setup, which takes seven round trips for an advertised address with TLS.
 const POLL_THROUGH_TIMEOUT: Duration = Duration::from_millis(1_500);
 const ALL_POLLS_TIMEOUT: Duration = Duration::from_secs(4);
 
@@ -72,8 +72,8 @@ fn is_transient(failure: &Failure) -> bool {
     matches!(failure.kind(), FailureKind::Unreachable | FailureKind::Disconnected | FailureKind::NoReply)
 }
 
-/// Collects the evidence once for all of these stops. `watcher` returns the calling watcher's critical
-/// alerts.
+/// Queries the servers once for the evidence needed to evaluate several stop requests. The `watcher` callback
+/// returns the calling watcher's critical alerts.
 pub(crate) async fn gather<W: Future<Output = WatcherResponse>>(
     config: &ConnectConfig,
     clock: Clock,
@@ -179,8 +179,8 @@ impl GateRunner {
                 GateRequest::Watcher(answer) => *answer = watcher(self.failover_handle().await?).await,
                 GateRequest::Heartbeats(payloads) => {
                     let client = self.failover_handle().await?.client;
-                    // Errors can be ignored: without the request, the routes show no heartbeat, so the stop
-                    // is not approved.
+                    // Ignoring errors is safe. If a request isn't sent, the route check sees no heartbeat and
+                    // the stop isn't approved.
                     for payload in payloads {
                         timeout(reply_timeout, client.publish(PING_STATSZ, payload.into())).await.ok();
                     }
@@ -215,8 +215,8 @@ impl GateRunner {
     }
 }
 
-/// Adds the servers' health checks to the snapshot. A timeout is recorded as a failure, as it is for a list.
-/// A missing permission may be permanent, so it is only mentioned in the result.
+/// Adds the servers' health checks to the snapshot. A timeout is recorded as a failure, like a timeout while
+/// listing assets. A missing permission is only noted in the result, because it may be permanent.
 async fn check_health(
     link: &FailoverHandle,
     snapshot: &mut AssetSnapshot,

@@ -59,7 +59,7 @@ async fn healthy_cluster_needs_two_polls() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn offline_flag_needs_no_confirmation() {
+async fn peer_marked_offline_by_leader_needs_no_confirmation() {
     let outcome = check(|fake| {
         let reply = |name| jsz(name, Some("s1"), &["s3"]);
         fake.responses(PING_JSZ, vec![(1, reply("s1")), (2, reply("s2"))]);
@@ -83,7 +83,7 @@ async fn polls_until_silent_peer_is_suspected() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn leaderless_group_waits_for_election() {
+async fn waits_for_election_before_reporting_no_leader() {
     let outcome = check(|fake| {
         let reply = |name| jsz(name, None, &[]);
         fake.responses(PING_JSZ, vec![(1, reply("s1")), (2, reply("s2")), (3, reply("s3"))]);
@@ -95,7 +95,7 @@ async fn leaderless_group_waits_for_election() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_reply_fails_with_inbox_hint() {
+async fn unanswered_poll_fails_with_hint_about_inbox() {
     let outcome = check(|_| {}).await;
     let failure = outcome.observation.expect_err("a failure");
     // The connected server responded to `STATSZ`, but no server responded to `JSZ`.
@@ -126,7 +126,7 @@ async fn disconnect_keeps_earlier_result() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn early_disconnect_waits_for_reconnect() {
+async fn waits_for_reconnect_if_disconnected_before_first_poll() {
     let reply = |name| jsz(name, Some("s1"), &[]);
     for (returns_after, seen) in [(2_000, true), (60_000, false)] {
         let outcome = check(|fake| {

@@ -17,7 +17,7 @@ use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::nats::config::Env;
 use crate::shell::service_manager::is_journal;
 
-/// The width of a terminal that does not report one.
+/// The width to assume if the terminal doesn't report its size.
 const COLUMNS: u16 = 80;
 
 /// Buffered stdout, for data. When its reader goes away, writing ends silently.
@@ -234,7 +234,7 @@ pub fn trace(output: &OutputFlags, env: &Env) {
     // The logger would report a failed write with `eprintln!`, which then panics. A watcher must keep running
     // when the disk that holds its log is full.
     let subscriber = subscriber.log_internal_errors(false);
-    // Only a test can set a second subscriber; the first one stays.
+    // `try_init` fails only if logging is already set up, which happens only in tests.
     drop(match json {
         true => subscriber.json().flatten_event(true).with_span_list(false).try_init(),
         false if is_journal(env) => subscriber.without_time().try_init(),
@@ -282,7 +282,7 @@ mod tests {
     use super::wrap_labelled;
 
     #[test]
-    fn hint_wraps_after_label() {
+    fn wrapped_hint_lines_align_with_first_line() {
         assert_eq!(
             wrap_labelled("hint: ", "check the address, the port and the firewall", 24),
             "hint: check the address,\n      the port and the\n      firewall"

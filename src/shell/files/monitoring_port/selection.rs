@@ -15,12 +15,12 @@ use crate::shell::files::pasted::is_same_server;
 /// Responses that are closer in time than this may come from one round of requests to all servers.
 const ONE_ROUND: Duration = Duration::from_secs(60);
 
-/// Returns the reports that no later one supersedes. `reports` must be sorted by time.
+/// Drops every report that a newer report supersedes. `reports` must be sorted by time.
 pub(super) fn without_outdated<'a>(
     reports: &'a [Report<'a>],
     status: &impl Fn(&Report<'_>) -> Status,
 ) -> Vec<&'a Report<'a>> {
-    // Reducing each server's responses first keeps the comparison of all pairs short.
+    // Deduplicate each server's responses first, because the pairwise comparison below is quadratic.
     let mut newest = BTreeMap::new();
     for report in reports {
         let key = (&report.head.server_id, report.leader(), report.is_leader(), report.time.is_some());
@@ -40,7 +40,8 @@ pub(super) fn without_outdated<'a>(
     newest.values().copied().filter(|report| !is_outdated(report)).collect()
 }
 
-/// Returns one leader's view of each group, or several if timestamps show that they claimed to lead at the same time.
+/// Selects the least healthy leader report for each meta group. Several reports are kept if their timestamps
+/// show that different servers claimed leadership at the same time.
 pub(super) fn worst_of_each_group<'a>(
     mut leaders: Vec<&'a Report<'a>>,
     status: &impl Fn(&Report<'_>) -> Status,
@@ -63,12 +64,13 @@ pub(super) fn worst_of_each_group<'a>(
 }
 
 impl Report<'_> {
-    /// Returns `None` for an excerpt, or a table that doesn't show its domain.
+    /// Returns the report's JetStream domain, or `None` for a pasted excerpt or table that doesn't show it.
     fn known_domain(&self) -> Option<&Name> {
         Some(&self.reply.server.domain).filter(|domain| self.time.is_some() || !domain.as_str().is_empty())
     }
 
-    /// Whether `name`, as it appears in `source`, is the leader in this report.
+    /// Whether this report's leader is the server `name`. `source` is the report that `name` came from, and
+    /// must not be from a different domain.
     fn is_led_by(&self, name: Option<&Name>, source: &Self) -> bool {
         self.known_domain().zip(source.known_domain()).is_none_or(|(own, theirs)| own == theirs)
             && self
@@ -87,7 +89,8 @@ impl Report<'_> {
         self.has_same_leader(other) || lists_leader(self, other) || lists_leader(other, self)
     }
 
-    /// Whether this is a later state of the same server or group.
+    /// Whether this report is newer than `other`, and replaces it as the state of the same server or meta
+    /// group.
     fn supersedes(&self, other: &Self) -> bool {
         let Some((now, then)) = self.time.zip(other.time).filter(|(now, then)| now > then) else {
             return false;

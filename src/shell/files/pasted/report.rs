@@ -64,7 +64,8 @@ pub(super) fn parse(text: &str) -> Result<Reports, Unusable> {
         } else if row.first().is_some_and(|title| title.starts_with("JetStream Summary")) {
             summaries.push(Summary { line: at, ..Summary::default() });
         } else if ["Server", "Cluster", "Streams"].iter().all(|header| row.contains(header)) {
-            // The headers belong to the title above them, if that was copied too.
+            // If the table's title was pasted too, it has already started an empty summary. Replace that
+            // entry.
             summaries.pop_if(|summary| summary.headers.is_empty());
             summaries.push(Summary { line: at, headers: row, ..Summary::default() });
         } else if let Some(summary) = summaries.last_mut().filter(|summary| summary.continues_with(&row)) {
@@ -111,7 +112,7 @@ fn snapshot(line: usize, table: MetaTable, summary: Option<&mut Summary<'_>>) ->
     let Some(summary) = summary else { return snapshot };
     summary.tables += 1;
     snapshot.summary_line = Some(summary.line);
-    // The tables are printed in the order of the leaders' rows.
+    // The CLI prints the meta group tables in the same order as the leaders appear in the summary.
     let row = summary.leaders().nth(summary.tables - 1);
     if let Some(row) =
         row.filter(|row| is_same_server(summary.get(row, "Server").trim_end_matches('*'), &leader))
@@ -126,7 +127,8 @@ fn snapshot(line: usize, table: MetaTable, summary: Option<&mut Summary<'_>>) ->
     snapshot
 }
 
-/// The CLI removes the trailing labels that all names in a table share, so one server can appear under two names.
+/// Compares two server names, allowing either to be shortened. The CLI strips any dotted suffix shared by all
+/// names in a table, so `s1.example.com` may also appear as `s1`.
 pub(in crate::shell::files) fn is_same_server(one: &str, other: &str) -> bool {
     one.split('.').zip(other.split('.')).all(|(one, other)| one == other)
 }
@@ -160,7 +162,8 @@ impl<'a> Summary<'a> {
         Err(Unusable { reason, hint: RUN_REPORT })
     }
 
-    /// The CLI prints neither a table nor a warning for a domain without a leader if another domain has one.
+    /// Returns a warning about servers whose domain has no meta leader. The CLI itself doesn't report such a
+    /// domain as long as some other domain has a leader.
     fn leaderless_domains(&self) -> Option<String> {
         let led: BTreeSet<&str> = self.leaders().map(|row| self.get(row, "Domain")).collect();
         let is_peer = |row: &&Vec<&'a str>| {

@@ -22,7 +22,7 @@ pub(super) struct MetaTable {
 
 struct Peer<'a> {
     name: &'a str,
-    /// Empty in the tables of older CLIs.
+    /// The Raft peer ID. Empty for older CLI versions, which don't print it.
     id: &'a str,
     is_leader: bool,
     current: bool,
@@ -36,7 +36,8 @@ pub(super) fn is_title(line: &str) -> bool {
     line.split_once(TITLE).is_some_and(|(before, _)| before.trim_end().ends_with(['│', '║', '|']))
 }
 
-/// Whether the cells are those of a peer. No other table in the report has two boolean columns.
+/// Whether this row describes a meta group peer. Such rows are recognized by having at least two boolean
+/// cells, unlike any other row in the report.
 pub(super) fn is_peer_row(row: &[&str]) -> bool {
     row.iter().filter(|cell| cell.parse::<bool>().is_ok()).count() >= 2
 }
@@ -50,7 +51,7 @@ pub(super) fn parse<'a>(
     (title_line, title): (usize, &str),
     lines: &mut impl Iterator<Item = (usize, &'a str)>,
 ) -> Result<MetaTable, Unusable> {
-    // A long title continues in further rows of one cell.
+    // Find the header row, skipping borders and the single-cell rows onto which a long title wraps.
     let header = lines.find(|(_, line)| !is_border(line) && cells(line).len() != 1);
     let (mut last_line, headers) = header.map_or((title_line, Vec::new()), |(at, line)| (at, cells(line)));
     let has = |names: &&[&str]| names.iter().any(|name| cell(&headers, &headers, name).is_some());
@@ -96,7 +97,8 @@ fn assemble(title: &str, peers: &[Peer<'_>]) -> Result<MetaTable, &'static str> 
     }
     let cluster = title.split_once("Lead cluster:").and_then(|(_, rest)| rest.split(['│', '║', '|']).next());
     let replicas: Vec<Value> = followers.iter().map(|peer| peer.as_replica()).collect();
-    // A reply is accepted as the leader's only if its peer ID is the hash of its name, even of a shortened one.
+    // Derive the peer ID from the displayed name, which the CLI may have shortened. The pipeline recognizes
+    // the leader only if its peer ID is the hash of its name.
     let id = PeerId::of_server(leader.name);
     let meta_cluster = json!({
         "name": cluster.unwrap_or_default().trim(), "leader": leader.name, "peer": id,
@@ -143,7 +145,8 @@ impl<'a> Peer<'a> {
 pub(super) fn active_ns(text: &str, is_current: bool) -> Option<i64> {
     match text {
         "never" => Some(0),
-        // Older CLIs round to 10 ms, so they print this for a very recent contact too.
+        // Older CLIs round to 10 ms, so `0.00s` means either "never" or "just now". For a current peer,
+        // assume "just now" (1 ns).
         "0.00s" => Some(i64::from(is_current)),
         _ => {
             let (sign, digits) = text.strip_prefix('-').map_or((1, text), |digits| (-1, digits));

@@ -107,7 +107,7 @@ fn recording_resumes_after_full_disk() {
 }
 
 #[tokio::test]
-async fn appends_after_truncated_line() {
+async fn recording_starts_new_line_after_truncated_line() {
     let home = tempfile::tempdir().unwrap();
     let path = home.path().join("r.ndjson");
     std::fs::write(&path, "{\"v\":1,\"epoch\":1,\"repl").unwrap();

@@ -34,9 +34,9 @@ impl StateLocation {
         });
     }
 
-    /// Like [`Self::inherit`], for a forwarder, which must also have a receiver in common with the old one.
-    /// `alertmanagers` is the number of Alertmanagers at the start of `receivers`. Without a `system` name, a
-    /// server in common identifies the system.
+    /// Like [`Self::inherit`], for a forwarder. The previous forwarder must have had at least one of the same
+    /// receivers, and the same `system` name or, without a name, at least one of the same servers. The first
+    /// `alertmanagers` entries of `receivers` are Alertmanagers.
     pub(crate) fn inherit_for_forwarder(
         &self,
         config: &ConnectConfig,
@@ -113,8 +113,8 @@ fn given_servers(path: &Path) -> Option<Vec<String>> {
 /// Moves a state file and its auxiliary files. The state file goes last, so that the next start can complete
 /// a move that a crash interrupted.
 fn move_files(from: &Path, to: &Path, given: Vec<String>) -> io::Result<()> {
-    // Save the new server list now. If it has a typo, no connection will ever save it, and the state file
-    // couldn't be found again once the typo is fixed.
+    // Save the new server list now instead of after connecting. With a mistyped address we would never
+    // connect, and without a saved list the next start couldn't find this state file.
     let servers = serde_json::to_vec(&SavedServers { given, advertised: Vec::new() })?;
     replace(&companion_of(to, "servers"), &servers, 0o600)?.sync_all()?;
     for name in AuxState::ALL.map(AuxState::name) {

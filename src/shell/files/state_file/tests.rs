@@ -147,7 +147,7 @@ fn rejects_symlinks_and_fifos() {
 }
 
 #[test]
-fn default_state_directory() {
+fn default_state_dir_comes_from_environment() {
     let config = |server: &str| {
         let flags =
             crate::shell::nats::config::ConnectFlags { server: Some(server.into()), ..Default::default() };
@@ -170,7 +170,7 @@ fn default_state_directory() {
 }
 
 #[test]
-fn other_commands_file_is_left_untouched() {
+fn state_file_of_another_command_is_left_untouched() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("state");
     let place = StateLocation::In(path.clone());
@@ -230,7 +230,7 @@ fn watcher_inherits_state_after_server_change() {
     assert!(!path_of(&first).exists());
 }
 
-/// The system is recognized by its name or, without a name, by a server in common.
+/// A forwarder matches an old state file by system name or, if no name is set, by a shared server address.
 #[test]
 fn forwarder_inherits_state_of_same_system() {
     let mut saved = serde_json::json!(SavedForward::default());

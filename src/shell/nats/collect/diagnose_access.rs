@@ -87,10 +87,11 @@ pub struct Access {
     last_working_generation: Option<u64>,
 }
 
-/// The number of consecutive epochs without a reply after which an error is logged. One can be transient.
+/// An error is logged after this many consecutive epochs without a reply. A single such epoch may be a
+/// transient problem.
 const SILENT_EPOCHS_MAX: u32 = 2;
-/// Replaces [`SILENT_EPOCHS_MAX`] on a connection that has received replies before. By then, a dead
-/// connection would have been closed by ping timeouts and logged separately, so this one must still be alive.
+/// Replaces [`SILENT_EPOCHS_MAX`] on a connection that has received replies before. The higher limit gives
+/// ping timeouts time to close a dead connection, which is then logged as a disconnect instead.
 const SILENT_EPOCHS_MAX_AFTER_SUCCESS: u32 = 5;
 
 impl Access {

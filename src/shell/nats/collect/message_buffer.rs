@@ -19,7 +19,8 @@ const REPLIES_MAX: usize = 256;
 /// The maximum number of buffered election advisories, so that a flood of forged ones can't displace other
 /// events. Real elections are much rarer.
 const ELECTIONS_MAX: usize = 64;
-/// How long a message stays in the buffer. The epochs of a polling watcher are never this far apart.
+/// Buffered messages expire after this time, which is longer than any gap between the epochs of a polling
+/// watcher.
 const AGE_MAX: Duration = Duration::from_secs(600);
 
 /// A message with its arrival time. The payload is a copy: the original would keep a whole read buffer in
@@ -52,7 +53,7 @@ pub(super) struct MessageBuffer {
 }
 
 impl MessageBuffer {
-    /// Keeps a reply that belongs to no open epoch.
+    /// Buffers a reply that arrived after its epoch had ended.
     pub(super) fn reply(&mut self, at: Stamp, message: &Message) {
         // A status message has no content to keep.
         if message.status.is_some() {

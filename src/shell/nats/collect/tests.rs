@@ -81,7 +81,7 @@ async fn epoch_ends_at_last_reply() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_responders_outside_system_account() {
+async fn no_responders_is_diagnosed_as_wrong_account() {
     let mut fixture = Fixture::new().await;
     fixture.fake.responses(OWN_STATSZ, vec![(1, FakeReply::Status(StatusCode::NO_RESPONDERS))]);
     fixture.fake.responses(PING_JSZ, vec![(2, FakeReply::Status(StatusCode::NO_RESPONDERS))]);
@@ -241,7 +241,7 @@ async fn deadline_adapts_to_slow_peers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn disconnect_ends_epoch_and_reconnect_ends_idle() {
+async fn connection_change_wakes_collector_immediately() {
     let mut fixture = Fixture::new().await;
     let fake = fixture.fake.clone();
     let losing = async {
@@ -262,7 +262,7 @@ async fn disconnect_ends_epoch_and_reconnect_ends_idle() {
 /// An event about an earlier disconnect doesn't end the epoch, and a disconnect without an event is still
 /// detected.
 #[tokio::test(start_paused = true)]
-async fn stale_or_missing_disconnect_event() {
+async fn epoch_trusts_connection_state_over_disconnect_events() {
     let mut fixture = Fixture::healthy().await;
     let fake = fixture.fake.clone();
     let sending = async {
@@ -385,7 +385,7 @@ async fn unexpected_messages_are_counted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn listen_until_wakes_on_reconnect_not_election() {
+async fn listening_is_interrupted_by_reconnect_but_not_by_election() {
     let mut fixture = Fixture::healthy().await;
     fixture.fake.elect("s2");
     assert_eq!(fixture.idle(SECOND).await.0, WakeReason::Event);

@@ -10,7 +10,8 @@ use crate::shell::failure::{Failure, FailureKind};
 pub(super) const AUTH_SETTINGS: [Setting; 6] =
     [Setting::User, Setting::Creds, Setting::Nkey, Setting::UserJwt, Setting::Token, Setting::Nsc];
 
-/// Credentials from another interpretation of ambiguous settings, to try if the server rejects the first.
+/// Fallback credentials, for settings that can be interpreted in more than one way. They are tried if the
+/// server rejects the primary credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct AlternativeAuth {
     pub(crate) auth: Auth,
@@ -62,7 +63,7 @@ impl Layers<'_> {
             ),
         ];
         for (key, what, hint) in alone {
-            // Other programs use NATS_SEED on its own.
+            // `NATS_SEED` without a JWT isn't an error, because it may have been set for another program.
             let is_foreign =
                 |layer: &Layer| key == Setting::UserSeed && layer.source == SettingSource::NatsVariables;
             if let Some(layer) = self.layers.iter().find(|layer| layer.has(key) && !is_foreign(layer)) {
@@ -95,7 +96,8 @@ impl Layers<'_> {
         layer.with(Setting::Token, |written| secret::secret(written, self.env))
     }
 
-    /// Returns the other interpretations of the settings that result in different credentials.
+    /// Returns the fallback credentials to try after a rejection, one set for each other way of interpreting
+    /// ambiguous settings.
     pub(super) fn alternative_auth(
         &self,
         embedded: &EmbeddedCredentials,
@@ -137,8 +139,8 @@ impl Layers<'_> {
         })
     }
 
-    /// Returns the credentials with `$VAR` expanded in the context's secrets. The nats CLI reads it
-    /// literally.
+    /// Returns fallback credentials in which `$VAR` is expanded in the context's secrets. The nats CLI
+    /// doesn't expand variables there.
     fn expanded(&self, embedded: &EmbeddedCredentials) -> Option<AlternativeAuth> {
         let mut layers = self.layers.clone();
         layers.iter_mut().for_each(|layer| layer.expand_variables = layer.is_context());
@@ -170,7 +172,7 @@ impl Layers<'_> {
             }
             _ => None,
         };
-        // `layer` has the key, otherwise it would not have been chosen.
+        // `auth` is always `Some` here, because the caller chose a layer that sets `key`.
         Ok(auth.unwrap_or_default())
     }
 

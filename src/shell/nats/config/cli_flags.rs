@@ -93,8 +93,8 @@ impl ConnectConfig {
         flags.join(" ")
     }
 
-    /// Returns the configuration for suggested commands that anyone can read, as on the status page.
-    /// Credentials are kept only if a context name or a file path is enough to refer to them.
+    /// Returns the connection settings for commands suggested in public places, such as the status page.
+    /// Credentials are kept only if they can be given as a context name or a file path.
     pub(crate) fn for_public_display(&self) -> Self {
         let is_in_a_file =
             matches!(self.auth, Auth::Creds(SecretSource::File(_)) | Auth::Nkey(SecretSource::File(_)));
@@ -154,7 +154,8 @@ pub(super) fn secret_in_shell(auth: &Auth, env: &Env) -> Option<String> {
     if env.variable(usual) == Some(text.expose()) {
         return None;
     }
-    // Naming a variable such as USER would give away a password that happens to be the same.
+    // Only suggest variables whose names look secret. If the password happened to equal `$USER`, suggesting
+    // that variable would reveal it.
     let is_for_secrets = |name: &&str| {
         name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
             && ["PASS", "TOKEN", "SECRET"].iter().any(|word| name.to_ascii_uppercase().contains(word))

@@ -64,7 +64,7 @@ fn selected(file: &Path) -> Result<Option<String>, Failure> {
     match read_to_string(file) {
         Ok(text) => Ok(Some(text.trim().to_owned()).filter(|name| !name.is_empty())),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-        // The user did not ask for a context, so this is no reason to stop.
+        // Only warn about the unreadable file, because the user didn't explicitly request a context.
         Err(error) => {
             tracing::warn!(
                 file = %file.display(),
@@ -150,7 +150,8 @@ fn parse(name: &str, path: &Path, text: &str, without: &str) -> Result<Layer, Fa
         })?;
         layer.set(key, value);
     }
-    // Ignoring the proxy silently would be a surprise, and would mostly not work.
+    // SOCKS proxies aren't supported. Fail instead of connecting directly, which would surprise the user and
+    // rarely work.
     if fields.get("socks_proxy").and_then(Value::as_str).is_some_and(|proxy| !proxy.is_empty()) {
         return Err(invalid(
             "uses a SOCKS proxy, which is not supported".into(),

@@ -1,12 +1,13 @@
-//! The flags of the connection, and the layers that a value can come from.
+//! The connection flags, and the other sources ("layers") of the same settings: environment variables and
+//! nats CLI contexts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::secret::{ConfigValue, Env, Secret};
 
-/// Set on each flag: a heading for the whole struct would also apply to the other flags of a struct that
-/// flattens it.
+/// The help heading of the connection flags. It is set on each flag, because clap would also apply a
+/// struct-level heading to the flags of any struct that flattens this one.
 #[cfg(feature = "cli")]
 const HEADING: &str = "Connection";
 
@@ -87,7 +88,7 @@ impl ConnectFlags {
     }
 }
 
-/// Everything that can be set, independent of its name in each source.
+/// Identifies a connection setting, whether it comes from a flag, an environment variable or a context.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Setting {
     Server,
@@ -213,7 +214,7 @@ impl Layer {
         self.values.contains_key(&key)
     }
 
-    /// Passes the value of `key` and its name to `use_it`.
+    /// If this layer sets `key`, calls `use_it` with the value and the setting's name for error messages.
     pub(super) fn with<T>(&self, key: Setting, use_it: impl FnOnce(ConfigValue<'_>) -> T) -> Option<T> {
         let value = self.values.get(&key)?.expose();
         let name = self.name_of(key);
@@ -228,7 +229,7 @@ impl Layer {
         matches!(self.source, SettingSource::Context(_))
     }
 
-    /// Returns the layer of the command line.
+    /// Builds the layer of settings given as command-line flags.
     pub(super) fn of_flags(flags: &ConnectFlags) -> Self {
         let mut layer = Self::new(SettingSource::Flags);
         let secrets = [
@@ -264,7 +265,8 @@ impl Layer {
         layer
     }
 
-    /// Returns the layer of the environment variables that `source` stands for.
+    /// Builds a layer of settings from the `METAWATCH_…` or `NATS_…` environment variables, depending on
+    /// `source`.
     pub(super) fn of_variables(source: SettingSource, env: &Env) -> Self {
         let mut layer = Self::new(source);
         for names in &TABLE {

@@ -85,7 +85,8 @@ pub struct ConnectConfig {
     pub context: Option<String>,
     /// How a suggested `nats` command must treat contexts in order to connect in the same way.
     pub(crate) cli_context: CliContext,
-    /// How a shell gets the password or the token without showing it, as in `"$METAWATCH_PASSWORD"`.
+    /// A shell expression that stands for the password or token in suggested commands, such as
+    /// `"$METAWATCH_PASSWORD"`.
     pub(crate) secret_in_shell: Option<String>,
 }
 
@@ -171,7 +172,7 @@ impl ConnectConfig {
         found.filter(|found| found.get().is_none() && self.inbox_prefix == DEFAULT_INBOX)
     }
 
-    /// Resolves these layers, and the context that they choose.
+    /// Builds the configuration from these layers of settings, plus the nats CLI context that they select.
     fn of_layers(layers: Vec<Layer>, env: &Env, role: ConnectionRole) -> Result<Self, Failure> {
         let mut layers = Layers { layers, env };
         let choice = layers.choice()?;
@@ -309,7 +310,7 @@ impl Layers<'_> {
     fn tls(&self) -> Result<Tls, Failure> {
         let path = |written: ConfigValue<'_>| secret::path(written, self.env);
         let is_pair = |layer: &&Layer| layer.has(Setting::ClientCert) || layer.has(Setting::ClientKey);
-        // A certificate and a key belong together: half a pair is never completed from the context.
+        // Never combine a certificate from a flag or variable with a key from the context, or vice versa.
         let from_context = self.layers.iter().find(is_pair).is_some_and(Layer::is_context);
         let half = |key: Setting| {
             let mut fitting = self.layers.iter().filter(|layer| layer.is_context() == from_context);

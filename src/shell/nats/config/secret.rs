@@ -300,8 +300,8 @@ pub(super) fn expand_path(name: &str, text: &str, env: &Env) -> Result<PathBuf, 
     Ok(home.join(rest.trim_start_matches('/')))
 }
 
-/// Replaces `$NAME` and `${NAME}`; a `$` without a name stays. The error is the name that `lookup` does not
-/// know.
+/// Expands `$NAME` and `${NAME}`, leaving a lone `$` unchanged. If `lookup` doesn't know a variable, returns
+/// its name as the error.
 fn expand(text: &str, lookup: impl Fn(&str) -> Option<String>) -> Result<String, String> {
     let mut out = String::with_capacity(text.len());
     let mut rest = text;

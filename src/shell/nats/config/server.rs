@@ -24,8 +24,9 @@ pub(super) fn parse(name: &str, list: &str) -> Result<ServerList, Failure> {
     let mut servers = ServerList { addresses: Vec::new(), credentials: None };
     let texts: Vec<&str> = list.split(',').map(str::trim).filter(|text| !text.is_empty()).collect();
     for (index, text) in texts.iter().enumerate() {
-        // If a later entry has an `@` but no scheme, this entry may be the first half of credentials that
-        // contain a comma, so it must not appear in an error.
+        // An unescaped comma in a password splits one URL into two entries, as in `nats://user:pa,ss@host`.
+        // Look ahead for an entry with an `@` but no scheme, so that an error doesn't quote the first half of
+        // the password.
         let mut unschemed = texts[index + 1..].iter().take_while(|later| !later.contains("://"));
         let (address, credentials) =
             match (parse_one(name, text), unschemed.find_map(|later| later.rsplit_once('@'))) {

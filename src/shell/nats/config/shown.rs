@@ -7,7 +7,7 @@ use crate::base::name::printable;
 
 const EXTENSIONS: [&str; 11] =
     ["creds", "nk", "nkey", "seed", "jwt", "pem", "key", "crt", "cer", "json", "txt"];
-/// Keys and tokens have at least this many consecutive letters and digits, which few file names do.
+/// A run of this many letters and digits suggests a key or token, because few file names contain such a run.
 const KEY_LENGTH_MIN: usize = 24;
 
 /// Whether the value is clearly a path: it exists, or it looks like a path and no part of it looks like a

@@ -40,7 +40,7 @@ fn password(user: &str, password: &str) -> Auth {
 }
 
 #[test]
-fn defaults_without_flags_or_context() {
+fn defaults_apply_without_flags_or_context() {
     let home = home();
     let config = resolve(&ConnectFlags::default(), home.path(), &[]).expect("a configuration");
     assert_eq!(urls(&config), ["nats://127.0.0.1:4222"]);
@@ -51,7 +51,7 @@ fn defaults_without_flags_or_context() {
 
 /// Flags override `METAWATCH_…` variables, which override `NATS_…` variables, which override the context.
 #[test]
-fn flag_env_and_context_precedence() {
+fn flags_override_env_vars_which_override_context() {
     let home = home();
     context(home.path(), "c", r#"{"url": "context", "ca": "/context", "inbox_prefix": "context"}"#, true);
     let all = [
@@ -87,7 +87,7 @@ fn flag_env_and_context_precedence() {
 
 /// An empty variable counts as unset.
 #[test]
-fn settings_from_metawatch_env_vars() {
+fn settings_are_read_from_metawatch_env_vars() {
     let home = home();
     context(home.path(), "named", "{}", false);
     context(home.path(), "selected", r#"{"url": "wrong"}"#, true);
@@ -121,7 +121,7 @@ fn settings_from_metawatch_env_vars() {
 
 /// Credentials in a higher-priority layer override all credentials in the layers below.
 #[test]
-fn credentials_precedence() {
+fn credentials_come_from_highest_priority_source() {
     let home = home();
     let everything =
         r#"{"url": "nats://eve:evil@c", "user": "cu", "password": "cp", "creds": "/cc", "token": "ct"}"#;
@@ -157,7 +157,7 @@ fn credentials_precedence() {
 }
 
 #[test]
-fn context_by_selection_name_or_path() {
+fn loads_selected_context_or_one_given_by_name_or_path() {
     let home = home();
     context(home.path(), "one", r#"{"url": "one"}"#, true);
     context(
@@ -378,7 +378,7 @@ fn alert_connection_inherits_servers_not_credentials() {
 }
 
 #[test]
-fn secrets_from_env_file_and_data_uris() {
+fn secrets_are_read_from_env_file_and_data_uris() {
     let home = home();
     std::fs::write(home.path().join("secret"), "from file\n").expect("a file");
     let variables = [("KEPT", "from variable"), ("DIR", home.path().to_str().expect("UTF-8"))];
@@ -508,7 +508,7 @@ fn debug_output_hides_secrets() {
 
 #[cfg(feature = "cli")]
 #[test]
-fn flag_aliases_and_env_vars_in_help() {
+fn flags_accept_aliases_and_document_their_env_vars() {
     use clap::{Args, Command, FromArgMatches};
 
     let command = ConnectFlags::augment_args(Command::new("x"));

@@ -44,8 +44,8 @@ impl CredentialSource {
     }
 
     /// Adds a likely cause to an authentication failure: an expired JWT, or a secret file that is empty or
-    /// has stray whitespace. Neither is rejected in advance, because the server's clock decides on expiry,
-    /// and the whitespace may be part of the secret.
+    /// has stray whitespace. We still try such credentials first, because expiry depends on the server's
+    /// clock, and whitespace may be part of the secret.
     pub(super) async fn explain(&self, auth_failure: Failure) -> Failure {
         if let Some(expired) = jwt_expiry(&self.auth).await.and_then(|it| it.expired(Clock::new().now())) {
             let hint =
@@ -95,7 +95,7 @@ impl CredentialSource {
         let mut auth = async_nats::Auth::new();
         if let Some(pair) = pair {
             auth.signature = Some(pair.sign(nonce).map_err(|_| AuthError::new("cannot sign with the seed"))?);
-            // A JWT contains the public key.
+            // Send the public key only without a JWT, because a JWT already contains it.
             auth.nkey = jwt.is_none().then(|| pair.public_key());
         }
         (auth.username, auth.password, auth.token, auth.jwt) = (user, password, token, jwt);
@@ -164,7 +164,7 @@ pub async fn jwt_user(auth: &Auth) -> Option<JwtUser> {
     claims(&credentials.jwt?)
 }
 
-/// Returns when the user JWT expires; `None` for any other credentials.
+/// Returns the expiry of the user JWT, or `None` for other kinds of credentials.
 pub(crate) async fn jwt_expiry(auth: &Auth) -> Option<JwtExpiry> {
     #[derive(Deserialize)]
     struct Claims {
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn user_and_account_from_jwt() {
+    async fn extracts_user_and_account_from_jwt() {
         let user = |claims: &str| {
             let jwt = format!("eyJ.{}.x", URL_SAFE_NO_PAD.encode(claims));
             async move { jwt_user(&Auth::Jwt { jwt: jwt.as_str().into(), seed: None }).await }
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn missing_creds_error_names_file() {
+    async fn error_for_missing_creds_includes_file_name() {
         let failure =
             checked(Auth::Creds(SecretSource::File("/nowhere/a.creds".into()))).await.expect_err("no file");
         assert_eq!(failure.kind(), FailureKind::Config);

@@ -1,4 +1,4 @@
-//! Turns an error while connecting into a failure that says what to do.
+//! Converts connection errors into user-facing failures with hints.
 
 use std::error::Error;
 use std::io;
@@ -107,7 +107,7 @@ pub(super) fn rejected(server: Option<&ServerAddr>, auth: &Auth, role: Connectio
     rejected_with(server, auth, role, "Authorization Violation")
 }
 
-/// Like [`rejected`], but quotes another error from the server.
+/// Like [`rejected`], but quotes the server's `error` instead of "Authorization Violation".
 fn rejected_with(server: Option<&ServerAddr>, auth: &Auth, role: ConnectionRole, error: &str) -> Failure {
     let login = format!(
         "authenticate as a user in {}, with --creds FILE, --user and --password, --nkey FILE, --token, or \

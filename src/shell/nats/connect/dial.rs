@@ -196,7 +196,7 @@ impl Dialer {
         self.probe_address(server).await
     }
 
-    /// Like [`Self::probe`], for a caller that has just tried the lookup.
+    /// Like [`Self::probe`], but skips the DNS check, because the caller has just attempted the lookup.
     pub(super) async fn probe_address(self, server: ServerAddr) -> Result<Client, ConnectError> {
         self.renew().await;
         self.check_greeting(&server).await?;

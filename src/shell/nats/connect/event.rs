@@ -54,8 +54,8 @@ impl LinkEvent {
     }
 }
 
-/// How many attempts at a server must fail before the reason is logged. Earlier failures mean little: a server that
-/// restarts is away for a second or two.
+/// How many connection attempts on a server must fail before the reason is logged. A few failures are normal,
+/// because a restart takes a second or two.
 const FAILURES_BEFORE_LOGGING: usize = 7;
 /// The capacity of the channel for denied subjects.
 const DENIALS_MAX: usize = 16;
@@ -78,11 +78,11 @@ pub(super) struct ConnectionState {
     pub(super) rejection: watch::Sender<Option<Rejection>>,
     /// Wakes the task that sets `rejection`: a server has rejected us, or attempts keep failing.
     pub(super) reconnect_failed: Notify,
-    /// Wakes the task that sets `rejection` from its pause between surveys.
+    /// Notified after a reconnect, to wake the task that updates `rejection` if it is sleeping.
     pub(super) reconnected: Notify,
     /// Whether the reason for the failing reconnects has been logged during this outage.
     has_logged_failure: AtomicBool,
-    /// When the oldest request since the last received message was sent.
+    /// The send time of the oldest unanswered request. Receiving any message clears it.
     unanswered: Mutex<Option<Instant>>,
     pub(super) dialer: Dialer,
     /// Whether the server is in lame duck mode. Receivers are also notified of every connect and disconnect.
@@ -136,7 +136,8 @@ impl ConnectionState {
     }
 
     fn take_disconnect_reason(&self) -> DisconnectReason {
-        // A server that stops may leave the latest requests unanswered, so only older ones count.
+        // Treat the server as frozen only if a request has gone unanswered for a whole ping interval. A
+        // normal shutdown can also leave very recent requests unanswered.
         let reply_timeout = self.dialer.config.ping_interval;
         let unanswered = self.unanswered().take().is_some_and(|since| since.elapsed() >= reply_timeout);
         if unanswered { DisconnectReason::Silent } else { DisconnectReason::Closed }
@@ -303,7 +304,8 @@ impl ConnectionMonitor {
         if failures < FAILURES_BEFORE_LOGGING {
             return;
         }
-        // The client doesn't report a rejected certificate as a rejection.
+        // Trigger a check for rejected credentials, because the client reports a rejected TLS certificate as
+        // an ordinary connection failure.
         self.state.reconnect_failed.notify_one();
         if !self.state.has_logged_failure.swap(true, Ordering::Relaxed) {
             tracing::warn!(server = url(server), reason, "{}still not connected", self.role.prefix());
@@ -342,7 +344,7 @@ fn translate(event: Event) -> Option<LinkEvent> {
     })
 }
 
-/// Translates the error message of a server, as far as it is known.
+/// Converts a server's error message into a typed event. An unrecognized message becomes `LinkEvent::Error`.
 fn server_error(text: String) -> LinkEvent {
     if diagnose::is_auth_error(&text) {
         return LinkEvent::AuthorizationViolation;
@@ -417,7 +419,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_overdue_reply_marks_server_frozen() {
+    async fn server_counts_as_frozen_only_if_reply_is_overdue() {
         let state = ConnectionState::new(dialer().await);
         state.record_request();
         assert_eq!(state.take_disconnect_reason(), DisconnectReason::Closed);
@@ -433,7 +435,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn slow_consumer_flood_keeps_disconnect_event() {
+    async fn disconnect_event_survives_flood_of_slow_consumer_events() {
         let (sender, mut events) = mpsc::channel(8);
         let monitor = ConnectionMonitor::new(sender, dialer().await);
         for sid in 0..100 {

@@ -35,7 +35,7 @@ const BALANCER_TRIES: usize = 6;
 const REDIALS_MAX: usize = 16;
 /// How long servers that start at the same time as metawatch may need to form their cluster.
 const CLUSTER_FORMATION_TIME: Duration = Duration::from_secs(3);
-/// How often a newly advertised server is probed. While it starts, it can be too slow for one probe.
+/// How many times to probe a newly advertised server, which may be too slow to respond while it is starting.
 const NEW_SERVER_PROBES: usize = 5;
 /// A saved server is forgotten if it isn't advertised again within this time. The time is generous, because a
 /// whole site may be slow to start.
@@ -71,13 +71,13 @@ impl FailoverHandle {
         Ok(round(&dialer, ConnectTimeout::in_turn(dialer.config.timeout)).await?.0)
     }
 
-    /// Returns the connected address. Returns `None` while disconnected, because other connections trust this
-    /// address without checking which system it belongs to.
+    /// Returns the connected address, or `None` while disconnected. A stale address must not be returned,
+    /// because callers connect to it without checking that it still belongs to our system.
     pub(crate) fn address(&self) -> Option<ServerAddr> {
         self.generation().and_then(|_| self.state.servers().current().cloned())
     }
 
-    /// Subscribes to the subjects of future permission denials.
+    /// Returns a receiver that yields the subject of each future permissions violation.
     pub(crate) fn denials(&self) -> broadcast::Receiver<String> {
         self.state.denials.subscribe()
     }
@@ -105,7 +105,7 @@ impl FailoverHandle {
             file.save(cluster, &learned);
         }
         tracing::debug!(addresses = pool.len(), "servers to reconnect to");
-        // The client dials only what is in its pool.
+        // Add the cached IP addresses, because the client only connects to addresses in its server pool.
         pool.extend(self.dialer().resolved.addresses_except(&pool));
         if let Err(error) = self.client.set_server_pool(pool).await {
             tracing::warn!(%error, "if the connection is lost, only the current server will be tried");
@@ -187,8 +187,8 @@ impl FailoverHandle {
         }
     }
 
-    /// Connects to all known addresses at once. Returns the first that leads to another server which passes
-    /// the test.
+    /// Probes all known addresses in parallel. Returns the first address whose server passes `test` and isn't
+    /// the currently connected server.
     async fn find<F>(&self, test: impl Fn(Client) -> F + Clone + Send + 'static) -> Option<ServerAddr>
     where
         F: Future<Output = bool> + Send,
@@ -205,8 +205,8 @@ impl FailoverHandle {
                     if there.server_info().server_id != own {
                         return test(there).await.then_some(server);
                     }
-                    // The probe was slow, so the name's first IP address is unresponsive and would delay
-                    // every retry.
+                    // Don't retry after a slow probe. The host name's first IP address is probably
+                    // unresponsive, and would delay every retry too.
                     if slow.now_or_never().is_some() {
                         break;
                     }
@@ -250,8 +250,9 @@ impl FailoverHandle {
         true
     }
 
-    /// Reconnects until the server is no longer the one with the ID `left`. The client can't take over a
-    /// probe's connection and must dial again, so a load balancer may return it to the old server.
+    /// Keeps reconnecting while we land on the server that we meant to leave, whose ID is `left`. This can
+    /// happen behind a load balancer, because the client must dial again instead of reusing the probe's
+    /// connection.
     async fn redial_while_at(&self, left: &str, server: &ServerAddr, mut generation: u64) {
         for redial in 0..REDIALS_MAX {
             let next = timeout(self.dialer().config.timeout, self.connection_after(generation)).await;
@@ -269,7 +270,7 @@ impl FailoverHandle {
         }
     }
 
-    /// Waits for a later connection than this one, and returns its generation.
+    /// Waits until the client has a newer connection than `generation`, and returns the new generation.
     async fn connection_after(&self, generation: u64) -> Option<u64> {
         let mut changes = self.state.lame_duck.subscribe();
         while self.generation().is_none_or(|current| current == generation) {
@@ -323,8 +324,8 @@ impl FailoverHandle {
         }
     }
 
-    /// Fails a subscriber over when heartbeats stop arriving through its server but still arrive through
-    /// another. Never returns.
+    /// Moves a subscriber to another server if heartbeats still arrive there but have stopped on the current
+    /// server. Never returns.
     pub(super) async fn follow_heartbeats(&self, subject: String) {
         let statistics = self.client.statistics();
         let received = || statistics.in_messages.load(Ordering::Relaxed);

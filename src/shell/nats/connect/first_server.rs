@@ -1,5 +1,6 @@
-//! Fails a watcher back to its first configured server. Otherwise a rolling restart would leave all watchers
-//! connected to one server, and none of them could alert in time if that host froze.
+//! Failback: reconnects a watcher to its first configured server once that server has recovered. Otherwise a
+//! rolling restart would leave all watchers connected to one server, and none of them could alert in time if
+//! that host froze.
 
 use std::time::Duration;
 
@@ -9,8 +10,8 @@ use tokio::time::{sleep, timeout};
 use super::FailoverHandle;
 use super::servers::DisconnectReason;
 
-/// How often to check whether a failback is needed, and how long the first server must have been up before
-/// it.
+/// How often to check whether a failback is needed. Also how long the first server must stay up before we
+/// return to it.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum backoff while the first server is unreachable.
 const DOWN_BACKOFF_MAX: Duration = Duration::from_secs(4);
@@ -22,7 +23,7 @@ enum FirstServer {
     Down,
     Unfit,
     Ready,
-    /// The connected server, under another address.
+    /// The address leads to the server that we are already connected to through a different address.
     AlreadyConnected,
 }
 
@@ -31,8 +32,8 @@ impl FailoverHandle {
     /// returns.
     pub(crate) async fn fail_back<F: Future<Output = bool>>(&self, is_ready: impl Fn(Client) -> F) {
         let Some(first_server) = self.state.dialer.config.servers.first() else { return };
-        // `at_first_server` is the generation of a connection that reaches the first server under another
-        // address.
+        // If we turn out to be connected to the first server through a different address, `at_first_server`
+        // remembers that connection's generation.
         let (mut at_first_server, mut backoff) = (None, CHECK_INTERVAL);
         loop {
             sleep(backoff).await;

@@ -8,7 +8,7 @@ use async_nats::{ServerAddr, ServerInfo};
 /// The cluster name and addresses by which our own servers are recognized.
 #[derive(Clone, Debug, Default)]
 pub(super) struct KnownSystem {
-    /// `None` if the addresses come from a file of release 0.4.0.
+    /// The cluster name. `None` if the addresses were saved by release 0.4.0, which didn't record it.
     pub(super) cluster: Option<String>,
     /// The configured and the advertised addresses.
     pub(super) addresses: Vec<ServerAddr>,

@@ -14,7 +14,8 @@ use crate::tools::doctor::user_info::USER_INFO;
 pub(super) async fn needs_shipped(link: &mut Link) -> Option<bool> {
     let mut others = Vec::new();
     let needs_shipped = timeout(RESPONSE_TIMEOUT / 2, trial(link, &mut others)).await.ok().flatten();
-    // Put the events that the trial didn't cause back into the queue, in their original order.
+    // Requeue the unrelated connection events that were consumed during the inbox test, in their original
+    // order.
     others.extend(std::iter::from_fn(|| link.events.try_recv().ok()));
     for event in others {
         link.sender.try_send(event).ok();
@@ -25,8 +26,8 @@ pub(super) async fn needs_shipped(link: &mut Link) -> Option<bool> {
 async fn trial(link: &mut Link, others: &mut Vec<LinkEvent>) -> Option<bool> {
     let usual = link.client.new_inbox();
     let shipped = format!("{SHIPPED_INBOX}.{usual}");
-    // The number of requests that haven't been denied yet. They share a subject, so either all or none are
-    // denied.
+    // Counts the requests sent for which no denial has arrived yet. They all use the same subject, so the
+    // server denies either all of them or none.
     let mut requests = 0;
     for inbox in [&usual, &shipped] {
         let mut replies = link.client.subscribe(inbox.clone()).await.ok()?;

@@ -47,7 +47,8 @@ impl FailoverHandle {
     async fn survey(&self) -> Option<Rejection> {
         let (dialer, pool) = (&self.state.dialer, self.state.servers().pool());
         let advertised = self.client.server_info().connect_urls;
-        // The pool also remembers servers that have left the cluster.
+        // Only configured or currently advertised servers are expected to be up. The pool also contains
+        // servers that have left the cluster.
         let is_expected = |server: &ServerAddr| {
             let is_same = |other: ServerAddr| other.host() == server.host() && other.port() == server.port();
             dialer.config.servers.contains(server)

@@ -10,12 +10,12 @@ use super::pause;
 /// The maximum number of advertised addresses to keep. Addresses that are no longer advertised are kept while
 /// there is room, because a partitioned server advertises no other servers.
 pub(super) const LEARNED_MAX: usize = 32;
-/// The head start of each address over the next one.
+/// The delay between starting connection attempts on successive addresses.
 const HEAD_START: Duration = Duration::from_millis(100);
 /// The delay before retrying a server that we left on purpose, which gives all others a head start.
 const LONG_HEAD_START: Duration = Duration::from_millis(700);
-/// The head start of the server that was chosen for a failover. Its probe takes several round trips, and must finish
-/// before that of a local server even if the chosen one is in another region.
+/// How long the chosen failover target is tried before any other server. Connecting takes several round
+/// trips, and a target in another region must still win the race against a local server.
 const CHOSEN_HEAD_START: Duration = Duration::from_secs(3);
 
 /// Why a connection ended.
@@ -87,7 +87,7 @@ struct Search {
     left: Option<ServerAddr>,
     /// The target of a deliberate failover.
     wanted: Option<ServerAddr>,
-    /// How often the client has tried each server.
+    /// How many times the client has tried each server.
     tried: Vec<(ServerAddr, usize)>,
     /// The disconnect, if it hasn't been logged yet.
     unlogged: Option<LostConnection>,
@@ -197,7 +197,8 @@ impl ServerPool {
         self.learned.retain(|server| !unconfirmed.contains(server) || self.current.as_ref() == Some(server));
     }
 
-    /// Records that we are about to leave the server. Returns false if there is nowhere to go.
+    /// Records that we are about to disconnect on purpose. Returns false if there is no other server to fail
+    /// over to.
     pub(super) fn leave(&mut self, why: DisconnectReason, to: Option<ServerAddr>) -> bool {
         self.leaving = (to.is_some() || self.pool().len() > 1).then_some((why, to));
         self.leaving.is_some()
@@ -257,7 +258,8 @@ impl ServerPool {
         });
     }
 
-    /// Takes the disconnect for logging. After a quick reconnect, both are logged in one message instead.
+    /// Takes the disconnect that hasn't been logged yet. If the client reconnects before this is called, the
+    /// disconnect and the reconnect are logged in one message instead.
     pub(super) fn take_unlogged(&mut self) -> Option<LostConnection> {
         self.search.as_mut()?.unlogged.take()
     }
@@ -333,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn reconnect_order_and_delays() {
+    fn reconnect_order_depends_on_disconnect_reason() {
         for (reason, to, order) in [
             (DisconnectReason::Closed, None, "a+0 b+100 other+200 own+300"),
             (DisconnectReason::CredentialsExpired, None, "a+0 b+100 other+200 own+300"),
@@ -442,7 +444,7 @@ mod tests {
     }
 
     #[test]
-    fn no_candidates_before_first_connect() {
+    fn no_reconnect_is_planned_before_first_connection() {
         let mut servers = ServerPool::new(&[addr("a")], &[]);
         assert_eq!(servers.next(&known(&["a"]), false), None);
         servers.lost(DisconnectReason::Closed, "one");

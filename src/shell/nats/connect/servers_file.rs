@@ -25,12 +25,12 @@ use crate::shell::text_file::in_background;
 
 /// The size limit for reading the file. metawatch never writes a larger one.
 const BYTES_MAX: u64 = 1 << 20;
-/// An older file is ignored, because its addresses may have been reassigned.
+/// A file older than this is ignored, because its addresses may have been reassigned.
 const VALID_FOR: Duration = Duration::from_secs(7 * 86_400);
 /// How often a running process rewrites the file to keep it from expiring.
 const RENEWED_EVERY: Duration = Duration::from_secs(86_400);
 
-/// The optional fields are missing in the files of release 0.4.0.
+/// The content of the servers file. Files written by release 0.4.0 don't have the optional fields.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Content {
     /// The configured servers. If they have changed, the saved addresses may belong to another system, which

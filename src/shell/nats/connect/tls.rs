@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn bundled_roots_without_system_certificates() {
+    fn uses_bundled_cas_if_system_has_none() {
         let mut roots = RootCertStore::empty();
         assert_eq!(roots.add_parsable_certificates(or_bundled(Vec::new())).1, 0);
         for name in ["ISRG Root X1", "DigiCert Global Root G2"] {
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn invalid_pem_error_names_file() {
+    async fn error_for_invalid_pem_includes_file_name() {
         let home = tempfile::tempdir().expect("a directory");
         let one = rcgen::generate_simple_self_signed(["a".to_owned()]).expect("a certificate");
         let two = rcgen::generate_simple_self_signed(["b".to_owned()]).expect("a certificate");

@@ -1,4 +1,4 @@
-//! Decides whether a server's certificate is trusted, and presents the client's.
+//! Verifies server certificates, and supplies our client certificate.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -54,8 +54,9 @@ impl TlsPolicy {
         config
     }
 
-    /// Returns the names that may stand for this host. Servers advertise bare IP addresses, which few
-    /// certificates contain, so those are verified against the configured names (nats.go, `tlsName`).
+    /// Returns the alternative names to accept in the certificate of `host`. Servers advertise bare IP
+    /// addresses, which few certificates contain, so the configured host names are accepted for an advertised
+    /// IP address (nats.go, `tlsName`).
     fn aliases(&self, host: &ServerName<'_>) -> impl Iterator<Item = &ServerName<'static>> {
         let discovered = matches!(host, ServerName::IpAddress(_)) && !self.given.contains(&host.to_owned());
         self.given.iter().filter(move |name| discovered && matches!(name, ServerName::DnsName(_)))

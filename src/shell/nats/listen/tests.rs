@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn denied_heartbeats_are_not_reported_missing() {
+fn heartbeats_are_not_reported_missing_if_subscription_is_denied() {
     let denied = |subject: &str| LinkEvent::PermissionDenied {
         operation: Operation::Subscribe,
         subject: subject.to_owned(),

@@ -31,8 +31,8 @@ const NAME_MAX: usize = 128;
 /// How long a reserve waits for the status. The active watcher responds after its next epoch, or within 3 s.
 const TIMEOUT: Duration = Duration::from_secs(4);
 
-/// The fields that the roster adds to a watcher message. They are omitted from state chunks, which have no
-/// room.
+/// Extra fields in a watcher message, used only for the status page. Messages that carry a state chunk omit
+/// them to stay within the size limit.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct RosterFields {
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -81,7 +81,8 @@ impl AlertConnection {
         }
     }
 
-    /// Returns the client of the separate connection, once, after it has connected.
+    /// Returns the separate connection's client on the first call after it has connected, and `None` on all
+    /// other calls.
     pub fn lend(&mut self) -> Option<Client> {
         let Self::Own(Own { link: Some(link), lent, .. }) = self else { return None };
         (!std::mem::replace(lent, true)).then(|| link.client.clone())
@@ -134,7 +135,8 @@ async fn follow_majority(mut majority: watch::Receiver<BTreeSet<String>>, failov
     }
 }
 
-/// Connects, without a time limit. Even a missing file is no reason to stop: it may be there later.
+/// Retries until connected. Even a missing credentials or TLS file is retried, because the file may appear
+/// later.
 async fn connect_forever(config: ConnectConfig) -> Link {
     let mut logged: Option<Failure> = None;
     loop {

@@ -57,15 +57,15 @@ impl Barrier {
                 Ok(_) => true,
                 Err(error) => error.kind() == RequestErrorKind::NoResponders,
             };
-            // The server sends the denial of an event before this reply, but the client delivers it on
-            // another channel. Yield so that it arrives first.
+            // If the server denied an alert's publish, it sent that error before this reply. The client
+            // delivers errors on another channel, so yield to let the error arrive first.
             tokio::task::yield_now().await;
             (generation, responded)
         });
     }
 
-    /// Returns the subject of the current request. A user who may not publish to [`SUBJECT`] is also denied
-    /// the subjects below it, so each request can then use a unique one.
+    /// Returns the subject for the current request. Once [`SUBJECT`] has been denied, the request number is
+    /// appended, so that each further denial can be matched to its request.
     fn subject(&self) -> String {
         if self.denied { format!("{SUBJECT}.{}", self.number) } else { SUBJECT.to_owned() }
     }

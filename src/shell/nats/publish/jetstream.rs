@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_stream_hint_uses_prefix() {
+    fn hint_to_create_stream_uses_configured_prefix() {
         assert!(no_stream("ops.metawatch").contains("--subjects 'ops.metawatch.alert.>'"));
     }
 }

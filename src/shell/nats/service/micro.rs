@@ -58,7 +58,8 @@ impl Verb {
         }
     }
 
-    /// Returns the subjects of this request: for all services, for all with our name, and for this one alone.
+    /// Returns the three `$SRV` subjects for this verb, which address all services, all metawatch instances,
+    /// and the instance `id`.
     pub(super) fn subjects(self, id: &str) -> [String; 3] {
         let verb = self.token();
         [format!("$SRV.{verb}"), format!("$SRV.{verb}.{NAME}"), format!("$SRV.{verb}.{NAME}.{id}")]

@@ -34,10 +34,10 @@ use crate::shell::nats::request::run_blocking;
 use crate::shell::nats::{inventory, stop_gate};
 use crate::tools::stop_report::StopReport;
 
-/// How many requests may wait for a round.
+/// The maximum number of queued `impact` and `ok-to-stop` requests.
 const WAITING_MAX: usize = 128;
-/// The minimum pause between rounds. A longer round is followed by an equally long pause, to limit the load
-/// on the servers.
+/// The minimum pause between two batches of requests. If a batch took longer than this to serve, the pause is
+/// as long as the batch took, to limit the load on the servers.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 
 /// The result of an epoch, and the alerts after it.
@@ -45,7 +45,8 @@ type Epoch = (EpochResult, AlertTable);
 /// The waiting requests, grouped by identical query.
 type Batch = BTreeMap<AssetQuery, Vec<Request>>;
 
-/// The watcher's end of the task that runs the rounds. Dropping it ends the task.
+/// The watcher's handle to the task that serves `impact` and `ok-to-stop` requests in batches ("rounds").
+/// Dropping it ends the task.
 pub(crate) struct Rounds {
     pub(super) queue: RequestQueue,
     epoch_requests: mpsc::Receiver<oneshot::Sender<Epoch>>,
@@ -53,7 +54,7 @@ pub(crate) struct Rounds {
     _task: JoinSet<()>,
 }
 
-/// Where requests wait for a round.
+/// The queue of `impact` and `ok-to-stop` requests that will be served in the next batch.
 #[derive(Clone, Debug)]
 pub(super) struct RequestQueue {
     waiting: mpsc::Sender<(AssetQuery, Request)>,
@@ -105,7 +106,8 @@ impl Rounds {
         Self { queue: RequestQueue { waiting, options }, epoch_requests, epoch_request: None, _task: task }
     }
 
-    /// Returns when a round wants a new epoch. Cancel safe.
+    /// Waits until the task that serves `impact` and `ok-to-stop` requests needs a fresh poll of the servers.
+    /// Returns `None` if that task has ended. Cancel safe.
     pub(crate) async fn epoch_wanted(&mut self) -> Option<()> {
         self.epoch_request = Some(self.epoch_requests.recv().await?);
         Some(())
@@ -149,9 +151,9 @@ impl Worker {
         }
     }
 
-    /// Waits for an epoch that opens at or after `began`. Returns `None` if this watcher has stopped polling.
-    /// With `settles`, also waits for the verdict on a peer that has just stopped responding, as the command
-    /// does.
+    /// Waits for an epoch that starts at or after `began`. Returns `None` if this watcher has stopped
+    /// polling. If `settles` is set and a peer has just stopped responding, also waits for the verdict on
+    /// that peer, like the CLI command.
     async fn epoch_after(&self, began: Stamp, settles: bool) -> Option<Epoch> {
         let (mut settled, mut epochs) = (Settled::default(), 0);
         loop {

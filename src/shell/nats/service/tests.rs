@@ -30,7 +30,7 @@ fn reply_to(micro: &MicroService, verb: Verb) -> Value {
 }
 
 #[test]
-fn ping_info_and_stats_responses() {
+fn responds_to_micro_discovery_requests() {
     let (micro, endpoint) = micro();
     let ping = reply_to(&micro, Verb::Ping);
     assert_eq!(ping["type"], "io.nats.micro.v1.ping_response");

@@ -119,8 +119,8 @@ async fn list(
     inventory::confirm(config, &broken, &mut inventories).await;
     let reports = impact::reports(&inventories, view, findings, alerts, true);
     let overview = AssetOverview::new(&reports, view, &result.check_results.groups_with_local_impact());
-    // Faults that an offline peer explains weren't checked again. Drop those inventories, or they would raise
-    // an alert when the peer returns.
+    // Drop inventories that still have unconfirmed faults. Those faults weren't rechecked, because an offline
+    // peer explains them, and they would raise a false alert when the peer returns.
     inventories.retain(|key, it| !it.needs_confirming() || broken.iter().any(|group| group.key == *key));
     ListedAssets { inventories, overview, has_broken: !broken.is_empty() }
 }

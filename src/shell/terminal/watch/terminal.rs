@@ -69,7 +69,7 @@ impl Terminal {
         thread("keys").spawn(move || read_inputs(&typed)).map_err(failed)?;
         let drawing = move || {
             draw_frames(screen, &drawn);
-            // There may be no receiver any more.
+            // Ignore the error, because the `Terminal` may already have been dropped.
             over.send(()).ok();
         };
         thread("screen").spawn(drawing).map_err(failed)?;
