@@ -350,8 +350,13 @@ async fn pagers_resolve_only_on_confirmed_recovery() {
     let complete = with(&unknown, json!({"status": "alerting", "incidents": 1, "active": [warning]}));
     let (truncated, down) =
         (with(&complete, json!({"incidents": 17})), with(&complete, json!({"active": [alert]})));
-    repeat(&sender, 3, &[&down]).await;
-    pagers.expect(&["+META_001/g/p its own text"]).await;
+    // Keep publishing until every pager has paged. After the pause, alerts.sh has to restart the nats CLI,
+    // and misses the heartbeats that are published in the meantime.
+    let beats = [&down];
+    tokio::select! {
+        () = pagers.expect(&["+META_001/g/p its own text"]) => {}
+        () = repeat(&sender, u64::MAX, &beats) => unreachable!("`expect` times out first"),
+    }
     for payload in ["", "}{", "null", "[1]", r#"{"system":"x","interval_ms":"a"}"#, "\u{1b}[2J"] {
         sender.publish("metawatch.heartbeat", payload.into()).await.unwrap();
     }
