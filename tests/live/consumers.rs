@@ -22,7 +22,7 @@ use crate::cluster::{Cluster, LONG, Layout, tested_version};
 use crate::fixtures::server::Server;
 
 const ALL: [&str; 3] = ["s1", "s2", "s3"];
-/// How long to wait to catch a pager that resolves an alert too early.
+/// How long a test waits to make sure that no pager resolves an alert prematurely.
 const HOLD: Duration = Duration::from_secs(8);
 /// The number of seconds without a heartbeat after which every pager must have paged.
 const SILENCE: u64 = 22;
@@ -47,7 +47,7 @@ fn accounts(password: &str) -> String {
 /// option, because nats-py would then skip TLS.
 struct Site {
     cluster: Cluster,
-    /// The user with which the pagers log in.
+    /// The NATS user that the pagers connect as.
     user: &'static str,
     tls: String,
     ca: String,
@@ -190,7 +190,7 @@ impl Site {
 }
 
 #[tokio::test]
-async fn pagers_report_crash_freeze_and_second_crash() {
+async fn pagers_page_for_each_server_failure() {
     let mut site = Site::prepare("app").await;
     let [leader, own, other] = site.boot().await;
     site.create_logs(other).await;
@@ -221,7 +221,7 @@ async fn pagers_report_crash_freeze_and_second_crash() {
 }
 
 #[tokio::test]
-async fn many_rust_pagers_report_own_server_freeze() {
+async fn rust_pagers_page_when_their_server_freezes() {
     let setting = |name, default: usize| std::env::var(name).map_or(default, |it| it.parse().unwrap());
     let (copies, freezes) = (setting("METAWATCH_TEST_COPIES", 8), setting("METAWATCH_TEST_FREEZES", 1));
     let mut site = Site::prepare("pager").await;
@@ -265,7 +265,7 @@ async fn pagers_recover_from_rejected_credentials() {
 }
 
 #[tokio::test]
-async fn pagers_follow_quorum_loss_and_partial_recovery() {
+async fn pagers_page_for_peer_still_down_after_quorum_returns() {
     let mut site = Site::prepare("pager").await;
     let [leader, early, late] = site.boot().await;
     let _watcher = site.watcher(leader, "admin", "ok").await;
@@ -293,8 +293,9 @@ async fn pagers_follow_quorum_loss_and_partial_recovery() {
     pagers.step("the end");
 }
 
+/// First no server is running, and later the watcher has no permission to poll the servers.
 #[tokio::test]
-async fn pagers_report_no_servers_and_blind_watcher() {
+async fn pagers_page_when_nothing_is_monitored() {
     let mut site = Site::prepare("metawatch").await;
     let mut pagers = site.pagers("no server at all", &ALL);
     pagers.expect(&["+quiet no heartbeats"]).await;

@@ -16,7 +16,8 @@ use crate::fixtures::commands::eventually;
 use crate::fixtures::forward::{Forwarder, Mock};
 use crate::fixtures::{BINARY, three};
 
-/// Longer than both a forwarder's notification delay at startup and its heartbeat timeout.
+/// How long to wait for unwanted notifications after each step. This exceeds both a forwarder's heartbeat
+/// timeout and the time for which it holds notifications back at startup.
 const SETTLE: Duration = Duration::from_secs(20);
 
 fn start(cluster: &Cluster, program: &Path, host: &str, pagerduty: &str) -> (Sidecar, Forwarder) {

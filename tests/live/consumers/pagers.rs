@@ -161,7 +161,7 @@ pub(super) fn one_of_each(servers: &str, user: &str) -> Commands {
     available(all.into_iter())
 }
 
-/// Gives each pager its arguments, and reports those that cannot run here as skipped.
+/// Adds each pager's arguments to its command. A pager without a command is reported as skipped.
 fn available<'a>(all: impl Iterator<Item = (&'static str, Option<Command>, &'a [&'a str])>) -> Commands {
     let mut commands = Vec::new();
     for (name, command, arguments) in all {
@@ -234,7 +234,7 @@ impl Drop for Pager {
     }
 }
 
-/// All pagers that can run here.
+/// The running example pagers, without those whose runtime or client library is unavailable.
 pub(super) struct Pagers {
     all: Vec<Pager>,
     step: &'static str,
