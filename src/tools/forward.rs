@@ -201,7 +201,7 @@ pub struct Forward {
     watchers: u64,
     /// Notifications that arrived late and are being held, by incident ID.
     held: BTreeMap<String, HeldNotifications>,
-    /// Resolutions that wait until every remaining fault has its own page, keyed by incident ID.
+    /// Resolutions that wait until other pages cover the remaining critical alerts, keyed by incident ID.
     deferred_resolutions: BTreeMap<String, DeferredResolution>,
     changes: u64,
     /// Incremented by every change that should be written to the state file.

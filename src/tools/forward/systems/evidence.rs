@@ -53,8 +53,8 @@ impl AlertSubject {
 /// The evidence from a system's latest heartbeat, not counting late heartbeats.
 #[derive(Clone, Debug, Default)]
 pub(in crate::tools::forward) struct LastHeartbeat {
-    /// The arrival time of the latest heartbeat or resolved event, ignoring late ones. `None` if neither has
-    /// arrived since we started, or if no peer responds to the watcher.
+    /// The arrival time of the latest heartbeat or resolved event, ignoring late ones. `None` if no heartbeat
+    /// has arrived since startup or `invalidate`, or if no peer responds to the watcher.
     received_at: Option<Stamp>,
     current_for: Duration,
     /// The system's other IDs. They are needed because a page keeps the ID under which it was opened.
