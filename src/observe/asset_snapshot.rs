@@ -1,5 +1,8 @@
 //! A snapshot of every stream and durable consumer replica that the responding peers of one meta group
 //! report. It only stores what the servers report; [`super::replication`] classifies the replicas.
+//!
+//! An *asset* is a stream or a consumer. A server *lists* its assets in a detailed `JSZ` reply. A *sample* is
+//! a further round of requests that collects only message counts.
 
 mod counts;
 mod faults;
@@ -45,8 +48,8 @@ pub(crate) struct AssetSnapshot {
     pub(crate) failures: Vec<String>,
     pub(crate) assets: BTreeMap<AssetKey, Asset>,
     pub(crate) accounts: AccountNames,
-    /// The server names in the replica lists. Without a meta leader, a poll may not name the peers that are
-    /// down.
+    /// The peer names found in the streams' replica lists. They are needed because, without a meta leader, a
+    /// poll may not name the peers that are down.
     pub(crate) peer_names: BTreeMap<PeerId, Name>,
     /// The size of each Raft group according to `RAFTZ`, by account and group name. Accounts without a
     /// `RAFTZ` reply are absent.
@@ -58,7 +61,7 @@ pub(crate) struct AssetSnapshot {
     /// The `HEALTHZ` results for streams that a server was expected to list, but didn't.
     pub(crate) health: BTreeMap<(AssetKey, PeerId), UnlistedStreamHealth>,
     pub(crate) faults: FaultReports,
-    /// How many samples of message counts were added to this snapshot.
+    /// How many further rounds of message counts (samples) were added to this snapshot.
     pub(crate) samples: usize,
     /// The account and name of each stream that another stream mirrors or sources. The account is `None` if
     /// the stream is reached through an import or a domain.
@@ -75,7 +78,7 @@ pub(crate) struct ReportingServer {
     pub(crate) has_meta_leader: bool,
     pub(crate) raftz: RaftzSupport,
     pub(crate) reached_limits: ReachedLimits,
-    /// The server's JetStream accounts; `None` if no list was requested from the server.
+    /// The server's JetStream accounts; `None` if the server was not asked to list its streams.
     pub(crate) accounts: Option<BTreeSet<Arc<str>>>,
 }
 
@@ -87,7 +90,7 @@ pub(crate) struct ReachedLimits {
     pub(super) memory: bool,
 }
 
-/// The `HEALTHZ` result for a stream that is missing from a server's list.
+/// The `HEALTHZ` result for a stream that is missing from a server's `JSZ` reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum UnlistedStreamHealth {
     /// The stream was deleted or moved, and is no longer assigned to the server.
@@ -193,8 +196,8 @@ impl AssetKey {
         Self { consumer: None, ..self.clone() }
     }
 
-    /// Returns `APP/ORDERS/worker`, printed safely. Servers allow no slash in the name of a stream or a
-    /// consumer.
+    /// Returns a printable label such as `APP/ORDERS/worker`. It is unambiguous, because servers allow no
+    /// slash in the name of a stream or a consumer.
     pub(crate) fn label(&self, accounts: &AccountNames) -> String {
         let account = accounts.get(&self.account).map_or(&*self.account, String::as_str);
         let parts = [account, &self.stream].into_iter().chain(self.consumer.as_deref());

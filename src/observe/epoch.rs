@@ -4,6 +4,9 @@
 //! woken and why it ended. [`Epoch::close`] turns it into [`EpochData`]. A reply can never fail an epoch: a
 //! malformed reply is only recorded. [`crate::shell`] talks to the servers, and [`crate::observe::view`]
 //! interprets the replies.
+//!
+//! A *run* is one lifetime of a server process, identified by its server ID. A server's *key* is its domain
+//! and peer ID. An *announcement* is a shutdown or lame duck event.
 
 mod conflict;
 mod data;
@@ -37,7 +40,7 @@ pub const REPLIES_MAX: usize = 65_536;
 pub const BYTES_MAX: usize = 64 << 20;
 /// How many rejected and how many late replies are kept as examples. All are counted.
 const EXAMPLES_MAX: usize = 256;
-/// At most this many clusters with gateways are kept.
+/// The maximum number of cluster names that an epoch keeps from the servers' gateway lists.
 const GATEWAYS_MAX: usize = 256;
 /// If the epoch does not know which servers exist, it ends after at least this long without a reply.
 const QUIET_MIN: Duration = Duration::from_millis(300);
@@ -54,7 +57,7 @@ const SETTLE_FOR_SLOW_MAX: Duration = Duration::from_millis(500);
 /// server's response counts as late, and later epochs wait for that server.
 pub(super) const SETTLE_FIRST_MAX: Duration = Duration::from_millis(50);
 
-/// Something that an open epoch receives.
+/// A message or connection event that arrives during an epoch (one poll).
 #[derive(Clone, Copy, Debug)]
 pub enum EpochInput<'a> {
     /// A reply to the `JSZ` request of the epoch with this number.
@@ -80,7 +83,8 @@ pub enum EpochInput<'a> {
         /// The event's payload.
         payload: &'a [u8],
     },
-    /// The server returned 503: nobody subscribes to the request, so this is not the system account.
+    /// The server returned 503: nobody subscribes to the `JSZ` request, so our user is not in the system
+    /// account.
     NoResponders {
         /// The epoch number in the subject of the reply.
         epoch: u64,
@@ -102,7 +106,7 @@ pub enum EpochInput<'a> {
     Denied,
 }
 
-/// An open epoch.
+/// A poll of all servers that is still collecting replies.
 #[derive(Debug)]
 pub struct Epoch {
     plan: Plan,
@@ -229,7 +233,7 @@ impl Epoch {
         self.close_with_replies(now, ended).0
     }
 
-    /// Closes the epoch. Also returns its replies for the next epoch.
+    /// Closes the epoch. Also returns the reply cache, which saves parsing in the next epoch.
     pub fn close_with_replies(mut self, now: Stamp, ended: Ended) -> (EpochData, LastReplies) {
         // Also learn server names from unreadable messages.
         for server in self.rejects.iter().filter_map(|reject| reject.server.as_deref()) {
@@ -383,7 +387,7 @@ impl Epoch {
         let floor = usize::try_from(statsz.active_servers).unwrap_or(0);
         self.active_servers = self.active_servers.max(Some(floor));
         self.gateways.extend(statsz.gateways.iter().cloned());
-        // Which clusters are kept does not depend on the order of arrival.
+        // On overflow, drop the cluster names that sort last, so that arrival order doesn't matter.
         while self.gateways.len() > GATEWAYS_MAX {
             self.gateways.pop_last();
         }

@@ -20,7 +20,8 @@ const GATES_MAX: usize = 64;
 /// A summary of one `ok-to-stop` result.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct GateReport {
-    /// The key of the meta group. Release 0.3.0 sends one report for all groups that it has judged.
+    /// The keys of the meta groups that the report covers. There is normally one, but release 0.3.0 sends a
+    /// single report for all groups.
     pub(crate) groups: Vec<Name>,
     /// A hash of the command's flags. Different flags give different results, so their reports are kept
     /// apart.
@@ -46,11 +47,11 @@ impl GateReport {
     }
 }
 
-/// The last report about a meta group for one set of flags.
+/// The last `ok-to-stop` report about a meta group for one set of command-line flags.
 #[derive(Clone, Debug)]
 pub(crate) struct LastGateReport {
     pub(crate) report: GateReport,
-    /// When the first report with the current value of `open` arrived.
+    /// When `ok-to-stop` first reported its current answer (safe to stop, or not).
     pub(crate) since: Stamp,
     pub(crate) reported: Stamp,
 }
@@ -74,7 +75,8 @@ impl LastGateReports {
         }
     }
 
-    /// Returns an unexpired report for this group, preferring the one that has been blocking for longest.
+    /// Returns an unexpired `ok-to-stop` report for this group, preferring the one that has been blocking
+    /// restarts for longest.
     pub(crate) fn of(&self, group: &Name, now: Stamp) -> Option<&LastGateReport> {
         let own = self.0.iter().filter(|((key, _), _)| key == group).map(|(_, gate)| gate);
         let asked = own.filter(|gate| now.since(gate.reported) < REPORT_TTL);

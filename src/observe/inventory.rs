@@ -2,6 +2,9 @@
 //!
 //! It is remembered from snapshot to snapshot, because an asset whose servers are all down appears in no
 //! reply. It is also what watchers save and share, so its times are nanoseconds since 1970.
+//!
+//! An *asset* is a stream or a consumer. A *refresh* asks every peer to list its assets, and builds the next
+//! inventory. An asset is *broken* if it has a fault that catching up will not fix.
 
 mod backlog;
 mod losses;
@@ -72,7 +75,7 @@ pub(crate) struct Inventory {
     /// The peers that host a stream with a suspected, but unconfirmed, message loss.
     #[serde(skip)]
     pub(crate) in_doubt: BTreeSet<PeerId>,
-    /// Whether the next refresh will confirm or rule out a suspected message loss.
+    /// Whether the next inventory refresh will confirm or rule out a suspected message loss.
     #[serde(skip)]
     pub(crate) suspects_loss: bool,
 }
@@ -114,18 +117,18 @@ impl Inventory {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct ReplicaHost {
     pub(crate) listed_ns: i64,
-    /// The server ID at the time of the listing; `None` if the peer has been offline since.
+    /// The server ID with which the peer last listed its assets; `None` if the peer has been offline since.
     pub(crate) run: Option<Name>,
-    /// The peer's stream and consumer counts at the time of the listing.
+    /// The peer's stream and consumer counts when it last listed its assets.
     pub(crate) totals: (u64, u64),
-    /// Whether the peer's assets may have changed since the listing.
+    /// Whether the peer's assets may have changed since it last listed them.
     pub(crate) outdated: bool,
     pub(crate) backlog: Option<Arc<CatchUpBacklog>>,
-    /// Whether one of the peer's assets was broken at the time of the listing. That cannot be rechecked while
+    /// Whether one of the peer's assets was broken when it last listed them. That cannot be rechecked while
     /// the peer is offline.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) had_broken: bool,
-    /// Whether one of the peer's replicas had a write error at the time of the listing.
+    /// Whether one of the peer's replicas had a write error when it last listed its assets.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) could_not_write: bool,
 }
@@ -140,8 +143,8 @@ pub(crate) struct Placement {
     pub(crate) members: BTreeSet<PeerId>,
     #[serde(default, skip_serializing_if = "AssetCondition::is_healthy")]
     pub(crate) condition: AssetCondition,
-    /// When the assets became unhealthy or broken. A server's return resets this, except for a persistent
-    /// gap.
+    /// When the assets became unhealthy or broken. The time is reset when a server comes back online, unless
+    /// a replica has a persistent gap in its messages.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) since_ns: Option<i64>,
     /// Stream names by account.

@@ -1,4 +1,5 @@
-//! Classifies each replica and each asset. Impact, catch-up, the checks and `ok-to-stop` all use this result.
+//! Classifies each asset (a stream or a consumer) and each of its replicas. Impact, catch-up, the checks and
+//! `ok-to-stop` all use this classification.
 //!
 //! The servers are queried one after the other, so in a busy stream the first replica would always appear to
 //! be behind the last. A replica is therefore compared with what the others held in an *earlier* snapshot.
@@ -91,7 +92,7 @@ pub(crate) struct JudgedReplica {
 /// An ongoing change that prevents an asset from being classified yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
-    /// The asset appears only in the later snapshot.
+    /// The asset was just created: it appears only in the second of the two snapshots.
     Created,
     /// The asset is being scaled or moved.
     Members,
@@ -206,8 +207,8 @@ impl JudgedAsset<'_> {
         self.replicas.iter().filter(move |(_, replica)| is(replica.state)).map(|(peer, _)| *peer)
     }
 
-    /// Whether the replica on this server has fewer messages than another, or the counts cannot rule that
-    /// out.
+    /// Whether the replica on this server has fewer messages than another replica, or the reported counts
+    /// cannot rule that out.
     pub(crate) fn may_be_short(&self, peer: PeerId) -> bool {
         let is_not_compared =
             |state| [ReplicaState::Offline, ReplicaState::Missing, ReplicaState::Behind].contains(&state);
@@ -238,7 +239,8 @@ impl<'a> Evidence<'a> {
         let Self { key, before, asset, earlier, latest } = *self;
         let (members, settings) = (asset.members(), before.settings);
         let sequence = highest(asset, settings);
-        // Cap the target, because the stream may have been recreated since the earlier snapshot.
+        // Cap the sequence that replicas must have reached, because the stream may have been recreated with a
+        // lower sequence since the earlier snapshot.
         let target = highest(before, settings).min(sequence);
         let is_replicated = members.len().max(settings.replicas) > 1;
         let leader = leader_of(asset, is_replicated);
@@ -302,7 +304,8 @@ impl<'a> Evidence<'a> {
             _ if fault.is_some() => (ReplicaState::WriteFailed, 0),
             _ if is_replicated && !own.has_raft_node => (ReplicaState::NoRaftNode, 0),
             _ if own.sequence < target => {
-                // Messages that have expired need not be copied.
+                // Cap the backlog at the number of stored messages, because expired messages need not be
+                // copied.
                 let stored = self.asset.replicas.iter().map(|replica| replica.messages).max().unwrap_or(0);
                 (ReplicaState::Behind, (target - own.sequence).min(stored))
             }
@@ -311,7 +314,7 @@ impl<'a> Evidence<'a> {
             None if keeps_up => (ReplicaState::InSync, 0),
             None => (ReplicaState::Lagging, 0),
         };
-        // A gap takes precedence over `Full`, because it remains after space is freed.
+        // A gap (`Holes`) takes precedence over `Full`, because the gap remains after space is freed.
         let is_full = state.votes() && state != ReplicaState::Holes && self.is_full(peer);
         let observed = self.earlier.observers.get(&peer).zip(self.before.raft_group.as_ref());
         JudgedReplica {

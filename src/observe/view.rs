@@ -4,6 +4,11 @@
 //! [`merge`] combines the replies with what earlier epochs showed ([`History`]). It keeps the opinions of the
 //! reporters apart and does not judge them: [`crate::check`] gives the verdicts. **Invariant:** the view of a
 //! set of replies does not depend on their order.
+//!
+//! These terms are used throughout the module. An *epoch* is one poll of all servers. A *run* is one lifetime
+//! of a server process, identified by its server ID. A *row* is one peer's entry in a peer list
+//! (`meta_cluster.replicas`). A peer is *silent* if it doesn't respond to our polls, and *flagged* if the
+//! leader's list marks it `offline`.
 
 mod ages;
 mod changes;
@@ -67,7 +72,8 @@ pub fn merge(epoch: &EpochData, history: &mut History, rules: &Rules) -> Cluster
     merge_with_remarks(epoch, history, rules).0
 }
 
-/// Like [`merge`], but also returns the remarks with their scopes.
+/// Like [`merge`], but also returns all warnings and notes, each with the server, group or domain that it is
+/// about.
 pub(crate) fn merge_with_remarks(
     epoch: &EpochData,
     history: &mut History,

@@ -6,6 +6,8 @@
 //! what a server sends is read again field by field, and the reply lists what was wrong ([`Reply::flaws`]). A
 //! payload is rejected if it names no server, is not complete JSON, or does not contain what was asked for.
 //!
+//! A *row* is one peer's entry in `meta_cluster.replicas`. A server's *load* is its [`Usage`].
+//!
 //! This module does not know what a reply means for a peer: see [`crate::observe::view`].
 
 mod advisory;
@@ -46,7 +48,7 @@ pub const ROWS_MAX: usize = 20_000;
 /// The largest valid number of bytes, streams or requests. A server whose counter underflows reports values
 /// like 2^64 - 1.
 const AMOUNT_MAX: i64 = 1 << 60;
-/// The longest valid duration of a snapshot: 1 day.
+/// The longest valid duration of a meta group snapshot: 1 day.
 const SNAPSHOT_NS_MAX: i64 = 24 * 60 * 60 * 1_000_000_000;
 /// If a reply is too large, only this many bytes of it are searched for its sender.
 const ENVELOPE_BYTES_MAX: usize = 64 << 10;
@@ -84,7 +86,7 @@ pub struct Reply {
 }
 
 impl Reply {
-    /// Whether both replies come from the same run of a server and are equal except for the sequence number,
+    /// Whether both replies come from the same server process and are equal except for the sequence number,
     /// the times since the last contacts, and the load. Never true for replies with flaws.
     pub fn says_the_same(&self, other: &Self) -> bool {
         let (one, two) = (&self.server, &other.server);
@@ -143,8 +145,8 @@ pub struct Meta {
     /// The peers that this server lists. Up to 2.14 only the leader lists any; from 2.15 on every peer does.
     /// No server lists itself, except servers of 2.15 without a leader.
     pub rows: Vec<Row>,
-    /// How many rows could not be read (not an object, or without a valid peer ID) or were over the limit
-    /// ([`ROWS_MAX`]). A value that is not a list counts as one row.
+    /// How many entries of the peer list could not be read (not an object, or without a valid peer ID) or
+    /// were over the limit ([`ROWS_MAX`]). A value that is not a list counts as one row.
     pub unreadable_rows: u32,
     /// How many peers the group has, including dead ones (`cluster_size`), as sent.
     pub size: i64,
@@ -156,7 +158,7 @@ pub struct Meta {
     pub usage: Usage,
 }
 
-/// The load of a peer, as it reports it.
+/// A peer's JetStream load as it reports it: streams, consumers, storage and pending API requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Usage {
     /// How many stream replicas the peer stores (`data.streams`).
@@ -175,8 +177,8 @@ pub struct Usage {
     /// How many nanoseconds the last snapshot of the meta group took on this server
     /// (`meta_cluster.snapshot.last_duration`, since 2.11.11 and 2.12.2); absent before the first snapshot.
     pub snapshot_ns: Reading,
-    /// When that snapshot began, in seconds since 1970 (`meta_cluster.snapshot.last_time`); 0 if the server
-    /// has written none since its start.
+    /// When the last snapshot of the meta group began, in seconds since 1970
+    /// (`meta_cluster.snapshot.last_time`); 0 if the server has written none since its start.
     pub snapshot_time: Reading,
 }
 
@@ -260,7 +262,8 @@ impl Usage {
         Self { storage, reserved_storage, max_storage, ..self }
     }
 
-    /// Sets a number to the value that was sent. If that value is invalid, removes it and returns false.
+    /// Sets a usage field to the number that the server sent. If the number is out of range, clears the field
+    /// and returns false.
     #[inline]
     fn set(&mut self, field: UsageField, number: i64) -> bool {
         let most = if field == UsageField::Snapshot { SNAPSHOT_NS_MAX } else { AMOUNT_MAX };
@@ -330,7 +333,7 @@ pub enum AnnouncementKind {
     Lameduck,
 }
 
-/// Printed as the last token of the subject.
+/// Prints `SHUTDOWN` or `LAMEDUCK`, as in the last token of the event's subject.
 impl fmt::Display for AnnouncementKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.serialize(f)

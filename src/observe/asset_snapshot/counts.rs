@@ -14,11 +14,11 @@ pub(in crate::observe) struct ReplicaCounts {
     pub(in crate::observe) subjects: u64,
 }
 
-/// The counts of one stream's replicas in one sample.
+/// The counts of one stream's replicas in one round of `JSZ` requests (a sample).
 #[derive(Clone, Debug, Default)]
 pub(in crate::observe) struct StreamSample {
     pub(in crate::observe) replicas: BTreeMap<PeerId, ReplicaCounts>,
-    /// `None` if the sample did not request consumers.
+    /// The backlog of each consumer; `None` if this sample's requests did not ask for consumers.
     pub(in crate::observe) backlogs: Option<Backlogs>,
 }
 

@@ -16,7 +16,7 @@ use super::{AssetKey, AssetSnapshot};
 use crate::base::name::{Name, PeerId, parser_error, printable, shortened};
 use crate::observe::wire::health::{META_WRITE_ERROR, describe_errno};
 
-/// The largest reply after decompression: some 80,000 errors.
+/// The size limit for a decompressed `HEALTHZ` reply, which is enough for some 80,000 errors.
 const BYTES_MAX: u64 = 16 << 20;
 /// Server errors are truncated to this many bytes.
 const ERROR_MAX: usize = 120;
@@ -47,7 +47,7 @@ pub(crate) struct HealthCheck {
     pub(super) unlisted_consumers: Option<BTreeMap<Box<str>, ConsumerNode>>,
 }
 
-/// A row of `RAFTZ` about a consumer. It names neither the consumer nor its stream.
+/// A consumer's Raft node, as `RAFTZ` reports it. That report names neither the consumer nor its stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ConsumerNode {
     /// Whether the node has a leader and no write error.
@@ -171,7 +171,7 @@ impl HealthCheck {
             .map(|_| "it cannot write its meta log, so it did not check its replicas")
     }
 
-    /// Whether the check found an error that may be transient.
+    /// Whether the health check found an error that may be transient, and so needs a second check.
     pub(crate) fn needs_repeating(&self) -> bool {
         self.health_errors.values().any(|health_error| !health_error.is_permanent())
     }
@@ -304,7 +304,7 @@ impl FaultReports {
         self.check_of(server).is_some_and(|check| !reports_error(check))
     }
 
-    /// Whether a server has listed a running Raft node for its replica.
+    /// Whether the server's `RAFTZ` reply shows a running Raft node for its replica of the asset `key`.
     fn runs_node(&self, server: PeerId, key: &AssetKey, raft_group: Option<&str>) -> bool {
         self.nodes_of(server, key).zip(raft_group).is_some_and(|(nodes, name)| nodes.contains_key(name))
     }
@@ -319,8 +319,9 @@ impl FaultReports {
 }
 
 impl AssetSnapshot {
-    /// Whether the replies would have revealed a write error on this server's replica. Before 2.14 that
-    /// requires `RAFTZ`, which is skipped once any server has failed to list its streams.
+    /// Whether the snapshot's `HEALTHZ` and `RAFTZ` replies would have revealed a write error on this
+    /// server's replica. Before 2.14 that requires `RAFTZ`, which is skipped once any server has failed to
+    /// list its streams.
     pub(crate) fn has_checked(&self, server: PeerId, key: &AssetKey) -> bool {
         let raft_group = self.assets.get(key).and_then(|asset| asset.raft_group.as_deref());
         self.faults.runs_node(server, key, raft_group)
@@ -373,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn transient_errors_need_confirmation() {
+    fn transient_healthz_error_counts_only_if_repeated() {
         let first = check(&[about("BUSY", "group node unhealthy"), about("DEAD", "group node unhealthy")]);
         let second = check(&[
             about("DEAD", "group node unhealthy"),
@@ -386,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn rejects_reply_without_replica_health() {
+    fn rejects_healthz_reply_without_replica_health() {
         let no_leader =
             json!({"type": "JETSTREAM", "error": "JetStream is not current with the meta leader"});
         for data in [
@@ -435,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn raftz_reveals_faults_on_old_servers() {
+    fn raftz_reveals_stopped_nodes_and_write_errors() {
         let (server, mut faults) = (PeerId::of_server("s1"), FaultReports::default());
         let unhealthy = ["STOPPED", "ELECTING"].map(|stream| about(stream, "group node unhealthy"));
         faults.add_check(server, Ok(check(&unhealthy)));

@@ -52,13 +52,14 @@ impl HealthPlan {
     /// The `HEALTHZ` payload that checks only the meta group.
     pub(crate) const META_REQUEST: &str = r#"{"js-meta-only":true,"details":true}"#;
 
-    /// Plans the health check of `target`. It uses all servers' lists in `snapshot`, because a replica that
-    /// `target` failed to create appears only in the other servers' lists.
+    /// Plans the health check of `target`. It uses all servers' stream lists in `snapshot`, because a replica
+    /// that `target` failed to create appears only in the other servers' lists.
     pub(crate) fn new(target: &TargetServer, snapshot: &AssetSnapshot) -> Result<Self, String> {
         let mut plan = Self { method: target.health_method()?, raft_groups: BTreeMap::new() };
         for (key, asset) in &snapshot.assets {
             let is_member = asset.members().contains(&target.peer);
-            // Check every account if possible: an R1 stream that failed to load is in no server's list.
+            // Check every account if possible: an R1 stream that failed to load is in no server's `JSZ`
+            // reply, so it could be in any account.
             if is_member || plan.method == HealthMethod::Accounts {
                 let groups = plan.raft_groups.entry(key.account.clone()).or_default();
                 groups.extend(asset.raft_group.clone().filter(|_| is_member).map(|name| (key.clone(), name)));
@@ -142,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn health_requests_depend_on_server_version() {
+    fn account_healthz_is_sent_only_to_safe_versions() {
         for version in ["2.11.5", "2.11.8", "2.12.12", "2.14.3", "2.15.3"] {
             let plan = plan(version).unwrap();
             assert_eq!(plan.account_requests(), [r#"{"account":"AKEY","details":true}"#], "{version}");
@@ -160,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn consumers_are_listed_if_their_raft_node_is_unhealthy() {
+    fn unhealthy_consumer_raft_node_triggers_consumer_query() {
         let [s1, s2, unasked] = ["s1", "s2", "s3"].map(PeerId::of_server);
         let healthy =
             json!({"C-R3F-a": {"size": 3, "leader": "x", "peers": {s2.as_str(): {}, unasked.as_str(): {}}}});

@@ -1,8 +1,8 @@
 //! The replies of a snapshot: one server's list of its assets (`JSZ`), its Raft groups (`RAFTZ`), and what it
 //! reports about one stream (`HEALTHZ`).
 //!
-//! Unlike [`crate::wire`], this rejects a reply with any flaw, because an incomplete list could make a stop
-//! look safe.
+//! Unlike [`crate::wire`], this rejects a reply with any flaw, because an incomplete list of streams could
+//! make stopping a server look safe.
 
 use std::collections::BTreeMap;
 use std::io::{BufReader, Read};
@@ -20,13 +20,13 @@ use crate::base::name::{Name, PeerId, parser_error, printable, shortened};
 use crate::base::stamp::parse_wall_ns;
 use crate::observe::wire::version::undoes_rollups;
 
-/// The largest reply after decompression: some 200,000 replicas with their configurations.
+/// The size limit for a decompressed reply: enough for some 200,000 replicas with their configurations.
 const BYTES_MAX: u64 = 256 << 20;
 /// A consumer with a longer `inactive_threshold` counts as durable. The threshold of ordered consumers and KV
 /// watches is a few minutes at most.
 const EPHEMERAL_MAX_NS: i64 = 3_600_000_000_000;
 
-/// A decoded reply.
+/// A server's decoded reply to a system request, with either data of type `D` or an error.
 #[derive(Deserialize)]
 pub(crate) struct ApiReply<D> {
     server: Server,
@@ -254,7 +254,7 @@ impl ApiReply<Gateways> {
 }
 
 impl AssetListReply {
-    /// Adds this server's counts for each replicated stream to `samples`.
+    /// Adds this server's message counts for each replicated stream to `samples`.
     pub(super) fn add_to(
         self,
         samples: &mut BTreeMap<AssetKey, StreamSample>,
@@ -306,7 +306,8 @@ impl ConsumerConfig {
     }
 }
 
-/// Adds the consumers that a server lists. Only a consumer's leader counts the pending messages.
+/// Records the backlog of each consumer in a server's reply. The number is taken from the consumer's leader,
+/// because only the leader counts pending messages.
 fn add_backlogs(backlogs: &mut Backlogs, server: PeerId, consumers: &[Consumer]) {
     for consumer in consumers {
         let backlog = backlogs.entry(consumer.name.clone()).or_default();
@@ -432,7 +433,8 @@ impl AssetSnapshot {
         }
     }
 
-    /// Adds the replies to `RAFTZ` about these accounts, or the reason why there are none.
+    /// Records the Raft group sizes, observers and write errors from a server's `RAFTZ` replies (one per
+    /// account), or the reason why the requests failed.
     pub(crate) fn add_voters(
         &mut self,
         target: &TargetServer,
@@ -497,7 +499,7 @@ impl Asset {
         self.replicas.push(Replica {
             server,
             leader: cluster.leader.as_deref().map(PeerId::of_server),
-            // A replica without a leader lists itself, too.
+            // Skip the server's own entry, which appears in its replica list while there is no leader.
             others: cluster
                 .replicas
                 .iter()

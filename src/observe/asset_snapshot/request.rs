@@ -7,15 +7,15 @@ use crate::base::name::{Name, PeerId};
 use crate::observe::view::{Answer, GroupView, PeerView};
 use crate::observe::wire::version;
 
-/// An upper bound on the compressed size of a list, in bytes: a fixed reserve for large configurations, and
-/// an amount per replica. We measured 57 to 83 bytes per replica with random names and ordinary
-/// configurations.
+/// An upper bound on the compressed size of a server's list of streams and consumers, in bytes: a fixed
+/// reserve for large configurations, and an amount per replica. We measured 57 to 83 bytes per replica with
+/// random names and ordinary configurations.
 const LIST_BYTES: (u64, u64) = (256 << 10, 200);
 
 /// How much detail a `JSZ` request asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ListDetail {
-    /// Streams only, which costs a server at most a third of the work.
+    /// Streams only, which costs a server at most a third of the work of listing consumers too.
     Streams,
     Consumers,
     /// Streams, consumers and their configurations, which double the size of the reply.
@@ -26,7 +26,8 @@ pub(crate) enum ListDetail {
 /// keep a voter that `JSZ` does not list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum RaftzSupport {
-    /// The server leaves no stale voters behind, but may have inherited some from an older version.
+    /// The server (2.15 or later) leaves no voters behind that `JSZ` doesn't list, but may have inherited
+    /// some from an older version.
     Optional,
     /// The server is older than 2.10.26 and has no `RAFTZ`.
     Absent,
@@ -38,7 +39,8 @@ pub(crate) enum RaftzSupport {
 pub(crate) struct TargetServer {
     pub(crate) peer: PeerId,
     pub(crate) name: Name,
-    /// The server ID that replies must carry, because the name filter can match other servers too.
+    /// The server ID that replies must carry, because the request's `server_name` filter can match other
+    /// servers too.
     pub(crate) run: Name,
     pub(crate) cluster: Name,
     /// The key of the server's meta group.
@@ -88,7 +90,8 @@ impl TargetServer {
         streams.saturating_add(consumers).saturating_mul(each).saturating_add(reserve) > bytes as u64
     }
 
-    /// Returns the payload for `PING.JSZ`. The server's own subject would need another permission.
+    /// Returns the `PING.JSZ` payload that asks this server to list its assets. The broadcast subject is used
+    /// with a name filter, because the per-server subject would need another permission.
     pub(crate) fn list_request(&self, detail: ListDetail) -> String {
         self.addressed(json!({
             "streams": true,
@@ -99,7 +102,8 @@ impl TargetServer {
         }))
     }
 
-    /// Returns the payload for a sample of the streams of one account, or of all.
+    /// Returns the `JSZ` payload that requests the message counts of one account's streams, or of all streams
+    /// if `account` is `None`.
     pub(crate) fn sample_request(&self, account: Option<&str>, detail: ListDetail) -> String {
         let consumer = detail >= ListDetail::Consumers;
         match account {

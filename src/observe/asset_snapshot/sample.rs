@@ -10,7 +10,7 @@ use crate::base::name::PeerId;
 /// server read all its streams.
 const ACCOUNTS_MAX: usize = 4;
 
-/// The servers and accounts that a sample must cover.
+/// The servers and accounts from which the next sample must request message counts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SampleScope {
     pub(crate) servers: BTreeSet<PeerId>,
@@ -35,11 +35,11 @@ impl SampleScope {
         self.accounts.entry(account.clone()).and_modify(|it| *it = detail.max(*it)).or_insert(detail);
     }
 
-    /// Returns the account and the detail of each request. `None` stands for all accounts.
+    /// Returns the account and the level of detail of each `JSZ` request. `None` stands for all accounts.
     pub(crate) fn requests(&self) -> Vec<(Option<&str>, ListDetail)> {
         let mut requests = Vec::new();
-        // Requests with consumers go last: a later reply overwrites earlier counts, and a queue's counts must
-        // come from the same reply as its consumer backlogs.
+        // Requests with consumers go last: a later reply overwrites earlier counts, and the counts of an
+        // interest or work queue stream must come from the same reply as its consumer backlogs.
         for detail in [ListDetail::Streams, ListDetail::Consumers] {
             let accounts = self.accounts.iter().filter(|(_, wanted)| **wanted == detail);
             if accounts.clone().count() > ACCOUNTS_MAX {
@@ -67,7 +67,9 @@ impl Sample {
 }
 
 impl Asset {
-    /// Converts a stream's snapshot data into a sample. The snapshot must include the configurations.
+    /// Returns the stream's counts from the snapshot itself, in the form of a sample. The snapshot must
+    /// include the configurations, because consumer backlogs are recorded only if the retention policy is
+    /// known.
     pub(in crate::observe) fn as_sample(&self) -> StreamSample {
         let replicas = self.replicas.iter().map(|replica| (replica.server, replica.counts())).collect();
         StreamSample { replicas, backlogs: Some(self.backlogs.clone()) }

@@ -48,7 +48,7 @@ impl fmt::Display for Conflict {
     }
 }
 
-/// Whether two responses of one run are equal except for their sequence numbers.
+/// Whether two responses of one server process are equal except for their sequence numbers.
 pub(super) fn agree(one: &Reply, other: &Reply) -> bool {
     fn about(server: &Server) -> [&Name; 5] {
         [&server.name, &server.id, &server.cluster, &server.domain, &server.version]
@@ -56,8 +56,8 @@ pub(super) fn agree(one: &Reply, other: &Reply) -> bool {
     one.jetstream == other.jetstream && one.flaws == other.flaws && about(&one.server) == about(&other.server)
 }
 
-/// Returns the conflicts among these replies, sorted. `contradicted` are the runs that sent different
-/// responses. The replies must be in the order of their servers' keys.
+/// Returns the conflicts among these replies, sorted. `contradicted` yields each server process that sent two
+/// different responses. The replies must be in the order of their servers' keys.
 pub(super) fn conflicts<'a>(
     replies: &'a [Arc<Reply>],
     contradicted: impl Iterator<Item = (&'a Name, &'a Reply)>,

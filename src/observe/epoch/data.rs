@@ -1,4 +1,4 @@
-//! The result of an epoch.
+//! Everything that one epoch (one poll of all servers) has collected.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -46,7 +46,8 @@ pub struct Counts {
     pub unexpected: u64,
     /// How many times the client dropped messages.
     pub dropped: u64,
-    /// Announcements and advisories over the limits, most of them from unexpected servers.
+    /// Stop announcements and advisories that were dropped because the epoch had too many. Most come from
+    /// unexpected servers.
     pub announcements_dropped: u64,
 }
 
@@ -74,13 +75,14 @@ pub struct EpochData {
     pub ended: Ended,
     /// The server through which the requests were sent, if that is known.
     pub connected_to: Option<PeerId>,
-    /// The replies, one for each run of a server, in an order that does not depend on their arrival.
+    /// The `JSZ` replies, one for each server process, in an order that does not depend on their arrival.
     pub replies: Vec<Arc<Reply>>,
     /// Whether the epoch requested `STATSZ`, from all servers or from the domains with a silent peer.
     pub asked_statsz: bool,
     /// The `STATSZ` replies, sorted.
     pub statsz: Vec<Statsz>,
-    /// The clusters to which any server reported a gateway connection, including in unrequested reports.
+    /// The clusters to which any server reported a gateway connection, including in `STATSZ` replies that are
+    /// not kept in `statsz`.
     pub gateways: BTreeSet<Name>,
     /// The advisories of servers and when they arrived, ordered by time.
     pub advisories: Vec<(Stamp, Advisory)>,
@@ -108,7 +110,7 @@ pub struct EpochData {
 /// A server that should have responded or did respond.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Respondent {
-    /// The key of the server.
+    /// The server's domain and peer ID.
     pub key: ServerKey,
     /// The server's name, if known.
     pub name: Option<Name>,
@@ -177,7 +179,8 @@ impl EpochData {
         Some(&*self.replies[*place])
     }
 
-    /// Returns the replies of all runs of a server.
+    /// Returns all replies with this domain and peer ID. There are several if more than one server process
+    /// responded under the same name.
     pub fn replies_of(&self, key: &ServerKey) -> impl Iterator<Item = &Reply> + Clone {
         let first = self.replies.partition_point(|reply| key.compare(&reply.server).is_gt());
         self.replies[first..].iter().map(Arc::as_ref).take_while(|reply| key.compare(&reply.server).is_eq())

@@ -8,17 +8,17 @@ use crate::base::name::Name;
 use crate::base::stamp::Stamp;
 use crate::observe::wire::{Announcement, AnnouncementKind};
 
-/// At most this many announcements of unexpected servers are kept.
+/// At most this many stop announcements are kept from servers that the epoch did not expect.
 const UNEXPECTED_MAX: usize = 256;
-/// The maximum number of announcements kept per expected server. No real server stops this often in one
+/// The maximum number of stop announcements kept per expected server. No real server stops this often in one
 /// epoch.
 const RUNS_MAX: usize = 8;
 
 /// An announcement and when it arrived.
 type TimedAnnouncement = (Stamp, Announcement);
 
-/// The last announcement of each kind, for each run of a server. What is kept does not depend on the order of
-/// arrival.
+/// The last shutdown event and the last lame duck event of each server process. What is kept does not depend
+/// on the order of arrival.
 #[derive(Debug, Default)]
 pub(super) struct LastAnnouncements {
     expected: BTreeMap<ServerKey, BTreeMap<(Name, AnnouncementKind), TimedAnnouncement>>,
@@ -26,7 +26,8 @@ pub(super) struct LastAnnouncements {
 }
 
 impl LastAnnouncements {
-    /// Stores an announcement. Returns false if the limit caused this announcement or another to be dropped.
+    /// Stores an announcement. Returns false if the limit on stored announcements caused this announcement or
+    /// another to be dropped.
     pub(super) fn keep(&mut self, at: Stamp, announcement: Announcement, is_expected: bool) -> bool {
         let server = ServerKey::of(&announcement.server);
         let (id, kind) = (announcement.server.id.clone(), announcement.kind);

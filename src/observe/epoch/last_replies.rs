@@ -42,7 +42,7 @@ pub struct LastReplies {
 struct CachedReply {
     run: IdSuffix,
     reply: Arc<Reply>,
-    /// The template of the reply, if it has one.
+    /// The byte pattern against which the server's next reply is matched instead of being parsed, if any.
     template: Option<Arc<Template>>,
     /// The epoch in which the reply arrived.
     epoch: u64,
@@ -57,8 +57,8 @@ struct CachedReply {
 /// A decoded reply, and how it compares with the same server's previous reply.
 pub(super) struct DecodedReply {
     pub(super) reply: Arc<Reply>,
-    /// Whether the same run gave the same reply in the previous epoch. The sequence number, the times since
-    /// the last contacts and the load may differ.
+    /// Whether the same server process gave the same reply in the previous epoch. The sequence number, the
+    /// times since the last contacts and the load may differ.
     pub(super) unchanged: bool,
     /// Whether the load differs from the one in the previous epoch.
     pub(super) new_load: bool,
@@ -73,7 +73,8 @@ impl LastReplies {
         Self { is_enabled: true, ..Self::default() }
     }
 
-    /// Reads a reply to the epoch with this number.
+    /// Decodes a `JSZ` reply to epoch number `epoch`. Reuses the server's cached reply if only counters and
+    /// times have changed.
     pub(super) fn read(&mut self, epoch: u64, payload: &[u8]) -> Result<DecodedReply, Reject> {
         let Self { known, places, next, templates, changes, .. } = self;
         if !self.is_enabled {
@@ -146,12 +147,12 @@ impl LastReplies {
         same
     }
 
-    /// Whether all peers that this reply lists were expected in the last epoch.
+    /// Whether the last epoch expected every peer listed in the cached reply at index `read`.
     pub(super) fn lists_expected(&self, read: Option<usize>) -> bool {
         read.and_then(|place| self.known.get(place)).is_some_and(|known| known.lists_expected)
     }
 
-    /// Stores whether all peers that this reply lists are expected.
+    /// Stores whether this epoch expects every peer listed in the cached reply at index `read`.
     pub(super) fn set_lists_expected(&mut self, read: Option<usize>, lists_expected: bool) {
         if let Some(known) = read.and_then(|place| self.known.get_mut(place)) {
             known.lists_expected = lists_expected;
@@ -165,7 +166,7 @@ impl LastReplies {
         }
     }
 
-    /// Forgets servers that no longer respond, once in a while.
+    /// Evicts the cached replies of servers that no longer respond, once every [`FORGOTTEN_AFTER`] epochs.
     pub(super) fn begin(&mut self, epoch: u64) {
         if !epoch.is_multiple_of(FORGOTTEN_AFTER) {
             return;
@@ -195,7 +196,7 @@ impl LastReplies {
 }
 
 impl DecodedReply {
-    /// Returns this reply's index in the cache.
+    /// Returns this reply's index in the [`LastReplies`] cache, if it is stored there.
     pub(super) fn known(&self) -> Option<usize> {
         self.known
     }

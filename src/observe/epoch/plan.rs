@@ -7,11 +7,11 @@ use serde_json::json;
 use super::ServerKey;
 use crate::base::name::Name;
 
-/// How long a command waits after the last reply, unless the replies prove that all servers have responded.
-/// It covers a server behind three further network hops of 300 ms each.
+/// How long a one-shot command such as `check` waits after the last reply, unless the replies prove that all
+/// servers have responded. It covers a server behind three further network hops of 300 ms each.
 pub(crate) const REPLY_WINDOW: Duration = Duration::from_secs(1);
 
-/// What is known before an epoch opens.
+/// The settings for one epoch (one poll): which requests to send, which servers to wait for, and how long.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
     /// The number of the epoch. Replies carry it back, so that late ones are recognized.

@@ -1,5 +1,8 @@
 //! Tracks the servers of an open epoch, and what each has sent. Counters are updated incrementally, so that
 //! handling a reply never requires a pass over all servers.
+//!
+//! A server is *expected* if the epoch's plan names it, and *listed* if it is in a meta leader's peer list.
+//! It is *awaited* if the epoch stays open until it responds.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,9 +17,9 @@ use crate::observe::wire::{Meta, Reply};
 #[derive(Debug, Default)]
 struct PolledServer {
     name: Option<Name>,
-    /// Whether the plan expects the server.
+    /// Whether the server was already expected to respond when the epoch opened.
     expected: bool,
-    /// Whether a leader lists the server.
+    /// Whether the server is in a meta leader's peer list.
     listed: bool,
     /// Whether the epoch stays open for the server.
     awaited: bool,
@@ -43,7 +46,7 @@ pub(super) struct PolledServers {
     all: Vec<(ServerKey, PolledServer)>,
     /// How many servers the plan expects.
     expected: usize,
-    /// The indices of the other servers, by domain.
+    /// The index in `all` of each unexpected server, by domain and peer ID.
     others: BTreeMap<Name, BTreeMap<PeerId, usize>>,
     heard: usize,
     /// How many servers are awaited and have sent nothing.
@@ -111,12 +114,12 @@ impl PolledServers {
         self.listed > 0
     }
 
-    /// Whether all listed servers have sent something.
+    /// Whether every server in a meta leader's peer list has responded.
     pub(super) fn all_listed_responded(&self) -> bool {
         self.silent_listed == 0
     }
 
-    /// Whether all expected or listed servers have sent something.
+    /// Whether every server that was expected, or is in a meta leader's peer list, has responded.
     pub(super) fn all_responded(&self) -> bool {
         self.silent == 0
     }
@@ -199,7 +202,8 @@ impl PolledServers {
                 Some(Err(place)) => next(place),
                 None => {}
             }
-            // If the server sent several replies, use the name in the reply that sorts last.
+            // If the server sent several replies, use the name in the reply that sorts last, so that arrival
+            // order doesn't matter.
             let last = in_order[before..].last().filter(|_| answers > 1);
             if let Some(reply) = last
                 && name.as_ref() != Some(&reply.server.name)
@@ -217,7 +221,7 @@ impl PolledServers {
         if others.is_empty() {
             return all;
         }
-        // Both parts are in order already, so sorting only merges them.
+        // The expected and the unexpected servers are each in order already, so sorting only merges them.
         let others = others.into_values().flat_map(BTreeMap::into_values);
         let mut order: Vec<usize> = (0..expected).chain(others).collect();
         order.sort_by_key(|place| &all[*place].0);
@@ -241,7 +245,8 @@ pub(super) struct PeerCoverage {
     lists: usize,
     /// The servers that a peer reports as its leader, but that have not responded themselves.
     silent_leaders: BTreeSet<ServerKey>,
-    /// Whether a peer named no leader, or a leader has an incomplete list.
+    /// Whether a peer named no leader, or a leader has an incomplete peer list. Either way, unknown peers may
+    /// exist.
     open: bool,
 }
 
@@ -272,7 +277,7 @@ impl PeerCoverage {
     }
 }
 
-/// The replies of an open epoch in the order of arrival, one for each run of a server.
+/// The replies of an open epoch in the order of arrival, one for each server process.
 #[derive(Debug, Default)]
 pub(super) struct ReceivedReplies {
     received: Vec<Arc<Reply>>,
@@ -295,8 +300,8 @@ impl ReceivedReplies {
         !self.several.is_empty()
     }
 
-    /// Stores a reply of a server. If this run has already responded, returns the new and the earlier reply
-    /// instead.
+    /// Stores a reply of a server. If the same server process has already responded, returns the new and the
+    /// earlier reply instead.
     pub(super) fn record_reply(
         &mut self,
         reply_status: &mut ReplyStatus,

@@ -88,12 +88,12 @@ impl TestEpoch {
 }
 
 #[test]
-fn closes_on_last_awaited_reply() {
+fn poll_ends_when_last_expected_server_replies() {
     TestEpoch::open(plan(&["s1", "s2"], &[])).jsz(1, "s1", &[]).jsz(4, "s2", &[]).ends(4, Ended::AllHeard);
 }
 
 #[test]
-fn replies_do_not_extend_deadline() {
+fn replies_do_not_extend_poll_timeout() {
     let epoch = TestEpoch::open(plan(&["s1", "s2"], &[])).jsz(400, "s1", &[]);
     epoch.ends(500, Ended::Deadline);
     epoch.jsz(499, "s3", &[]).ends(500, Ended::Deadline);
@@ -104,7 +104,7 @@ fn replies_do_not_extend_deadline() {
 fn waits_only_briefly_for_previously_silent_server() {
     TestEpoch::open(plan(&["s1"], &["s2"])).jsz(5, "s1", &[]).ends(25, Ended::AllHeard);
     TestEpoch::open(plan(&["s1"], &["s2"])).jsz(5, "s1", &[]).jsz(9, "s2", &[]).ends(9, Ended::AllHeard);
-    // The settle time grows with the slowest response, but never beyond the timeout.
+    // The extra wait after the last reply grows with the slowest response, but never beyond the timeout.
     TestEpoch::open(plan(&["s1"], &["s2"])).jsz(100, "s1", &[]).ends(300, Ended::AllHeard);
     TestEpoch::open(plan(&["s1"], &["s2"])).jsz(300, "s1", &[]).ends(500, Ended::Deadline);
     // One slow server does not keep the epoch open for long after its response.
@@ -113,7 +113,7 @@ fn waits_only_briefly_for_previously_silent_server() {
 }
 
 #[test]
-fn first_epoch_awaits_known_servers() {
+fn first_poll_waits_for_servers_that_others_report() {
     let three = || TestEpoch::open(plan(&[], &[])).statsz(1, "s1", 3);
     three().jsz(2, "s1", &["s2", "s3"]).jsz(3, "s2", &[]).jsz(4, "s3", &[]).ends(24, Ended::AllHeard);
     // A server that just started reports too few `active_servers`, but the leader's list reveals s3.
@@ -137,7 +137,7 @@ fn following(name: &str, leader: &str) -> String {
 }
 
 #[test]
-fn first_epoch_closes_when_all_replied() {
+fn first_poll_ends_once_all_servers_have_replied() {
     let follows = |mut reported: TestEpoch, millis, name, leader| {
         let payload = following(name, leader);
         reported.0.receive(at(millis), EpochInput::Jsz { epoch: 7, payload: payload.as_bytes() });
@@ -156,13 +156,13 @@ fn first_epoch_closes_when_all_replied() {
     // A server that `active_servers` counts, or that the leader lists, has not responded.
     follows(counted(4), 4, "s3", "s1").ends(104, Ended::Quiet);
     counted(2).ends(303, Ended::Quiet);
-    // The settle time stays short, however slow the responses are.
+    // In a first epoch, the extra wait after the last reply stays short, however slow the responses are.
     let slow = TestEpoch::open(plan(&[], &[])).statsz(1, "s1", 1).jsz(200, "s1", &[]);
     slow.ends(250, Ended::AllHeard);
 }
 
 #[test]
-fn one_shot_epoch_waits_for_unseen_servers() {
+fn one_shot_command_waits_longer_for_unknown_servers() {
     let near = |counted: Option<i64>, leader: &str| {
         let plan = Plan { patience: Duration::from_secs(5), ..plan(&[], &[]) }.for_one_shot();
         let mut epoch = TestEpoch::open(plan).jsz(2, "s1", &["s2", "s3"]);
@@ -184,7 +184,7 @@ fn one_shot_epoch_waits_for_unseen_servers() {
 }
 
 #[test]
-fn shutdown_event_cancels_wait() {
+fn poll_does_not_wait_for_server_that_shut_down() {
     let payload = br#"{"name":"s2","id":"Ns2"}"#;
     let event = EpochInput::Event { at: at(1), subject: "$SYS.SERVER.Ns2.SHUTDOWN", payload };
     TestEpoch::open(plan(&["s1", "s2"], &[])).receive(1, event).jsz(5, "s1", &[]).ends(25, Ended::AllHeard);
@@ -192,7 +192,7 @@ fn shutdown_event_cancels_wait() {
 
 /// An access error closes the epoch at once, unless a server has responded. A disconnect always closes it.
 #[test]
-fn access_errors_close_epoch() {
+fn access_error_or_disconnect_ends_poll() {
     for (heard, ended) in [
         (EpochInput::NoResponders { epoch: 7 }, Ended::NoResponders),
         (EpochInput::Denied, Ended::Denied),
@@ -236,7 +236,7 @@ fn unusable_messages_are_counted() {
 }
 
 #[test]
-fn malformed_reply_counts_as_response() {
+fn server_with_malformed_reply_counts_as_alive() {
     let bad = br#"{"server":{"name":"s1"},"data":{"meta_cluster":"three"}}"#;
     let epoch = TestEpoch::open(plan(&["s1"], &[])).receive(3, EpochInput::Jsz { epoch: 7, payload: bad });
     epoch.ends(3, Ended::AllHeard);
@@ -245,7 +245,7 @@ fn malformed_reply_counts_as_response() {
 }
 
 #[test]
-fn malformed_event_adds_no_server() {
+fn malformed_shutdown_event_adds_no_server() {
     let payload = br#"{"name":"s9","id":"Ns9""#;
     let event = EpochInput::Event { at: at(1), subject: "$SYS.SERVER.Ns9.SHUTDOWN", payload };
     let data = TestEpoch::open(plan(&["s1"], &[])).receive(1, event).jsz(2, "s1", &[]).close();
@@ -254,7 +254,7 @@ fn malformed_event_adds_no_server() {
 }
 
 #[test]
-fn byte_limit_closes_epoch() {
+fn poll_ends_when_replies_reach_byte_limit() {
     let large = vec![b' '; 4 << 20];
     let mut epoch = TestEpoch::open(plan(&["s1"], &[]));
     for _ in 0..16 {
@@ -265,7 +265,7 @@ fn byte_limit_closes_epoch() {
 }
 
 #[test]
-fn result_ignores_arrival_order() {
+fn poll_result_is_independent_of_reply_order() {
     let replies = [reply("s1", &["s2", "s3"]), reply("s2", &[]), reply("s2", &["s1"]), reply("s3", &[])];
     let events = [
         ("$SYS.SERVER.N.LAMEDUCK", r#"{"name":"s3","id":"Ns3"}"#, 3),
@@ -331,7 +331,7 @@ const ALONE: &str = r#"{"config":{}}"#;
 const OFF: &str = r#"{"disabled":true}"#;
 
 #[test]
-fn detects_conflicting_replies() {
+fn detects_conflicting_replies_under_one_server_name() {
     let member = s1_reply("NA", 1, "c1", MEMBER);
     for (others, reported, duplicates) in [
         (vec![], "", 0),
@@ -361,7 +361,8 @@ fn detects_conflicting_replies() {
              are responding as s1 (NA, NB)",
             1,
         ),
-        // Two peers with the same name are reported elsewhere, where the group is known.
+        // Two peers with the same name are not a conflict here. They are reported when their group's view is
+        // built.
         (vec![s1_reply("NB", 1, "c1", MEMBER)], "", 0),
     ] {
         let mut payloads = others.clone();
@@ -390,7 +391,7 @@ fn detects_conflicting_replies() {
 }
 
 #[test]
-fn conflict_list_is_bounded() {
+fn list_of_conflicting_replies_is_bounded() {
     let mut epoch = Epoch::open(plan(&[], &[]), at(0));
     for index in 0..10_000 {
         let data = if index % 2 == 0 { MEMBER } else { ALONE };
@@ -411,7 +412,7 @@ fn conflict_list_is_bounded() {
 }
 
 #[test]
-fn invalid_peer_id_is_not_awaited() {
+fn poll_does_not_wait_for_peer_with_corrupt_id() {
     let list = reply("s1", &["s2", "s3"]).replace("3ahZoO2Q", "\\\"kCGheKT");
     let epoch = TestEpoch::open(plan(&[], &[])).statsz(1, "s1", 2);
     let epoch = epoch.receive(2, EpochInput::Jsz { epoch: 7, payload: list.as_bytes() }).jsz(3, "s2", &[]);

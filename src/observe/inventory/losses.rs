@@ -31,7 +31,7 @@ pub(crate) struct StreamSequences(BTreeMap<Arc<str>, BTreeMap<Arc<str>, Observed
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 struct ObservedSequence(u64, i64, bool);
 
-/// The streams that one refresh found to have lost messages.
+/// The streams that one inventory refresh found to have lost messages.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct MessageLoss {
     pub(crate) found_ns: i64,
@@ -88,7 +88,7 @@ impl StreamSequences {
         }
     }
 
-    /// Carries over the previous sequence of a stream that this refresh cannot evaluate.
+    /// Carries over the previous sequence of a stream that this inventory refresh cannot evaluate.
     pub(super) fn keep(&mut self, key: &AssetKey, before: &Self) {
         let ObservedSequence(sequence, seen_ms, _) = before.get(key).unwrap_or_default();
         self.set(key, ObservedSequence(sequence, seen_ms, false));
@@ -98,7 +98,8 @@ impl StreamSequences {
     /// confirmed.
     pub(super) fn follow(&mut self, stream: &JudgedAsset<'_>, before: &Self) -> Option<u64> {
         let now = ObservedSequence(held_by_a_quorum(stream), stream.listed_ns / 1_000_000, false);
-        // Skip recreated streams, and mirrors, which fetch lost messages from their origin again.
+        // A lower sequence is no loss in a recreated stream, which starts from zero. Also skip mirrors, which
+        // fetch lost messages from their origin again.
         let known = before.get(stream.key).filter(|_| !before.was_recreated(stream) && !stream.is_mirror);
         let ObservedSequence(earlier, seen_ms, was_lower) = known.unwrap_or_default();
         if earlier <= stream.sequence {

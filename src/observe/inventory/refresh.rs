@@ -1,4 +1,8 @@
 //! A refresh of the inventory: from the last inventory and two snapshots to the next inventory.
+//!
+//! A *snapshot* is one round of requests for every server's streams and consumers. The second snapshot
+//! rechecks those that looked unhealthy. An asset is *unlisted* if it is in the last inventory but in no
+//! reply.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,7 +33,7 @@ pub(crate) struct InventoryRefresh {
     before: Inventory,
 }
 
-/// The result of a refresh.
+/// The new inventory of one meta group, and the errors that occurred while it was collected.
 #[derive(Debug)]
 pub(crate) struct RefreshResult {
     pub(crate) group: Name,
@@ -76,8 +80,8 @@ impl InventoryRefresh {
     }
 
     /// Returns how long a replica may take to reach the other replicas' sequence before it counts as behind.
-    /// The time is short if a server has just returned, so that the result is ready for the server's
-    /// `resolved` event.
+    /// The time is short if a server has just returned, so that its catch-up status is known in time for the
+    /// server's `resolved` event.
     pub(crate) fn allowance(&self) -> Duration {
         let has_returned = |target: &TargetServer| {
             self.before.hosts.contains_key(&target.peer) && !self.has_stayed(target.peer, &target.run)
@@ -169,8 +173,8 @@ struct InventoryBuilder<'a> {
     ahead: ConsumersAhead,
     /// Whether all servers have restarted since the streams were last accounted for.
     is_after_full_restart: bool,
-    /// The streams that vanished in a restart of all servers. `awaits_streams` is set while others may still
-    /// load.
+    /// The streams that vanished in a restart of all servers. `awaits_streams` is set while other missing
+    /// streams may still load.
     gone: Vec<(AssetKey, BTreeSet<PeerId>)>,
     awaits_streams: bool,
     loss: MessageLoss,
@@ -245,7 +249,8 @@ impl<'a> InventoryBuilder<'a> {
                 self.snapshot.servers.get(peer).is_some_and(|it| self.refresh.has_stayed(*peer, &it.run));
             if has_stayed && asset.replicas.contains_key(peer) {
                 let flaw = condition.flaws.entry(*peer).or_insert(*state);
-                // The gap overrides transient states, so that a moment of lag doesn't erase it.
+                // A known gap in the replica's messages overrides transient states, so that brief lag doesn't
+                // erase it.
                 *flaw = if flaw.is_broken() { *flaw } else { *state };
             }
         }
@@ -315,7 +320,8 @@ impl<'a> InventoryBuilder<'a> {
         self.youngest_empty = self.youngest_empty.into_iter().chain(age).min();
     }
 
-    /// Adds a stream that no server lists, unless it is gone. Returns whether it was added.
+    /// Keeps a stream that no server lists in the inventory, unless it was deleted or is now reported as
+    /// lost. Returns whether it was kept.
     fn add_unlisted_stream(&mut self, key: &AssetKey, placement: &Placement) -> bool {
         if let Some(name) = self.refresh.before.accounts.get(&key.account) {
             self.accounts.entry(key.account.clone()).or_insert_with(|| name.clone());

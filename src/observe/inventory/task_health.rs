@@ -31,8 +31,8 @@ pub(crate) struct Failures {
     group: Name,
 }
 
-/// The results of a watcher's attempts. They are not handed to the next watcher, which has its own
-/// connections.
+/// The results of a watcher's attempts to connect and to refresh its inventory. They are not handed to the
+/// next watcher, which has its own connections.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TaskHealth {
     connecting: Attempts,
@@ -48,7 +48,7 @@ enum Attempts {
 }
 
 impl TaskHealth {
-    /// Records an attempt, with the reason if it failed.
+    /// Records an attempt to connect or to refresh the inventory, with the reason if it failed.
     pub(crate) fn record(&mut self, task: RecurringTask, group: &Name, failure: Option<String>, now: Stamp) {
         let attempts = match task {
             RecurringTask::Connect => &mut self.connecting,
@@ -89,7 +89,7 @@ impl TaskHealth {
         Some((task, attempts.failures().filter(lasts)?))
     }
 
-    /// Whether the last attempt at each task has succeeded.
+    /// Whether the last connection attempt and the group's last inventory refresh both succeeded.
     pub(crate) fn is_healthy(&self, group: &Name) -> bool {
         matches!(
             (&self.connecting, self.inventories.get(group)),

@@ -61,7 +61,7 @@ impl AssetCondition {
         *self == Self::default()
     }
 
-    /// Whether a replica is missing messages that the stream needs.
+    /// Whether a replica has a gap: it has the stream's last sequence, but is missing earlier messages.
     pub(crate) fn has_gap(&self) -> bool {
         self.flaws.values().any(|state| *state == ReplicaState::Holes)
     }

@@ -6,6 +6,9 @@
 //!
 //! Servers report only counts, and a busy stream's counts change between two replies. So if the two snapshots
 //! are inconclusive, the replicas are compared in further samples, most of which must agree.
+//!
+//! A *sample* is one more round of message counts from the replicas' servers. A *queue* is a stream with
+//! interest or work queue retention. A replica's *front* is its first stored sequence.
 
 mod need;
 #[cfg(test)]
@@ -19,11 +22,11 @@ use crate::observe::asset_snapshot::{
     Asset, AssetSnapshot, ListDetail, ReplicaCounts, Retention, SampleScope, StreamSample,
 };
 
-/// The most samples that are taken.
+/// The maximum number of extra rounds of message counts (samples) that follow the two snapshots.
 const SAMPLES_MAX: usize = 12;
-/// A gap is ruled out once the samples that show no gap lead by this margin. One sample is not enough: in a
-/// busy queue, about 3 in 100 samples hide a small gap, and `ok-to-stop --wait` would retry until it drew one
-/// of those.
+/// A gap is ruled out once the samples that show no gap outnumber those with a shortfall by this margin. One
+/// sample is not enough: in a busy queue, about 3 in 100 samples hide a small gap, and `ok-to-stop --wait`
+/// would retry until it drew one of those.
 const NO_GAP_MARGIN: usize = 3;
 /// How many samples must show a gap to confirm it. Even in a healthy, busy queue, about 1 sample in 10 shows
 /// a difference.
@@ -34,7 +37,8 @@ const TTL_STEP: Duration = Duration::from_millis(300);
 /// A message this close to its `max_age` may already be gone on a server whose clock is ahead.
 const EXPIRY_MARGIN_NS: i64 = 60_000_000_000;
 
-/// Returns the scope of the next sample; `None` if no more samples are needed or possible.
+/// Returns the servers and accounts whose message counts must be sampled again; `None` if no more samples are
+/// needed or possible.
 pub(crate) fn sample_wanted(earlier: &AssetSnapshot, later: &AssetSnapshot) -> Option<SampleScope> {
     if later.samples >= SAMPLES_MAX || !later.failures.is_empty() {
         return None;
@@ -54,7 +58,7 @@ pub(crate) fn sample_wanted(earlier: &AssetSnapshot, later: &AssetSnapshot) -> O
 pub(crate) struct Comparison {
     /// For each pair of replicas (A, B), the number of messages by which A persistently falls short of B.
     shortfalls: BTreeMap<(PeerId, PeerId), Shortfall>,
-    /// The detail that the next sample needs; `None` if the result is final.
+    /// Whether the next sample must include consumers, or only streams; `None` if no more samples are needed.
     next_sample: Option<ListDetail>,
     pub(crate) difference: Option<Difference>,
 }
@@ -68,12 +72,13 @@ struct Shortfall {
 /// A difference in message counts that is not proof of a gap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Difference {
-    /// A replica of a queue has this many fewer messages, but enough to cover the consumers' backlog.
+    /// A replica of an interest or work queue stream has this many fewer messages, but enough to cover the
+    /// consumers' backlog.
     InQueue(u64),
     /// A replica of a stream with limits retention has this many fewer messages, which may have been purged
     /// or have expired.
     UnderLimits(u64),
-    /// The samples disagree.
+    /// Repeated samples of the message counts disagree on whether a replica has fewer messages.
     Unclear,
 }
 
@@ -127,8 +132,8 @@ impl Comparison {
     }
 }
 
-/// The tally of the samples for one [`Pair`]. A sample in which traffic could hide a gap counts only in
-/// `samples`.
+/// Counts how many samples show that one replica of a [`Pair`] has fewer messages, and how many show equal
+/// counts. A sample in which traffic could hide a gap counts only in `samples`.
 #[derive(Default)]
 struct Votes {
     samples: usize,
@@ -251,8 +256,8 @@ impl<'a> Pair<'a> {
         (votes, false)
     }
 
-    /// Adds the first of two successive samples to the tally. The second shows which messages were about to
-    /// be removed.
+    /// Records in `votes` whether the first of two successive samples shows `peer` with fewer messages than
+    /// `other`. The second sample shows which messages were about to be removed.
     fn vote(&self, votes: &mut Votes, samples: [&StreamSample; 2]) {
         let [Some((own, other)), Some((_, next))] = samples.map(|sample| self.counts(sample)) else { return };
         let in_front = own.front().saturating_sub(other.front());
@@ -309,9 +314,9 @@ impl<'a> Pair<'a> {
         // many recent messages can follow it.
         let is_expiring =
             settings.max_age_ns > 0 && self.oldest_age_ns >= settings.max_age_ns - EXPIRY_MARGIN_NS;
-        // A recently raised limit can also explain a later first sequence, but not in a queue. There, that
-        // excuse would hide every gap just when a consumer needs the missing messages, because they are then
-        // the oldest.
+        // A recently raised limit can also explain a later first sequence. Don't accept that in an interest
+        // or work queue stream: consumed messages are removed there, so every gap reaches the start of the
+        // stream, and would be hidden just when a consumer needs the missing messages.
         let may_have_raised_limit =
             settings.retention == Retention::Limits && settings.has_limit && other.front() > 1;
         settings.has_ttls || is_expiring || may_have_raised_limit
@@ -328,9 +333,9 @@ impl<'a> Pair<'a> {
     }
 }
 
-/// Returns the minimum count that the replica `own` should have, based on a reference count from other
-/// servers. `same` and `next` hold that count and the last sequence, from `own`'s sample and from the
-/// following sample.
+/// Returns the minimum number of messages (or subjects) that the replica `own` should have, based on a
+/// reference count from other servers. `same` and `next` hold that count and the last sequence, from `own`'s
+/// sample and from the following sample.
 ///
 /// The result excludes messages that the replica has not received yet. It also excludes messages that are
 /// gone by the next sample, because in a draining queue the server that responds last always has the fewest.

@@ -9,9 +9,9 @@ use crate::base::stamp::{Stamp, millis};
 /// The reference times for converting the ages in another watcher's saved history to this watcher's clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HistoryTimes {
-    /// When the document was received. Ages are counted back from here.
+    /// When the saved history was received. Ages are counted back from here.
     pub received: Stamp,
-    /// When the other watcher last confirmed that the document is still valid.
+    /// When the other watcher last confirmed that its saved history is still valid.
     pub confirmed: Stamp,
     /// When this watcher begins to watch.
     pub now: Stamp,
@@ -25,7 +25,7 @@ impl HistoryTimes {
     }
 }
 
-/// The JSON fields in which trackers save themselves. A default value is left out.
+/// The JSON fields in which a peer's or a group's tracked state is saved. Default values are left out.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct TrackerFields(Map<String, Value>);
 
@@ -48,8 +48,8 @@ impl TrackerFields {
         self.get::<Option<u64>>(field).map(|age| at.ago(age))
     }
 
-    /// Whether both have the same fields set. The values are ignored, because ages and counts change every
-    /// epoch.
+    /// Whether two saved states contain the same field names. The values are ignored, because ages and counts
+    /// change every epoch.
     pub(super) fn equals_ignoring_ages(&self, other: &Self) -> bool {
         self.0.keys().eq(other.0.keys())
     }

@@ -23,7 +23,7 @@ const REMOVED_MAX: usize = 16;
 /// At most this many of the peers that joined last are remembered.
 const JOINED_MAX: usize = 16;
 
-/// The remembered changes of a group.
+/// A meta group's recent changes of leader and membership.
 #[derive(Clone, Debug, Default)]
 pub(super) struct GroupChanges {
     leader: Option<(PeerId, Name)>,
@@ -69,7 +69,8 @@ impl GroupChanges {
         self.shrunk = Some(shrunk);
     }
 
-    /// Updates the recent changes and adds them to the view of the group.
+    /// Updates the recent leader changes, membership changes and pending API requests, and adds them to the
+    /// view of the group.
     pub(super) fn finish(
         &mut self,
         view: &mut GroupView,

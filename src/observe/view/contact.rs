@@ -49,7 +49,8 @@ impl LeaderTerm {
     }
 }
 
-/// Returns how long ago the leader last heard from a peer, if that was in the current term.
+/// Returns how long ago the leader last heard from a peer, if that was in the current term. `row` is the
+/// peer's entry in the leader's list.
 pub(super) fn contact_in_term(row: &Row, led_for: Option<TermLength>) -> Option<Duration> {
     row.last_contact().filter(|ago| led_for.is_none_or(|led| *ago <= led.at_most))
 }

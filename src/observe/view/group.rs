@@ -32,7 +32,7 @@ use crate::observe::wire::{Meta, Reply, Row};
 const DISPUTED_FOR: Duration = Duration::from_secs(30);
 
 /// Makes the view of every group: those that responded, and those that are remembered. Also returns the keys
-/// of the groups that continue under another key.
+/// of the groups that another group has replaced, for example after a domain change.
 pub(super) fn merge_all(
     epoch: &EpochData,
     mut replies_by_group: BTreeMap<Name, GroupReplies<'_>>,
@@ -134,7 +134,7 @@ fn moved_away(key: &Name, group: &GroupHistory, unheard: bool, history: &History
     if unheard { group.peers.keys().filter(elsewhere).copied().collect() } else { BTreeSet::new() }
 }
 
-/// What is needed to merge one group, besides the group itself.
+/// The shared inputs for building one meta group's view.
 struct MergeContext<'a> {
     epoch: &'a EpochData,
     reply_index: &'a ReplyIndex<'a>,
@@ -236,7 +236,7 @@ impl MergeContext<'_> {
         !members.is_empty() || group.members.iter().any(answers)
     }
 
-    /// Whether the server sent two different responses in this epoch. Its list then does not count as
+    /// Whether the server sent two different responses in this epoch. Its peer list then does not count as
     /// complete, so neither response can resolve an alert.
     fn is_contradicted(&self, reply: &Reply) -> bool {
         let server = ServerKey::of(&reply.server);
@@ -355,7 +355,7 @@ impl MergeContext<'_> {
         });
     }
 
-    /// Returns the view of every peer. `heard` returns a peer's row in the authoritative list, and its own
+    /// Returns the view of every peer. `heard` returns a peer's entry in the leader's peer list, and its own
     /// reply.
     fn peers<'b>(
         &self,
@@ -365,8 +365,8 @@ impl MergeContext<'_> {
         heard: impl Fn(PeerId) -> (Option<&'b Row>, Option<(&'b Reply, &'b Meta)>),
         opinions: &Opinions<'_>,
     ) -> Vec<PeerView> {
-        // Each peer needs to know whether any other peer responded, so it is enough to find two responders. A
-        // server that is in no peer list counts too.
+        // A peer's silence counts only if some other peer responded, and two responders are enough to decide
+        // that for every peer. A responding server that is in no peer list counts too.
         let counts = |id: &PeerId| group.members.contains(id) || !view.outsiders.is_empty();
         let lives = |id: PeerId| {
             heard(id).1.is_some_and(|(reply, _)| reply.server.domain == group.domain)
@@ -470,8 +470,8 @@ fn one_reply_per_peer<'a>(replies: &GroupReplies<'a>, inconsistent: &mut Inconsi
 /// contact with the leader. A peer that responds to us also counts if a new leader has not heard from it yet,
 /// or if it is flagged but in contact.
 fn is_online(peer: &PeerView, lost_contact: Duration) -> bool {
-    // A server that responds with JetStream disabled takes no part, however recently the leader heard from
-    // it.
+    // A server that responds with JetStream disabled takes no part in the meta group, however recently the
+    // leader heard from it.
     if matches!(peer.answer, Answer::Disabled | Answer::Standalone) {
         return false;
     }

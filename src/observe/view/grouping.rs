@@ -4,6 +4,9 @@
 //! name. One group can respond under several cluster names (nats-server 2.9 to 2.15: `meta_cluster.name` is
 //! the responder's cluster). A reply that names no other peer (from a peer without a leader, up to 2.14) goes
 //! to the group where its peer was last seen, otherwise to the only group of its domain.
+//!
+//! A group's *key* is its name in subjects and alerts: normally its domain, or `default`. A *component* is a
+//! set of replies that are linked by the peers that they name.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,7 +69,7 @@ pub(super) fn group_replies<'a>(
     remarks: &mut Remarks,
 ) -> BTreeMap<Name, GroupReplies<'a>> {
     let mut components = components(epoch, history, remarks);
-    // The order in which keys are assigned must not depend on the order of the replies.
+    // Sort the components, so that the key which each group gets doesn't depend on the order of the replies.
     components.sort_by_cached_key(|component| {
         let overlap = component.remembered().map(|(_, hits)| hits);
         (!component.stands_alone, Reverse(overlap), Reverse(component.peers), component.first)
@@ -142,7 +145,7 @@ fn group_key(component: &Component<'_>, keys_by_domain: &GroupKeysByDomain) -> N
     }
 }
 
-/// Returns the key of the first group in a domain.
+/// Returns the key of a domain's first meta group: the domain's name, or `default` without one.
 pub(super) fn base_key(domain: &Name) -> Name {
     if domain.is_empty() { Name::new("default") } else { domain.clone() }
 }
@@ -268,8 +271,8 @@ fn join_across_domains(
     }
 }
 
-/// Disjoint sets of servers (union-find with path halving). Servers are stored by domain, because those of
-/// one group are few and close together there.
+/// Disjoint sets of servers (union-find with path halving). Servers are stored by domain, because a group's
+/// lookups then stay within one small map.
 #[derive(Default)]
 struct DisjointSets<'a> {
     /// The nodes of each domain, ordered by domain.

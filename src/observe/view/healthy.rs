@@ -11,7 +11,7 @@ use crate::observe::wire::Reply;
 /// each server of the domain, ordered by peer.
 ///
 /// Returns `None` unless all servers follow one leader, the leader lists exactly these servers and all as
-/// current, and nothing else is unusual.
+/// current, and the replies give rise to no warning or note.
 pub fn healthy_group(replies: &[Arc<Reply>], epoch: &EpochData, rules: &Rules) -> Option<GroupView> {
     let domain = &replies.first()?.server.domain;
     let mut part = epoch.clone();

@@ -50,7 +50,7 @@ const GROUP_TTL: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 const ALERTED_GROUP_TTL: Duration = Duration::from_secs(60 * 60);
 /// At most this many clusters of one group are remembered.
 pub(super) const CLUSTERS_MAX: usize = 256;
-/// At most this many clusters with gateways are remembered.
+/// The maximum number of cluster names that are remembered from the servers' gateway lists.
 const GATEWAYS_MAX: usize = 1_024;
 /// How many epoch start times are kept, to measure how late a late reply is.
 const OPENINGS_MAX: usize = 32;
@@ -70,7 +70,8 @@ pub struct History {
     blind_until: Option<Stamp>,
     /// The server to which we were connected in the last epoch.
     connected_to: Option<PeerId>,
-    /// When the routes were last checked; before that, when we began to watch.
+    /// When all servers were last asked for their routes or, before the first such request, when monitoring
+    /// began.
     routes_checked: Option<Stamp>,
     route_check_wanted: bool,
     openings: VecDeque<(u64, Stamp)>,
@@ -138,7 +139,7 @@ pub(super) struct GroupHistory {
     pub(super) leader_term: Option<LeaderTerm>,
     pub(super) short: Option<Streak>,
     pub(super) disagreement: Option<Streak>,
-    /// Since when peers have reported different sizes.
+    /// Since when peers have reported different sizes for the meta group.
     pub(super) sizes: Option<Streak>,
     /// Since when no peer has responded, although other servers have.
     pub(super) unheard: Option<Streak>,
@@ -262,8 +263,8 @@ impl History {
         unseen || are_outsiders
     }
 
-    /// Adds a peer that a running watcher knows. Without a leader, the servers may not list peers that are
-    /// down.
+    /// Adds a peer that another, running watcher has reported. This is needed because, without a leader, the
+    /// servers may not list peers that are down.
     pub(crate) fn add_member(&mut self, key: &Name, id: PeerId, name: Option<Name>) {
         let Some(group) = self.groups.get_mut(key) else { return };
         group.settled = false;
@@ -337,7 +338,8 @@ impl History {
         }
     }
 
-    /// Whether nothing was seen of the system for more than three intervals before this epoch.
+    /// Whether there was a gap in monitoring: no readable reply for more than three poll intervals before
+    /// this epoch.
     pub(super) fn is_blind(&self, epoch: &EpochData, rules: &Rules) -> bool {
         self.last_informative.is_some_and(|last| epoch.opened.since(last) > rules.gap_max())
     }
@@ -357,7 +359,7 @@ impl History {
             matches!(epoch.ended, Ended::Disconnected | Ended::Denied | Ended::NoResponders);
         if denied_or_disconnected || blind {
             self.blind_until = Some(if denied_or_disconnected { epoch.closed } else { epoch.opened });
-            // Time during which the watcher was blind does not count towards a group's expiry.
+            // A group known only from saved alerts must not expire while the watcher cannot receive replies.
             for group in self.groups.values_mut().filter(|group| group.first_heard.is_none()) {
                 group.last_heard = Some(epoch.closed);
             }

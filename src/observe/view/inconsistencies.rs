@@ -14,12 +14,12 @@ use crate::observe::wire::{Advisory, AdvisoryKind};
 pub(super) struct Inconsistencies(Vec<(RemarkKind, String)>);
 
 impl Inconsistencies {
-    /// Adds a contradiction that is only informational.
+    /// Adds a contradiction between replies that is only informational.
     pub(super) fn note(&mut self, text: String) {
         self.0.push((RemarkKind::Contradiction, text));
     }
 
-    /// Adds a contradiction that shows a fault of the system itself.
+    /// Adds a contradiction between replies that shows a real fault, such as two servers with one name.
     pub(super) fn warn(&mut self, text: String) {
         self.0.push((RemarkKind::Warning, text));
     }
@@ -44,8 +44,8 @@ pub(super) fn conflicts(epoch: &EpochData, remarks: &mut Remarks) {
     }
 }
 
-/// Adds a remark if peers report different group sizes. During a normal membership change, they agree again
-/// within a few epochs.
+/// Adds a warning or a note if peers report different group sizes. During a normal membership change, they
+/// agree again within a few epochs.
 pub(super) fn sizes(group: &GroupView, remarks: &mut Remarks) {
     let Some((streak, reported)) = &group.sizes else { return };
     let mut by_size: BTreeMap<i64, Vec<String>> = BTreeMap::new();
@@ -60,7 +60,7 @@ pub(super) fn sizes(group: &GroupView, remarks: &mut Remarks) {
     remarks.add(kind, RemarkScope::Group(group.key.clone()), text);
 }
 
-/// Adds a remark about leader-elected advisories that name an unknown peer. Any client in the system account
+/// Adds a note about leader-elected advisories that name an unknown peer. Any client in the system account
 /// can publish such an advisory.
 pub(super) fn unknown_leader_elections(epoch: &EpochData, groups: &[GroupView], remarks: &mut Remarks) {
     let has_unknown_leader = |advisory: &&Advisory| {
@@ -81,7 +81,7 @@ pub(super) fn unknown_leader_elections(epoch: &EpochData, groups: &[GroupView], 
     }
 }
 
-/// Adds remarks about partly unreadable replies, and about stop announcements that were dropped.
+/// Adds notes about partly unreadable replies, and about stop announcements that were dropped.
 pub(super) fn flaws(epoch: &EpochData, remarks: &mut Remarks) {
     let dropped = epoch.counts.announcements_dropped;
     if dropped > 0 {

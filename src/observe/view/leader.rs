@@ -2,6 +2,9 @@
 //!
 //! A claim to lead is not enough. After a partition, for example, the isolated old leader keeps claiming to
 //! lead for a while, and trusting its stale peer list would hide a lost quorum.
+//!
+//! A *claimant* is a server that names itself as leader. The *authoritative* leader is the claimant whose
+//! peer list we trust.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -41,7 +44,7 @@ pub(super) fn claimants<'a>(members: &PeerReplies<'a>) -> Vec<(&'a Reply, &'a Me
     members.values().copied().filter(|(reply, meta)| claims(reply, meta)).collect()
 }
 
-/// Adds a remark for each server that names itself as leader with another server's peer ID. Such a claim is
+/// Adds a note for each server that names itself as leader with another server's peer ID. Such a claim is
 /// ignored.
 pub(super) fn false_claims(members: &PeerReplies<'_>, inconsistent: &mut Inconsistencies) {
     for (reply, meta) in members.values() {
@@ -59,7 +62,7 @@ pub(super) fn false_claims(members: &PeerReplies<'_>, inconsistent: &mut Inconsi
 /// Chooses the authoritative leader among the servers that claim to lead. Claimants without a peer list are
 /// ignored, and a sole claimant wins however stale its list is.
 ///
-/// Among several claimants, one whose rows are all stale loses. The next criteria are the number of
+/// Among several claimants, one that lists no peer as current loses. The next criteria are the number of
 /// followers, and then contact with a majority. A tie leaves the group without an authoritative leader.
 pub(super) fn authority<'a>(
     claimants: &[(&'a Reply, &'a Meta)],
@@ -90,7 +93,7 @@ pub(super) fn authority<'a>(
     best.2.then_some(best.1)
 }
 
-/// Returns the rows of a leader's list, one per peer and without the leader itself.
+/// Returns the entries of a leader's peer list, one per peer and without the leader itself.
 pub(super) fn list_of<'a>(
     reply: &Reply,
     meta: &'a Meta,
@@ -190,7 +193,8 @@ impl GroupHistory {
         }
     }
 
-    /// Updates the timers of the whole group, once its peers are known.
+    /// Updates how long the group has had no leader, too few online peers, or peers that disagree. Call it
+    /// after the peers' views are built.
     pub(super) fn run_clocks(&mut self, view: &GroupView, members: &PeerReplies<'_>, epoch: &EpochData) {
         let claims_of = |listed: bool| {
             let of = |(reply, meta): &(&Reply, &Meta)| claims(reply, meta) && (has_list(meta) || !listed);
@@ -217,9 +221,9 @@ impl GroupHistory {
         self.disagreement = disagree.then(|| Streak::again(self.disagreement, epoch));
         let sizes = members.values().map(|(_, meta)| meta.size).filter(|size| *size > 0);
         self.sizes = differ(sizes).then(|| Streak::again(self.sizes, epoch));
-        // Give two kinds of peers the benefit of the doubt: those whose row or `offline` flag is unreadable,
-        // and those that have just returned. The leader needs up to a heartbeat to hear from a returning
-        // peer, and clears its flag a moment later.
+        // When counting towards the quorum, give two kinds of peers the benefit of the doubt: those whose row
+        // or `offline` flag is unreadable, and those that have just returned. The leader needs up to a
+        // heartbeat to hear from a returning peer, and clears its flag a moment later.
         let is_back = |peer: &&PeerView| {
             let lately = |back| epoch.closed.since(back) <= HEARD_LATELY;
             let answers_again = peer.answer == Answer::Member && peer.back_since.is_some_and(lately);
@@ -284,8 +288,8 @@ impl GroupHistory {
             }
         }
         let is_followed = |(leader, count): (&PeerId, &u64)| {
-            // Count the leader itself too, because a follower that has just started briefly reports no
-            // leader.
+            // Count the unreachable leader towards the quorum too. Its followers alone may fall short,
+            // because one that has just started briefly reports no leader.
             let known = self.followers_of(*leader, members) + u64::from(self.members.contains(leader));
             // A server that was removed keeps naming its last leader, and is no part of a quorum.
             let voters = if self.knows_all { known } else { known.max(*count) };

@@ -17,9 +17,10 @@ pub struct Load {
     pub usage: Usage,
     /// The version of the peer's server.
     pub version: Name,
-    /// How fast its storage has grown recently. `None` if it has not grown, or if that is not known yet.
+    /// How fast the peer's storage usage has grown recently. `None` if it has not grown, or if that is not
+    /// known yet.
     pub growth: Option<Growth>,
-    /// Whether its server was restarted.
+    /// Whether the peer's server was restarted.
     pub run: Run,
 }
 
@@ -62,10 +63,10 @@ pub struct Restart {
     pub times: u32,
 }
 
-/// At most this many IDs of earlier runs are remembered.
+/// At most this many of a server's previous IDs are remembered.
 const EARLIER_MAX: usize = 3;
 
-/// The remembered runs of one server.
+/// One server's version, previous server IDs and restarts.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RunHistory {
     version: Name,
@@ -73,7 +74,7 @@ pub(super) struct RunHistory {
     earlier: Rare<EarlierRuns>,
 }
 
-/// What is remembered of a server once it has had more than one run.
+/// What is remembered of a server once it has responded with more than one server ID.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct EarlierRuns {
     /// The previous server IDs, newest first. A response with one of these IDs is not a restart: it is late,
@@ -109,7 +110,7 @@ impl RunHistory {
     pub(super) fn receive(&mut self, id: &Name, server: &Server, last_heard: Stamp, closed: Stamp) {
         self.heard = true;
         if *id == server.id {
-            // After a takeover, the version is not known yet.
+            // Record the version, because a history restored from another watcher doesn't include it.
             self.version.clone_from(&server.version);
             return;
         }
@@ -151,7 +152,7 @@ impl RunHistory {
     }
 }
 
-/// How often the stored amount is sampled.
+/// How often a peer's storage usage is sampled to measure its growth.
 const SAMPLE_EVERY: Duration = Duration::from_secs(30);
 
 /// The remembered samples of how much a peer stored.
@@ -171,7 +172,7 @@ impl StorageHistory {
             self.samples = VecDeque::new();
             return None;
         }
-        // A deletion would distort the pace, so the samples start again.
+        // If the usage has dropped, discard the samples, because the deletion would distort the growth rate.
         if self.samples.back().is_some_and(|(_, last)| *last > stored) {
             self.samples.clear();
         }
@@ -270,9 +271,10 @@ mod tests {
         check(&[(0, "A", "2.14.6"), (1, "B", "2.14.6"), (602, "B", "2.14.6")], None);
     }
 
-    /// A restart is reported only if this watcher has seen the previous run, and so knows its version.
+    /// A restart is reported only if this watcher has seen the previous server process. Without its version,
+    /// the restart could have been an upgrade.
     #[test]
-    fn restart_is_reported_only_if_previous_run_was_seen() {
+    fn restart_is_reported_only_if_old_version_is_known() {
         let mut runs = RunHistory::default();
         runs.receive(&Name::new("A"), &server("B", "2.14.6"), at(0), at(9));
         assert_eq!(runs.view(at(9)), Run::Same, "it may have been an upgrade");

@@ -130,7 +130,8 @@ impl MembershipEvidence<'_> {
         if size == 1 && alone() == Some(false) { 2 } else { quorum_of(meta.quorum_needed, size) }
     }
 
-    /// Adopts the size from a list that does not name every peer. This never makes the group smaller.
+    /// Adopts the group size that a leader reports with an incomplete peer list. This never shrinks a group
+    /// whose peers are known, because only a complete list can show a removal.
     fn apply_size(&self, group: &mut GroupHistory, meta: &Meta) {
         let reported = u64::try_from(meta.size).ok().filter(|size| *size > self.list.len() as u64);
         let Some(size) = reported else { return };
@@ -176,16 +177,17 @@ impl MembershipEvidence<'_> {
         self.members.get(&id).is_some_and(|(_, own)| own.size <= list.size || !is_unheard)
     }
 
-    /// Whether a peer may have voted during a gap in monitoring. False if the leader has not heard from the
-    /// peer since the gap began.
+    /// Whether a peer may have voted for a peer removal during a gap in monitoring. False if the leader has
+    /// not heard from the peer since the gap began.
     fn was_online_in_gap(&self, group: &GroupHistory, id: PeerId) -> bool {
         let Some((online, until)) = &group.online_before_gap else { return false };
         let ago = self.list.get(&id).and_then(|row| row.last_contact());
         online.contains(&id) && ago.is_none_or(|ago| ago + HEARD_LATER_MIN < self.epoch.opened.since(*until))
     }
 
-    /// Whether a removed peer confirms its removal by responding without a meta group. That doesn't count if
-    /// its JetStream was already disabled before the removal, or if its disk is full.
+    /// Whether a removed peer confirms its removal by responding without a meta group, as a removed server
+    /// does. The response proves nothing if JetStream was already disabled before the removal, or if the disk
+    /// is full, because a full disk also makes a server disable JetStream.
     fn has_left(&self, group: &GroupHistory, id: PeerId) -> bool {
         let server = ServerKey { peer: id, domain: group.domain.clone() };
         let answer = self.reply_index.of(&server, self.history, &group.clusters);
@@ -209,7 +211,8 @@ impl MembershipEvidence<'_> {
         } else if self.leaders_keep_changing(group) {
             group.members.clear();
         } else {
-            // A server that reports neither a size nor a leader may belong anywhere.
+            // Skip servers that report neither a group size nor a leader, because they may belong to another
+            // group.
             let describes_group = |meta: &Meta| meta.size > 0 || meta.leader_id.is_some();
             let describing = self.members.iter().filter(|(_, (_, meta))| describes_group(meta));
             group.members.extend(describing.map(|(id, _)| *id));
@@ -239,7 +242,8 @@ impl MembershipEvidence<'_> {
     /// Whether the group keeps electing leaders without a peer list although enough servers respond. That
     /// means that the servers are not peers of the group whose size they report, for example after a rename.
     fn leaders_keep_changing(&self, group: &GroupHistory) -> bool {
-        // A missing server could also explain the failed elections.
+        // Require as many responses as the group has peers, because a missing server could also explain the
+        // failed elections.
         let enough = self.reported_size().is_some_and(|size| self.members.len() as u64 >= size);
         let lasting = group.leaderless.is_some_and(|leaderless| leaderless.epochs > STANDING_EPOCHS_MIN);
         enough && lasting && !group.without_list.is_empty()
@@ -274,7 +278,7 @@ pub(super) fn peer_ids(
     let known = group.members.iter().chain(group.peers.keys());
     let mut ids: Vec<PeerId> =
         known.chain(members.keys()).chain(list.keys()).chain(hearsay).copied().collect();
-    // Merging sorted runs is faster than inserting the peers one by one.
+    // Each source of IDs is already sorted, so one sort is faster than inserting the IDs into a set.
     ids.sort();
     ids.dedup();
     ids

@@ -109,7 +109,8 @@ impl RouteMesh {
             reports.get(&end.id).is_some_and(|own| !own.routes.is_empty())
                 || members.iter().any(|third| holds(third, end) == Some(true))
         };
-        // Some `STATSZ` replies may be late, including the only one that shows a route to a server.
+        // Note whether a responding peer's `STATSZ` reply is absent. It may be the only reply that shows a
+        // route to some server, which would then wrongly look isolated.
         let is_partial =
             members.iter().any(|peer| peer.answer != Answer::None && !reports.contains_key(&peer.id));
         let before = std::mem::take(&mut self.missing);

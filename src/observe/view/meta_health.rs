@@ -1,5 +1,7 @@
 //! What the peers of a group have reported about their own meta Raft node, in replies to `HEALTHZ` and
 //! `RAFTZ`. No reply to `JSZ` shows that this node has stopped.
+//!
+//! A *direct reply* arrives over a separate connection to the server itself, and so needs no routes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,13 +11,14 @@ use crate::base::name::{Name, PeerId};
 use crate::base::rules::{HEALTH_REQUEST_INTERVAL, HEALTH_REQUEST_INTERVAL_MAX, HEARD_LATELY};
 use crate::base::stamp::Stamp;
 
-/// A server that lacks routes is still assumed to be running for this long after its last direct reply.
+/// A server that lacks routes is still assumed to be running for this long after its last reply on a direct
+/// connection.
 const DIRECT_REPLY_VALID: Duration = HEALTH_REQUEST_INTERVAL_MAX.saturating_add(Duration::from_secs(15));
 
 /// A server's report on the health of its own meta Raft node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct HealthReport {
-    /// The ID of the run that replied.
+    /// The ID of the server process that replied.
     pub(crate) run: Name,
     pub(crate) request: HealthRequest,
     /// Set if the server cannot write its meta log. Holds the server's error, which may be empty.
@@ -37,14 +40,15 @@ pub(crate) enum HealthRequest {
 #[derive(Clone, Debug, Default)]
 pub(super) struct MetaHealths(BTreeMap<PeerId, MetaHealth>);
 
-/// The health reports from one run of a server.
+/// The health reports from one server process.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MetaHealth {
     pub(crate) run: Name,
     /// The last report for each kind of request. They are kept apart because each version shows a write error
     /// in only one of `HEALTHZ` and `RAFTZ`.
     reports: BTreeMap<HealthRequest, HealthReport>,
-    /// The times of the first and the last direct reply since the server last responded to a poll.
+    /// The times of the first and the last reply on a direct connection since the server last responded to a
+    /// poll.
     replied: Option<(Stamp, Stamp)>,
 }
 
@@ -74,7 +78,7 @@ impl MetaHealths {
         self.0.get(&peer)
     }
 
-    /// Records a reply. Returns whether it may change a verdict or a cause.
+    /// Records a peer's health report. Returns whether it may change the peer's verdict or its likely cause.
     pub(super) fn receive(
         &mut self,
         peer: PeerId,
@@ -94,7 +98,7 @@ impl MetaHealths {
         before != (own.write_error().is_some(), own.is_out(), own.replied.is_some())
     }
 
-    /// Forgets what this epoch has made obsolete.
+    /// Drops the health reports of peers that have recovered, restarted or left the group.
     pub(super) fn update(&mut self, group: &GroupView, now: Stamp) {
         self.0.retain(|id, own| {
             let Some(peer) = group.peer(*id) else { return false };

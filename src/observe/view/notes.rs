@@ -10,7 +10,7 @@ use crate::base::stamp::human_duration;
 use crate::observe::epoch::EpochData;
 use crate::observe::wire::{Advisory, AdvisoryKind};
 
-/// Adds the notes about an epoch.
+/// Adds notes about this epoch's advisories, lowered quorums, lagging peers and implausible storage usage.
 pub(super) fn of_epoch(epoch: &EpochData, groups: &[GroupView], rules: &Rules, remarks: &mut Remarks) {
     for (_, advisory) in &epoch.advisories {
         // Ignore advisories about unknown servers, because any client in the system account can publish one.
@@ -54,7 +54,7 @@ fn describe_advisory(advisory: &Advisory) -> Option<String> {
     })
 }
 
-/// Describes a group whose quorum an operator lowered below Raft's own.
+/// Describes a group whose quorum an operator lowered below the usual majority.
 fn rescued(group: &GroupView) -> Option<String> {
     let quorum = group.quorum.filter(|_| group.rescue)?;
     let (key, size) = (&group.key, group.size.unwrap_or_default());

@@ -6,8 +6,8 @@ use crate::base::rules::Rules;
 use crate::observe::epoch::EpochData;
 use crate::observe::wire::{Meta, Reply, Row};
 
-/// The maximum number of other servers' opinions, and of routes, that a peer's view lists. Those beyond the
-/// limit still count as evidence.
+/// The maximum number of other servers whose report on a peer (its state, or a route to it) appears in the
+/// peer's view. Further reports still count as evidence.
 pub(super) const REPORTERS_MAX: usize = 64;
 
 pub(crate) struct Observation<'a> {
@@ -17,11 +17,11 @@ pub(crate) struct Observation<'a> {
     pub(super) rules: &'a Rules,
     /// The view of the peer's group, in which the peers and timers are not filled in yet.
     pub(super) group: &'a GroupView,
-    /// The peer's row in the authoritative list.
+    /// The peer's entry in the leader's peer list.
     pub(super) row: Option<&'a Row>,
     /// The peer's own reply, if it responded as part of a meta group.
     pub(super) reply: Option<(&'a Reply, &'a Meta)>,
-    /// The ID of the peer's last known run.
+    /// The peer's last known server ID.
     pub(super) run: Option<&'a Name>,
     pub(super) member: bool,
     /// Whether the peer now belongs to another group.
@@ -45,8 +45,8 @@ impl Observation<'_> {
         self.group.unagreed_removal.as_ref().is_some_and(|held| held.lacks.contains(&self.id))
     }
 
-    /// Whether a message with this domain and server ID came from the peer's current run, rather than from an
-    /// earlier run or another server with the same name.
+    /// Whether a message with this domain and server ID came from the peer's current server process, rather
+    /// than from an earlier process or another server with the same name.
     pub(super) fn has_sent(&self, domain: &Name, run: &Name) -> bool {
         *domain == self.group.domain && self.run.is_none_or(|known| known == run || known.is_empty())
     }

@@ -1,5 +1,5 @@
 //! Collects the state of each peer according to each server's peer list. A server that sends a list is called
-//! a reporter.
+//! a reporter, and a peer's state in that list is the reporter's opinion.
 
 use super::leader::PeerReplies;
 use super::{Authority, Opinion};
@@ -13,7 +13,7 @@ pub(super) type ReportedOpinion<'a> = (PeerId, &'a Name, Opinion);
 pub(super) struct Opinions<'a> {
     /// Ordered by peer, and for each peer by reporter.
     opinions: Vec<ReportedOpinion<'a>>,
-    /// The reporters that sent a list, ordered by ID.
+    /// The servers that sent a peer list, ordered by peer ID.
     reporters: Vec<PeerId>,
 }
 
@@ -35,7 +35,7 @@ impl<'a> Opinions<'a> {
         Self { opinions, reporters }
     }
 
-    /// Returns every reporter's opinion of one peer.
+    /// Returns the state of one peer in each server's peer list.
     pub(super) fn of(&self, peer: PeerId) -> &[ReportedOpinion<'a>] {
         let start = self.opinions.partition_point(|(other, ..)| *other < peer);
         let count = self.opinions[start..].partition_point(|(other, ..)| *other == peer);

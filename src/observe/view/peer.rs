@@ -83,7 +83,8 @@ impl PeerEvidence<'_> {
             .then_some(contact)
     }
 
-    /// Updates the trackers in dependency order, and returns the leader contact and the symptoms.
+    /// Updates each kind of evidence that is tracked for the peer. The order matters, because later trackers
+    /// read earlier ones. Returns the leader's contact with the peer, and the peer's symptoms.
     fn examine(&self, peer: &mut PeerHistory) -> (Contact, Rare<Symptoms>) {
         let observation @ Observation { id, answer, group, epoch, .. } = &self.observation;
         let (mut trackers, mut shown) = (peer.trackers.take(), Symptoms::default());
@@ -94,8 +95,9 @@ impl PeerEvidence<'_> {
         shown.answers_statsz = epoch.asked_statsz && statsz.is_some();
         if *answer != Answer::None || shown.answers_statsz {
             let server = observation.reply.map(|(reply, _)| &reply.server).or(statsz.map(|own| &own.server));
-            // Some versions never respond in lame duck mode. For those, a response clears the stop
-            // announcement unless the leader flags the peer as offline.
+            // Some versions never respond in lame duck mode, so a response shows that the server is not
+            // stopping. On those versions, it clears the stop announcement, unless the leader flags the peer
+            // as offline.
             let is_flagged = observation.row.is_some_and(|row| row.offline);
             let server = server.filter(|own| is_flagged || responds_in_lame_duck_mode(own.version.as_str()));
             trackers.announcement.on_response(epoch.opened, server.map(|server| &server.id));
@@ -134,7 +136,7 @@ impl PeerEvidence<'_> {
         (contact, shown.into())
     }
 
-    /// Passes the stop announcements and advisories with the peer's name to the trackers.
+    /// Records the stop announcements and advisories that were sent under the peer's name.
     fn deliver_reports(&self, trackers: &mut Trackers) {
         let Observation { id, answer, group, row, epoch, .. } = self.observation;
         for (at, stop) in self.reply_index.announcements_of(id) {
@@ -209,7 +211,8 @@ impl PeerEvidence<'_> {
     /// it.
     fn cluster(&self, trackers: &Trackers) -> Name {
         let ours = &self.observation.group.clusters;
-        // A server that has never been in a meta group may be an unrelated server with the peer's name.
+        // Ignore a server from another cluster that has never been in a meta group, because it may only share
+        // the peer's name.
         let known = self.server.filter(|own| own.member || ours.contains(&own.cluster) || ours.is_empty());
         known.map(|own| &own.cluster).or_else(|| trackers.routes.cluster()).cloned().unwrap_or_default()
     }

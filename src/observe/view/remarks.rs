@@ -8,14 +8,15 @@ use super::{ClusterView, GroupView};
 use crate::base::name::{Name, PeerId};
 use crate::observe::wire::Server;
 
-/// The maximum length of each list of remarks in a view. Caveats don't count towards it.
+/// The maximum length of each list of warnings or notes in a view. Notes that explain how to read the
+/// verdicts ([`RemarkKind::Caveat`]) are always added on top.
 const LISTED_MAX: usize = 32;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RemarkKind {
-    /// A contradiction that shows a fault of the system itself.
+    /// A contradiction between replies that shows a real fault, such as two servers with one name.
     Warning,
-    /// A contradiction that is only informational.
+    /// A contradiction between replies that is only informational.
     Contradiction,
     /// Information about a condition that is not a fault yet.
     Note,
@@ -23,13 +24,13 @@ pub(crate) enum RemarkKind {
     Caveat,
 }
 
-/// What a remark is about.
+/// The part of the system that a warning or note is about.
 #[derive(Clone, Debug)]
 pub(crate) enum RemarkScope {
     System,
     Domain(Name),
     Group(Name),
-    /// `run` is the server's ID, and may be empty.
+    /// One server. `run` is its server ID, and may be empty.
     Server {
         domain: Name,
         peer: PeerId,
@@ -50,8 +51,8 @@ struct Remark {
     text: String,
 }
 
-/// All remarks of an epoch. They are kept in full, and only the view's lists are truncated, so that filtering
-/// by group later still finds that group's remarks.
+/// All warnings and notes of an epoch. They are kept in full, and only the view's lists are truncated, so
+/// that filtering by group later still finds that group's remarks.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Remarks(Vec<Remark>);
 
@@ -76,8 +77,8 @@ impl Remarks {
         warnings.flat_map(|warning| index.groups_of(&warning.scope)).collect()
     }
 
-    /// Drops the remarks that concern only unselected groups. A remark that concerns no group is kept,
-    /// because it would otherwise never be shown.
+    /// Drops the warnings and notes that concern only groups for which `is_selected` is false. One that
+    /// concerns no group is kept, because it would otherwise never be shown.
     pub(crate) fn select(&mut self, view: &ClusterView, is_selected: impl Fn(&Name) -> bool) {
         let index = GroupIndex::new(view);
         self.0.retain(|Remark { scope, .. }| {
@@ -116,7 +117,8 @@ impl<'a> GroupIndex<'a> {
             RemarkScope::Server { domain, peer, run } => {
                 let own = self.in_domain(domain).iter().filter(|group| group.peer(*peer).is_some());
                 let own: Vec<&Name> = own.map(|group| &group.key).collect();
-                // A peer may respond with another domain than its group.
+                // Fall back to the server ID, because a peer may report a different domain than its group
+                // has.
                 if own.is_empty() { self.of_run(*peer, run).into_iter().collect() } else { own }
             }
         }

@@ -81,8 +81,8 @@ impl<'a> ReplyIndex<'a> {
     }
 
     /// Whether a peer was restarted without its `jetstream` block, in which case it reports no domain
-    /// (measured, 2.15.1). A server with the same name that was already responding alongside the peer doesn't
-    /// count.
+    /// (measured, 2.15.1). A server with the same name that was already responding alongside the peer is a
+    /// different server, and so doesn't count.
     pub(super) fn is_off_without_domain(&self, member: &ServerKey, history: &History) -> bool {
         let key = ServerKey { domain: Name::default(), peer: member.peer };
         let (Some(old), Some(new)) = (history.server(member), history.server(&key)) else { return false };
@@ -157,12 +157,12 @@ impl<'a> ReplyIndex<'a> {
             || self.announcements.contains_key(&peer)
     }
 
-    /// Returns what servers with this ID reported about themselves, ordered by time.
+    /// Returns the advisories about servers with this peer ID, ordered by time.
     pub(super) fn advisories_of(&self, peer: PeerId) -> &[(Stamp, &'a Advisory)] {
         self.advisories.get(&peer).map_or(&[], Vec::as_slice)
     }
 
-    /// Returns the announcements of servers with this ID, ordered by time.
+    /// Returns the shutdown and lame duck events of servers with this peer ID, ordered by time.
     pub(super) fn announcements_of(&self, peer: PeerId) -> &[(Stamp, &'a Announcement)] {
         self.announcements.get(&peer).map_or(&[], Vec::as_slice)
     }

@@ -1,5 +1,8 @@
 //! Counts the unannounced restarts in a group to detect crash loops. A server that crashes every minute and
 //! is back within a second could otherwise look healthy in nearly every poll.
+//!
+//! A *run* is one lifetime of a server process, identified by its server ID. A *crash* is the end of a run
+//! without a shutdown or lame duck announcement.
 
 mod stops;
 
@@ -18,7 +21,7 @@ use stops::Stops;
 /// The number of crashes within [`LOOP_WINDOW`] that makes a crash loop. They can be crashes of one server,
 /// or of successive leaders.
 const LOOP_MIN: usize = 3;
-/// A loop ends after this long without a restart.
+/// A crash loop ends after this long without a restart.
 pub(crate) const LOOP_WINDOW: Duration = Duration::from_secs(300);
 /// At most this many restarts and announced stops are remembered.
 const KEPT_MAX: usize = 32;
@@ -29,7 +32,7 @@ const SAME_RUN_WITHIN: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Restarts {
     recent: VecDeque<Crash>,
-    /// The runs whose stop was announced.
+    /// The IDs of the server processes that stopped on purpose, whose restarts are therefore not crashes.
     stopped: VecDeque<Name>,
     pub(crate) announced: Stops,
     last_loop: Option<CrashLoop>,
@@ -49,17 +52,17 @@ pub(crate) struct Restarts {
 struct EarlierRun {
     run: Name,
     led: bool,
-    /// When the watcher that saved this run last confirmed its state.
+    /// When the watcher that saved this server ID last confirmed that its saved state was current.
     confirmed: Stamp,
 }
 
 #[derive(Clone, Debug)]
 struct SilentRun {
     run: Name,
-    /// Whether the server led when its silence began.
+    /// Whether the server was the meta leader when it stopped responding.
     led: bool,
-    /// When the run last missed an epoch. The entry expires after [`LOOP_WINDOW`], because by then its crash
-    /// may already have been counted and forgotten.
+    /// When the server process last missed an epoch. The entry expires after [`LOOP_WINDOW`], because by then
+    /// its crash may already have been counted and forgotten.
     missed: Stamp,
 }
 
@@ -130,8 +133,8 @@ impl Restarts {
         self.recent.iter().filter(|crash| crash.peer == peer).count()
     }
 
-    /// Whether this peer's crashes extend the current loop. True for every peer if the crashes that started
-    /// the loop are no longer known.
+    /// Whether this peer's crashes extend the current crash loop. True for every peer if the crashes that
+    /// started the loop are no longer known.
     fn is_part_of_loop(&self, peer: PeerId) -> bool {
         let looping = self.looping();
         looping.is_empty() || looping.contains(&peer)
@@ -151,7 +154,8 @@ impl Restarts {
         self.mark_stopped(run);
     }
 
-    /// Marks a run as stopped on purpose, so that its restart does not count as a crash.
+    /// Marks the server process with the ID `run` as stopped on purpose, so that its restart does not count
+    /// as a crash.
     fn mark_stopped(&mut self, run: &Name) {
         if !self.stopped.contains(run) {
             keep(&mut self.stopped, run.clone());
@@ -179,8 +183,8 @@ impl Restarts {
             if peer.symptoms.flag_announced {
                 self.on_flagged_stop(group, peer, now);
             }
-            // Keep the loop open while a supervisor backs off before the next start (Kubernetes: up to 5
-            // minutes).
+            // Keep the crash loop open while a supervisor backs off before the next start (Kubernetes: up to
+            // 5 minutes).
             let waits =
                 self.recent.iter().any(|crash| crash.peer == peer.id && now.since(crash.at) <= LOOP_WINDOW);
             if let Some(found) = self.running_loop(now).filter(|_| waits && self.is_part_of_loop(peer.id)) {
@@ -211,8 +215,9 @@ impl Restarts {
                 let led = silent.map_or_else(led, |silent| silent.led);
                 (new.after.clone(), led || earlier.is_some_and(|earlier| earlier.led))
             }
-            // Count only our own server, or a server that we saw down. Any other may have restarted cleanly
-            // while no watcher was listening.
+            // The server ID differs from the saved one. Count that as a crash only for the server that we are
+            // connected to, or one that we saw down. Any other may have restarted cleanly while no watcher
+            // was listening.
             (None, Some(EarlierRun { run, led, .. }))
                 if run != peer.server_id && (is_ours || peer.back_since.is_some()) =>
             {
@@ -230,12 +235,13 @@ impl Restarts {
         }
     }
 
-    /// Records a clean stop that is known only from the leader's `offline` flag, which doesn't identify the
-    /// run.
+    /// Records a clean stop that is known only from the leader's `offline` flag, which doesn't show which
+    /// server process stopped.
     fn on_flagged_stop(&mut self, group: &GroupView, peer: &PeerView, now: Stamp) {
         let ago_ns = peer.row.as_ref().map_or(0, |row| row.active_ns.max(0));
         let at = Stamp::at_wall(now.wall_ns().saturating_sub(ago_ns), now);
-        // If no peer responds, the flag is stale and may predate the restored run.
+        // If no peer responds, don't attribute the stop to the saved server ID: the leader's `offline` flag
+        // is then stale, and may be older than that process.
         let earlier = (group.answering > 0).then(|| self.earlier.remove(&peer.id)).flatten();
         // Ignore a saved server ID that was last confirmed too long ago, because that process may have
         // crashed since. Attributing this stop to it would erase the crash and count the stop twice.
@@ -359,7 +365,7 @@ impl Restarts {
         fields.get::<Vec<Name>>("stopped_runs").into_iter().take(KEPT_MAX).collect()
     }
 
-    /// Returns the server IDs of the saved silent runs, without their ages.
+    /// Returns the saved IDs of the server processes that stopped responding without announcing a stop.
     pub(super) fn silent_runs(fields: &TrackerFields) -> Vec<Name> {
         fields
             .get::<Vec<(PeerId, Name, bool, u64)>>("silent_runs")
@@ -375,8 +381,8 @@ impl Restarts {
         let retracted = counted - self.recent.len() as u64;
         match self.last_loop {
             _ if retracted == 0 => {}
-            // The loop has more restarts than `recent` holds, so it cannot be recomputed. Only adjust its
-            // count.
+            // The crash loop has more restarts than `recent` holds, so it cannot be recomputed. Only adjust
+            // its count.
             Some(found) if found.restarts > counted => {
                 self.last_loop = Some(CrashLoop { restarts: found.restarts - retracted, ..found });
             }
@@ -395,7 +401,7 @@ impl Restarts {
         self.retract(&other.stopped);
         other.silent.into_iter().for_each(|(peer, silent)| self.add_silent(peer, silent));
         for crash in other.recent {
-            // If our list is full, older crashes were already counted and evicted.
+            // If `recent` is full, older crashes were already counted and evicted.
             let is_forgotten = self.recent.len() == KEPT_MAX && crash.at <= self.recent[0].at;
             if now.since(crash.at) <= LOOP_WINDOW && !is_forgotten {
                 self.on_crash(crash);

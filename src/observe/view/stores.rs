@@ -47,11 +47,12 @@ impl StoreUsage {
     }
 }
 
-/// The loss of all streams of a group.
+/// Records that a meta group lost all its streams in a restart.
 #[derive(Clone, Debug)]
 pub(crate) struct LostStores {
     pub(crate) since: Stamp,
-    /// The bytes on disk before the loss; `None` if the loss was restored from an older release's alert.
+    /// The bytes on disk before the streams were lost; `None` if the loss was restored from an older
+    /// release's alert.
     pub(crate) bytes: Option<u64>,
     /// The peers that came back empty, and what they stored before; `None` if the loss was restored from an
     /// alert.
@@ -62,7 +63,7 @@ pub(crate) struct LostStores {
 }
 
 impl LostStores {
-    /// Whether at least half of what was lost is back.
+    /// Whether the group again stores at least half as many bytes as before it lost its streams.
     pub(crate) fn is_repaired(&self, stored: StoreUsage) -> bool {
         self.bytes.is_some_and(|bytes| stored.bytes >= bytes / 2)
     }
@@ -78,7 +79,7 @@ pub(super) struct PeerStore {
 }
 
 impl PeerStore {
-    /// Returns the peer's run, whether it had streams, and whether it has lost them.
+    /// Returns the peer's server ID, whether it had streams, and whether it has lost them.
     pub(super) fn facts(&self) -> (&Name, bool, bool) {
         (&self.run, self.stored.streams > 0, self.is_emptied)
     }
@@ -93,12 +94,12 @@ struct GroupStores {
     loss: Option<LostStores>,
 }
 
-/// The stores of all groups, by key.
+/// The store usage of each meta group's peers, and any loss of all its streams, by group key.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Stores(BTreeMap<Name, GroupStores>);
 
 impl Stores {
-    /// Records each peer's store usage and checks for losses.
+    /// Records each peer's store usage and checks whether a group has lost all its streams.
     pub(crate) fn update(&mut self, view: &ClusterView) {
         if self.0.len() > view.groups.len() {
             self.0.retain(|key, _| view.group(key).is_some());
@@ -119,7 +120,8 @@ impl Stores {
         self.0.entry(group.clone()).or_default().members.extend(members);
     }
 
-    /// Restores a loss from its open alert, unless this watcher is already tracking it.
+    /// Restores the loss of a group's streams from its open alert, unless this watcher already tracks that
+    /// loss.
     pub(crate) fn resume_loss(&mut self, group: &Name, since: Stamp, bytes: Option<u64>) {
         let loss = &mut self.0.entry(group.clone()).or_default().loss;
         if loss.as_ref().is_none_or(|loss| loss.is_over) {
@@ -127,7 +129,7 @@ impl Stores {
         }
     }
 
-    /// Returns the last loss of a group.
+    /// Returns the most recent case in which this group lost all its streams.
     pub(crate) fn loss(&self, group: &Name) -> Option<&LostStores> {
         self.0.get(group)?.loss.as_ref()
     }
@@ -149,7 +151,8 @@ impl GroupStores {
     fn follow_loss(&mut self, group: &GroupView, now: Stamp) {
         let stored = StoreUsage::of_group(group);
         if stored.streams > 0 {
-            // Having streams again is not enough, because applications recreate them without the messages.
+            // Having streams again does not resolve the loss, because applications recreate them without the
+            // messages.
             if let Some(loss) = &mut self.loss {
                 loss.is_over |= loss.is_repaired(stored) || now.since(loss.since) >= CHANGE_SHOWN;
             }
@@ -158,7 +161,8 @@ impl GroupStores {
         }
         let emptied = || self.members.iter().filter(|(_, member)| member.is_emptied);
         let before = emptied().map(|(_, member)| member.stored).fold(StoreUsage::default(), StoreUsage::plus);
-        // Without a leader, a peer that is still away may bring the streams back.
+        // Without a leader, require all peers to be empty, because a peer that is still down may have the
+        // streams.
         let needed = if group.led { group.quorum } else { group.size };
         let is_empty = before.streams > 0 && needed.is_some_and(|needed| emptied().count() as u64 >= needed);
         self.empty_since = (is_empty && group.led).then(|| self.empty_since.unwrap_or(now));

@@ -85,13 +85,13 @@ pub(super) struct SavedTotalOutage {
 }
 
 impl SavedTotalOutage {
-    /// Returns the fields that are compared to detect a change, which excludes the times.
+    /// Returns the fields that are compared to decide whether to save again. Times are left out.
     pub(super) fn facts(&self) -> (bool, bool, Option<&TotalOutageFacts>) {
         (self.unheard_ms.is_some(), self.spans_clusters, self.total_outage.as_ref().map(|(.., facts)| facts))
     }
 }
 
-/// What a watcher knew of a group when it saved its runs.
+/// A group's saved server IDs and outage state, from which a total outage can be detected after a restart.
 pub(super) struct SavedGroupState<'a> {
     pub(super) saved: &'a SavedTotalOutage,
     pub(super) runs: BTreeMap<PeerId, Name>,
@@ -101,7 +101,7 @@ pub(super) struct SavedGroupState<'a> {
 
 #[derive(Clone, Debug, Default)]
 struct GroupOutages {
-    /// The last run of each peer.
+    /// The last known server ID of each peer.
     runs: BTreeMap<PeerId, Name>,
     heard: Option<Stamp>,
     silence_reason: SilenceReason,
@@ -159,7 +159,8 @@ impl TotalOutages {
         }
     }
 
-    /// Merges in the state that this watcher saved before a restart, or that the active watcher sent.
+    /// Merges in the server IDs and the outage that this watcher saved before a restart, or that the active
+    /// watcher sent.
     pub(super) fn restore(&mut self, key: &Name, saved_state: SavedGroupState<'_>) {
         let SavedGroupState { saved, runs, times, was_stopped } = saved_state;
         let heard = saved.unheard_ms.map_or(times.confirmed, |age| times.ago(age));
@@ -173,8 +174,8 @@ impl TotalOutages {
         let is_newer = group.heard.is_none_or(|own| heard > own);
         let stays = group.last.as_ref().is_some_and(|own| match own.facts.stage {
             OutageStage::Reported => last.as_ref().is_none_or(|other| other.since < own.until),
-            // If the other watcher has seen the new server IDs, trust its result: we may just have been
-            // disconnected during a rolling restart.
+            // If the other watcher has seen the new server IDs, let it decide whether there was an outage: we
+            // may just have been disconnected during a rolling restart.
             OutageStage::Possible | OutageStage::Confirmed => {
                 !own.facts.restarted.iter().any(|peer| runs.get(peer) == group.runs.get(peer))
             }
@@ -217,8 +218,8 @@ impl GroupOutages {
             self.last = self.possible_total_outage(group, now).or(self.last.take());
         }
         if let Some(last) = self.last.as_mut().filter(|last| last.facts.stage == OutageStage::Possible) {
-            // A missing leader is not conclusive at first, because a single server also knows no leader for a
-            // moment in a rolling restart.
+            // A missing leader does not prove a total outage at first, because a single server also knows no
+            // leader for a moment in a rolling restart.
             let is_conclusive = !group.quorum_gone() || now.since(last.until) >= ROLLING_RESTART_MIN;
             last.facts.is_certain |= is_conclusive && !group.led && !group.followed;
         }
@@ -237,7 +238,8 @@ impl GroupOutages {
     fn possible_total_outage(&self, group: &GroupView, until: Stamp) -> Option<TotalOutage> {
         let since = self.heard?;
         let is_certain = until.since(since) < ROLLING_RESTART_MIN;
-        // New IDs between two epochs don't prove an outage, because on-demand polls can be days apart.
+        // New server IDs between two epochs don't prove an outage, because on-demand polls can be days apart,
+        // which leaves time for a rolling restart.
         if self.silence_reason == SilenceReason::OnlyThisGroup
             || (self.silence_reason == SilenceReason::BetweenEpochs && group.led && !is_certain)
         {

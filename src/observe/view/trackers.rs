@@ -17,7 +17,7 @@ use super::ages::{HistoryTimes, TrackerFields};
 use crate::base::rare::StaticDefault;
 use crate::base::stamp::Stamp;
 
-/// The trackers of one peer. For a healthy peer, all of them have their default value.
+/// The evidence about one peer that is kept between epochs. For a healthy peer, every field has its default.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Trackers {
     pub(super) announcement: announcement::AnnouncementTracker,

@@ -1,4 +1,7 @@
 //! The types of the merged view, which is the input to the checks.
+//!
+//! The *authoritative list* is the peer list of the leader that we trust, and a *row* is one peer's entry in
+//! it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
@@ -21,7 +24,8 @@ pub struct ClusterView {
     pub groups: Vec<GroupView>,
     /// How many of the groups have a peer that responds.
     pub answering_groups: usize,
-    /// The old keys of groups that now have a different key. Any state stored under these keys is obsolete.
+    /// The old keys of groups that now have a different key, for example after a domain change. Any state
+    /// stored under these keys is obsolete.
     pub superseded: BTreeSet<Name>,
     /// Every server that responded, ordered by domain and name.
     pub servers: Vec<ServerView>,
@@ -30,7 +34,8 @@ pub struct ClusterView {
     /// Descriptions of the contradictions between the replies. Nothing is concluded from the contradictory
     /// parts.
     pub inconsistent: Vec<String>,
-    /// The contradictions that a person should look at, although there is no evidence against any peer.
+    /// The contradictions between replies that a person should look at, although there is no evidence against
+    /// any peer.
     pub warnings: Vec<String>,
     /// What is worth knowing but is not a fault yet, such as a peer that stays behind.
     pub notes: Vec<String>,
@@ -50,7 +55,8 @@ impl ClusterView {
         ShortNames::of_groups(self.groups.iter().map(names))
     }
 
-    /// Returns the remarks to display with the verdicts: first the contradictions, then the notes.
+    /// Returns the texts to display with the verdicts: first the contradictions between replies, then the
+    /// notes.
     pub fn remarks(&self) -> impl Iterator<Item = &String> {
         self.inconsistent.iter().chain(&self.notes)
     }
@@ -101,7 +107,7 @@ impl EpochFacts {
 pub struct ServerView {
     /// The server's name.
     pub name: Name,
-    /// The ID of the server's current run.
+    /// The server ID, which changes at every start.
     pub id: Name,
     /// The server's cluster.
     pub cluster: Name,
@@ -144,7 +150,7 @@ pub struct GroupView {
     pub domain: Name,
     /// The clusters from which the group's peers responded.
     pub clusters: BTreeSet<Name>,
-    /// The server whose list is authoritative, if any.
+    /// The leader whose peer list we trust, if any.
     pub authority: Option<Authority>,
     /// The peers that name themselves as leader.
     pub claimants: Vec<Name>,
@@ -152,13 +158,14 @@ pub struct GroupView {
     pub named_leaders: BTreeMap<Name, Option<Name>>,
     /// How many peers the group has, including dead ones. `None` if unknown.
     pub size: Option<u64>,
-    /// How many peers must agree.
+    /// How many peers form a quorum.
     pub quorum: Option<u64>,
     /// Whether an operator lowered the quorum.
     pub rescue: bool,
     /// How many peers responded with JetStream enabled.
     pub answering: u64,
-    /// The servers that respond in this group but are in no list. They are not peers, whatever they report.
+    /// The servers that respond in this group but are in no peer list. They are not peers, whatever they
+    /// report.
     pub outsiders: BTreeSet<Name>,
     /// How many peers are online: the leader, and the peers in its list that are neither offline nor out of
     /// contact. `None` if the list does not account for every peer. Rows that cannot be read count as not
@@ -202,7 +209,7 @@ pub struct GroupView {
     pub unheard: Option<Streak>,
     /// Whether other servers of the group's own cluster respond although no peer does.
     pub neighbours_answer: bool,
-    /// Since when peers have reported different sizes, and the size that each peer reports.
+    /// Since when peers have reported different group sizes, and the size that each peer reports.
     pub sizes: Option<(Streak, BTreeMap<Name, i64>)>,
     /// The leader that the peers report, if that leader's own response is unreadable.
     pub unreadable_leader: Option<Name>,
@@ -242,8 +249,8 @@ impl GroupView {
         self.peer(id).map_or_else(|| label(None, id), PeerView::label)
     }
 
-    /// Returns how many peers the authoritative leader has heard from recently, including itself; 0 without
-    /// one.
+    /// Returns how many peers the authoritative leader has heard from recently, including itself; 0 without a
+    /// leader.
     pub(super) fn count_heard_by_leader(&self) -> u64 {
         let Some(_) = self.authority else { return 0 };
         let lately = |ago: Duration| ago <= HEARD_LATELY;
@@ -287,9 +294,9 @@ impl GroupView {
 /// empty list, while 2.12.8 and 2.15.1 drop one peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnagreedRemoval {
-    /// Since when the list has been smaller.
+    /// Since when the leader's peer list has omitted the peers.
     pub streak: Streak,
-    /// The size that the leader reports.
+    /// The group size that the leader reports.
     pub reported: u64,
     /// The peers that are missing from the leader's list.
     pub lacks: BTreeSet<PeerId>,
@@ -341,7 +348,7 @@ pub struct Authority {
     pub name: Name,
     /// Whether the leader's list names every peer of the group (rows + 1 = `cluster_size`).
     pub complete: bool,
-    /// Whether the list has a row for every peer, including unreadable rows.
+    /// Whether the leader's peer list has a row for every peer, including unreadable rows.
     pub accounts_for_all: bool,
     /// The number of peers whose state is unknown, because their row or its `offline` flag is unreadable.
     pub uncertain: u64,
@@ -356,7 +363,7 @@ pub struct PeerView {
     pub name: Option<Name>,
     /// The cluster from which the peer last responded; empty if unknown.
     pub cluster: Name,
-    /// The ID of the peer's last known run (`N…`); empty if unknown.
+    /// The peer's last known server ID (`N…`); empty if unknown.
     pub server_id: Name,
     /// Whether the peer is the authoritative leader itself.
     pub leader: bool,
@@ -367,7 +374,7 @@ pub struct PeerView {
     pub outsider: bool,
     /// Whether the peer is counted as online.
     pub online: bool,
-    /// The peer's row in the authoritative list.
+    /// The peer's entry in the leader's peer list.
     pub row: Option<Row>,
     /// How the peer responded in this epoch.
     pub answer: Answer,
@@ -408,7 +415,7 @@ pub struct Symptoms {
     /// Whether the leader's list flags the peer as offline. Stays true if the flagged peer then disappears
     /// from the list through an uncommitted removal.
     pub flagged: bool,
-    /// For how many consecutive epochs the authoritative list has flagged the peer offline.
+    /// For how many consecutive epochs the leader's peer list has flagged the peer offline.
     pub flag_epochs: u32,
     /// Whether the `offline` flag appeared so soon after the peer's last activity that the peer must have
     /// announced its stop. Keeps its last value while there is no authoritative list.
@@ -453,7 +460,7 @@ pub struct Symptoms {
     pub out_of_storage: Option<Name>,
     /// Whether the peer reported its own removal from the group and has not been listed since.
     pub said_removed: bool,
-    /// Whether the peer responds with JetStream disabled, and has done so since its current run started.
+    /// Whether the peer responds with JetStream disabled, and has done so since its server last started.
     pub off_since_start: bool,
     /// When and how the peer announced its stop, if it has not come back since. In lame duck mode it may
     /// still respond.
@@ -489,7 +496,7 @@ impl PeerView {
     }
 
     /// Whether the peer announced its stop or lost all its routes. Lost routes don't count if we may have
-    /// been on the minority side of a partition.
+    /// been on the minority side of a partition, because the peer may then be running on the other side.
     pub(crate) fn is_known_to_be_down(&self) -> bool {
         self.symptoms.announced.is_some() || self.symptoms.flag_announced || self.symptoms.routes_closed
     }
@@ -533,9 +540,9 @@ pub enum Answer {
 /// The authoritative leader's contact with a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Contact {
-    /// No authoritative list reports on the peer.
+    /// There is no trusted leader, or its peer list shows nothing about contact with this peer.
     Unknown,
-    /// The peer is current, or the last contact is within the limit.
+    /// The peer is current, or the leader's last contact is within the `lost_contact` threshold.
     Fresh,
     /// The peer is not current. Holds the time since the leader's last contact or, if there was none in this
     /// term, how long we have observed the lack of contact.
@@ -556,7 +563,8 @@ pub enum Route {
 pub enum Opinion {
     /// Flagged as offline.
     Offline,
-    /// Not flagged. `current` means nothing in a follower's list, so nothing more can be read from it.
+    /// Not flagged as offline in a follower's peer list. Nothing more is known, because `current` is
+    /// meaningful only in the leader's list.
     Online,
     /// In the leader's list: current.
     Current,

@@ -1,8 +1,8 @@
 //! Tracks how long no leader has heard from a peer that still responds to us.
 //!
 //! A peer that is partitioned from the leader starts one election after another, and the leader's `active`
-//! time restarts with each term, so it might never reach the threshold. The time is therefore added up here,
-//! across all leaders that have a majority.
+//! time restarts with each term, so it might never reach the threshold for lost contact. The time is
+//! therefore added up here, across all leaders that have a majority.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,7 +18,7 @@ pub(crate) struct UnheardPeers(BTreeMap<PeerId, UnheardSince>);
 
 #[derive(Clone, Debug)]
 struct UnheardSince {
-    /// The server ID. A restart resets the timer.
+    /// The peer's server ID. If it changes, the server has restarted, and `elapsed` starts from zero.
     run: Name,
     elapsed: Duration,
     /// The start of the last epoch if the timer is running; `None` if that epoch did not show a lack of

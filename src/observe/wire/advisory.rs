@@ -18,7 +18,7 @@ pub const SUBJECTS: &str = "$JS.EVENT.ADVISORY.SERVER.*";
 /// The subject on which the leader of a meta group announces its election.
 pub const ELECTIONS: &str = "$JS.EVENT.ADVISORY.DOMAIN.LEADER_ELECTED";
 
-/// An advisory about one server, apparently sent by that server.
+/// An advisory about one server. The sender is unverified, because any system account user can publish one.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Advisory {
     /// The server name; empty if the advisory contains only the peer ID.

@@ -39,7 +39,7 @@ pub(super) const FIELDS: &[Field] = &[
     Field::amount(Section::MetaCluster, "example", |extra| &mut extra.example),
 ];
 
-/// A JSON object in a `JSZ` reply that can contain extra numbers.
+/// A JSON object in a `JSZ` reply that can contain fields of [`ExtraUsage`].
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Section {
     /// `data`
@@ -59,12 +59,13 @@ impl Section {
 
 type Target = fn(&mut ExtraUsage) -> &mut Option<u64>;
 
-/// A row of [`FIELDS`].
+/// Maps one JSON field of a `JSZ` reply to its field in [`ExtraUsage`].
 pub(super) struct Field {
     section: Section,
     name: &'static str,
     target: Target,
-    /// Whether a negative number means that there is no limit. In any other field it is a flaw.
+    /// Whether a negative number means that there is no limit. In any other field a negative number is
+    /// invalid.
     pub(super) is_limit: bool,
 }
 
@@ -87,7 +88,7 @@ const READINGS: usize = 8;
 pub(super) type Slots = [Option<NonZeroU64>; FIELDS.len().div_ceil(READINGS)];
 
 impl Usage {
-    /// Returns the numbers that have no public field.
+    /// Returns the usage figures, such as memory, for which [`Usage`] has no public field.
     pub(crate) fn extra(mut self) -> ExtraUsage {
         let mut extra = ExtraUsage::default();
         for (index, field) in FIELDS.iter().enumerate() {
@@ -112,12 +113,12 @@ impl Usage {
     }
 }
 
-/// The extra numbers of one object as they were sent, in the order of [`FIELDS`].
+/// The unvalidated [`ExtraUsage`] numbers found in one JSON object, in the order of [`FIELDS`].
 #[derive(Clone, Copy, Default)]
 pub(super) struct ExtraAmounts([Option<Amount>; FIELDS.len()]);
 
 impl ExtraAmounts {
-    /// Reads the extra numbers from an object that the strict decoder rejected.
+    /// Reads the [`ExtraUsage`] numbers from a JSON object that the strict decoder rejected.
     pub(super) fn lenient(section: Section, object: &Fields<'_>, flaws: &mut Flaws) -> Self {
         Self(std::array::from_fn(|index| {
             let field = Some(&FIELDS[index]).filter(|field| field.section == section)?;
@@ -125,7 +126,7 @@ impl ExtraAmounts {
         }))
     }
 
-    /// Returns each number with its name.
+    /// Returns the JSON field name, the usage field and the value for each entry of [`FIELDS`].
     pub(super) fn named(self) -> impl Iterator<Item = (&'static str, UsageField, Option<Amount>)> {
         (0..FIELDS.len()).map(move |index| (FIELDS[index].name, UsageField::Extra(index), self.0[index]))
     }
@@ -136,7 +137,7 @@ pub(super) trait InSection {
     const SECTION: Section;
 }
 
-/// An object of a reply: the fields that `T` declares, and the extra numbers.
+/// A JSON object of a `JSZ` reply: the fields that `T` declares, and those that belong to [`ExtraUsage`].
 pub(super) struct WithExtra<T>(pub(super) T, pub(super) ExtraAmounts);
 
 impl<'de, T: Deserialize<'de> + InSection> Deserialize<'de> for WithExtra<T> {
@@ -161,12 +162,12 @@ impl<'de, T: Deserialize<'de> + InSection> Visitor<'de> for WithExtraVisitor<T> 
     }
 }
 
-/// Takes the extra numbers out of an object, and passes its other fields on. `#[serde(flatten)]` would do the
-/// same, but it first copies every unknown field.
+/// Takes the [`ExtraUsage`] numbers out of a JSON object, and passes its other fields on. `#[serde(flatten)]`
+/// would do the same, but it first copies every unknown field.
 struct ExtraFilter<A> {
     map: A,
     section: Section,
-    /// `Some(None)` stands for `null`.
+    /// The value found for each entry of [`FIELDS`]. `Some(None)` stands for a JSON `null`.
     found: [Option<Option<Amount>>; FIELDS.len()],
 }
 

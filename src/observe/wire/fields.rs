@@ -12,7 +12,7 @@ use serde_json::value::RawValue;
 use super::shapes::Bounded;
 use super::{ROWS_MAX, bounded};
 
-/// At most this many flaws of one payload are described.
+/// At most this many problems, such as a field of the wrong type, are described for one payload.
 pub const FLAWS_MAX: usize = 4;
 
 /// Descriptions of what was wrong with parts of a payload, bounded and printable.
@@ -93,7 +93,7 @@ impl<'a> Fields<'a> {
     }
 
     /// Returns a boolean: false if it is absent, `None` if it is present but of another type. If it occurs
-    /// twice with different values, `worse` wins.
+    /// twice with different values, the result is `worse`, the value that indicates a fault.
     pub(super) fn flag(&self, name: &str, worse: bool, flaws: &mut Flaws) -> Option<bool> {
         self.check_agreement(name, flaws);
         let read = |text| match text {

@@ -269,7 +269,7 @@ impl MetaCluster<'_> {
             unreadable_rows: u32::try_from(sent - rows.len()).unwrap_or(u32::MAX),
             rows,
             size: self.cluster_size,
-            // The nats CLI writes 0 for a server that reports none.
+            // Treat a quorum of 0 as absent, because the nats CLI writes 0 if the server reported no quorum.
             quorum_needed: self.quorum_needed.filter(|needed| *needed != 0),
             rescue: self.rescue,
             usage,

@@ -15,7 +15,7 @@ use super::{Reject, Reply, Statsz, malformed};
 /// A payload as text. Bytes that are not valid UTF-8 are replaced, as nats-server does in what it sends.
 pub(super) struct Text<'a>(Cow<'a, str>);
 
-/// A payload that names its server.
+/// A partly decoded reply: its sender, its API error if any, and its still unparsed top-level fields.
 pub(super) struct Envelope<'a> {
     pub(super) server: Server<'static>,
     pub(super) error: Option<Object<ApiError<'static>>>,

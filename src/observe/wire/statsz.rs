@@ -21,12 +21,12 @@ pub struct Statsz {
     pub server: super::Server,
     /// The server's routes within its cluster, ordered by peer ID and without duplicates.
     pub routes: Vec<RouteTo>,
-    /// How many routes could not be read or were over the limit. If there are any, a server that is missing
-    /// from [`Self::routes`] may still have a route.
+    /// How many routes could not be read or were beyond the first [`super::ROWS_MAX`]. If there are any, a
+    /// server that is missing from [`Self::routes`] may still have a route.
     pub unreadable_routes: u32,
     /// The other clusters to which the server has a gateway connection, sorted and without duplicates.
     pub gateways: Vec<Name>,
-    /// How many gateway connections could not be read or were over the limit.
+    /// How many gateway connections could not be read or were beyond the first [`super::ROWS_MAX`].
     pub unreadable_gateways: u32,
     /// How many servers share the system account, including this one. Crashed servers are counted for
     /// minutes.
@@ -87,7 +87,7 @@ struct Traffic {
 }
 
 impl StatszData<'static> {
-    /// Reads the data field by field.
+    /// Reads a malformed `STATSZ` object field by field, so that one bad value doesn't lose the others.
     pub(super) fn lenient(statsz: &Fields<'_>, flaws: &mut Flaws) -> Self {
         let route = |route: &Fields<'_>, flaws: &mut Flaws| {
             let received = route.object("received", flaws);
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn counts_only_system_account_traffic() {
+    fn route_message_count_excludes_pooled_connections() {
         // Each letter is a connection to the server of that name. A server's connections have received 1, 10,
         // 100, … messages, so the sum shows which were counted.
         let received_from_a = |letters: &str| {

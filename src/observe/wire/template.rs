@@ -6,6 +6,8 @@
 //! and counters; then nothing new is built at all ([`Template::repeats`]). **Invariant:** a payload that fits
 //! a template is read to the same value that the decoder would produce. A payload with any other difference,
 //! even of a single byte, does not fit and is left to the decoder.
+//!
+//! *The decoder* is the full JSON parser, [`decode_jsz`]. A *row* is an entry of `meta_cluster.replicas`.
 
 mod scan;
 mod token;
@@ -21,14 +23,14 @@ use token::{after_prefix, ignored_string, integer, natural, number, string};
 /// Larger replies get no template and are always fully decoded. A leader's reply reaches this size at about
 /// 2,000 peers.
 const TEMPLATE_BYTES_MAX: usize = 256 << 10;
-/// At most this many templates are kept: enough for the usual replies of a few versions. An unusual reply is
-/// compared with each of them in vain.
+/// At most this many templates are kept: enough for the usual replies of a few versions. More would slow down
+/// a reply that fits none, because it is compared with each.
 const TEMPLATES_MAX: usize = 8;
 /// After this many failed attempts to build a template, no more are made until [`Templates::forget_unused`]
 /// is called, because an attempt costs more than decoding.
 const FAILURES_MAX: u32 = 64;
 
-/// The text that many replies have in common.
+/// The JSON text that many `JSZ` replies have in common, with placeholders for the values that differ.
 #[derive(Debug)]
 pub struct Template {
     /// The text that stays the same, without the placeholders.
@@ -59,9 +61,9 @@ enum Value {
     Row,
     /// `server.seq`
     Sequence,
-    /// `active` of a row
+    /// `data.meta_cluster.replicas[].active`
     Active,
-    /// `lag` of a row
+    /// `data.meta_cluster.replicas[].lag`
     Lag,
     /// A load figure: either a number, or the timestamp string of the server's last snapshot.
     Usage(UsageField),
@@ -95,16 +97,16 @@ enum Text {
     Leader,
     /// `data.meta_cluster.peer`
     LeaderId,
-    /// `name` of a row
+    /// `data.meta_cluster.replicas[].name`
     RowName,
-    /// `peer` of a row
+    /// `data.meta_cluster.replicas[].peer`
     RowPeer,
 }
 
-/// The new values of a reply that otherwise repeats the last one.
+/// The values that may change in a reply that otherwise repeats the same server's previous reply.
 #[derive(Debug, Default)]
 pub struct Changes {
-    /// The sequence number.
+    /// The server's message sequence number (`server.seq`).
     sequence: u64,
     /// How long ago the leader heard from each peer, in the order of the rows.
     active_ns: Vec<i64>,
@@ -113,7 +115,8 @@ pub struct Changes {
 }
 
 impl Template {
-    /// Returns the template of a payload that was decoded to `reply`; `None` if something in it is unusual.
+    /// Builds a template from a payload that was decoded to `reply`. Returns `None` if the payload is too
+    /// large, has invalid fields, or cannot be read back exactly with a template.
     fn new(payload: &[u8], reply: &Reply) -> Option<Self> {
         if payload.len() > TEMPLATE_BYTES_MAX || !reply.flaws.is_empty() {
             return None;
@@ -151,7 +154,8 @@ impl Template {
         (*rest == self.fixed[from..]).then_some(())
     }
 
-    /// Reads a payload; `None` if it does not fit, or has a value that only the decoder can judge.
+    /// Decodes a payload with this template. Returns `None` if it does not fit, or has a value that needs the
+    /// full decoder, such as an out-of-range number or a leader name without a peer ID.
     fn read(&self, payload: &str) -> Option<Reply> {
         let mut reply = self.blank.clone();
         let (mut rows, mut usage) = (0, Usage::default());
@@ -213,7 +217,8 @@ impl Template {
     }
 }
 
-/// Removes the strings that the decoder may have derived from others, and those that are costly to copy.
+/// Clears the names and IDs of a reply that becomes a template's base. The decoder may have derived some from
+/// other fields, so they must not leak into later replies, and others are costly to copy.
 fn blank(mut reply: Reply) -> Reply {
     (reply.server.id, reply.server.domain) = Default::default();
     if let Some(meta) = reply.jetstream.meta_mut() {
@@ -247,8 +252,8 @@ fn set_text(reply: &mut Reply, field: Text, rows: usize, text: &str) -> Option<(
     Some(())
 }
 
-/// Stores a number of the server's load and returns its length. An invalid number is a flaw, which only the
-/// decoder reports.
+/// Parses the usage figure at the start of `rest`, stores it and returns its length in bytes. Returns `None`
+/// for an invalid number, so that the full decoder runs and reports it.
 #[inline(always)]
 fn set_usage(usage: &mut Usage, field: UsageField, rest: &[u8]) -> Option<usize> {
     let mut amount = 0;
@@ -288,7 +293,7 @@ fn reported<'a>(text: Text, last: &'a Reply, row: Option<&'a Row>) -> Option<&'a
 }
 
 impl Changes {
-    /// Updates a reply that was repeated. Returns whether its load has changed.
+    /// Writes these new values into the server's cached previous reply. Returns whether its load has changed.
     pub fn apply(&self, reply: &mut Reply) -> bool {
         reply.server.sequence = self.sequence;
         let JetStream::Member(meta) = &mut reply.jetstream else { return false };
@@ -374,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn last_reply_is_reused_if_only_counters_change() {
+    fn cached_reply_is_reused_if_only_counters_change() {
         assert!(repeats(REPLY));
         for (from, to) in [
             ("\"seq\":41", "\"seq\":4294967296"),
@@ -429,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn last_reply_is_not_reused_if_more_than_counters_change() {
+    fn reply_is_reparsed_if_more_than_counters_change() {
         for (from, to) in [
             ("\"s2\"", "\"s4\""),
             ("\"lag\":3", "\"lag\":4"),
@@ -448,7 +453,7 @@ mod tests {
             ("\"rate\":1.5", "\"rate\":1.6"),
             ("2}}", "2}} "),
             ("2}}", "2}"),
-            // An invalid number is reported as a flaw.
+            // An invalid number must reach the full decoder, which reports it.
             ("\"storage\":8", "\"storage\":-8"),
             ("\"storage\":8", "\"storage\":18446744073709551615"),
             ("\"storage\":8", "\"storage\":8e1"),
@@ -460,7 +465,8 @@ mod tests {
         }
     }
 
-    /// An escaped path still fits the template. After too many failures, no new templates are built.
+    /// A `store_dir` with JSON escapes still fits a template. After too many failed attempts to build a
+    /// template, no more are built until `forget_unused` is called.
     #[test]
     fn escaped_paths_get_templates_but_repeated_failures_pause_building() {
         for path in [r"C:\\nats\\data", r"D:\\", r"/a\u0026b"] {
@@ -514,7 +520,7 @@ mod tests {
     }
 
     #[test]
-    fn unusual_json_gets_no_template() {
+    fn json_unlike_server_output_gets_no_template() {
         assert!(template(REPLY).is_some());
         for (from, to) in [
             ("\"seq\"", "\"s\\u0065q\""),
@@ -530,7 +536,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_do_not_leak_between_replies() {
+    fn sequence_number_does_not_leak_into_next_reply() {
         let mut changes = Changes::default();
         let other = decode_jsz(REPLY.as_bytes()).unwrap();
         assert!(template(REPLY).unwrap().repeats(REPLY.as_bytes(), &other, &mut changes));

@@ -32,7 +32,7 @@ fn decodes_leader_reply() {
 }
 
 #[test]
-fn empty_name_hash_means_no_leader() {
+fn leader_id_hashed_from_empty_name_means_no_leader() {
     let text = reply(r#"{"name":"c1","peer":"fqA4S4SK","cluster_size":3,"snapshot":null}"#);
     let decoded = decode_jsz(text.as_bytes()).unwrap();
     let JetStream::Member(meta) = decoded.jetstream else { panic!("{decoded:?}") };
@@ -88,7 +88,7 @@ fn decodes_usage_and_drops_invalid_values() {
 }
 
 #[test]
-fn decodes_disabled_and_standalone() {
+fn decodes_disabled_and_standalone_jetstream() {
     let disabled = r#"{"server":{"name":"s1","jetstream":true},"data":{"disabled":true}}"#;
     let standalone = r#"{"server":{"name":"s1"},"data":{"config":{"domain":"leaf"}}}"#;
     assert_eq!(decode_jsz(disabled.as_bytes()).unwrap().jetstream, JetStream::Disabled);
@@ -168,7 +168,7 @@ fn read(meta: &str) -> (String, Vec<String>) {
 }
 
 const S2: &str = r#"{"name":"s2","peer":"noC8kOtg","current":true,"active":5,"lag":2}"#;
-/// A row that results from a damaged peer file (measured on 2.10.25).
+/// A peer list entry that a server sends if its Raft peer file is damaged (measured on 2.10.25).
 const DAMAGED: &str =
     r#"{"name":"Server name unknown at this time (peerID: \"kCGheKT)","offline":true,"peer":"\"kCGheKT"}"#;
 
@@ -269,9 +269,10 @@ fn out_of_range_numbers_are_clamped() {
 }
 
 #[test]
-fn duplicate_json_field_uses_worse_flag_or_last_value() {
+fn duplicate_json_field_uses_unhealthy_or_last_value() {
     check_read(&[
-        // For flags the worse value wins, for other fields the last readable one.
+        // If a field occurs twice, a boolean takes the value that indicates a fault. Other fields take the
+        // last readable value.
         (
             rows(r#"{"name":"s3","offline":true,"offline":false,"current":false,"current":true}"#),
             after_s2(" · s3/3ahZoO2Q 0 0 offline"),
@@ -339,7 +340,7 @@ fn invalid_field_keeps_other_fields() {
 }
 
 #[test]
-fn rows_over_limit_count_as_unreadable() {
+fn peers_beyond_list_size_limit_count_as_unreadable() {
     let row = r#"{"name":"s2","peer":"noC8kOtg"}"#;
     for (odd, flaws) in [("{}", 0), (r#"{"peer":1}"#, FLAWS_MAX)] {
         let rows = [vec![row; ROWS_MAX - 1], vec![odd; 6]].concat().join(",");
@@ -403,7 +404,7 @@ fn decodes_shutdown_and_lameduck_events() {
     assert_eq!(reject.server.unwrap().name, Name::new("s3"));
 }
 
-/// Returns some replies of every version.
+/// Returns a few recorded `JSZ` replies from each nats-server version in `tests/data/wire`.
 fn real_replies() -> Vec<Value> {
     let mut replies = Vec::new();
     for version in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/wire")).unwrap() {
@@ -466,7 +467,7 @@ fn corrupted_real_replies_still_identify_sender() {
                 tried += 1;
             }
         }
-        // In the replies of a real server the sender comes first.
+        // Put the `server` object first, as real servers do, so that it survives truncation.
         let text = format!(r#"{{"server":{},"data":{}}}"#, real["server"], real["data"]);
         let known = text.find(r#","data""#).unwrap();
         for end in (known..text.len()).step_by(17) {

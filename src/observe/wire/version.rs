@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-/// The releases that metawatch is tested with.
+/// The nats-server releases that metawatch is tested with.
 pub(crate) const TESTED: RangeInclusive<(u32, u32)> = (2, 10)..=(2, 15);
 
 /// The major, minor and patch numbers, and a flag that is false for a pre-release.

@@ -21,8 +21,8 @@ pub(crate) struct StreamBehindConsumer {
     pub(crate) last_sequence: u64,
     /// The last delivered stream sequence of each consumer that is ahead.
     pub(crate) consumers: BTreeMap<Arc<str>, u64>,
-    /// Whether the loss is confirmed. That takes two refreshes for a replicated stream, because replaying the
-    /// Raft log can restore the messages.
+    /// Whether the stream's message loss is confirmed. That takes two inventory refreshes for a replicated
+    /// stream, because replaying the Raft log can restore the messages.
     pub(crate) is_confirmed: bool,
 }
 
@@ -54,15 +54,16 @@ impl ConsumersAhead {
         self.0.entry(key.account.clone()).or_default().insert(key.stream.clone(), behind);
     }
 
-    /// Carries over the confirmed entry of a stream that this refresh cannot evaluate.
+    /// Keeps the previous inventory's confirmed record of the consumers that are ahead of a stream. Used when
+    /// the stream cannot be evaluated now.
     pub(crate) fn keep(&mut self, key: &AssetKey, before: &Self) {
         if let Some(behind) = before.get(key).filter(|it| it.is_confirmed) {
             self.set(key, behind.clone());
         }
     }
 
-    /// Compares the consumers in the first snapshot with their stream in both snapshots. Returns the highest
-    /// delivered sequence if this newly confirms a loss.
+    /// Records the consumers that, in the first snapshot, had delivered more than the stream's last sequence
+    /// in either snapshot. Returns the highest delivered sequence if this newly confirms a message loss.
     pub(crate) fn follow(
         &mut self,
         stream: &JudgedAsset<'_>,
@@ -89,7 +90,7 @@ impl ConsumersAhead {
         (is_confirmed && !earlier.is_some_and(|it| it.is_confirmed)).then_some(highest)
     }
 
-    /// Whether this stream has a suspected loss that the next refresh must confirm.
+    /// Whether this stream has a suspected message loss that the next inventory refresh must confirm.
     pub(crate) fn is_unconfirmed(&self, key: &AssetKey) -> bool {
         self.get(key).is_some_and(|it| !it.is_confirmed)
     }
@@ -99,8 +100,8 @@ impl ConsumersAhead {
     }
 }
 
-/// Returns the highest sequence that a replica has; `None` for a mirror, which fetches the same messages
-/// again.
+/// Returns the highest last sequence among a stream's replicas. Returns `None` for a mirror, because it
+/// fetches lost messages from its origin again, so its consumers skip nothing.
 fn last_sequence(snapshot: &AssetSnapshot, stream: &AssetKey) -> Option<u64> {
     let stream = snapshot.assets.get(stream).filter(|stream| !stream.settings.is_mirror)?;
     stream.replicas.iter().map(|replica| replica.sequence).max()

@@ -54,8 +54,8 @@ impl ProcessContinuity {
         Self { processes: processes.collect(), seen_ns: snapshot.began.wall_ns(), has_ended: false }
     }
 
-    /// Records an epoch. Returns whether a server's stream count has dropped, in which case the state should
-    /// be saved.
+    /// Records which tracked processes responded in this epoch. Returns whether a server's stream count has
+    /// dropped, in which case the inventory should be saved.
     pub(crate) fn follow(&mut self, group: &GroupView, now_ns: i64) -> bool {
         let answering = |peer: PeerId, run: &ServerProcess| {
             group.peer(peer).filter(|it| it.answer == Answer::Member && it.server_id == run.id)
@@ -99,7 +99,8 @@ impl ProcessContinuity {
     }
 
     /// Whether deletions can explain `gone` missing streams, because a server's stream count dropped by that
-    /// many before it exited. An epoch doesn't show which streams were deleted.
+    /// many before it exited. Only numbers are compared, because a poll doesn't show which streams were
+    /// deleted.
     pub(crate) fn explains(&self, gone: usize) -> bool {
         self.processes.values().map(|run| run.given_up).max() >= Some(gone as u64)
     }

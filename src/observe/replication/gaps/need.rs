@@ -8,7 +8,7 @@ use super::expected_count;
 use crate::base::name::PeerId;
 use crate::observe::asset_snapshot::{Asset, ReplicaCounts, Retention, StreamSample};
 
-/// How many tokens of a filter are compared.
+/// How many tokens of a consumer's filter subject are compared.
 const TOKENS_MAX: usize = 32;
 
 /// Whether the replica on `peer` has fewer messages than a complete replica must have, in the first of two
@@ -69,7 +69,8 @@ fn awaited(stream: &Asset, sample: &StreamSample) -> Option<(u64, u64)> {
     Some((total, sample.replicas.values().map(|it| it.last).max()?))
 }
 
-/// Filters as a tree of their tokens, because a queue can have thousands of consumers.
+/// The consumers' filter subjects as a tree of tokens. Comparing them pairwise would be too slow, because a
+/// stream can have thousands of consumers.
 #[derive(Default)]
 struct Filters<'a> {
     ends_here: bool,
@@ -79,7 +80,7 @@ struct Filters<'a> {
 impl<'a> Filters<'a> {
     fn insert(&mut self, filter: &'a str) {
         // Limit the depth to protect the stack. A truncated filter overlaps more, which only lowers the
-        // estimate.
+        // estimated number of messages that consumers are waiting for.
         let tokens =
             filter.splitn(TOKENS_MAX, '.').map(|token| if token.contains('.') { ">" } else { token });
         tokens.fold(self, |node, token| node.next.entry(token).or_default()).ends_here = true;

@@ -114,7 +114,7 @@ fn expect(what: &str, edits: &[Edit], messages: [u64; 3], with_gaps: &[u8]) {
 }
 
 #[test]
-fn queue_gap_depends_on_consumer_backlog() {
+fn fewer_messages_than_consumers_await_is_a_gap() {
     for queue in [interest, work_queue] {
         expect("two new replicas skip the same messages", &[queue], [700, 595, 595], &[2, 3]);
         expect("a restart has emptied a replica", &[queue], [700, 700, 0], &[3]);
@@ -132,7 +132,7 @@ fn queue_gap_depends_on_consumer_backlog() {
 }
 
 #[test]
-fn backlogs_add_up_for_disjoint_filters() {
+fn consumer_backlogs_add_up_if_filters_are_disjoint() {
     let ephemeral: Edit = |cluster| {
         cluster.assets.insert("S/watch".to_owned(), vec![1, 2, 3]);
         cluster.change_all("S", "/consumer_detail/0/config/filter_subject", "order.*");
@@ -147,7 +147,7 @@ fn backlogs_add_up_for_disjoint_filters() {
 }
 
 #[test]
-fn kv_gap_requires_missing_keys() {
+fn kv_replica_has_gap_only_if_keys_are_missing() {
     expect("one crash", &[bucket], [1014, 1014, 1018], &[]);
     expect("two crashes", &[bucket], [1014, 1162, 1162], &[]);
     let lost_key: Edit = |cluster| cluster.change(1, "S", "/state/num_subjects", 299);
@@ -211,7 +211,7 @@ fn traffic_neither_hides_nor_fakes_a_gap() {
 }
 
 #[test]
-fn clearly_complete_streams_skip_sampling() {
+fn clearly_complete_replicas_need_no_extra_requests() {
     type ReplicaCounts = fn(u64) -> [u64; 3];
     let kinds: [(&str, Edit, ReplicaCounts); 5] = [
         ("growing", |_| {}, |last| [1, last, last]),
@@ -235,7 +235,8 @@ fn swinging(list: usize) -> Stores {
     [swing, 2 * swing, 0].map(|more| [1, last, if list.is_multiple_of(2) { 700 + more } else { 700 - more }])
 }
 
-/// Samples that never agree are reported as unclear. They neither prove a gap nor clear a persistent one.
+/// Samples that never agree are reported as unclear. They neither prove a gap nor clear a gap that was
+/// already confirmed.
 #[test]
 fn fluctuating_counts_do_not_clear_confirmed_gap() {
     let found = compare(interest, |cluster, list| store(cluster, swinging(list)));
@@ -325,7 +326,7 @@ fn detects_gap_in_growing_stream() {
 }
 
 #[test]
-fn unproven_gap_blocks_stop_only_in_strict_mode() {
+fn possible_gap_fails_ok_to_stop_only_if_strict() {
     type Counts = fn(usize) -> Stores;
     let cases: [(&str, Edit, Counts, Safety); 5] = [
         (
@@ -433,7 +434,8 @@ fn gap_persists_until_repair_or_restart() {
             let placements = &inventory.insert(refresh.finish(&earlier, &later).inventory).placements;
             placements.iter().any(|placement| placement.condition.has_gap())
         };
-        // The consumer's backlog shrinks when its leader moves to the incomplete replica.
+        // The consumer's backlog shrinks when its leader moves to the incomplete replica, after which the
+        // counts no longer prove the gap.
         let steps: [Edit; 7] = [
             |_| {},
             |_| {},
@@ -448,7 +450,7 @@ fn gap_persists_until_repair_or_restart() {
 }
 
 #[test]
-fn missing_sample_counts_as_failure_to_list_streams() {
+fn unanswered_message_count_request_is_a_failure() {
     let found = compare(interest, |cluster, list| {
         store(cluster, busy(&mut Random::new(1), list, 200, true, 8));
         cluster.mute.extend((list == 3).then_some(2));
@@ -457,7 +459,7 @@ fn missing_sample_counts_as_failure_to_list_streams() {
 }
 
 #[test]
-fn detects_mirror_and_source_origins() {
+fn detects_streams_that_are_mirrored_or_sourced() {
     let cases = [
         ("/config/mirror", json!({"name": "S"}), true),
         ("/config/sources", json!([{"name": "X"}, {"name": "S", "external": {"api": "hub"}}]), true),

@@ -69,7 +69,7 @@ impl DomainMove {
 }
 
 impl DomainMoves {
-    /// Makes a plan wait for the peers under the domain that they have now.
+    /// Updates an epoch's plan, so that peers which have changed their domain are expected under the new one.
     pub(super) fn redirect(&self, mut plan: Plan) -> Plan {
         for DomainMove { old, new, moved, .. } in self.0.values() {
             let keys = plan.expected.iter_mut().map(|(key, _)| key);
@@ -82,8 +82,8 @@ impl DomainMoves {
         plan
     }
 
-    /// Returns the epoch with the peers that have moved rewritten to their old domain. The epoch is not
-    /// copied unless a domain change is involved.
+    /// Returns the epoch with the peers that have changed their domain rewritten to their old domain. The
+    /// epoch is not copied unless a domain change is involved.
     fn apply<'a>(&mut self, epoch: &'a EpochData, history: &mut History) -> Cow<'a, EpochData> {
         let phantoms = self.detect(epoch, history);
         if self.0.is_empty() && phantoms.is_empty() {
@@ -160,7 +160,7 @@ impl DomainMoves {
 }
 
 impl History {
-    /// See [`DomainMoves::apply`].
+    /// Returns the epoch with the peers of an ongoing domain change rewritten to their old domain.
     pub(crate) fn follow_domains<'a>(&mut self, epoch: &'a EpochData) -> Cow<'a, EpochData> {
         let mut moves = std::mem::take(&mut self.moves);
         let epoch = moves.apply(epoch, self);

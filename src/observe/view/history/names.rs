@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::base::name::{Name, PeerId};
 use crate::observe::view::mesh::MESH_MAX;
 
-/// At most this many names are kept. Those of servers that no longer exist give way to newer ones.
+/// At most this many peer names are kept. The names of servers that no longer exist give way to newer ones.
 const NAMES_MAX: usize = 2 * MESH_MAX;
 
 #[derive(Clone, Debug, Default)]
@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn saved_names_persist_until_evicted() {
+    fn saved_peer_names_are_kept_until_limit_is_reached() {
         let mut history = History::default();
         for copy in [json!({"names": ["old"]}), json!({}), json!({"names": ["other"]})] {
             restore(&mut history, copy);

@@ -1,4 +1,6 @@
 //! Plans the next epoch: which servers are expected, which ones it waits for, and for how long.
+//!
+//! A *route check* is a `STATSZ` request to all servers, which reveals missing routes between them.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -17,8 +19,9 @@ const REPLY_TIMEOUT_FACTOR: u32 = 5;
 /// An epoch waits for at most this many servers that no leader lists, preferring those with the most
 /// consecutive responses.
 const OUTSIDERS_AWAITED_MAX: usize = 64;
-/// At most this many domains are asked for their routes one by one. Every server receives every request, and
-/// then applies its filter (nats-server `server/events.go`, `filterRequest`).
+/// Above this many domains, one unfiltered `STATSZ` request replaces the per-domain requests, because every
+/// server receives every request before it applies the filter (nats-server `server/events.go`,
+/// `filterRequest`).
 const STATSZ_DOMAINS_MAX: usize = 8;
 /// How often the servers of a healthy system are asked for their routes.
 const ROUTE_CHECK_EVERY: Duration = Duration::from_secs(10);
@@ -45,7 +48,8 @@ impl History {
             let meant = delays.iter().filter(|(place, _)| expected[*place].1.awaited == is_awaited);
             meant.map(|(_, delay)| *delay).max().unwrap_or_default()
         };
-        // Servers that are not awaited must not make the epoch longer.
+        // Base the timeout only on the servers that the epoch waits for, so that a dead server cannot
+        // lengthen it.
         let patience = if learning {
             timeout
         } else {
@@ -72,8 +76,8 @@ impl History {
                 || self.routes_checked.is_some_and(|last| now.since(last) >= ROUTE_CHECK_EVERY))
     }
 
-    /// Requests a route check in the next epoch. Returns false if the system is too small or too large for
-    /// one, or has no meta group.
+    /// Makes the next epoch ask all servers for their routes. Returns false instead if the system has fewer
+    /// than 3 or more than [`MESH_MAX`] servers, or no meta group.
     #[cfg(feature = "shell")]
     pub(crate) fn check_routes_next(&mut self) -> bool {
         self.route_check_wanted = (3..=MESH_MAX).contains(&self.servers.len()) && !self.groups.is_empty();
@@ -162,7 +166,7 @@ impl History {
 /// The index of each known server in the list of expected servers, and its response time.
 type ReplyDelays = Vec<(usize, Duration)>;
 
-/// Whether a server is expected even if it belongs to no group.
+/// Whether a server should respond even if it is in no meta group: it responded recently and has not stopped.
 fn is_expected(server: &ServerHistory, now: Stamp) -> bool {
     now.since(server.last_heard) <= OUTSIDER_EXPECTED && !server.stopped
 }
@@ -171,7 +175,7 @@ struct Member<'a> {
     peer: PeerId,
     domain: &'a Name,
     group: &'a GroupHistory,
-    /// Whether a leader lists the peer.
+    /// Whether the peer is known from a meta leader's peer list.
     listed: bool,
 }
 

@@ -46,7 +46,7 @@ impl History {
     }
 
     /// Whether conflicting replies recently arrived under the leader's name. This is remembered because an
-    /// epoch can close before the second reply arrives.
+    /// epoch can close before the second reply arrives, and would then show no conflict.
     pub(crate) fn has_conflicting_leader_replies(&self, group: &GroupView) -> bool {
         let last = self.group(&group.key).and_then(|group| group.conflicting_leader_replies);
         last.zip(group.authority.as_ref()).is_some_and(|((id, _), leader)| id == leader.peer)

@@ -33,7 +33,8 @@ impl ServerHistory {
     fn receive(&mut self, server: &Server, closed: Stamp, delay: Duration, member: bool) {
         let same_cluster = self.cluster == server.cluster;
         if self.member && !member && !same_cluster {
-            // This is another server with the same name.
+            // A server from another cluster and outside any meta group only shares this peer's name, so
+            // ignore it.
             return;
         }
         if same_cluster {

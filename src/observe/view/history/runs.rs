@@ -3,6 +3,8 @@
 //!
 //! Every watcher saves its own copy and merges in the other watchers' copies. A restart is identified by the
 //! server ID that it ended, so it is counted only once.
+//!
+//! A *run* is one lifetime of a server process, identified by its server ID.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,20 +23,20 @@ use crate::observe::view::stores::PeerStore;
 use crate::observe::view::total_outages::{SavedGroupState, SavedTotalOutage};
 use crate::observe::wire::{JetStream, Reply};
 
-/// The state is saved again after this long, even if only the store usage has changed.
+/// [`SavedRuns`] is saved again after this long, even if only the peers' store usage has changed.
 const RENEWED_AFTER: Duration = Duration::from_secs(600);
 /// Saved store usage is ignored after this long, because the streams may have been deleted on purpose since.
 const STORES_VALID_FOR: Duration = Duration::from_secs(24 * 60 * 60);
-/// Saved runs are adopted only within this long after a group's first response. After that, the watcher
-/// relies on its own observations.
+/// Saved server IDs and store usage are adopted only within this long after a group's first response. After
+/// that, the watcher relies on its own observations.
 const NEW_FOR: Duration = Duration::from_secs(15);
 
 /// The saved server IDs, store usage and restarts of all groups.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct SavedRuns {
-    /// When the state was saved, in nanoseconds since 1970. All ages in it are relative to this time.
+    /// When this record was saved, in nanoseconds since 1970. All ages in it are relative to this time.
     at_ns: i64,
-    /// When the state was last confirmed to be current, if that was after `at_ns`.
+    /// When the watcher last confirmed that this record is current, if that was after `at_ns`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     confirmed_ns: Option<i64>,
     /// Whether the watcher was shut down, in which case it may have missed its own server's stop
@@ -59,7 +61,7 @@ pub(super) struct GroupRuns {
     total_outage: SavedTotalOutage,
 }
 
-/// A group's restored state, which is held until an epoch merges that group.
+/// A group's restored server IDs, store usage and restarts, held until an epoch builds that group's view.
 #[derive(Clone, Debug)]
 pub(super) struct RestoredRuns {
     runs: GroupRuns,
@@ -77,7 +79,8 @@ impl SavedRuns {
         Self { confirmed_ns: Some(now.wall_ns()), ..self }
     }
 
-    /// Whether this copy is worth saving after the `last` one.
+    /// Whether to save again: more than ages and usage figures has changed since the `last` saved copy, or
+    /// that copy is older than [`RENEWED_AFTER`].
     pub(crate) fn should_save_after(&self, last: &Self) -> bool {
         let same = |(one, other): (&GroupRuns, &GroupRuns)| {
             one.leader == other.leader
@@ -96,8 +99,8 @@ impl SavedRuns {
 }
 
 impl History {
-    /// Returns the state to save; `None` if the system is too large, or if a group's restored state has not
-    /// been merged yet and would be lost.
+    /// Returns the server IDs, store usage and restarts to save; `None` if the system is too large, or if a
+    /// group's restored state has not been merged yet and would be lost.
     pub(crate) fn save_runs(&self, stopped: bool, now: Stamp) -> Option<SavedRuns> {
         if self.servers.len() > MESH_MAX {
             return None;
@@ -129,7 +132,8 @@ impl History {
         })
     }
 
-    /// Merges in the state that this watcher saved before a restart, or that another watcher sent.
+    /// Merges in the server IDs, store usage and restarts that this watcher saved before a restart, or that
+    /// another watcher sent.
     pub(crate) fn restore_runs(&mut self, saved: SavedRuns, now: Stamp) {
         let at = |wall_ns: i64| Stamp::at_wall(wall_ns.min(now.wall_ns()), now);
         let (made, confirmed) = (at(saved.at_ns), at(saved.confirmed_ns.unwrap_or(saved.at_ns)));
@@ -174,12 +178,12 @@ impl History {
             })
             .collect();
         for (key, group, times, is_missing) in &saved {
-            // A group that has moved to a new domain must not be restored under its old one in a later
-            // outage.
+            // Use the saved peer list only once. Otherwise a group that has moved to a new domain would be
+            // restored under its old one in a later outage.
             self.restored_runs.entry(key.clone()).and_modify(|restored| restored.runs.membership = None);
             let others = || saved.iter().filter(|(other, ..)| other != key);
-            // Also restore a site with the same domain or cluster name, or it would be mistaken for the
-            // missing site.
+            // Also restore a group that shares its domain or a cluster name with a missing group. Otherwise
+            // its replies would be attributed to the missing group.
             let resembles_missing = others().any(|(_, other, _, is_missing)| {
                 *is_missing && (other.domain == group.domain || other.shares_cluster_with(group))
             });
@@ -207,8 +211,8 @@ impl History {
             return Some(self.group(key).is_some() && peers().all(|it| it.server.domain != saved.domain));
         }
         let is_down = !epoch.replies.is_empty() && peers().next().is_none();
-        // Require JetStream on some other server. If it is disabled everywhere, the watcher reports itself as
-        // blind, which already pages.
+        // Peers with JetStream disabled make their group count as missing only if another meta group
+        // responds. If none does, the watcher reports that it cannot monitor anything, which already pages.
         let is_disabled = peers().all(|reply| reply.jetstream == JetStream::Disabled)
             && epoch.replies.iter().any(|reply| has_meta(reply));
         (is_down || is_disabled).then_some(true)
@@ -227,7 +231,7 @@ impl History {
         }
     }
 
-    /// Applies the restored state to a group that is about to be merged.
+    /// Applies the restored server IDs, store usage and restarts to a group whose view is about to be built.
     pub(super) fn apply_restored_runs(&mut self, key: &Name, group: &mut GroupHistory) {
         // Keep the saved state for later if the group has not responded yet. A group with a saved alert gets
         // here before any reply, and its peers may still have to be restored.

@@ -1,9 +1,9 @@
 //! The history that lets another watcher take over without relearning the system: which servers exist, when
 //! each last responded, and how long any has been silent.
 //!
-//! Clocks differ between watchers, so the document holds ages instead of times. A server that responded in
-//! the last epoch has no age, and counts as seen when the document was last confirmed. The unobserved time
-//! until the next epoch does not count against any server, and the timer for a missing leader restarts.
+//! Clocks differ between watchers, so the saved history holds ages instead of times. A server that responded
+//! in the last epoch has no age, and counts as seen when the saved history was last confirmed. The unobserved
+//! time until the next epoch does not count against any server, and the timer for a missing leader restarts.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,15 +24,15 @@ use crate::observe::view::restarts::Restarts;
 use crate::observe::view::{Streak, UnagreedRemoval};
 use crate::observe::wire::Server;
 
-/// The version of the document. A document of another version is ignored, and its contents are learned again.
+/// The format version of [`SavedHistory`]. Other versions are ignored, and the history is learned again.
 const SAVED_VERSION: u32 = 1;
 /// The approximate maximum size of the saved history in bytes. Groups that don't fit are left out.
 const BYTES_MAX: usize = 4 << 20;
 /// The approximate size of a peer in bytes, without its names.
 const PEER_BYTES: usize = 64;
-/// A document in which a group is larger than this is rejected.
+/// A saved history is rejected if it gives a group more peers than this.
 const SIZE_MAX: u64 = 100_000;
-/// Shorter delays are not saved, because they do not change the reply timeout.
+/// Shorter server response times are not saved, because they do not change the reply timeout.
 const DELAY_MIN: Duration = Duration::from_millis(100);
 
 /// One watcher's history of the servers, saved so that another watcher can take over.
@@ -54,7 +54,7 @@ pub struct AlertedGroup {
     pub domain: Name,
     /// The peer that the alert is about, with its name; `None` if the alert is about the whole group.
     pub peer: Option<(PeerId, Name)>,
-    /// The last agreed size, and the quorum.
+    /// The meta group's last committed size, and its quorum.
     pub size: Option<(u64, u64)>,
 }
 
@@ -135,7 +135,7 @@ pub(crate) fn is_possible_size((size, quorum): &(u64, u64)) -> bool {
     (1..=SIZE_MAX).contains(size) && (1..=(*size).max(2)).contains(quorum)
 }
 
-/// Reads a document. Returns `None` if it has another version or cannot be read.
+/// Deserializes a saved history. Returns `None` if it has another format version or is invalid.
 pub fn read_leniently<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<SavedHistory>, D::Error> {
     let document = Option::<serde_json::Value>::deserialize(deserializer)?;
     let read = document.and_then(|document| serde_json::from_value::<SavedHistory>(document).ok());
@@ -200,7 +200,8 @@ impl SavedGroup {
             domain: group.domain.clone(),
             clusters: group.clusters.iter().cloned().collect(),
             listed: group.has_list,
-            // One server that sends an impossible size must not spoil the whole document.
+            // Leave out an impossible group size, because it would make readers reject the whole saved
+            // history.
             size: group.size.zip(group.quorum).filter(is_possible_size),
             rescue: group.rescue,
             leader: group.leader_term.and_then(|term| term.leader),
@@ -232,7 +233,8 @@ impl SavedGroup {
         if !known.is_none_or(is_newer) {
             return;
         }
-        // The other watcher may have missed a crash that this one has counted.
+        // Merge both watchers' restarts, because the other watcher may have missed a crash that this one
+        // counted.
         let mut restarts = Restarts::restore(&self.restarts, at);
         if let Some(known) = known {
             restarts.add(known.restarts.clone(), at.now);
@@ -312,7 +314,8 @@ impl SavedPeer {
 }
 
 impl SavedServer {
-    /// Returns the fields that are compared to detect a change, which excludes the times.
+    /// Returns the fields that are compared to decide whether the saved history has changed. Times are left
+    /// out.
     fn facts(&self) -> (&Name, &Name, &Option<Name>, bool) {
         (&self.run, &self.cluster, &self.member_run, self.no_member)
     }
@@ -360,7 +363,8 @@ impl History {
                 group.last_heard = group.last_heard.or(Some(now));
                 group.size = group.size.max(reported.size.map(|(size, _)| size));
                 group.quorum = group.quorum.max(reported.size.map(|(_, quorum)| quorum));
-                // Treat a known size like a known peer list, so that only a quorum can remove the peer.
+                // Treat an alert that gives the group's size like a leader's peer list, so that the alert's
+                // peer stays in the group until a quorum removes it.
                 group.has_list |= reported.size.is_some();
                 group.members.extend(reported.peer.iter().map(|(id, _)| *id));
             }
@@ -377,7 +381,8 @@ impl History {
     /// Returns what another watcher needs to continue in place of this one.
     pub fn save(&self, now: Stamp) -> SavedHistory {
         let (mut bytes, mut peers) = (0, 0);
-        // Groups that are known only from saved alerts are left out: the alerts are passed on as well.
+        // Groups that are known only from saved alerts are left out: the next watcher receives those alerts
+        // too, and restores the groups from them.
         let heard = self.groups.iter().filter(|(_, group)| group.first_heard.is_some());
         let groups = heard.map(|(key, group)| SavedGroup::of(key, group, self, now)).take_while(|group| {
             bytes += group.bytes();

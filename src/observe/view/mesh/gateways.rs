@@ -22,7 +22,7 @@ const MISSING_MIN: Duration = Duration::from_secs(5);
 /// up to 30 s between attempts.
 const RECONNECT_MAX: Duration = Duration::from_secs(35);
 
-/// The pairs of clusters that lack a gateway, with their names in order.
+/// Tracks the pairs of clusters that have no gateway connection. The two names of each pair are sorted.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Gateways {
     outages: BTreeMap<[Name; 2], GatewayOutage>,
@@ -203,7 +203,8 @@ impl<'a> Clusters<'a> {
         self.has_unplaced || self.known.contains(cluster)
     }
 
-    /// Whether any peer of `from` lists a gateway to `to`; `None` if this epoch doesn't show it.
+    /// Whether any peer of `from` lists a gateway to `to`; `None` if that is unknown, because `STATSZ`
+    /// replies are absent or incomplete.
     fn lists(&self, from: &Name, to: &Name) -> Option<bool> {
         let is_listed = self.listed.get(from)?.contains(to);
         (is_listed || !self.partial.contains(from)).then_some(is_listed)

@@ -27,7 +27,7 @@ struct ReceivedCount {
     messages: u64,
     /// Since when the count has been unchanged while both servers ran; `None` until it has changed once.
     since: Option<Stamp>,
-    /// Whether the route has been idle for longer than its limit minus [`STALL_CHECK_WINDOW`].
+    /// Whether the route counts as stalled, or will within [`STALL_CHECK_WINDOW`] if it stays idle.
     is_uncertain: bool,
     is_stalled: bool,
 }
@@ -84,7 +84,8 @@ impl RouteStalls {
     }
 }
 
-/// Returns the idle limit for the sender's version, or for the receiver's if the sender doesn't respond.
+/// Returns how long a working route may be idle. That depends on the sender's version, for which the
+/// receiver's version stands in if the sender doesn't respond.
 fn idle_max(sender: &PeerView, receiver: &PeerView) -> Duration {
     let load = sender.load.as_ref().or(receiver.load.as_ref());
     let is_new = load.is_some_and(|load| version::has_frequent_heartbeats(load.version.as_str()));

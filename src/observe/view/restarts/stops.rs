@@ -20,7 +20,7 @@ const SAME_WITHIN: Duration = Duration::from_millis(1_500);
 /// At most this many stops are remembered.
 const KEPT_MAX: usize = 32;
 
-/// The stops, ordered by time.
+/// The recent clean shutdowns of a group's servers, ordered by time.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Stops(Vec<Stop>);
 
@@ -29,7 +29,7 @@ struct Stop {
     at: Stamp,
     peer: PeerId,
     run: Name,
-    /// Whether the next run had another version.
+    /// Whether the server came back from this stop with a different version.
     upgraded: bool,
 }
 
@@ -54,14 +54,14 @@ impl Stops {
         self.insert(Stop { at, peer, run: run.clone(), upgraded: false });
     }
 
-    /// Records that this run was followed by a different server version.
+    /// Records that the server process with the ID `run` was replaced by a different server version.
     pub(super) fn on_upgrade(&mut self, run: &Name) {
         self.0.iter_mut().filter(|stop| stop.run == *run).for_each(|stop| stop.upgraded = true);
     }
 
     fn insert(&mut self, stop: Stop) {
         // Also match by time, because a watcher that missed the announcement infers the stop from the
-        // leader's list, and may attribute it to an older run.
+        // leader's list, and may attribute it to an older server ID.
         let is_same = |known: &&mut Stop| {
             let apart = known.at.since(stop.at).max(stop.at.since(known.at));
             known.run == stop.run || (known.peer == stop.peer && apart <= SAME_WITHIN)

@@ -11,7 +11,7 @@ const FIELDS: [(&str, AnnouncementKind); 2] = [("shutdown_ms", Shutdown), ("lame
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct AnnouncementTracker {
     made: Option<(Stamp, AnnouncementKind)>,
-    /// The run that is in lame duck mode. It may go on responding until it exits.
+    /// The ID of the server process that is in lame duck mode. It may go on responding until it exits.
     lame_duck: Option<Name>,
 }
 
@@ -28,9 +28,9 @@ impl AnnouncementTracker {
         }
     }
 
-    /// Records a response to a request that was sent at `requested`. This clears an earlier announcement,
-    /// because SHUTDOWN is a run's last message, unless the response comes from the run that is in lame duck
-    /// mode.
+    /// Records a response to a request that was sent at `requested`. A server sends nothing after SHUTDOWN,
+    /// so a later response shows that it is back, and clears its stop announcement. The exception is a
+    /// response from the process that is still in lame duck mode.
     pub(crate) fn on_response(&mut self, requested: Stamp, run: Option<&Name>) {
         let is_lame_duck = run.is_some() && run == self.lame_duck.as_ref();
         if !is_lame_duck && self.made.is_some_and(|(at, _)| at <= requested) {

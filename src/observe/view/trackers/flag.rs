@@ -19,12 +19,12 @@ pub(crate) struct OfflineFlagTracker {
 enum State {
     #[default]
     Clear,
-    /// The flag is set, but possibly because a server with the same name stopped elsewhere. Epochs are not
-    /// counted in this state.
+    /// The `offline` flag is set, but possibly because a server with the same name stopped elsewhere. Epochs
+    /// are not counted in this state.
     Uncertain,
-    /// The flag has been set for `epochs` epochs. `announced` is true if the flag appeared so early that the
-    /// peer must have announced its stop. Without an announcement, the leader sets it only after 150 s of
-    /// silence.
+    /// The `offline` flag has been set for `epochs` epochs. `announced` is true if the flag appeared so early
+    /// that the peer must have announced its stop. Without an announcement, the leader sets it only after 150
+    /// s of silence.
     Set { epochs: u32, announced: bool },
 }
 
@@ -33,7 +33,7 @@ impl OfflineFlagTracker {
         self.state != State::Clear
     }
 
-    /// Returns for how many epochs the flag has been set, and whether it shows an announced stop.
+    /// Returns for how many epochs the `offline` flag has been set, and whether it shows an announced stop.
     fn standing(&self) -> (u32, bool) {
         match self.state {
             State::Clear => (0, false),
@@ -48,13 +48,13 @@ impl OfflineFlagTracker {
     }
 
     /// Records that another server with the same name is missing. It may have announced its stop before we
-    /// subscribed.
+    /// subscribed, which would make the leader flag this peer by mistake.
     pub(crate) fn on_missing_namesake(&mut self, now: Stamp) {
         self.namesake_stopped = self.namesake_stopped.or((!self.is_set()).then_some(now));
     }
 
-    /// Updates the flag, and returns whether the peer counts as flagged. `stops` is set if the peer has
-    /// announced its stop.
+    /// Reads the `offline` flag from the leader's list, and returns whether the peer counts as flagged.
+    /// `stops` is set if the peer has announced its stop.
     pub(crate) fn update(
         &mut self,
         observation: &Observation<'_>,
@@ -67,19 +67,22 @@ impl OfflineFlagTracker {
         let may_be_healthy =
             observation.answer == Answer::Member || (epochs < STANDING_EPOCHS_MIN && is_mute && !stops);
         match observation.row.filter(|row| row.offline) {
-            // Keep the flag if the peer's row disappeared in a removal that no quorum committed.
+            // Keep the `offline` flag if the peer left the leader's list in a removal that no quorum
+            // committed.
             _ if observation.has_unagreed_removal() && self.is_set() && is_mute => {}
             None => {
                 if observation.group.authority.is_some() {
                     self.state = State::Clear;
                 } else if let State::Set { announced, .. } = &mut self.state {
-                    // A peer that responds has been started again, unless it is still stopping.
+                    // A peer that responds has been started again, so its announced stop is over, unless it
+                    // is still stopping.
                     *announced &= is_mute || stops;
                 }
                 return false;
             }
             Some(_) if self.namesake_stopped.is_some() && may_be_healthy => {
-                // While the flag is uncertain, it is not used as evidence against a silent peer.
+                // The `offline` flag may be meant for another server with the same name, so it is not used as
+                // evidence against a silent peer.
                 self.state = State::Uncertain;
                 return !is_mute;
             }

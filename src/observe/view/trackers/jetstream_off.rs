@@ -36,7 +36,8 @@ impl JetStreamOff {
     pub(crate) fn update(&mut self, observation: &Observation<'_>, restarted: impl Fn() -> bool) -> bool {
         self.since_start = observation.answer == Answer::Disabled && (self.since_start || restarted());
         self.full.take_if(|(at, run, _)| {
-            // Discard the advisory after a restart, because JetStream may now be disabled for another reason.
+            // Discard the out-of-storage advisory after a restart, because JetStream may now be disabled for
+            // another reason.
             (observation.answer != Answer::None && observation.run.is_some_and(|now| now != run))
                 || (observation.answer == Answer::Member
                     && observation.epoch.opened.since(*at) > STORAGE_SAID_MAX)

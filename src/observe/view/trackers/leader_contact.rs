@@ -11,14 +11,16 @@ use crate::observe::view::{Answer, Contact, Streak, Symptoms};
 pub(crate) struct LeaderContact {
     /// The time at which we first saw that the leader has had no contact with the peer in its current term.
     none_since: Option<Stamp>,
-    /// Whether the last row showed a lost contact, and the peer has shown no activity since.
+    /// Whether the leader had lost contact with the peer when it last listed it, and the peer has shown no
+    /// activity since.
     lost: bool,
     /// Since when the peer has responded without being current, with its lag in the first such epoch.
     behind: Option<(Streak, u64)>,
 }
 
 impl LeaderContact {
-    /// Resets the timer, because the leader could not hear from the peer while its JetStream was disabled.
+    /// Resets the time without leader contact, because the leader could not hear from the peer while its
+    /// JetStream was disabled.
     pub(crate) fn on_jetstream_back(&mut self) {
         self.none_since = None;
     }
@@ -34,7 +36,8 @@ impl LeaderContact {
         let is_behind = !row.current && !row.offline && answer == Answer::Member;
         self.behind = is_behind.then(|| (Streak::again(streak, epoch), first_lag.unwrap_or(row.lag)));
         if row.active_ns < 0 && !row.current {
-            // The leader's clock jumped, so the row shows nothing about contact.
+            // A negative `active` means that the leader's clock jumped, so the time of the last contact is
+            // unknown.
             return Contact::Unknown;
         }
         let active = contact_in_term(row, group.led_for);

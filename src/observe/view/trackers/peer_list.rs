@@ -23,8 +23,8 @@ impl PeerListTracker {
 
     pub(crate) fn update(&mut self, observation: &Observation<'_>) {
         self.said_removed &= observation.answer != Answer::Member || observation.row.is_none();
-        // A server that was removed while it ran responds with JetStream disabled. A server whose response
-        // cannot be read may be in any state.
+        // A server that was removed while running responds with JetStream disabled, so that response fits a
+        // removal, as silence does. An unreadable response doesn't, because the server may be in any state.
         let may_be_gone = observation.reply.is_none() && observation.answer != Answer::Unreadable;
         let leader =
             observation.group.authority.as_ref().filter(|leader| leader.complete).map(|leader| leader.peer);

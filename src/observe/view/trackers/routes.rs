@@ -23,7 +23,7 @@ use crate::observe::wire::Server;
 
 /// Servers close a route after two unanswered pings, 30 s apart by default (nats-server `server/client.go`).
 pub(crate) const ROUTE_TIMEOUT_MIN: Duration = Duration::from_secs(60);
-/// At most this many servers have their counters remembered for one peer.
+/// The maximum number of servers for which the count of messages received from one peer is tracked.
 const COUNTED_MAX: usize = 256;
 /// The messages per second at which a route counts as flooded. An idle server sends only a few.
 const FLOOD_MIN: u128 = 500;
@@ -40,7 +40,8 @@ pub(crate) struct RouteTracker {
     /// Whether connections stayed open to a peer that showed no activity. The other servers close those
     /// themselves, when a write or their pings time out (measured: after 85 to 92 s with the default pings).
     went_stale: bool,
-    /// The first epoch in which the peer showed activity again after its connections went stale.
+    /// The first epoch in which the peer showed activity again after its connections went stale (open but
+    /// idle).
     revived: Option<Stamp>,
     /// Whether the connections stayed open long enough for a ping timeout to explain their closing. Unlike
     /// `went_stale`, this covers a one-way partition, in which the peer keeps sending.
@@ -56,9 +57,9 @@ pub(crate) struct RouteTracker {
 enum State {
     #[default]
     Open,
-    /// Lost at this time, so recently that the route may still reconnect.
+    /// All connections to the peer were lost at this time, so recently that they may still reconnect.
     BrieflyLost(Stamp),
-    /// Lost at this time, and confirmed for this many epochs.
+    /// All connections to the peer were lost at this time, and this many epochs have confirmed the loss.
     Lost(Stamp, u32),
 }
 
@@ -98,9 +99,10 @@ impl State {
 struct TrafficCounter {
     server: Name,
     messages: u64,
-    /// The end of the first epoch that showed this number.
+    /// The end of the first epoch that showed the current value of `messages`.
     since: Stamp,
-    /// The start of the last epoch that showed this number. The server may have received more since.
+    /// The start of the last epoch that showed the current value of `messages`. The server may have received
+    /// more since.
     until: Stamp,
     /// Whether the count's last change was an increase.
     grew: bool,
@@ -111,7 +113,8 @@ impl RouteTracker {
         self.cluster.as_ref()
     }
 
-    /// Whether the peer has flooded a route since it stopped responding, and is still sending.
+    /// Whether the peer has exceeded [`FLOOD_MIN`] messages per second on a route since it stopped
+    /// responding, and is still sending.
     pub(crate) fn is_flooding(&self) -> bool {
         self.flooded && self.received.values().any(|count| count.until.since(count.since) < STANDSTILL_MIN)
     }
@@ -137,7 +140,8 @@ impl RouteTracker {
         let sent = self.received.values().filter(|count| count.grew).map(|count| count.since).max();
         let alive = sent.max(silence.last_sign_of_life());
         let lately = |at: Stamp| streak.until.since(at) < STANDSTILL_MIN;
-        // Require real activity, because a gap in monitoring also restarts the silence timer.
+        // Only real activity clears `went_stale`. A short silence doesn't, because a gap in monitoring also
+        // restarts the silence timer.
         let has_life = lives || alive.is_some_and(lately);
         if self.went_stale && has_life {
             // Record only the first activity as the possible end of a freeze, because a partly partitioned
@@ -150,7 +154,7 @@ impl RouteTracker {
     /// Records that no responding server has a connection to the peer.
     pub(crate) fn on_lost(&mut self, observation: &Observation<'_>, silence: &SilenceTracker) {
         if let Some(streak) = silence.streak().filter(|_| self.were_held && self.closed_epochs == 0) {
-            // Add two intervals, because the fault began before the first request that the peer missed.
+            // Add two poll intervals, because the fault began before the first request that the peer missed.
             let lasted = observation.epoch.closed.since(streak.since) + observation.rules.interval * 2;
             self.outlived_pings = lasted >= ROUTE_TIMEOUT_MIN;
         }
@@ -161,8 +165,8 @@ impl RouteTracker {
         }
         self.state.on_lost(observation.epoch, silence);
         if self.state.is_lasting() {
-            // After a lasting loss, the earlier open connections are no longer evidence that the process is
-            // alive.
+            // Once the connections have stayed closed, their having been open earlier is no longer evidence
+            // that the peer's process is alive.
             (self.were_held, self.were_lost) = (false, true);
         }
     }

@@ -28,7 +28,8 @@ impl SilenceTracker {
         self.streak
     }
 
-    /// Returns the last epoch of this silence in which a leader still heard from the peer.
+    /// Returns the last epoch in which a leader still heard from the peer although the peer did not respond
+    /// to us.
     pub(super) fn leader_heard_until(&self) -> Option<Stamp> {
         self.leader_heard_until
     }
@@ -81,7 +82,8 @@ impl SilenceTracker {
         heard
     }
 
-    /// Records a late response. The silence cannot have begun before that request was sent.
+    /// Records a late response to a request sent at `requested`. The peer was alive then, so its silence
+    /// cannot have begun earlier.
     pub(crate) fn on_late_response(&mut self, requested: Stamp) {
         self.streak = self.streak.map(|streak| Streak { since: streak.since.max(requested), ..streak });
         self.stalled_since = None;
@@ -99,8 +101,8 @@ impl SilenceTracker {
     pub(super) fn save(&self, fields: &mut TrackerFields, now: Stamp) {
         fields.put("silent_ms", self.streak.map(|streak| (millis(now.since(streak.since)), streak.epochs)));
         fields.put_time("down_ms", self.down_since, now);
-        // Save evidence from the last epoch as a flag instead of an age. The evidence then stays current each
-        // time that the watcher confirms its saved history.
+        // Save evidence that the peer was alive in the last epoch as a flag instead of an age. The evidence
+        // then stays current each time that the watcher confirms its saved history.
         for ((holds, age), until) in [(STATSZ, self.statsz_until), (HEARD, self.leader_heard_until)] {
             if self.streak.is_some_and(|streak| until >= Some(streak.until)) {
                 fields.put(holds, true);

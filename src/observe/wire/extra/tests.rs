@@ -18,7 +18,7 @@ fn decoded(text: &str) -> (ExtraUsage, Vec<String>) {
 
 /// `example` is declared only in `ExtraUsage` and `FIELDS`, yet every decoder must pass it on to the view.
 #[test]
-fn extra_field_reaches_view() {
+fn new_jsz_usage_field_reaches_peer_view() {
     let (mut history, mut last_replies, rules) = (History::default(), LastReplies::new(), Rules::default());
     // A field of the wrong type leaves the payload to the lenient decoder.
     let flawed = REPLY.replace(r#""memory""#, r#""streams":"many","memory""#);
@@ -37,7 +37,7 @@ fn extra_field_reaches_view() {
 }
 
 #[test]
-fn invalid_number_keeps_other_fields() {
+fn invalid_usage_number_does_not_affect_other_fields() {
     let mut templates = Templates::default();
     templates.decode_jsz(REPLY.as_bytes()).unwrap();
     for (value, example, flaw) in [

@@ -5,7 +5,7 @@ use super::{Placeholder, Text, Value};
 use crate::observe::wire::UsageField;
 use crate::observe::wire::extra::Section;
 
-/// Values nested deeper than this are left to the decoder.
+/// A reply with JSON nested deeper than this gets no template, and is always fully decoded.
 const DEPTH_MAX: u8 = 16;
 
 /// The position of a value in a reply, as far as it matters to the decoder.
@@ -79,7 +79,8 @@ impl Place {
 /// The fixed text of a template, and the placeholders in it.
 type Form = (Box<[u8]>, Box<[Placeholder]>);
 
-/// Returns the template of a payload; `None` if something in it is unusual.
+/// Splits a payload into fixed text and placeholders. Returns `None` for an error reply, and for JSON that
+/// templates don't support, such as whitespace between tokens, escaped field names or very deep nesting.
 pub(super) fn scan(payload: &[u8]) -> Option<Form> {
     let mut scan =
         Scan { text: payload, at: 0, fixed: Vec::with_capacity(payload.len()), placeholders: Vec::new() };
@@ -143,7 +144,8 @@ impl<'a> Scan<'a> {
                 match (place, length) {
                     (Place::Skipped, Some(length)) if is_integer => self.placeholder(Value::Number, length),
                     (Place::Used(value), Some(length)) if is_integer => self.placeholder(value, length),
-                    // The decoder would round a fraction, and servers send none here.
+                    // Build no template if an integer field holds a fraction, because only the full decoder
+                    // can convert it. Real servers send none.
                     (Place::Used(_), _) => return None,
                     _ => return self.literal(),
                 }
@@ -168,11 +170,11 @@ impl<'a> Scan<'a> {
         }
     }
 
-    /// `true`, `false`, `null`, or a number.
+    /// Copies `true`, `false`, `null` or a number into the template's fixed text.
     fn literal(&mut self) -> Option<()> {
         let rest = self.rest();
         let length = rest.iter().position(|byte| matches!(byte, b',' | b'}' | b']' | b'"' | b'\\'))?;
-        // Servers send no blanks between the parts of a payload.
+        // Build no template for JSON with whitespace between tokens, which servers never send.
         if length == 0 || rest[..length].iter().any(u8::is_ascii_whitespace) {
             return None;
         }

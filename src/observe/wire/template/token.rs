@@ -57,7 +57,7 @@ pub(super) fn integer(text: &[u8], value: &mut i64) -> Option<usize> {
     let length = natural(size, &mut amount)?;
     let amount = i64::try_from(amount).ok()?;
     let is_negative = size.len() < text.len();
-    // The decoder does not accept -0 as an integer.
+    // Reject -0 to match the full JSON decoder, which does not accept it as an integer.
     if is_negative && amount == 0 {
         return None;
     }
@@ -98,7 +98,7 @@ pub(super) fn ignored_string(text: &[u8]) -> Option<usize> {
             rest = match rest {
                 [b'"', ..] => return Some(text.len() - rest.len()),
                 [b'\\', b'\\' | b'"', rest @ ..] => rest,
-                // Go writes `&`, `<` and `>` like this.
+                // Go's JSON encoder escapes `&`, `<` and `>` as `\u0026`, `\u003c` and `\u003e`.
                 [b'\\', b'u', b'0', b'0', b'2' | b'3', b'6' | b'c' | b'e', rest @ ..] => rest,
                 [] | [b'\\' | 0..b' ', ..] => return None,
                 [_, rest @ ..] => rest,

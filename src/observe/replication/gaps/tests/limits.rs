@@ -29,7 +29,7 @@ fn later_first_seq_after_raised_limit_is_not_a_gap() {
 }
 
 #[test]
-fn detects_gap_at_front_of_queue() {
+fn detects_queue_replica_missing_oldest_messages() {
     for queue in [interest, work_queue] {
         for limit in LIMITS.map(Some).into_iter().chain([None]) {
             for (rate, inside) in [(0, 0), (10, 0), (0, 1), (10, 1)] {

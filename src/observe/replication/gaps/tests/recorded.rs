@@ -52,7 +52,8 @@ fn ask(stream: &Value, strict: bool) -> Safety {
     evidence.decision(&stop).safety()
 }
 
-/// Real gaps block the stop, and leftover messages on one replica do not.
+/// A replica that is missing needed messages makes `ok-to-stop` fail. A replica that has merely kept already
+/// removed messages does not.
 #[test]
 fn only_real_gaps_block_stop_in_recorded_counts() {
     for stream in one_in(3, recordings("holes")) {
