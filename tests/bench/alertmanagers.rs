@@ -1,7 +1,8 @@
 //! Checks the pages for repeated crashes, silences and restarts, with real Alertmanagers and a real
 //! Prometheus.
 //!
-//! All timers have their shipped values. To save time, the stories run in parallel, and several servers crash
+//! A story is a schedule of crashes on one NATS system, and a setup is one way to deploy Alertmanager. All
+//! timers have their shipped values. To save time, the stories run in parallel, and several servers crash
 //! independently in each.
 
 mod judge;
@@ -20,8 +21,8 @@ use judge::Tally;
 use site::{SETUPS, Site};
 use stories::STORIES;
 
-/// Plays the stories whose name contains `only`, with the files in `deploy`. Prints a table, and fails if a
-/// page is wrong.
+/// Runs the scenarios whose name contains `only`, with the Alertmanager and Prometheus configurations in the
+/// directory `deploy`. Prints a table, and fails if a page is wrong.
 pub(crate) async fn run(deploy: &Path, only: &str, seed: u64) -> io::Result<()> {
     let mut random = Random::new(seed);
     let mut plays = Vec::new();

@@ -64,8 +64,8 @@ pub(crate) async fn until<T>(what: &str, mut found: impl FnMut() -> Option<T>) -
     Err(io::Error::other(format!("waited in vain for {what}")))
 }
 
-/// Starts a watcher for each server, and waits until each has saved the inventory. The watcher of s1 is
-/// active.
+/// Starts a watcher for each server, and waits until each has saved its list of streams (the inventory). The
+/// watcher of s1 starts first, so it becomes active.
 pub(crate) async fn sidecars(cluster: &Cluster) -> io::Result<Vec<Sidecar>> {
     let mut sidecars = Vec::new();
     for name in cluster.names() {
@@ -77,7 +77,7 @@ pub(crate) async fn sidecars(cluster: &Cluster) -> io::Result<Vec<Sidecar>> {
     Ok(sidecars)
 }
 
-/// Collects events through a subscription on every server, without duplicates.
+/// Collects alert events through a subscription on every server, without duplicates.
 pub(crate) struct Events {
     received: Arc<Mutex<Vec<(Instant, Value)>>>,
     _tasks: JoinSet<()>,

@@ -19,7 +19,7 @@ use crate::tools;
 
 /// How often the progress is reported.
 const PROGRESS_EVERY: Duration = Duration::from_secs(300);
-/// How long the status may take to become OK after the stress ends.
+/// How long the watcher may take to report the status OK after the stress ends.
 const CALM: Duration = Duration::from_secs(90);
 
 /// The command line arguments.
@@ -27,11 +27,11 @@ pub(crate) struct Churn {
     pub(crate) length: Duration,
     pub(crate) stress: Stress,
     pub(crate) seed: u64,
-    /// How many streams exist throughout.
+    /// How many streams are created at the start and kept for the whole benchmark.
     pub(crate) streams: usize,
     /// How many watchers run. Each prefers a different server.
     pub(crate) sidecars: usize,
-    /// The file to which every epoch is recorded.
+    /// The file in which the first watcher records every poll (`--record`).
     pub(crate) record: Option<PathBuf>,
 }
 
@@ -65,7 +65,7 @@ pub(crate) async fn run(churn: &Churn) -> io::Result<()> {
             progress(&format!("  {:.0} minutes: {}", begun.elapsed().as_secs_f64() / 60.0, tally.summary()));
         }
     }
-    // The counts are worth printing even if the cluster does not recover.
+    // The alert counts are worth printing even if the cluster does not recover.
     if let Err(error) = scene.end().await {
         progress(&error.to_string());
     }
@@ -81,7 +81,8 @@ pub(crate) async fn run(churn: &Churn) -> io::Result<()> {
         churn.sidecars,
         scene.done()
     ))?;
-    // Each watcher counts its own epochs.
+    // Print the number of polls (epochs) only for a single watcher, because each watcher numbers its polls
+    // separately.
     let epochs =
         if churn.sidecars == 1 { format!("{} epochs; ", last.saturating_sub(first)) } else { String::new() };
     print_line(&format!("  {epochs}{}; resolved twice {}", tally.summary(), resolved_twice(watch.seen())))?;
@@ -137,13 +138,13 @@ fn sidecar(scene: &Scene, metawatch: &Path, number: usize, record: Option<&Path>
     Sidecar::start(&scene.cluster, metawatch, &format!("watcher{number}"), &urls.join(","), &more)
 }
 
-/// Returns the number of the next epoch for which a heartbeat arrives.
+/// Waits for the next heartbeat, and returns the number of its poll (epoch).
 async fn epoch_of(watch: &mut Watch) -> u64 {
     let beat = watch.expect_heartbeat("the next one", |_| true).await;
     beat.epoch.id.rsplit('-').next().and_then(|number| number.parse().ok()).unwrap_or_default()
 }
 
-/// Compares what a subscriber received with what happened.
+/// Counts the alerts that a subscriber received, and lists the critical ones that no real outage explains.
 struct Tally {
     events: usize,
     suspected: usize,

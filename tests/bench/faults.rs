@@ -1,5 +1,8 @@
 //! Measures how long after a fault metawatch alerts, and how long the nats CLI takes to report a critical
 //! state.
+//!
+//! Each fault is measured in several rounds. A round injects the fault, waits for the alert, and repairs the
+//! fault.
 
 use std::io;
 use std::path::Path;
@@ -18,14 +21,14 @@ use crate::tools;
 
 /// How often the nats CLI runs its check.
 const POLL: Duration = Duration::from_millis(500);
-/// The pause between rounds after a freeze. A resumed server sends late replies, which make metawatch wait
-/// longer for every server for some epochs.
+/// The pause after resuming a frozen server, before the next measurement. The server's late replies make
+/// metawatch wait longer for every server during the next few polls.
 const CALM_AFTER_FREEZE: Duration = Duration::from_secs(10);
 /// The default of `--interval`.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// The version for the full-disk fault. Later versions don't reliably disable JetStream when the disk is
-/// full.
+/// The nats-server version for the full-disk fault. Later versions don't reliably disable JetStream when the
+/// disk is full.
 const FILLED_VERSION: &str = "2.10.25";
 
 /// The suffix that a renamed server gets.
@@ -88,7 +91,7 @@ impl Fault {
                 "140–240"
             }
             Self::SwitchOff | Self::FillDisk => "never: the server answers",
-            // No leader is left that could flag the peers.
+            // Renaming all servers loses the quorum, so there is no leader to mark the old names as offline.
             Self::RenameAll => "—",
         }
     }
@@ -142,7 +145,7 @@ impl Fault {
 
     fn repair(self, cluster: &mut Cluster, victim: &str) -> io::Result<()> {
         match self {
-            // The server gets a new disk with its next start.
+            // A restart also repairs a full disk, because each start mounts a new, empty one.
             Self::FillDisk | Self::SwitchOff => {
                 cluster.set_jetstream(victim, true);
                 cluster.kill(victim)?;
@@ -391,8 +394,8 @@ impl Row {
     }
 }
 
-/// Chooses the server to inject the fault into. It avoids `stays`, to which the tools are connected, unless
-/// the fault targets their own server.
+/// Chooses the server to inject the fault into. It avoids `stays`, to which metawatch and the nats CLI are
+/// connected, unless the fault targets their own server.
 async fn victim(fault: Fault, cluster: &Cluster, stays: &str) -> io::Result<String> {
     match fault {
         Fault::KillLeader | Fault::FreezeLeader => led_by_another(cluster, stays).await,

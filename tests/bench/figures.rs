@@ -47,6 +47,6 @@ pub(crate) fn print_line(text: &str) -> io::Result<()> {
 
 /// Prints a progress message to stderr.
 pub(crate) fn progress(text: &str) {
-    // It does not matter if the output is closed.
+    // Ignore write errors, because a closed stderr shouldn't abort the benchmark.
     writeln!(io::stderr(), "{text}").ok();
 }

@@ -1,4 +1,5 @@
-//! Fuzzes the parsers for a given time. Some are private, so the targets run among the library's tests.
+//! Fuzzes the parsers for a given time. Some parsers are private, so this runs the fuzz targets through
+//! `cargo test --lib`.
 
 use std::io;
 use std::process::Command;

@@ -22,7 +22,8 @@ use crate::tools;
 
 /// The default of `--inventory`, in seconds.
 const EVERY: f64 = 300.0;
-/// CPU is sampled in slices of one interval, so that the median leaves out the servers' garbage collections.
+/// The length of a CPU sample, which is one poll interval. Using the median of such short samples excludes
+/// the servers' garbage collections.
 const SLICE: Duration = Duration::from_secs(2);
 /// How long the load of three watchers is measured. This covers six health checks and one of Go's forced
 /// garbage collections.
@@ -49,14 +50,16 @@ pub(crate) async fn run(versions: &[&str], percent: usize) -> io::Result<()> {
     Ok(())
 }
 
-/// Measures another build and this one on the same servers, in alternating turns.
+/// Compares the server load caused by this build of metawatch and by the binary `other`, by running them
+/// alternately against the same servers.
 pub(crate) async fn compare(versions: &[&str], percent: usize, other: &Path) -> io::Result<()> {
     print_line("| server | program | what | a server's CPU | time |\n|---|---|---|---|---|")?;
     let programs = [other, &tools::metawatch()?];
     for version in versions {
         progress(&format!("inventory: {version} …"));
         let (mut cluster, _) = loaded(version, percent).await?;
-        // Traffic makes `ok-to-stop` list the whole account several times.
+        // Add streams with constant traffic, which makes `ok-to-stop` list the account's streams several
+        // times.
         let _busy = clients::start(&Application(client_of(&cluster, "s1", "app").await?), "app").await?;
         let idle = load(&mut cluster).await?;
         let gate = "ok-to-stop s2";
@@ -108,8 +111,8 @@ async fn cost(
     Ok((cpu(cluster)?.saturating_sub(before).saturating_sub(took.mul_f64(idle)), took))
 }
 
-/// Returns a server's mean CPU use, as a fraction of a core, while three watchers poll it. The watchers'
-/// initial inventory is not included.
+/// Returns a server's mean CPU use, as a fraction of a core, while three watchers poll it. The measurement
+/// starts after the watchers have first listed the streams.
 async fn watched_by(cluster: &mut Cluster, program: &Path, number: usize) -> io::Result<f64> {
     let mut sidecars = Vec::new();
     for server in SERVERS {
@@ -123,17 +126,18 @@ async fn watched_by(cluster: &mut Cluster, program: &Path, number: usize) -> io:
     Ok(cpu(cluster)?.saturating_sub(before).div_duration_f64(begun.elapsed()))
 }
 
-/// Starts three servers with many streams and consumers. Returns the cluster and the number of assets.
+/// Starts three servers with many streams and consumers. Returns the cluster and the total number of streams
+/// and consumers.
 async fn loaded(version: &str, percent: usize) -> io::Result<(Cluster, usize)> {
     let cluster = start(3, version).await?;
-    // Nearly all assets are R1, because the heartbeats of many Raft groups would dominate the measurement.
+    // Nearly all streams are R1, because the heartbeats of many Raft groups would dominate the measurement.
     let all = assets(&[(1, 4_985 * percent / 100), (3, 10)]);
     Application(client_of(&cluster, "s1", "app").await?).create(&all, "memory").await?;
     gate(&cluster, "s1").await?;
     Ok((cluster, all.len()))
 }
 
-/// Returns the mean CPU time that a server has used.
+/// Returns the CPU time used so far, averaged over the three servers.
 fn cpu(cluster: &mut Cluster) -> io::Result<Duration> {
     let mut nanos = 0;
     for name in SERVERS {
@@ -219,7 +223,8 @@ fn replies(name: &str, streams: usize) -> io::Result<(String, Vec<u8>)> {
     Ok((short, packed))
 }
 
-/// Measures three simulated servers, which respond from an ordinary account on one real server.
+/// Measures metawatch against three simulated servers with `count` streams and consumers. The simulated
+/// servers are clients of one real server that respond to `JSZ` requests.
 async fn simulated(count: usize) -> io::Result<String> {
     // Raise `max_payload`. The simulated servers appear to be behind a leaf node connection, so metawatch
     // requests their stream lists only if they fit within that limit.

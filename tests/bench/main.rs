@@ -99,7 +99,7 @@ struct Arguments {
     churn: churn::Churn,
     nats: Option<PathBuf>,
     against: Option<PathBuf>,
-    /// The numbers of hosts for `network`.
+    /// The cluster sizes that the `network` benchmark tests, with one server per host.
     hosts: Vec<usize>,
     layouts: Vec<network::supercluster::Layout>,
     jobs: usize,

@@ -1,8 +1,9 @@
-//! Outages on a network that drops packets, judged at the receivers.
+//! Causes outages by dropping packets, and checks which pages reach the receivers. Each injected fault is one
+//! trial.
 //!
-//! Each host is a network namespace with a server and a sidecar, and two hosts also run `forward`. Dropped
-//! packets stall a connection, which later delivers what it held. A relay that closes connections does not
-//! show that.
+//! Each host is a network namespace with a server and a watcher, and two hosts also run a forwarder. Dropped
+//! packets stall a TCP connection, which delivers its buffered data after the partition heals. A proxy that
+//! closes connections could not reproduce that.
 
 mod client;
 mod hosts;
@@ -26,15 +27,16 @@ use site::{FORWARDERS, Site, TRIES};
 
 /// The minimum duration of a partition, and the maximum random time that is added to it.
 const LASTS: [Duration; 2] = [Duration::from_secs(18), Duration::from_secs(10)];
-/// How long a partition between two hosts lasts. The servers would close their route after a minute.
+/// How long a partition between two hosts lasts. It ends before the servers would close their stalled route,
+/// which takes a minute.
 const PAIR_LASTS: Duration = Duration::from_secs(40);
 /// The time within which a receiver must have an open page, once that receiver is reachable again.
 const OPENS_WITHIN: Duration = Duration::from_secs(15);
 /// How long a host stays connected between two consecutive partitions.
 const BACK_FOR: Duration = Duration::from_secs(3);
-/// The pause after a trial. Each trial is timed on its own, so the watchers' flap window must have passed,
-/// and the Alertmanager must have dropped its groups. `bench alertmanagers` measures faults that return
-/// sooner.
+/// The pause between two faults. It lets the watchers' flap window pass and Alertmanager drop its alert
+/// groups, so that one fault doesn't affect the timing of the next. `bench alertmanagers` measures faults
+/// that recur sooner.
 const REST: Duration = Duration::from_secs(120);
 /// The maximum number of pages for one outage: one from each side of the partition.
 const PAGES_MAX: usize = 2;
@@ -78,7 +80,7 @@ enum Expected {
     Offline(usize),
     /// A page about the lost quorum.
     QuorumLost,
-    /// A warning about the route.
+    /// A warning (META_104) about the broken route between two followers.
     RouteMissing,
     /// A page is allowed but not required, because the servers may elect another leader, or either of these
     /// two hosts may drop out.
@@ -230,7 +232,7 @@ async fn trial(
     };
     let lost = if let Expected::Offline(host) = expected { Some(host) } else { None };
     let mut dead = lost.filter(|_| matches!(fault, Fault::Dead | Fault::DeadWhilePagersAreAway));
-    // A fault may begin at any time between two polls.
+    // Wait a random time, so that the fault can begin at any point between two polls.
     sleep(Duration::from_millis(random.below(2_000) as u64)).await;
     let at = lost.map(|host| format!(", s{host}")).unwrap_or_default();
     let title = format!("{} hosts, {name}{at}, led by s{leader}, for {lasts:.0?}", site.size());
@@ -238,7 +240,8 @@ async fn trial(
     site.hosts.drop_packets(&rules).await?;
     let mut began = Instant::now();
     dead.into_iter().for_each(|host| site.kill(host));
-    // The benchmark's requests come from the receivers' network, so skip them while that is unreachable.
+    // During the fault, send requests to the watchers through a healthy host. Skip that if the receivers'
+    // network is cut off, because the benchmark's client runs there too.
     match lost.filter(|_| fault != Fault::DeadWhilePagersAreAway) {
         Some(host) => site.send_requests_for(lasts, host % site.size() + 1).await?,
         None => sleep(lasts).await,
@@ -294,7 +297,7 @@ fn judge(
         Expected::Offline(_) => (&PAGERS[..], PAGES_MAX),
         // Each side of a partition pages once, and in a full partition every host is a side.
         Expected::QuorumLost => (&PAGERS[..], site.size()),
-        // Of these receivers, only the webhook gets warnings.
+        // A missing route is only a warning, and of the three receivers only the webhook gets warnings.
         Expected::RouteMissing => (&["webhook"][..], 0),
         Expected::EitherOf(_) => (&[][..], PAGES_MAX),
         Expected::Nothing => (&[][..], 0),

@@ -23,7 +23,8 @@ const LEADERLESS: Duration = Duration::from_secs(9);
 const SLACK: Duration = Duration::from_secs(2);
 /// How often this process checks whether it has been stalled.
 const TICK: Duration = Duration::from_millis(20);
-/// A tick that is this late counts as a stall of this process.
+/// If this process's timer fires this much too late, the delay counts as a stall of the benchmark rather than
+/// of a server.
 const LATE: Duration = Duration::from_millis(250);
 
 /// A period in which a server was down or did not respond.
@@ -36,7 +37,7 @@ pub(crate) struct Away {
     pub(crate) announced: bool,
 }
 
-/// Everything that was observed of the servers.
+/// The outages and leaderless periods that really occurred, against which the alerts are checked.
 #[derive(Clone, Debug)]
 pub(crate) struct Truth {
     away: Vec<Away>,

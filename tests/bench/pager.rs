@@ -50,7 +50,7 @@ impl Alertmanager {
     }
 }
 
-/// The Alertmanagers and the receiver stop when this value is dropped.
+/// Running Alertmanagers, and a mock receiver that records their notifications. All of them stop on drop.
 pub(crate) struct Pager {
     /// `host:port` of each Alertmanager.
     pub(crate) addresses: Vec<String>,

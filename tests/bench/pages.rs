@@ -49,7 +49,8 @@ const SITUATIONS: [(Situation, &str); 9] = [
     (Situation::FrozenHost, "none, but a host freezes after a rolling restart"),
 ];
 
-/// Measures the situations whose name contains `only`. In every other round the victim leads the meta group.
+/// Measures the time to a page in each situation whose name contains `only`. Every second measurement makes
+/// the meta leader fail.
 pub(crate) async fn run(rounds: usize, only: &str) -> io::Result<()> {
     print_line("| kill -9 of | median | longest | rounds |\n|---|---|---|---|")?;
     for (situation, name) in SITUATIONS.into_iter().filter(|(_, name)| name.contains(only)) {
@@ -114,7 +115,8 @@ async fn measure(situation: Situation, leads: bool) -> io::Result<Duration> {
     let killed = Instant::now();
     victims.iter().try_for_each(|victim| cluster.kill(victim))?;
     let took = match victims {
-        // A second crash loses the quorum, so it pages as META_006 rather than for the peer.
+        // A second crash loses the quorum, so it pages as a lost quorum (META_006) rather than as an offline
+        // peer.
         [victim] if situation != Situation::Second => pager.paged(victim, killed).await,
         _ => pager.paged_with("alertname", "META_006", killed).await,
     };
@@ -193,7 +195,7 @@ impl Site {
             let [cert, key] = ["cert.pem", "key.pem"].map(|name| cluster.dir().join(name));
             fs::write(&cert, named.cert.pem())?;
             fs::write(&key, named.signing_key.serialize_pem())?;
-            // `allow_non_tls` is only for the harness's own clients.
+            // `allow_non_tls` lets the test harness's own clients connect without TLS.
             own = format!("tls {{ cert_file: {cert:?}, key_file: {key:?} }}\nallow_non_tls: true\n");
             url = url.replace("nats://127.0.0.1", "tls://localhost");
             flags.push(format!("--tlsca={}", cert.display()));
@@ -217,7 +219,8 @@ impl Site {
         Ok(Self { cluster, flags, _balancer: balancer, _unreachable: unreachable })
     }
 
-    /// Starts a command with the variables of its unit, and waits until it is connected.
+    /// Starts a metawatch subcommand with the environment variables from its systemd unit, and waits until it
+    /// has connected to NATS.
     async fn start(&self, name: &'static str, unit: &str, pager: &Pager) -> io::Result<Child> {
         let credentials =
             [name, "--user=metawatch", "--password=METAWATCH_PASSWORD", "--connection-name", name];

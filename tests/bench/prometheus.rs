@@ -1,4 +1,5 @@
-//! A real Prometheus with the shipped rules and the configuration of the compose file.
+//! Runs a real Prometheus with the alerting rules and the Docker Compose example's configuration from
+//! `examples/deploy`.
 
 use std::path::Path;
 use std::{fs, io};
@@ -17,13 +18,13 @@ pub(crate) enum Sources {
     ForwardersAndRules,
 }
 
-/// The process ends when this value is dropped.
+/// A running Prometheus. The process is killed on drop.
 pub(crate) struct Prometheus {
     _process: Child,
 }
 
 impl Prometheus {
-    /// Starts Prometheus in `dir`, with the files in `deploy`.
+    /// Starts Prometheus in `dir`, with the configuration and alerting rules from the directory `deploy`.
     pub(crate) fn start(
         dir: &Path,
         deploy: &Path,

@@ -2,6 +2,9 @@
 //! application loses.
 //!
 //! A seed fixes the benchmark's choices but not the servers', such as where a replica is placed.
+//!
+//! An audit checks that a stream still has all its acknowledged messages. A finding is a problem that the
+//! benchmark has detected, such as lost messages.
 
 mod ack_log;
 pub(crate) mod busy;
@@ -29,14 +32,14 @@ use system::System;
 use workload::Kind;
 
 pub(crate) const VERSIONS: [&str; 4] = ["2.10.25", "2.12.8", "2.14.6", "2.15.1"];
-/// How many stops are made with each server version.
+/// How many times the benchmark stops a server, for each nats-server version.
 const STOPS: usize = 50;
 /// How often a cluster that does not recover is replaced before the benchmark gives up.
 const CLUSTERS_MAX: usize = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Finding {
-    /// Messages are gone after an allowed stop.
+    /// Acknowledged messages were lost after a stop that `ok-to-stop` allowed.
     Lost,
     /// A stream of three or more replicas accepted no messages while the server was down.
     NoQuorum,
@@ -60,14 +63,14 @@ pub(crate) struct Plan<'a> {
     pub(crate) rolls: usize,
     /// Only faults whose name contains this text are injected.
     pub(crate) fault: &'a str,
-    /// The directory for the evidence of each finding.
+    /// The directory in which the logs and server replies are saved for each problem found.
     pub(crate) record: Option<&'a Path>,
 }
 
-/// The results with one version.
+/// The benchmark's results for one nats-server version.
 struct Tally {
     version: String,
-    /// Whether the program has `--keep-messages` and `--ignore`, which 0.2.0 lacks.
+    /// Whether the metawatch under test has `--keep-messages` and `--ignore`, which release 0.2.0 lacks.
     has_flags: bool,
     record: Option<PathBuf>,
     begun: Instant,
@@ -148,7 +151,7 @@ fn save(dir: &Path, evidence: &Value, cluster: &Cluster) -> io::Result<()> {
     fs::copy(cluster.dir().join("watcher.log"), dir.join("watcher.log")).map(drop)
 }
 
-/// Runs the versions side by side.
+/// Runs the benchmark on all these nats-server versions in parallel, and prints the results.
 pub(crate) async fn run(versions: &[&str], plan: &Plan<'_>) -> io::Result<()> {
     let is_wanted = |fault: &Fault| format!("{fault:?}").to_lowercase().contains(&plan.fault.to_lowercase());
     let deck: Vec<Fault> = Fault::DECK.into_iter().filter(is_wanted).collect();

@@ -12,27 +12,29 @@ use crate::cluster::disk::Disk;
 use crate::cluster::{Cluster, Layout, Mode};
 use crate::observer::{AWAY, Away};
 
-/// The number of processes that use the CPU without pause.
+/// The number of busy-looping processes that `Stress::Load` starts.
 const BUSY: usize = 16;
 /// The longest pause of a server and the longest hang of a disk, in milliseconds.
 const PAUSE_MAX: u64 = 2_900;
-/// The longest time for which new routes are rejected, in milliseconds. Servers try again after a second.
+/// The longest time for which a route flap blocks new route connections, in milliseconds. Servers try to
+/// reconnect after a second.
 const FLAP_MAX: u64 = 500;
 /// How long new servers need to close their duplicate routes.
 const SETTLED: Duration = Duration::from_secs(10);
-/// The timeout of a step-down request. A later round tries again.
+/// The timeout of a meta leader step-down request. Failures are ignored, because the benchmark requests
+/// step-downs regularly.
 const WAIT_LIMIT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stress {
-    /// Restarts, crashes with an immediate restart, elections, new streams.
+    /// Ordinary operation only: restarts, crashes with an immediate restart, elections and new streams.
     None,
     /// Servers are frozen for up to 2.9 s: sometimes one, sometimes two at once, sometimes one while the
     /// leader changes.
     Pauses,
     /// All routes of a server are reset, and rejected for up to 0.5 s.
     Flaps,
-    /// 16 busy processes next to the servers, elections, new streams.
+    /// 16 busy-looping processes compete with the servers for CPU, during elections and stream creation.
     Load,
     /// All routes are delayed by 150 to 300 ms in each direction.
     Wan,
@@ -90,7 +92,7 @@ pub(crate) struct Scene {
     /// Which servers were down, and when.
     pub(crate) away: Vec<Away>,
     app: async_nats::Client,
-    /// The range of numbers in the names of the existing streams.
+    /// The start and end of the range of `n` for which a stream `C<n>` currently exists.
     streams: (usize, usize),
     pub(crate) cluster: Cluster,
     busy: Busy,
@@ -156,8 +158,8 @@ impl Scene {
         Ok(version.unwrap_or("?").to_owned())
     }
 
-    /// Starts the continuous part of the stress. Call it only after the routes are established, because
-    /// servers close new routes as duplicates if they are slow (seen on 2.12.8).
+    /// Starts the CPU load or the route latency, if the stress has any. Call it only after the routes are
+    /// established, because servers close new routes as duplicates if they are slow (seen on 2.12.8).
     pub(crate) async fn begin(&mut self) -> io::Result<()> {
         match self.stress {
             Stress::Load => self.busy = Busy::start(BUSY)?,
@@ -170,7 +172,7 @@ impl Scene {
         Ok(())
     }
 
-    /// Runs one round of the stress, which takes some seconds.
+    /// Applies the stress once, for example as one pause or one route flap. This takes a few seconds.
     pub(crate) async fn round(&mut self) -> io::Result<()> {
         self.round += 1;
         match self.stress {
@@ -208,7 +210,8 @@ impl Scene {
         format!("{own}{elections} elections, {streams} streams created and deleted")
     }
 
-    /// Rolling restarts, crashes with an immediate restart, elections, many new streams.
+    /// Performs the next step of ordinary operation: a restart, a crash with an immediate restart, or an
+    /// election. Every eighth step also creates 200 streams.
     async fn live(&mut self) -> io::Result<()> {
         let names = self.cluster.names();
         let name = names[self.round % names.len()].clone();
@@ -254,8 +257,8 @@ impl Scene {
             self.cluster.freeze(name)?;
         }
         if self.round % 5 == 1 {
-            // Force an election, because a re-elected leader still has stale last-contact times for its peers
-            // from its previous term.
+            // Force an election during the pause. That could provoke a false alert, because a re-elected
+            // leader still has stale last-contact times for its peers from its previous term.
             self.elect().await;
         }
         tokio::time::sleep(length.saturating_sub(from.elapsed())).await;
@@ -304,7 +307,8 @@ impl Scene {
         if done { Ok(()) } else { Err(io::Error::other("the disk cannot be frozen")) }
     }
 
-    /// Counts a pause, and records it as an outage if it took longer than intended.
+    /// Counts a pause of these servers. If it overran and lasted at least `AWAY`, records it as a real
+    /// outage, so that an alert about it isn't counted as false.
     fn note(&mut self, names: &[String], from: Instant) {
         self.counts.pauses += names.len();
         if from.elapsed() >= AWAY {
@@ -327,7 +331,8 @@ impl Scene {
 
     /// Keeps the meta group busy by requesting `streams` new streams and deleting the previous batch.
     async fn create_streams(&mut self, streams: usize) {
-        // Names are used again, so that streams whose deletion was lost in an election do not pile up.
+        // Reuse the stream names, so that streams don't pile up when delete requests are lost during an
+        // election.
         let first = self.streams.1 % (4 * streams);
         let (old, new) = (self.streams.0..self.streams.1, first..first + streams);
         let asked = async {
@@ -344,7 +349,8 @@ impl Scene {
             }
             self.app.flush().await.ok()
         };
-        // If the server is frozen, the client sends the remaining requests when it resumes.
+        // Don't wait long for a frozen server. The client sends the buffered requests when the server
+        // resumes.
         tokio::time::timeout(Duration::from_millis(500), asked).await.ok();
         self.streams = (new.start, new.end);
         self.counts.streams += streams;

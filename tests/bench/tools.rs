@@ -27,7 +27,7 @@ pub(crate) fn flags_for_repeated_faults() -> [String; 2] {
     [format!("--checks={}", codes.join(",")), "--flap-window=0s".to_owned()]
 }
 
-/// Returns the directory of the shipped files.
+/// Returns the path of `examples/deploy`, which has the configuration files that are shipped to users.
 pub(crate) fn deploy() -> &'static Path {
     Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/examples/deploy"))
 }
@@ -75,7 +75,7 @@ pub(crate) fn check_meta(nats: &Path, url: &str) -> Tool {
     Tool::new("nats server check meta", nats, &arguments)
 }
 
-/// Returns the mean CPU seconds of a run, measured by bash over many runs.
+/// Runs `tool` `runs` times under bash's `time`, and returns the mean CPU seconds per run.
 pub(crate) async fn cpu_of_runs(tool: &Tool, home: &Path, runs: usize) -> io::Result<f64> {
     let script = format!(
         "TIMEFORMAT='%3U %3S'; time for ((run = 0; run < {runs}; run++)); do \"$@\" >/dev/null 2>&1; done"

@@ -1,4 +1,5 @@
-//! A baseline client that does the minimum: it sends the request, reads the expected replies and drops them.
+//! A baseline client to compare metawatch with. It only sends a `JSZ` ping, reads the expected replies and
+//! drops them.
 
 use std::io;
 use std::time::Duration;
@@ -10,7 +11,7 @@ const REQUEST: &str = "$SYS.REQ.SERVER.PING.JSZ";
 
 /// A function that processes a reply, and returns whether it counts towards the expected number of replies.
 pub(crate) type ReplyHandler = fn(&[u8]) -> bool;
-/// Does not look at the reply.
+/// A handler that counts every reply without parsing it.
 pub(crate) const DROP: ReplyHandler = |_| true;
 /// Decodes the fields that metawatch uses with `serde_json`, and keeps nothing.
 pub(crate) const DECODE: ReplyHandler = |payload| metawatch::wire::decode_jsz(payload).is_ok();

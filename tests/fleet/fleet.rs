@@ -25,7 +25,7 @@ pub struct Network {
 
 /// How often each server publishes `STATSZ`. Real servers use these messages to count each other.
 const HEARTBEAT: Duration = Duration::from_secs(60);
-/// How often each connection checks the stop flag.
+/// How often each connection's thread checks whether the fleet has been stopped.
 const POLL: Duration = Duration::from_millis(200);
 /// The maximum number of replies in one write.
 const BATCH: usize = 2_500;
@@ -85,7 +85,7 @@ impl Fleet {
             let line = Connection::connect(address, credentials, first == 0)?;
             let shared = Arc::clone(&shared);
             threads.push(std::thread::spawn(move || {
-                // An error means that the server or this fleet has ended.
+                // Ignore errors, which only mean that the real server or the simulated fleet has stopped.
                 line.serve(&shared, range).ok();
             }));
         }
@@ -153,7 +153,7 @@ impl Connection {
             match self.reader.read_line(&mut output) {
                 Ok(0) => return Ok(()),
                 Ok(_) => {}
-                // `output` keeps the part of the line that was already read.
+                // Retry after a read timeout. No data is lost, because `output` keeps the partial line.
                 Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut) => {
                     continue;
                 }
@@ -180,7 +180,8 @@ impl Connection {
         write(&self.writer, &out)
     }
 
-    /// Handles a message: `<subject> <sid> [reply] <size>`, and its payload.
+    /// Reads the payload of a NATS `MSG`, and responds to the request. `line` has the arguments of the `MSG`:
+    /// `<subject> <sid> [reply] <size>`.
     fn receive(
         &mut self,
         line: &str,

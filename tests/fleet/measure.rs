@@ -1,4 +1,5 @@
-//! Measures what monitoring costs, compared in the same run with a client that only reads the replies.
+//! Measures metawatch's CPU and memory use, compared with a baseline ("bare") client that only requests and
+//! reads the servers' replies.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -28,7 +29,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// The time excluded from the measurement, in which the watcher discovers the servers.
 const WARM_UP: Duration = Duration::from_secs(6);
 
-/// The cost of one epoch, and the memory used.
+/// A process's CPU seconds per poll, and its peak memory.
 struct Cost {
     cpu: f64,
     kib: u64,
@@ -87,7 +88,8 @@ pub(crate) async fn run(plan: &Plan) -> io::Result<()> {
     Ok(())
 }
 
-/// Lets `metawatch run` and a bare client poll the same fleet. Returns the costs of both.
+/// Lets `metawatch run` and the baseline client poll the same simulated servers. Returns the CPU and memory
+/// use of each.
 async fn watch(real: &RealServer, shape: &Shape, epochs: u32) -> io::Result<(Cost, Cost)> {
     let metawatch = tools::metawatch()?;
     let home = real.dir();
@@ -95,7 +97,7 @@ async fn watch(real: &RealServer, shape: &Shape, epochs: u32) -> io::Result<(Cos
     let flags = ["--interval", "2s", "--user", "admin", "--password", "admin", "--server", &url];
     let arguments = [&["run", "--state", "none"][..], &flags].concat();
     let mut watcher = Tool::new("metawatch run", &metawatch, &arguments).command(&home).spawn()?;
-    // Offset the bare client, so that it polls between the watcher's epochs.
+    // Start the baseline client half an interval later, so that the two programs don't poll at the same time.
     tokio::time::sleep(INTERVAL / 2).await;
     let mut bare = bare(&["bare-again", &url, &expected_replies(shape).to_string()], &home)?.spawn()?;
     tokio::time::sleep(WARM_UP).await;
@@ -123,7 +125,8 @@ fn bare(arguments: &[&str], home: &Path) -> io::Result<Command> {
     Ok(Tool::new("bare client", &std::env::current_exe()?, arguments).command(home))
 }
 
-/// Returns the wall and CPU seconds of each program, as a whole process.
+/// Returns the median wall and CPU seconds of one run of the baseline clients, `metawatch check` and the nats
+/// CLI, including process startup.
 async fn check(real: &RealServer, shape: &Shape, plan: &Plan) -> io::Result<Vec<(&'static str, f64, f64)>> {
     let (url, home) = (real.url(), real.dir());
     let flags = ["--user", "admin", "--password", "admin", "--server", &url];

@@ -2,14 +2,14 @@
 
 use metawatch::name::PeerId;
 
-/// The structure of a system.
+/// The size and structure of a simulated NATS system.
 #[derive(Clone, Debug)]
 pub struct Shape {
     /// The number of servers.
     pub servers: usize,
     /// The number of servers in a meta group. Each group has its own domain and its own cluster.
     pub group: usize,
-    /// The versions, which are assigned to the servers in rotation.
+    /// The nats-server versions, which are assigned to the servers in rotation.
     pub versions: Vec<String>,
     /// The number of dead servers. They are chosen at random, and never include a leader.
     pub dead: usize,
@@ -17,7 +17,7 @@ pub struct Shape {
     pub seed: u64,
 }
 
-/// One server of the system.
+/// A simulated server, with templates for its replies.
 #[derive(Clone, Debug)]
 pub struct Simulated {
     /// The server ID.
@@ -48,7 +48,8 @@ struct Template {
     changing: Vec<(usize, Digits)>,
 }
 
-/// The placeholders for changing digits. They are as long as the values that replace them.
+/// The placeholders in a reply template. Each is as long as its real value, so that it can be overwritten in
+/// place.
 const SEQUENCE: &str = "1000000000";
 const TIME: &str = "05:03:30.055796032Z";
 const ACTIVE: &str = "111111111";

@@ -41,7 +41,7 @@ async fn alert_reaches_reconnecting_subscriber() {
 }
 
 #[tokio::test]
-async fn stopped_leader_fires_then_resolves() {
+async fn leader_stop_alert_resolves_on_restart() {
     let mut cluster = three().await;
     let mut watch = cluster.watch(Watching::default()).await.unwrap();
     watch.expect_status(Status::Ok).await;
@@ -113,7 +113,8 @@ fn restricted(name: &'static str, besides: &[&str]) -> User {
     User { account: "SYS", name, publish, subscribe }
 }
 
-/// `JSZ` is enough to detect a crash. Permission for `STATSZ` lets the watcher confirm the cause.
+/// Permission for `JSZ` is enough to detect that a server is down. Permission for `STATSZ` also lets the
+/// watcher confirm that it crashed.
 #[tokio::test]
 async fn crash_detected_with_minimal_permissions() {
     let statsz = ["$SYS.REQ.SERVER.PING.STATSZ", "$SYS.REQ.SERVER.*.STATSZ"];
@@ -165,7 +166,7 @@ async fn reports_missing_permissions_or_wrong_account() {
 }
 
 #[tokio::test]
-async fn brief_route_resets_do_not_fire() {
+async fn brief_route_resets_fire_no_alert() {
     let layout = Layout::cluster(3).version(tested_version().as_deref()).proxied();
     let mut cluster = Cluster::start(layout).await.unwrap();
     let follower = cluster.follower("").await.unwrap();

@@ -32,7 +32,8 @@ async fn impact_correct_after_watcher_and_server_crash() {
     let (app, all) = (Application(cluster.client("app").await.unwrap()), assets(&[(1, 6), (2, 2), (3, 2)]));
     app.create(&all, "file").await.unwrap();
     app.fill(&all, 50).await.unwrap();
-    // Kill the server that holds this R1 stream, which the surviving servers don't list.
+    // Choose the server with this R1 stream as the one to kill. The other servers don't list the stream, so
+    // only a watcher's saved inventory can show that it is down.
     let info = app.request_with_retry("$JS.API.STREAM.INFO.R1_0", &json!({})).await.unwrap();
     let mut servers = ["s1", "s2", "s3"];
     servers.sort_by_key(|name| info["cluster"]["leader"] == *name);
@@ -127,12 +128,12 @@ async fn rolling_restart_keeps_memory_streams() {
         (output.status.code() == Some(2) && names_it, json!(format!("{output:?}")))
     })
     .await;
-    // `KEEP_MESSAGES=0` allows the stop. The restart command then fails, because `WANTED` is not a valid
-    // path.
+    // With `KEEP_MESSAGES=0`, the script accepts the loss of the stream ONLY and runs the restart command.
+    // That command fails, because `WANTED` is not a valid path.
     let let_go = script(&[holder], &[("KEEP_MESSAGES", "0"), ("WANTED", "")]).await.unwrap();
     assert!(String::from_utf8_lossy(&let_go.stderr).contains("the restart command failed"), "{let_go:?}");
     let rolled = async {
-        // With `--strict`, the R1 consumer would block the stop.
+        // Turn off `--strict`, which would refuse to stop the server that holds the R1 consumer FILES/one.
         let output =
             script(&["s1", "s2", "s3"], &[("STRICT", "0"), ("IGNORE", "LAB APP/ONLY")]).await.unwrap();
         assert!(output.status.success(), "{output:?}");
@@ -175,7 +176,8 @@ async fn ok_to_stop_handles_extreme_names_and_sizes() {
     );
     assert_eq!(run_json(&url, ADMIN, "ok-to-stop n2").await.0, 3);
 
-    // Random metadata keeps the response above `max_pending` even when it is compressed.
+    // Give the streams random metadata, so that the `JSZ` response exceeds `max_pending` even when it is
+    // compressed.
     let mut random = crate::support::Random::new(1);
     for name in (0..8).map(|number| format!("LARGE{number}")) {
         let noise: String = (0..1_000).map(|_| format!("{:015x}", random.next() >> 4)).collect();
@@ -193,7 +195,7 @@ async fn ok_to_stop_handles_extreme_names_and_sizes() {
 /// `ok-to-stop` must check streams across gateways, and must not allow a stop from either side of a
 /// partition.
 #[tokio::test]
-async fn supercluster_partition_blocks_stop() {
+async fn ok_to_stop_fails_during_supercluster_partition() {
     let mut layout = Layout::cluster(3).proxied();
     layout.nodes.extend(["e1", "e2"].map(|name| Node::new(name, "c2")));
     let cluster = Cluster::start(layout.version(tested_version().as_deref())).await.unwrap();
@@ -213,7 +215,7 @@ async fn supercluster_partition_blocks_stop() {
 }
 
 #[tokio::test]
-async fn operator_mode_shows_account_key_and_name() {
+async fn ok_to_stop_shows_account_nkey_and_name() {
     let operator = KeyPair::new_operator();
     let signed = |issuer: &KeyPair, subject: &KeyPair, name: &str, mut nats: Value| {
         nats["version"] = 2.into();

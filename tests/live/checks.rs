@@ -1,4 +1,4 @@
-//! Triggers checks other than META_001 on real servers.
+//! Triggers checks other than META_001 (an offline peer) on real servers.
 
 use std::time::Duration;
 
@@ -37,7 +37,8 @@ async fn storage_alert_escalates_to_critical() {
     let admin = cluster.admin().await.unwrap();
     let mut critical = admin.subscribe("metawatch.critical.>").await.unwrap();
     admin.flush().await.unwrap();
-    // With 256 MB of storage: a warning from 7.7 MB on, critical from 12.8 MB on.
+    // The storage limits are percentages of 256 MB, so the alert is a warning from 7.7 MB, and critical from
+    // 12.8 MB.
     let limits = Limits { assets: 2, storage_warning: 3, storage_critical: 5, ..Limits::default() };
     let mut watch = cluster.watch(all(limits)).await.unwrap();
     watch.expect_status(Status::Ok).await;
@@ -111,7 +112,7 @@ async fn optional_checks_fire_only_when_enabled() {
     let mut cluster = three().await;
     let mut usual = cluster.watch(Watching::default()).await.unwrap();
     usual.expect_status(Status::Ok).await;
-    // A rolling restart. Only META_001 may alert about it.
+    // With the default checks, a rolling restart must raise only offline-peer alerts (META_001).
     for name in cluster.names() {
         cluster.stop(&name).await.unwrap();
         usual.expect_peer(&name, State::Firing).await;
@@ -157,7 +158,7 @@ async fn optional_checks_fire_only_when_enabled() {
 }
 
 #[tokio::test]
-async fn server_version_mismatch_fires() {
+async fn server_version_mismatch_fires_alert() {
     let mut layout = Layout::cluster(3).version(tested_version().as_deref());
     let other = if tested_version().as_deref() == Some("2.12.8") { "2.15.1" } else { "2.12.8" };
     if metawatch::shell::demo::binary::nats_server(Some(other)).is_err() {
@@ -178,7 +179,7 @@ async fn server_version_mismatch_fires() {
 }
 
 #[tokio::test]
-async fn lowering_quorum_resolves_only_quorum_alert() {
+async fn meta_rescue_resolves_quorum_alert_but_not_peer_alerts() {
     if tested_version().is_some_and(|version| !version.starts_with("2.15")) {
         return crate::support::skipped("a lowered quorum, because only 2.15 has the request");
     }
@@ -193,7 +194,8 @@ async fn lowering_quorum_resolves_only_quorum_alert() {
     let lost = expect(&mut watch, "META_006", State::Firing).await.event;
     let admin = cluster.client_soon("admin").await;
     let mut response = String::new();
-    // The surviving server rejects the request until it notices that the leader is gone.
+    // Retry, because the surviving server rejects the request to lower the quorum until it notices that the
+    // leader is gone.
     for _ in 0..60 {
         response = api_request(&admin, "$JS.API.META.RESCUE", r#"{"quorum_needed":1}"#).await;
         if response.contains(r#""new_quorum":1"#) {

@@ -176,7 +176,7 @@ async fn authenticates_with_creds_file_or_jwt() {
 }
 
 #[tokio::test]
-async fn non_client_port_named_in_error() {
+async fn connect_error_explains_wrong_kind_of_port() {
     let mut server = Server::new();
     let ports = [(); 5].map(|()| free_port());
     let [cluster, gateway, leaf, monitoring, websocket] = ports;
@@ -326,7 +326,7 @@ async fn uses_configured_inbox_prefix_and_connection_name() {
 }
 
 #[tokio::test]
-async fn errors_wrap_only_in_terminal() {
+async fn error_text_is_line_wrapped_only_in_terminal() {
     let (binary, url) = (env!("CARGO_BIN_EXE_metawatch"), format!("nats://127.0.0.1:{}", free_port()));
     let arguments = ["view", "--no-context", "--server", url.as_str()];
     let piped = tokio::process::Command::new(binary).args(arguments).output().await.unwrap();

@@ -3,6 +3,9 @@
 //!
 //! The certificate has only a host name, while the servers advertise their IP addresses. A client therefore
 //! has two addresses for each server, which slows its failover from a frozen one.
+//!
+//! A pager is one of the example subscribers, which prints a line whenever it would page someone or resolve a
+//! page.
 
 mod operator_mode;
 mod pagers;
@@ -146,7 +149,8 @@ impl Site {
         self.set_password(others, PASSWORD);
     }
 
-    /// Starts a watcher with the default interval, and waits for a heartbeat with `status`. Returns both.
+    /// Starts a watcher with the default interval, and waits for a heartbeat with `status`. Returns the
+    /// watcher and that heartbeat.
     async fn watcher(&self, server: &str, user: &str, status: &str) -> (Sidecar, Value) {
         let admin = self.client(server, "admin").await;
         let mut heartbeats = admin.subscribe("metawatch.heartbeat").await.unwrap();
@@ -351,8 +355,8 @@ async fn pagers_resolve_only_on_confirmed_recovery() {
     let complete = with(&unknown, json!({"status": "alerting", "incidents": 1, "active": [warning]}));
     let (truncated, down) =
         (with(&complete, json!({"incidents": 17})), with(&complete, json!({"active": [alert]})));
-    // Keep publishing until every pager has paged. After the pause, alerts.sh has to restart the nats CLI,
-    // and misses the heartbeats that are published in the meantime.
+    // Keep publishing until every pager has paged. After being suspended, alerts.sh has to restart the nats
+    // CLI, and misses the heartbeats that are published in the meantime.
     let beats = [&down];
     tokio::select! {
         () = pagers.expect(&["+META_001/g/p its own text"]) => {}

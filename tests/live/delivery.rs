@@ -50,7 +50,7 @@ async fn until<F: Future<Output = bool>>(what: &str, condition: impl Fn() -> F) 
     assert!(tokio::time::timeout(LONG, waiting).await.is_ok(), "not within {LONG:?}: {what}");
 }
 
-/// Connects to the subscribers' account, retrying until a server is up.
+/// Connects to the account APP, in which the alerts are published, retrying until a server is up.
 async fn app_of(cluster: &Cluster) -> Client {
     cluster.client_soon("app").await
 }
@@ -67,7 +67,7 @@ async fn keep_alerts(app: &Client, replicas: u64) {
     .await;
 }
 
-/// Returns how many events the stream contains.
+/// Returns how many events the stream ALERTS contains.
 async fn count(client: &Client) -> u64 {
     let info = api(client, "$JS.API.STREAM.INFO.ALERTS", json!({})).await;
     info["state"]["last_seq"].as_u64().unwrap_or(0)
@@ -107,7 +107,7 @@ async fn publishes_to_application_account() {
 }
 
 #[tokio::test]
-async fn no_duplicates_after_stream_leader_crash() {
+async fn alerts_stored_once_despite_stream_leader_crash() {
     let mut cluster = three().await;
     let mut watch = cluster.observe(in_app()).await.unwrap();
     let app = cluster.client("app").await.unwrap();
@@ -160,11 +160,11 @@ async fn no_events_lost_while_alert_server_down() {
     assert!(sidecar.log().contains("alerts: not connected"), "{}", sidecar.log());
     cluster.stop(&follower).await.unwrap();
     until("an alert in the log", || async { sidecar.log().contains("is offline") }).await;
-    // The alert fired while the alert server was down, so it must be published when that server returns.
+    // The alert fired while the `--alert-server` was down, so it must be published when that server returns.
     alert_server.boot("s1").unwrap();
     let app = app_of(&alert_server).await;
     until("the alert in the stream", || async { count(&app).await > 0 }).await;
-    // The alert server is down again when the incident resolves.
+    // Stop the `--alert-server` again, so that the watcher has to queue the resolution too.
     alert_server.stop("s1").await.unwrap();
     cluster.boot(&follower).unwrap();
     until("the end in the log", || async { sidecar.log().contains("is back") }).await;
@@ -230,7 +230,8 @@ fn sequences(ids: &[String]) -> BTreeMap<String, Vec<u64>> {
     sequences
 }
 
-/// Delivers these events over a separate connection, like the watcher, until all are confirmed.
+/// Publishes these events with the watcher's own delivery code, in a task that ends once the server has
+/// confirmed them all.
 fn deliver(url: &str, user: &'static str, inbox: &str, mode: Mode, events: Vec<Outgoing>) -> JoinHandle<()> {
     let flags = ConnectFlags {
         server: Some(url.into()),
@@ -299,13 +300,13 @@ async fn event_burst_reaches_stream_despite_server_crashes() {
 }
 
 #[tokio::test]
-async fn subjects_without_stream_do_not_block_others() {
+async fn alerts_matching_no_stream_do_not_block_other_alerts() {
     let mut alert_server =
         Cluster::prepare(Layout::cluster(1).version(tested_version().as_deref())).await.unwrap();
     alert_server.boot("s1").unwrap();
     let app = app_of(&alert_server).await;
-    // The stream covers only the last two incidents. They are queued behind more rejected events than the
-    // in-flight limit allows.
+    // The stream captures the subjects of only the last two of 600 incidents. Publishing fails for the other
+    // 598, which are queued first and are enough to fill the publisher's in-flight limit.
     let subjects = ["metawatch.alert.*.*.s599.*", "metawatch.alert.*.*.s600.*"];
     let create = json!({ "name": "ALERTS", "subjects": subjects });
     until("a stream", || async {
@@ -373,7 +374,8 @@ async fn delivery_confirmed_with_minimal_permissions() {
     alert_server.boot("s1").unwrap();
     keep_alerts(&app_of(&alert_server).await, 1).await;
     for (name, mode) in [("usual", Mode::Core), ("least", Mode::Core), ("least", Mode::JetStream)] {
-        // The burst exceeds the limit on unconfirmed events, so it completes only if confirmations arrive.
+        // The 2,000 events exceed the publisher's limit on unconfirmed events, so this finishes only if the
+        // user can receive the server's confirmations.
         done(deliver(&alert_server.url("s1"), name, "_ALERTS", mode, burst(40, 50))).await;
     }
     let app = app_of(&alert_server).await;

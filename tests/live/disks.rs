@@ -74,7 +74,7 @@ async fn isolated_server_reported_as_running() {
 }
 
 #[tokio::test]
-async fn stalled_system_route_detected_despite_traffic() {
+async fn stalled_system_route_detected_despite_app_traffic() {
     let layout = Layout::cluster(3).version(tested_version().as_deref()).proxied();
     let cluster = Cluster::start(layout).await.unwrap();
     let leader = cluster.leader().await.unwrap();

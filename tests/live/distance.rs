@@ -174,7 +174,8 @@ async fn tls_connects_with_many_distant_addresses() {
     distance.set_millis(300);
     let urls = [(); 7].map(|()| format!("tls://127.0.0.1:{}", distance.proxy(server.port).unwrap()));
     let (_, response) = run_json(&urls.join(","), &format!("--tlsca {}", certificates.ca), "check").await;
-    // The error about the system account proves that the command has connected.
+    // The server has no system account user, so an error about that account proves that `check` has
+    // connected.
     assert!(response["summary"].to_string().contains("system account"), "{response:#}");
 }
 
@@ -196,8 +197,8 @@ async fn timeout_applies_per_healthz_request() {
     }
     let port = cluster.distance().proxy(url.rsplit(':').next().unwrap().parse().unwrap()).unwrap();
     cluster.distance().set_millis(300);
-    // With eight concurrent requests, checking all accounts on one server takes at least 1.8 s, which exceeds
-    // `--timeout`.
+    // `ok-to-stop` sends a `HEALTHZ` request per account, eight at a time. That takes at least 1.8 s per
+    // server, so it would fail if `--timeout` applied to the total.
     let response = allowed(&format!("127.0.0.1:{port}"), ADMIN, "s2 --timeout 1700ms").await;
     assert_eq!(response["unknown"], json!([]));
 }

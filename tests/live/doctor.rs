@@ -21,7 +21,7 @@ use crate::fixtures::server::{Certificates, Server};
 use crate::fixtures::{alone, in_time};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
-/// Subjects for which the permission is optional.
+/// Subject prefixes whose permissions are optional, so `doctor` still succeeds without them.
 const OPTIONAL: [&str; 8] = [
     "$JS.EVENT.ADVISORY.DOMAIN",
     "$SRV",
@@ -124,7 +124,7 @@ async fn shipped_config_passes_without_side_effects() {
     let log = std::fs::read_to_string(cluster.dir().join("s1/log")).unwrap();
     assert!(!log.contains(" Violation - "), "{log}");
     check_undisturbed(&mut received).await;
-    // Repeat the check while a watcher is running.
+    // Run `doctor` again while a watcher is running.
     let mut watch = cluster.observe(Watching { user: "app", ..Watching::default() }).await.unwrap();
     let credentials = ["--user", "metawatch", "--password", "metawatch", "--inbox-prefix", "_METAWATCH"];
     let running = Sidecar::start(&cluster, Path::new(BINARY), "one", &cluster.urls(), &credentials).unwrap();
@@ -139,7 +139,7 @@ async fn shipped_config_passes_without_side_effects() {
         "{report:#}"
     );
     assert_eq!(running.log().matches("WARN").count(), 0, "{}", running.log());
-    // A user with all permissions also sees who receives alerts.
+    // For a user with all permissions, `doctor` also reports which accounts receive the alerts.
     let (_, report) = run_doctor(&cluster, "s1", "admin", &[]).await;
     assert!(!traces() || has_item(&report, "alerts", "ok", "account APP"), "{report:#}");
     assert!(has_item(&report, "account", "ok", "SYS, the system account"), "{report:#}");
@@ -271,7 +271,7 @@ async fn reports_each_missing_permission() {
                 ("publish", "$SYS.REQ.SERVER.PING.STATSZ") => {
                     return assert_eq!((code, problems(&report)), healthy, "{name}");
                 }
-                // The monitoring connection doesn't need this permission.
+                // The user `metawatch`, which polls the servers, doesn't need permission for `USER.INFO`.
                 ("publish", "$SYS.REQ.USER.INFO") if *user == "metawatch" && traces() => {
                     return assert_eq!((code, problems(&report)), healthy, "{name}");
                 }
@@ -391,8 +391,8 @@ async fn detects_wrong_or_indirect_system_account_access() {
         ],
         "{report:#}"
     );
-    // Wait for the other servers' next heartbeats. Until then, a new leaf node undercounts the servers, and
-    // `doctor` relies on its count.
+    // Wait until the leaf node has received a heartbeat from every other server. Until then, it reports too
+    // few active servers, and `doctor` relies on that count.
     cluster.wait_until_counted("leaf1", 4).await.unwrap();
     // Pass only the leaf node's address, or `doctor` might connect to another server if the leaf node is
     // slow.
@@ -408,7 +408,8 @@ async fn detects_wrong_or_indirect_system_account_access() {
 
 #[tokio::test]
 async fn leaf_with_separate_system_account_fails() {
-    // The test doesn't need the hub, so the remote points to a closed port.
+    // Configure a leaf node whose remote doesn't share the system account. The test doesn't need a hub, so
+    // the remote points to a closed port.
     let mut layout = Layout::cluster(1);
     layout.extra = "leafnodes { remotes: [{ url: \"nats-leaf://127.0.0.1:1\", account: APP }] }\n".to_owned();
     let cluster = alone(layout).await;
@@ -493,7 +494,7 @@ async fn commands_work_without_inbox_prefix_flag() {
 }
 
 #[tokio::test]
-async fn suggested_permissions_keep_existing_rules() {
+async fn suggested_permissions_keep_existing_allow_and_deny() {
     use metawatch::doctor::Operation::{Publish, Subscribe};
     use metawatch::doctor::user_info::{USER_INFO, UserInfo};
     let server = async |permissions: &str| {

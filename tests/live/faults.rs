@@ -28,7 +28,7 @@ async fn leader_crash_fires_before_nats_marks_it_offline() {
 }
 
 #[tokio::test]
-async fn frozen_leader_fires_then_resolves() {
+async fn frozen_leader_alert_resolves_when_it_resumes() {
     let layout = Layout::cluster(3).version(tested_version().as_deref());
     let mut cluster = Cluster::start(layout).await.unwrap();
     let follower = cluster.follower("").await.unwrap();
@@ -62,12 +62,12 @@ async fn gateways_reveal_crash_of_only_server_in_cluster() {
     watch.expect_peer(&follower, State::Resolved).await;
 }
 
-/// The longest pause that must not fire an alert. A busy machine can stretch a pause beyond this, in which
-/// case the test is skipped.
+/// The longest server freeze that must not fire an alert. A busy machine can stretch a freeze beyond this, in
+/// which case the test is skipped.
 const SHORT_PAUSE_MAX: Duration = Duration::from_millis(2_900);
 
 #[tokio::test]
-async fn short_pauses_and_slow_routes_do_not_fire() {
+async fn short_freezes_and_slow_routes_fire_no_peer_alert() {
     let layout = Layout::cluster(3).proxied().version(tested_version().as_deref());
     let mut cluster = Cluster::start(layout).await.unwrap();
     let leader = cluster.leader().await.unwrap();
@@ -98,7 +98,7 @@ async fn short_pauses_and_slow_routes_do_not_fire() {
 }
 
 #[tokio::test]
-async fn lame_duck_fires_before_exit() {
+async fn lame_duck_fires_alert_before_server_exits() {
     let (mut cluster, mut watch) = watched(Layout::cluster(3)).await;
     let follower = cluster.follower("").await.unwrap();
     cluster.lame_duck(&follower).unwrap();
@@ -110,7 +110,7 @@ async fn lame_duck_fires_before_exit() {
 }
 
 #[tokio::test]
-async fn lame_duck_cause_kept_until_restart() {
+async fn server_killed_in_lame_duck_is_not_reported_as_crashed() {
     const VERSION: &str = "2.15.3";
     if binary::nats_server(Some(VERSION)).is_err() {
         return skipped(&format!("lame duck mode of nats-server {VERSION}, because it is not installed"));
@@ -119,7 +119,7 @@ async fn lame_duck_cause_kept_until_restart() {
     let leader = cluster.leader().await.unwrap();
     let follower = cluster.follower("").await.unwrap();
     let mut watch = watched_through(&cluster, &leader).await;
-    // A server in lame duck mode exits immediately if it has no clients.
+    // Connect a client, because a server in lame duck mode exits immediately if it has none.
     let credentials = async_nats::ConnectOptions::with_user_and_password("app".into(), "app".into());
     let _client = credentials.connect(cluster.url(&follower)).await.unwrap();
     cluster.lame_duck(&follower).unwrap();
@@ -136,7 +136,7 @@ async fn lame_duck_cause_kept_until_restart() {
 }
 
 #[tokio::test]
-async fn partitioned_leader_fires_on_majority_side() {
+async fn watcher_on_majority_side_reports_partitioned_leader() {
     let layout = Layout::cluster(3).proxied().version(tested_version().as_deref());
     let mut cluster = Cluster::start(layout).await.unwrap();
     let leader = cluster.leader().await.unwrap();
@@ -151,7 +151,7 @@ async fn partitioned_leader_fires_on_majority_side() {
 }
 
 #[tokio::test]
-async fn quick_restart_does_not_fire() {
+async fn quick_server_restart_fires_no_alert() {
     let (mut cluster, mut watch) = watched(Layout::cluster(3)).await;
     let follower = cluster.follower("").await.unwrap();
     for pause in [0, 500] {
@@ -166,7 +166,7 @@ async fn quick_restart_does_not_fire() {
 }
 
 #[tokio::test]
-async fn peer_missing_after_full_restart_fires() {
+async fn peer_missing_after_cluster_restart_fires_alert() {
     let (mut cluster, mut watch) = watched(Layout::cluster(3)).await;
     let missing = cluster.follower("").await.unwrap();
     for name in cluster.names() {
@@ -182,7 +182,7 @@ async fn peer_missing_after_full_restart_fires() {
 }
 
 #[tokio::test]
-async fn removing_running_peer_does_not_fire() {
+async fn removing_running_peer_fires_no_alert() {
     let (cluster, watch) = watched(Layout::cluster(3)).await;
     let follower = cluster.follower("").await.unwrap();
     cluster.peer_remove(&follower).await.unwrap();
@@ -292,7 +292,7 @@ async fn leaf_domain_is_separate_meta_group() {
 }
 
 #[tokio::test]
-async fn jetstream_disabled_by_reload_fires() {
+async fn jetstream_disabled_by_reload_fires_alert() {
     let (mut cluster, mut watch) = watched(Layout::cluster(3)).await;
     let follower = cluster.follower("").await.unwrap();
     cluster.set_jetstream(&follower, false);
@@ -304,7 +304,7 @@ async fn jetstream_disabled_by_reload_fires() {
 #[tokio::test]
 async fn full_disk_fires_although_peer_is_not_marked_offline() {
     // Use 2.10.25, because later versions don't reliably disable JetStream on a full disk. Skip the test if
-    // that version or a small disk is unavailable; the recordings cover the same fault.
+    // that version or a small disk is unavailable; the tests that replay recorded polls cover the same fault.
     let server = binary::nats_server(Some("2.10.25"));
     if server.is_err() || !crate::cluster::tiny_disk::can_mount() {
         return skipped("a full disk takes nats-server 2.10 and the rights to mount one");
@@ -327,7 +327,7 @@ async fn full_disk_fires_although_peer_is_not_marked_offline() {
 }
 
 #[tokio::test]
-async fn stream_churn_and_step_downs_do_not_fire() {
+async fn stream_churn_and_step_downs_fire_no_alert() {
     let (mut cluster, mut watch) = watched(Layout::cluster(3)).await;
     cluster.churn(300).await.unwrap();
     for _ in 0..3 {
@@ -340,7 +340,7 @@ async fn stream_churn_and_step_downs_do_not_fire() {
 }
 
 #[tokio::test]
-async fn renamed_server_fires_until_peer_remove() {
+async fn old_name_of_renamed_server_alerts_until_peer_remove() {
     let (mut cluster, mut watch) = watched(Layout::cluster(3)).await;
     let follower = cluster.follower("").await.unwrap();
     cluster.stop(&follower).await.unwrap();

@@ -9,11 +9,11 @@ use crate::fixtures::alone;
 use crate::fixtures::forward::{Forwarder, Mock, event, publish};
 
 #[tokio::test]
-async fn queue_survives_crash_while_receiver_down() {
+async fn undelivered_events_survive_forwarder_crash() {
     let cluster = alone(Layout::cluster(1)).await;
     let dir = tempfile::tempdir().unwrap();
     let state = dir.path().join("state");
-    // Nothing listens on this port yet.
+    // The receiver is down at first, because nothing listens on this port yet.
     let address = format!("127.0.0.1:{}", metawatch::shell::demo::process::free_port().unwrap());
     let hook = format!("http://{address}/hook?key=s3cr3t-t0k3n");
     let flags = ["--webhook", &hook, "--state", state.to_str().unwrap()];
@@ -109,7 +109,7 @@ async fn alertmanager_accepts_unusual_field_values() {
 }
 
 #[tokio::test]
-async fn queue_survives_receiver_and_server_changes() {
+async fn undelivered_events_survive_config_changes() {
     let cluster = alone(Layout::cluster(1)).await;
     let dir = tempfile::tempdir().unwrap();
     let home = [("XDG_STATE_HOME", dir.path().to_str().unwrap())];

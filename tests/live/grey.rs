@@ -46,7 +46,7 @@ async fn expect(watch: &mut Watch, check: &str, state: State) -> AlertEvent {
 }
 
 #[tokio::test]
-async fn third_crash_fires_crash_loop() {
+async fn third_server_crash_fires_crash_loop_alert() {
     let mut cluster = three().await;
     let mut watch = watch_at(&cluster, "s1").await;
     let victim = cluster.follower("s1").await.unwrap();
@@ -131,14 +131,15 @@ async fn restart_with_empty_volumes_warns() {
         cluster.wipe(&name).unwrap();
         cluster.boot(&name).unwrap();
     }
-    // Check the heartbeat, because the subscriber is reconnecting too and may miss the event.
+    // Look for the lost-streams alert (META_105) in a heartbeat, because the test's subscriber is
+    // reconnecting and may miss the event.
     let beat = watch.expect_heartbeat("META_105", |beat| has_open(beat, "META_105")).await;
     let lost: Vec<_> = beat.active.iter().filter(|it| it.check == "META_105").collect();
     assert!(matches!(lost[..], [one] if one.severity == Severity::Warning), "{beat:?}");
 }
 
-/// This needs 2.12 or later. On older versions, a server with an empty store votes normally, so the election
-/// wouldn't get stuck.
+/// The election is stuck because one server is down and another has an empty store. This needs 2.12 or later,
+/// because on older versions a server with an empty store votes normally.
 #[tokio::test]
 async fn advice_names_server_to_start_when_election_is_stuck() {
     let mut cluster = with_streams(Some("2.15.1")).await;
@@ -163,7 +164,7 @@ async fn advice_names_server_to_start_when_election_is_stuck() {
 }
 
 #[tokio::test]
-async fn adding_domain_opens_one_incident_per_restart() {
+async fn adding_jetstream_domain_does_not_duplicate_incidents() {
     let mut cluster = three().await;
     let mut watch = cluster.watch(Watching::default()).await.unwrap();
     watch.expect_status(Status::Ok).await;

@@ -17,7 +17,7 @@ use crate::cluster::{Cluster, LONG, Layout, tested_version};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
 
-/// Waits until the watcher's saved inventory satisfies `is_expected`.
+/// Waits until the watcher's inventory file, which lists the streams, satisfies `is_expected`.
 async fn inventory_that(cluster: &Cluster, is_expected: impl Fn(&str) -> bool) {
     let saved = || fs::read_to_string(cluster.dir().join("watcher.state.inventory")).unwrap_or_default();
     let waiting = async {
@@ -86,7 +86,7 @@ async fn reports_consumer_ahead_of_stream() {
 }
 
 #[tokio::test]
-async fn restoring_old_backup_reports_only_lost_streams() {
+async fn old_backup_reports_lost_but_not_deleted_streams() {
     let mut cluster = Cluster::start(Layout::cluster(3).version(tested_version().as_deref())).await.unwrap();
     let app = Application(cluster.client("app").await.unwrap());
     create(&app, "KEPT", 3, 1).await;

@@ -31,7 +31,7 @@ async fn documented_steps_set_up_permissions_and_exports() {
     assert!(first.payload.starts_with(b"{"), "{first:?}");
     cluster.run(&format!("metawatch check {flags} --creds nats.creds"));
 
-    // A user without any permission is shown the commands that grant all of them.
+    // For a user that has none of the required permissions, `doctor` prints the nsc commands that grant them.
     cluster.run("nsc add user --account SYS --name bare --allow-pub a --allow-sub b");
     cluster.run("nsc generate creds --account SYS --name bare --output-file bare.creds");
     let doctor = format!("metawatch doctor {flags} --state none --creds bare.creds");

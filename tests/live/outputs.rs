@@ -129,7 +129,8 @@ async fn create(
     (leader.to_owned(), cluster.names().into_iter().filter(|server| server != leader).collect())
 }
 
-/// The history and the open incidents must also survive a restart with a different `--server` list.
+/// Also checks that the history and the open incidents survive restarting the watcher with a different
+/// `--server` list.
 #[tokio::test]
 async fn all_outputs_agree_on_status() {
     let cluster = Cluster::start(Layout::cluster(3).version(Some("2.15.1"))).await.unwrap();

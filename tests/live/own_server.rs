@@ -47,8 +47,8 @@ async fn freezes(mut cluster: Cluster, servers: &str) {
     assert!(tokio::time::timeout(LONG, is_home).await.is_ok(), "{}", watcher.log());
     assert_eq!(cluster.server_of("watcher").await.unwrap(), "s1");
     let log = watcher.log();
-    // Expect one line each for the failover, the alert, its resolution and the return to s1. There may also
-    // be a `suspected` event and one update of the cause.
+    // Expect one log line each for the failover, the alert, its resolution and the return to s1. There may
+    // also be lines for a `suspected` event and for one update of the alert's cause.
     let count = |text: &str| log.lines().filter(|line| line.contains(text)).count();
     assert_eq!((count("; reconnected"), count("s1 is back")), (1, 1), "{log}");
     let reported = log.lines().count() - lines_before;

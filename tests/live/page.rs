@@ -82,7 +82,8 @@ async fn receive(stream: &mut TcpStream, received: &mut String, wanted: impl Fn(
     tokio::time::timeout(LONG, receiving).await.expect("the event in time");
 }
 
-/// Finds text that is squeezed into a column of a few letters.
+/// A JavaScript expression that finds text on the status page that is squeezed into a column a few letters
+/// wide.
 const SQUEEZED: &str = "[...document.querySelectorAll('td, dd, .timeline b')].filter(cell => { \
     const range = document.createRange(); range.selectNodeContents(cell); \
     const { width, height } = range.getBoundingClientRect(); return width < 100 && height > 100; \
@@ -206,7 +207,8 @@ async fn long_names_fit_phone_screen() {
         test_watcher.watch(&world, 3);
         let mut status = json!(test_watcher.status());
         let full = &groups[0][0];
-        // The second server is not a peer, so its name cannot be shortened.
+        // The status page shortens only the names of peers, so connect the second watcher to a non-peer to
+        // test a name at full length.
         let watchers = [full.as_str(), "gateway-0.nats.production.eu-west-1.example.com"].map(|server| {
             json!({"host": full, "server": server, "name": "metawatch", "role": "standby", "heard": status["timestamp"]})
         });
@@ -275,7 +277,7 @@ async fn browser_shows_outage_and_recovery() {
     cluster.boot(&follower).unwrap();
     browser.wait("document.title.startsWith('OK') && document.querySelector('.incident') === null").await;
     assert!(browser.text().await.contains("is back after"));
-    // The security policy blocked no script, and no script failed.
+    // Check that the Content Security Policy blocked no script, and that no script failed.
     assert_eq!(browser.helper.send(json!(["violations"])).await, json!([]));
     assert!(!browser.text().await.contains("explain all-down"));
     for server in ["s1", "s2", "s3"] {

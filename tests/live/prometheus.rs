@@ -29,7 +29,7 @@ fn deployed(file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/deploy").join(file)
 }
 
-/// Returns the path of a program, or reports that a test is skipped.
+/// Finds a program on `PATH`. If it is missing, reports the test as skipped and returns `None`.
 fn program(name: &str) -> Option<PathBuf> {
     let dirs = std::env::var_os("PATH").unwrap_or_default();
     let found = std::env::split_paths(&dirs).map(|dir| dir.join(name)).find(|path| path.is_file());
@@ -219,8 +219,9 @@ async fn rules_and_dashboard_show_crash_and_recovery() {
     }
     let second = cluster.names().into_iter().find(|name| *name != follower).unwrap();
     cluster.kill(&second).unwrap();
-    // Wait for a NaN online count while exactly one server responds. NaN alone doesn't prove that there is no
-    // leader, because it also appears while the watcher fails over from the killed server.
+    // Wait until the meta group has no leader, which makes `metawatch_meta_online` NaN. Also require exactly
+    // one responding server, because the metric is NaN too while the watcher fails over from the killed
+    // server.
     let leaderless = "metawatch_meta_online and metawatch_meta_answering == 1";
     let leaderless = format!("/api/v1/query?query={}", filled(leaderless));
     until(prometheus.address, &leaderless, "no leader", |_, body| body.contains("NaN")).await;

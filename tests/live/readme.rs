@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::cluster::Cluster;
 use crate::fixtures::three;
 
-/// Commands that are not run here, with the reason.
+/// Prefixes of the documented commands that this test skips, each with the reason.
 const ELSEWHERE: &[(&str, &str)] = &[
     ("cargo ", "builds or runs this very test"),
     ("for version in", "runs the tests on every version"),
@@ -86,7 +86,7 @@ fn commands_in(text: &str) -> Vec<String> {
         match (line.strip_prefix("```"), block) {
             (Some(kind), "") => block = if kind.is_empty() { "text" } else { kind },
             (Some(_), _) => block = "",
-            // Record only the first line of a loop.
+            // Represent a shell `for` loop by its first line, and skip its body.
             (None, "sh") if line.starts_with("for ") && line.ends_with("; do") => {
                 found.push(line);
                 block = "loop";
@@ -139,7 +139,8 @@ async fn check(cluster: &Cluster, dir: &Path, command: &str) {
     let system = json!({ "url": cluster.urls(), "user": "admin", "password": "admin" });
     let child = shell(dir, &[("system", system)], command).spawn().unwrap();
     if is_long_running(command) {
-        // This is long enough for the command to fail on invalid arguments or an unreachable server.
+        // Wait 3 s before interrupting the command, which is long enough for it to fail on invalid arguments
+        // or an unreachable server.
         tokio::time::sleep(Duration::from_secs(3)).await;
         Command::new("kill").args(["-INT", &child.id().to_string()]).status().unwrap();
     }

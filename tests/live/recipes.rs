@@ -45,7 +45,7 @@ fn assert_no_permission_errors(sidecar: &Sidecar) {
 }
 
 #[tokio::test]
-async fn restricted_user_monitors_and_exports_alerts() {
+async fn alerts_from_restricted_user_reach_app_account() {
     let mut cluster = with_accounts("user.conf").await;
     let mut watch = cluster.observe(seen_by("app")).await.unwrap();
     let sidecar = watcher(&cluster, "metawatch", &["--inbox-prefix", "_METAWATCH"]);
@@ -77,7 +77,7 @@ async fn restricted_user_monitors_and_exports_alerts() {
 }
 
 #[tokio::test]
-async fn alert_user_publishes_to_shipped_streams() {
+async fn example_streams_store_published_alerts() {
     let accounts = "user.conf";
     let mut cluster = with_accounts(accounts).await;
     let app = cluster.client("app").await.unwrap();
@@ -114,9 +114,9 @@ async fn alert_user_publishes_to_shipped_streams() {
     let response = app.request("metawatch.check", "".into()).await.expect("the service answers here, too");
     assert!(String::from_utf8_lossy(&response.payload).contains(r#""status":"OK""#), "{response:?}");
     assert_no_permission_errors(&sidecar);
-    // The stream keeps only the alert's latest event, which is the resolution. Compare with the latest event
-    // received, because the resolution is published again under a new ID once the server's replicas have
-    // caught up.
+    // METAWATCH_LAST keeps only the alert's latest event, which is the resolution. Compare it with the
+    // subscriber's latest event rather than with `resolved`, because the resolution is published again under
+    // a new ID once the server's replicas have caught up.
     let subject = format!("metawatch.last.META_001.default.{follower}");
     let request = json!({ "last_by_subj": subject }).to_string();
     let read = async {
@@ -151,7 +151,8 @@ async fn core_nats_delivery_is_confirmed_for_alert_user() {
     let follower = cluster.follower("").await.unwrap();
     cluster.stop(&follower).await.unwrap();
     watch.expect_peer(&follower, State::Firing).await;
-    // Events leave the state file's queue once their delivery is confirmed.
+    // Wait until the watcher's state file has no queued events, which shows that the server has confirmed
+    // their delivery.
     let state = cluster.dir().join("alone.state");
     let settled = async {
         while fs::read_to_string(&state).unwrap_or_default().contains("\"waiting\"") {
@@ -199,7 +200,7 @@ fn alert_connection_examples() -> Vec<String> {
 }
 
 #[tokio::test]
-async fn alert_connection_examples_work() {
+async fn documented_examples_of_alert_flags_work() {
     let cluster = with_accounts("user.conf").await;
     let dir = tempfile::tempdir().unwrap();
     let context = |user: &str, password: &str| json!({ "url": cluster.urls(), "user": user, "password": password, "inbox_prefix": "_METAWATCH" });

@@ -48,15 +48,16 @@ async fn alerts_continue_while_state_disk_hangs() {
     assert!(disk.set_frozen(true));
     cluster.stop(&follower).await.unwrap();
     let firing = watch.expect_peer(&follower, State::Firing).await;
-    // An update with the impact may still be queued, and must be published although the disk hangs.
+    // Also wait for the watcher's queue to empty. It may still hold an event that adds the affected streams
+    // to the alert, which must be published although the disk hangs.
     let unsaved = watch.expect_heartbeat("unsaved, all sent", |beat| beat.unsaved && beat.waiting == 0).await;
     assert_eq!((unsaved.status, unsaved.waiting), (Status::Alerting, 0), "{unsaved:?}");
-    // Later events must be published too.
+    // The resolution must also be published while the disk hangs.
     cluster.boot(&follower).unwrap();
     let resolved = watch.expect_peer(&follower, State::Resolved).await;
     assert_eq!(resolved.event.incident, firing.event.incident);
     assert_eq!(sidecar.log().matches("the disk is not responding").count(), 1, "{}", sidecar.log());
-    // Once the disk recovers, the state is saved.
+    // Once the disk recovers, the watcher must write its state file again.
     assert!(disk.set_frozen(false));
     watch.expect_heartbeat("one that tells that all is saved", |beat| !beat.unsaved).await;
     until("the state file written again", || sidecar.log().contains("the state file can be written again"))
@@ -140,7 +141,7 @@ async fn request_flood_does_not_stall_polls() {
             let mut ticks = tokio::time::interval(Duration::from_millis(10));
             loop {
                 ticks.tick().await;
-                // 10,000 messages a second in total.
+                // 20 messages every 10 ms on each of five subjects make 10,000 a second.
                 for _ in 0..20 {
                     flood.publish_with_reply(subject, inbox.clone(), "{}".into()).await.ok();
                 }
@@ -205,7 +206,7 @@ async fn small_max_payload_shortens_or_drops_events() {
 }
 
 #[tokio::test]
-async fn stays_active_while_watcher_subjects_are_flooded() {
+async fn watcher_stays_active_during_flood_of_invalid_messages() {
     let _core = Slot::whole_core().await;
     let cluster = three().await;
     let mut watch = cluster.observe(Watching::default()).await.unwrap();

@@ -111,7 +111,8 @@ async fn expired_jwt_replaced_without_restart() {
     let seed = operator.seed();
     for apart in [false, true] {
         let mut server = Server::with(&operator.config).await;
-        // This is long enough for a watcher to start on a busy machine.
+        // Let the JWT expire in 10 s, which is long enough for the watcher to connect first on a busy
+        // machine.
         let expires = crate::support::unix_seconds() + 10;
         let text = |expires: u64| {
             let jwt = operator.user_jwt(expires);

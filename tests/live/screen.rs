@@ -71,7 +71,8 @@ impl Terminal {
     async fn expect_restored(&mut self, code: i64) {
         let ended = self.helper.send(json!(["end", 10])).await;
         let until = Instant::now() + LONG;
-        // The program's last output may not have been read yet.
+        // Keep reading until the escape sequence that leaves the alternate screen, because the program's last
+        // output may still be buffered.
         while !self.written.ends_with(b"\x1b[?1049l") && Instant::now() < until {
             self.text().await;
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -109,7 +110,7 @@ fn erasures_of_the_last_column(written: &[u8], columns: u16, rows: u16) -> usize
 }
 
 #[tokio::test]
-async fn shows_outage_and_handles_keys() {
+async fn shows_outage_and_handles_key_presses() {
     let mut cluster = three().await;
     let mut terminal = Terminal::start(&cluster, 80, 24);
     let text = terminal.expect(&["OK  3 of 3 peers online", "meta group default, leader", "q quit"]).await;
@@ -171,7 +172,7 @@ async fn redraws_on_resize_and_exits_on_hangup() {
         let text = terminal.expect(words).await;
         assert!(text.lines().count() <= rows.into(), "{columns}x{rows}: {text}");
     }
-    // When nothing changes, little must be redrawn, or the screen would flicker.
+    // While the cluster's status is unchanged, `view` must redraw very little, or the screen would flicker.
     terminal.text().await;
     let before = terminal.written.len();
     tokio::time::sleep(Duration::from_secs(3)).await;

@@ -1,4 +1,5 @@
-//! Several watchers, with restarts and crashes: every transition is published once, in one incident.
+//! Checks that each alert fires and resolves exactly once, as one incident, while watchers restart, crash and
+//! take over from each other.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -29,7 +30,7 @@ async fn expect_new(watch: &mut Watch, known: &[Seen], state: State) {
 }
 
 #[tokio::test]
-async fn thawed_watcher_publishes_no_duplicates() {
+async fn watcher_publishes_no_duplicates_after_being_frozen() {
     let mut cluster = three().await;
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
     let sidecars = beside_each(&cluster);
@@ -49,7 +50,7 @@ async fn thawed_watcher_publishes_no_duplicates() {
 }
 
 #[tokio::test]
-async fn fires_once_when_active_watcher_loses_its_server() {
+async fn alert_fires_once_when_active_watcher_loses_its_server() {
     let mut cluster = three().await;
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
     let _sidecars = beside_each(&cluster);
@@ -74,7 +75,8 @@ async fn active_watcher_hands_over_on_sigterm() {
     leaving.signal("TERM").unwrap();
     assert_eq!(leaving.wait().unwrap(), Some(0), "{}", leaving.log());
     watch.expect_heartbeat("another speaker", |beat| beat.speaker != first).await;
-    // The new active watcher may not have heard from the remaining standby yet.
+    // Wait separately for a count of two watchers, because the new active watcher may not have heard from the
+    // remaining standby yet.
     watch.expect_heartbeat("both that are left", |beat| beat.speaker != first && beat.watchers == 2).await;
 }
 
@@ -84,7 +86,7 @@ fn kill(sidecars: &mut BTreeMap<String, Sidecar>, name: &str) {
 }
 
 #[tokio::test]
-async fn reserve_takes_over_when_standbys_also_die() {
+async fn reserve_watcher_takes_over_if_active_and_standbys_die() {
     let mut cluster = three().await;
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
     let names = cluster.names();

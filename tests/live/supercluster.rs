@@ -25,7 +25,8 @@ async fn alert_blames_cluster_until_one_server_returns() {
     assert!(first.summary.contains("cluster west is unreachable (w2)"), "{}", watch.story());
     assert!(first.event.advice[0].action.contains("cluster west"), "{:#?}", first.event.advice);
 
-    // With w1 back, w2 is an ordinary failed server, and its alert must say so.
+    // With w1 back, cluster west is reachable again, so the alert about w2 must stop blaming the whole
+    // cluster.
     cluster.boot("w1").unwrap();
     let names_server =
         |event: &AlertEvent| is_firing_about(event, "w2") && !event.summary.contains("cluster west");

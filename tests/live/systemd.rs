@@ -53,7 +53,7 @@ impl Manager {
     }
 }
 
-/// Starts a watcher without a server.
+/// Starts a watcher that cannot reach any server, and sends its `sd_notify` messages to `socket`.
 fn alone(socket: &str) -> Child {
     Command::new(METAWATCH)
         .args(["run", "--no-context", "--server", "127.0.0.1:9", "--state", "none"])

@@ -40,7 +40,7 @@ async fn wait(what: &str, mut is_expected: impl FnMut() -> bool) {
 }
 
 #[tokio::test]
-async fn healthy_system_does_not_resolve_other_system() {
+async fn healthy_system_does_not_resolve_alerts_of_another() {
     let (mut here, there) = tokio::join!(three(), three());
     let mut watch = here.observe(Watching::default()).await.unwrap();
     let (_listening, printed) = listen(&here);
@@ -79,8 +79,8 @@ async fn healthy_system_does_not_resolve_other_system() {
     wait("it is over", || printed("out").contains("resolved  META_001 default ")).await;
 }
 
-/// The permissions block the watchers' messages to each other, so both become active. They have the same
-/// system ID, because they derive it from the same servers.
+/// The two watchers have no permission to receive each other's messages, so both become active. They have the
+/// same system ID, because they derive it from the same servers.
 #[tokio::test]
 async fn listen_warns_of_two_active_watchers() {
     let owned = |subjects: &[&str]| subjects.iter().map(|subject| (*subject).to_owned()).collect();

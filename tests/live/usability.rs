@@ -24,7 +24,7 @@ async fn status(port: u16) -> Option<Value> {
 }
 
 #[tokio::test]
-async fn commands_agree_on_cause_and_advice_works() {
+async fn commands_report_same_outage_cause_with_working_advice() {
     let mut cluster = crate::fixtures::three().await;
     let mut observer = cluster.observe(Watching::default()).await.unwrap();
     let (dir, port) = (tempfile::tempdir().unwrap(), free_port().unwrap());

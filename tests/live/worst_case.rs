@@ -11,7 +11,8 @@ use crate::cluster::capacity::Slot;
 use crate::cluster::watch::Watching;
 use crate::fixtures::three;
 
-/// Returns the reply of an unknown server that leads its own group and reports its peers as dead.
+/// Returns a `JSZ` reply from a made-up server that leads its own meta group and reports all its peers as
+/// offline.
 fn forged_response(number: usize, peers: usize) -> String {
     let id = PeerId::of_server(&format!("x{number}"));
     let rows: Vec<String> = (0..peers)
@@ -31,14 +32,15 @@ fn forged_response(number: usize, peers: usize) -> String {
 }
 
 #[tokio::test]
-async fn real_fault_fires_despite_forged_peers() {
+async fn real_outage_reported_among_thousands_of_fake_peers() {
     let _core = Slot::whole_core().await;
     let mut cluster = three().await;
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
-    // Pick the follower now, because the forged responses would confuse the lookup later.
+    // Pick the follower now, because the forged responses also claim to be from leaders, and would mislead
+    // `Cluster::follower`.
     let follower = cluster.follower("").await.unwrap();
-    // In a debug build, a poll of this size takes seconds, so a shorter interval would leave no time to
-    // publish.
+    // In a debug build, a poll with 13,000 peers takes seconds, so an interval below 10 s would leave the
+    // watcher no time to publish.
     let sidecar = watcher(&cluster, &["--state", "none", "--interval", "10s"]);
     watch.expect_status(Status::Ok).await;
     let stranger = cluster.admin().await.unwrap();

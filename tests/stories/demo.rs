@@ -40,7 +40,7 @@ fn demo_shows_stop_crash_and_next_steps() {
 }
 
 #[test]
-fn keep_flag_lets_user_crash_server_before_cleanup() {
+fn demo_keep_leaves_servers_running_until_interrupted() {
     let mut demo = demo(&["--keep"]);
     let mut lines = BufReader::new(demo.stdout.take().expect("stdout")).lines();
     let mut next = |wanted: &str| {

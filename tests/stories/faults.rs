@@ -10,7 +10,7 @@ use crate::fixtures::faults::{check, fired, watched_through};
 use crate::fixtures::{outages, three};
 
 #[tokio::test]
-async fn stopped_follower_fires_then_resolves() {
+async fn follower_stop_alert_resolves_on_restart() {
     let mut cluster = three().await;
     let mut watch = cluster.watch(Watching::default()).await.unwrap();
     watch.expect_status(Status::Ok).await;
@@ -46,7 +46,7 @@ async fn frozen_follower_not_reported_as_crashed() {
 }
 
 #[tokio::test]
-async fn partitioned_follower_fires_then_resolves() {
+async fn follower_partition_alert_resolves_when_healed() {
     let layout = Layout::cluster(3).proxied().version(tested_version().as_deref());
     let mut cluster = Cluster::start(layout).await.unwrap();
     let leader = cluster.leader().await.unwrap();

@@ -112,7 +112,7 @@ async fn with_ping_url(url: &str, flags: &[&str]) -> (i32, String) {
 }
 
 #[tokio::test]
-async fn test_flag_pings_url_without_leaking_it() {
+async fn test_flag_requests_ping_url_without_printing_it() {
     let (receiver, elsewhere) = (Mock::default(), Mock::default());
     let hook = format!("http://{}", receiver.listen().await);
     let flags = ["-v", "--test", "--webhook", &hook];

@@ -7,7 +7,7 @@ use crate::fixtures::accounts::with_accounts;
 use crate::fixtures::commands::{RESTRICTED_USER, allowed, connect, eventually, next_event, refused};
 
 #[tokio::test]
-async fn any_flag_refuses_stop_while_one_server_is_down() {
+async fn ok_to_stop_any_refuses_while_one_server_is_down() {
     let mut cluster = with_accounts("user.conf").await;
     Application(cluster.client("app").await.unwrap()).create(&assets(&[(3, 1)]), "file").await.unwrap();
     let url = cluster.url("s1");

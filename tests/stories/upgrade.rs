@@ -1,5 +1,8 @@
 //! Checks that a running watcher keeps the interfaces of earlier releases, and works alongside their
 //! watchers.
+//!
+//! A `Surface` is a list of the interfaces that users can depend on, such as subjects, JSON fields and
+//! metrics.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -57,7 +60,8 @@ async fn surface_of_watchers(
     let mut messages = client.subscribe("metawatch.>").await.unwrap();
     let watchers = ["a", "b"].map(|name| {
         let page = free_address();
-        // `--system` ensures that the system has an alias, so that `system_aliases` appears in the messages.
+        // With `--system`, the generated system ID becomes an alias of that name, so the optional field
+        // `system_aliases` appears in the messages.
         let listen = ["--listen", &page.to_string(), "--system", "test"];
         (Sidecar::start(&cluster, program, name, &url, if with_page { &listen } else { &[] }).unwrap(), page)
     });
@@ -97,8 +101,8 @@ async fn surface_of_watchers(
     surface
 }
 
-/// Adds the JSON fields and exit codes of the commands that need live servers. One of the three servers is
-/// down.
+/// Adds the JSON fields and exit codes of `history`, `impact` and `ok-to-stop` to `surface`. Call it while
+/// one of the three servers is down.
 async fn add_commands(surface: &mut Surface, program: &Path, url: &str, running: &str) {
     for command in [&["history"][..], &["impact"], &["ok-to-stop", running]] {
         let mut run = tokio::process::Command::new(program);
@@ -142,10 +146,10 @@ async fn released_watcher_interfaces_still_exist() {
     assert!(missing.is_empty(), "{missing:#?}");
 }
 
-/// This only checks that the watcher accepts the files. The library's tests check that their contents are
-/// read correctly.
+/// This only checks that the watcher accepts the state files of earlier releases. The library's tests check
+/// that their contents are read correctly.
 #[tokio::test]
-async fn starts_with_released_state_files() {
+async fn starts_with_state_files_of_earlier_releases() {
     let cluster = three().await;
     for release in ["7cbc2ad", "ceade69", "4849147", "61dccd4", "fa4bd9a", "294a590", "1b37eb2"] {
         start_with_files_of(release, &cluster).await;
@@ -162,8 +166,8 @@ async fn start_with_files_of(release: &str, cluster: &Cluster) {
     let state = dir.path().join(names[0]).display().to_string();
     let watcher =
         Sidecar::start(cluster, Path::new(NEW), release, &cluster.urls(), &["--state", &state]).unwrap();
-    // The stored files list streams that this cluster doesn't have, which raises data loss alerts while the
-    // files are recent.
+    // Allow data loss alerts. The old state files list streams that this cluster doesn't have, and the
+    // watcher reports them as lost while the files are recent.
     let is_about_streams = |check: &str| ["META_105", "META_109"].contains(&check);
     let has_settled = |beat: &Heartbeat| {
         let is_explained = beat.incidents > 0 && beat.active.iter().all(|open| is_about_streams(&open.check));
@@ -211,8 +215,8 @@ async fn incident_handover_with_release_56180db() {
     assert_eq!(watch.expect_peer(&follower, State::Resolved).await.event.incident, incident);
 }
 
-/// The two releases use different election protocols, so each has an active watcher until all are upgraded.
-/// Meanwhile, an alert fires at most twice, and a new watcher logs the incompatibility.
+/// Release ae79cf5 and this build use different election protocols, so each has an active watcher until all
+/// are upgraded. Meanwhile, an alert fires at most twice, and a new watcher logs the incompatibility.
 #[tokio::test]
 #[ignore = "needs the program of ae79cf5, named by METAWATCH_OLD"]
 async fn mixed_watchers_with_release_ae79cf5() {
@@ -241,7 +245,7 @@ async fn mixed_watchers_with_release_ae79cf5() {
     let reported = |sidecar: &Sidecar| sidecar.log().contains("is running an incompatible version");
     assert!(new_watchers.iter().any(reported), "{}", new_watchers[0].log());
 
-    // The old watchers are replaced one after the other, and continue with their state.
+    // Upgrade the old watchers one at a time, keeping their state files.
     for (number, sidecar) in old_watchers.iter_mut().enumerate() {
         sidecar.signal("TERM").unwrap();
         assert_eq!(sidecar.wait().unwrap(), Some(0), "{}", sidecar.log());

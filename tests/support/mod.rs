@@ -1,4 +1,5 @@
-//! Helpers for all kinds of tests: golden files, a seeded random source, a pipeline.
+//! Helpers for all kinds of tests: golden files, a seeded random source, and constructors for the `Pipeline`
+//! that turns polls into alerts.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -57,7 +58,7 @@ pub(crate) fn one_in<T>(step: u64, inputs: impl IntoIterator<Item = T>) -> impl 
     inputs.into_iter().step_by(tries(step, 1) as usize)
 }
 
-/// Compares the text with a golden file, or rewrites the file.
+/// Compares the text with a golden file, or rewrites the file if `UPDATE` is set.
 #[track_caller]
 pub(crate) fn golden(file: &Path, actual: &str) {
     if updating() {
@@ -145,7 +146,7 @@ impl Random {
     }
 }
 
-/// Parses an event document, and replaces its summary with the longer `description`.
+/// Parses an alert event's JSON, and replaces its summary with the longer `description`.
 pub(crate) fn with_full_summary(document: impl serde::Serialize) -> AlertEvent {
     let mut document = serde_json::to_value(document).expect("JSON");
     if let Some(description) = document.get("description").cloned() {
@@ -154,7 +155,8 @@ pub(crate) fn with_full_summary(document: impl serde::Serialize) -> AlertEvent {
     serde_json::from_value(document).expect("an event")
 }
 
-/// Returns all texts of an event: the summary, the reasons, the advice with its commands, and the diagnosis.
+/// Returns all texts of an event: the summary, the evidence for its cause, the advice with its commands, and
+/// the diagnosis.
 pub(crate) fn texts(event: &AlertEvent) -> Vec<String> {
     let mut texts = vec![event.summary.clone()];
     texts.extend(event.cause.iter().flat_map(|cause| cause.because.clone()));

@@ -44,8 +44,8 @@ fn firings(notified: &[Page], outage: &Outage, alertname: &str, server_label: &s
 /// Returns the first problem with the pages from the forwarders or from the Prometheus rules.
 fn mistake(outage: &Outage, setup: &Setup, pages: &[Firing], by_rules: &[Firing]) -> Option<&'static str> {
     let Some(first) = pages.first() else { return Some("no page") };
-    // The manual documents two exceptions: a late page after a silenced resolution, and a second page when a
-    // clustered Alertmanager restarts.
+    // The manual documents two exceptions to one prompt page per crash: a late page if a silence suppressed
+    // the previous resolution, and a second page when a clustered Alertmanager restarts.
     let may_be_late = outage.crash == Crash::AfterSilencedResolution;
     let may_page_again = outage.crash == Crash::AlertmanagerRestarts && setup.instances > 1;
     let due = if may_be_late { outage.returned } else { outage.crashed + PAGE_WITHIN };

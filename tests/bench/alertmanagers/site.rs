@@ -1,4 +1,5 @@
-//! One NATS system with a watcher and two forwarders, which post to the Alertmanagers of every setup.
+//! A site is one NATS system with a watcher and two forwarders. The forwarders post to all the Alertmanager
+//! deployments in `SETUPS`, so that each deployment sees the same crashes.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -65,7 +66,8 @@ impl Site {
     /// Starts a system that keeps its quorum while `victims` servers are down.
     pub(super) async fn start(deploy: &Path, victims: usize) -> io::Result<Self> {
         let cluster = Cluster::start(Layout::cluster(2 * victims + 1)).await?;
-        // The last server never crashes. `bench pages` measures the loss of a watcher's own server.
+        // Connect the watcher to the last server, which never crashes. `bench pages` measures the loss of a
+        // watcher's own server.
         let (program, url) = (tools::metawatch()?, cluster.url(&cluster.names()[2 * victims]));
         let scraped = [format!("127.0.0.1:{}", free_port()?)];
         let flags = ["--interval", "2s", "--system", "prod", "--listen", &scraped[0]];

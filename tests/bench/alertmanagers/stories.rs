@@ -18,7 +18,8 @@ pub(super) enum Crash {
     First,
     /// Another crash, at least this many seconds after the server's return.
     After(u64),
-    /// As the manual advises, the silence ends before the server returns.
+    /// A crash whose alert is silenced in Alertmanager. As the manual advises, the silence ends before the
+    /// server returns.
     SilenceEndsFirst,
     SilencedResolution,
     /// A crash after a silence has suppressed the previous resolution. The server stays down until
@@ -47,8 +48,8 @@ pub(super) struct Story {
     pub(super) victims: &'static [&'static [Crash]],
 }
 
-/// The long pause is in the middle, so that no three crashes count as a crash loop, which would page only
-/// once.
+/// Two sequences of four crashes. The 10-minute pause is in the middle, so that no three crashes are close
+/// enough to count as a crash loop, which would page only once.
 const REPEATED: [&[Crash]; 2] =
     [&[First, After(20), After(600), After(180)], &[First, After(180), After(600), After(20)]];
 
@@ -79,7 +80,7 @@ pub(super) struct Step {
 }
 
 impl Story {
-    /// Returns the steps of all victims in the order of their times.
+    /// Returns the scheduled actions for all the crashing servers, sorted by time.
     pub(super) fn steps(&self, random: &mut Random) -> Vec<Step> {
         use Action::{Boot, EndSilence, Kill, RestartAlertmanager, Silence};
         let seconds = Duration::from_secs;

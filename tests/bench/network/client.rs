@@ -9,7 +9,8 @@ use tokio::time::{sleep, timeout};
 
 use super::hosts::address;
 
-/// The limit of every wait. It is long because TCP backs off during a partition.
+/// The timeout when waiting for the servers or metawatch. It is long because TCP backs off during a
+/// partition.
 pub(super) const WAIT_LIMIT: Duration = Duration::from_secs(120);
 
 pub(super) async fn connect(host: usize, user: &str, password: &str) -> io::Result<Client> {

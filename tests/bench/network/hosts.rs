@@ -16,9 +16,9 @@ use tokio::process::{Child, Command};
 /// The host number of the benchmark's own namespace, where the receivers and clients run. Other hosts count
 /// from 1.
 pub(super) const OUTSIDE: usize = 254;
-/// The variable that identifies the network namespace in which the benchmark was started.
+/// The environment variable that identifies the network namespace in which the benchmark was started.
 const STARTED_IN: &str = "BENCH_STARTED_IN";
-/// The variable that tells a child process the index of its trial.
+/// The environment variable that tells a child process which test case (trial) to run, by index.
 const TRIAL: &str = "BENCH_TRIAL";
 
 pub(super) fn address(host: usize) -> String {
@@ -94,7 +94,7 @@ pub(super) struct Hosts(Vec<Child>);
 
 impl Hosts {
     pub(super) async fn start(size: usize) -> io::Result<Self> {
-        // Delete the bridge that an earlier system may have left behind.
+        // Delete the bridge, which still exists if this process has already tested another cluster size.
         Command::new("ip").args(["link", "delete", "switch"]).stderr(Stdio::null()).status().await?;
         let outside = address(OUTSIDE);
         let bridge =

@@ -13,7 +13,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-/// The names of the pagers, which are also their paths.
+/// The names of the mock pagers, which are also their URL paths.
 pub(super) const PAGERS: [&str; 3] = ["pagerduty", "webhook", "alertmanager"];
 
 /// An alert that went from closed to firing at a pager.
@@ -30,7 +30,8 @@ pub(super) struct Page {
 
 struct Received {
     pages: Vec<Page>,
-    /// The notification that opened or escalated each open alert, by pager and key.
+    /// The notification that opened or escalated each open alert, by pager name and by that pager's
+    /// deduplication key.
     open: BTreeMap<(&'static str, String), Page>,
     idempotency_keys: BTreeSet<String>,
     /// The incident IDs of the META_006 alerts that the webhook has received.
@@ -83,15 +84,15 @@ impl Receivers {
         PAGERS.iter().all(|pager| received.open.values().any(|page| page.pager == *pager && page.is_critical))
     }
 
-    /// Forgets the webhook's open META_006 alerts. No other forwarder knows the incident IDs of a replaced
-    /// host, so a plain webhook never gets their resolutions.
+    /// Forgets the webhook's open lost-quorum alerts (META_006). When a host is replaced, the IDs of the
+    /// incidents that it opened are lost with its state, so no forwarder can resolve them at a plain webhook.
     pub(super) fn forget_lost_quorum_at_webhook(&self) {
         let Received { open, lost_quorums, .. } = &mut *lock(&self.received);
         open.retain(|(pager, key), _| *pager != PAGERS[1] || !lost_quorums.contains(key));
     }
 
-    /// Returns the pages received since the last call and the keys of the pages that are still open, and
-    /// clears both lists.
+    /// Returns the pages received since the last call and the deduplication keys of the pages that are still
+    /// open, and clears both lists.
     pub(super) fn take(&self) -> (Vec<Page>, Vec<(&'static str, String)>) {
         let mut received = lock(&self.received);
         let open = std::mem::take(&mut received.open).into_iter().filter(|(_, page)| page.is_critical);
@@ -152,7 +153,8 @@ impl Received {
         if !self.idempotency_keys.insert(idempotency_key) {
             return;
         }
-        // The alert about missing heartbeats has no incident ID, so use the system ID as its key.
+        // Track open alerts by incident ID. The alert about missing heartbeats has none, so use its system ID
+        // instead.
         let key = (PAGERS[1], text(body.get("incident").unwrap_or(&body["system"])));
         self.lost_quorums.extend((body["check"] == "META_006").then(|| key.1.clone()));
         if body["state"] == "resolved" {

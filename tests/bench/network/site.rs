@@ -1,4 +1,5 @@
-//! What runs on the hosts: servers with TLS and a stream, sidecars with the shipped user, and forwarders.
+//! A site is everything that runs on the simulated hosts: servers with TLS and a stream, watchers that
+//! connect as the user from `examples/deploy/user.conf`, and forwarders.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -107,13 +108,14 @@ impl Site {
         self.spawn(OUTSIDE, "alertmanager", command)
     }
 
-    /// Each size has its own port, because the previous system's Alertmanager may not have exited yet.
+    /// Returns a different port for each cluster size, because the Alertmanager of the previously tested size
+    /// may not have exited yet.
     fn alertmanager_port(&self) -> usize {
         9_100 + self.size()
     }
 
-    /// Starts all programs of a host. Like the shipped units, metawatch knows only the server of its own
-    /// host.
+    /// Starts all programs of a host. As in the shipped systemd units, metawatch is given only the address of
+    /// its local server.
     pub(super) fn boot(&mut self, host: usize) -> io::Result<()> {
         let mut server = self.hosts.command(host, &self.server);
         server.arg(format!("--config=s{host}.conf"));
@@ -201,12 +203,12 @@ impl Site {
     /// Keeps sending requests to `metawatch.alerts` through this host for the given time.
     pub(super) async fn send_requests_for(&mut self, time: Duration, host: usize) -> io::Result<()> {
         let (client, began) = (self.client(host, "admin", "admin").await?, Instant::now());
-        // All attempts must finish before the partition heals, because that would deliver the stalled
-        // requests.
+        // Start a request only if all its retries can finish during the partition. Healing would deliver a
+        // stalled request, which would then count as a success.
         while began.elapsed() + REQUEST_TIMEOUT * (TRIES as u32) < time {
             let mut tries = 0;
-            // All endpoints share a queue group, so it is enough to test `metawatch.alerts`, which responds
-            // immediately.
+            // All of the watchers' service endpoints share a queue group, so it is enough to test
+            // `metawatch.alerts`, which responds immediately.
             while tries < TRIES
                 && timeout(REQUEST_TIMEOUT, client.request("metawatch.alerts", "".into())).await.is_err()
             {
@@ -245,7 +247,8 @@ impl Site {
     }
 }
 
-/// Returns the shipped accounts, with an added administrator. Each password is the name of its placeholder.
+/// Returns the accounts of `user.conf`, with an added `admin` user. A placeholder such as `$APP_PASSWORD`
+/// becomes the literal password `APP_PASSWORD`.
 pub(super) fn accounts() -> String {
     include_str!("../../../examples/deploy/user.conf")
         .replacen("users: [", "users: [\n{ user: admin, password: admin }", 1)

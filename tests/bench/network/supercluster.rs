@@ -1,7 +1,7 @@
-//! Outages of a supercluster, judged by whether the first notification names what failed.
+//! Causes outages in a supercluster, and checks that the first notification names what failed.
 //!
-//! Each trial is a child process with its own namespaces and a new system, so trials can run side by side and
-//! need no pause between them.
+//! A trial tests one fault. It runs in a child process with its own namespaces and new servers, so trials can
+//! run in parallel and need no pause between them.
 
 mod faults;
 mod judge;
@@ -37,8 +37,8 @@ pub(crate) struct Plan<'a> {
     pub(crate) seed: u64,
     /// Comma-separated filters. A fault runs only if its name contains one of them.
     pub(crate) fault: &'a str,
-    /// A second metawatch binary for comparison. When both binaries replay a trial's recording, ours must not
-    /// page later.
+    /// A second metawatch binary for comparison. Both binaries replay the polls recorded in each trial, and
+    /// the binary under test must not page later than this one.
     pub(crate) against: Option<&'a Path>,
     /// A directory for each trial's logs, events and recording.
     pub(crate) record: Option<&'a Path>,

@@ -1,9 +1,11 @@
-//! Every common topology with every common fault, judged by the pages that PagerDuty would show.
+//! Tests every common topology with every common fault, and checks the pages that PagerDuty would show.
 //!
-//! After 60 seconds of an outage, an open page must name the peer or site that is down, or say that no server
-//! is reachable. Every page must resolve after the repair, and planned restarts must page nobody.
+//! After 60 seconds of an outage, an open page must name the peer or the site (a cluster or standalone
+//! server) that is down, or say that no server is reachable. Every page must resolve after the fault is
+//! repaired, and planned restarts must page nobody.
 //!
-//! Each row of the table is a child process with its own namespaces, so rows can run side by side.
+//! A row is one test case: a topology, a fault and a server version. Each runs in a child process with its
+//! own namespaces, so rows can run in parallel.
 
 mod faults;
 mod judge;
@@ -30,15 +32,15 @@ use topology::{TOPOLOGIES, Topology};
 /// The minimum delay between starting two test cases (rows), because startup uses the most CPU.
 const START_INTERVAL: Duration = Duration::from_secs(3);
 
-/// Which rows to run, and how.
+/// Which test cases to run, and how.
 pub(crate) struct Plan<'a> {
-    /// The versions of nats-server. Every row runs on each of them.
+    /// The versions of nats-server. Every test case runs on each of them.
     pub(crate) versions: &'a [&'a str],
     /// Comma-separated filters. A row of the results table runs only if its name contains one of them.
     pub(crate) filter: &'a str,
-    /// How many rows run at once.
+    /// How many test cases run at once.
     pub(crate) jobs: usize,
-    /// A directory for each row's logs.
+    /// A directory for the logs of each test case.
     pub(crate) record: Option<&'a Path>,
 }
 
@@ -59,7 +61,8 @@ fn rows<'a>(plan: &Plan<'a>) -> io::Result<Vec<Row<'a>>> {
             }
         }
     }
-    // Reject a filter that matches no row, or a renamed row would silently drop out of CI.
+    // Reject a filter that matches no test case. CI selects cases by name, so it would otherwise silently
+    // skip a renamed one.
     if let Some(text) = plan.filter.split(',').find(|text| !rows.iter().any(|row| row.name.contains(text))) {
         let names: Vec<&str> =
             rows.iter().take(rows.len() / plan.versions.len()).map(|row| &*row.name).collect();
@@ -69,14 +72,14 @@ fn rows<'a>(plan: &Plan<'a>) -> io::Result<Vec<Row<'a>>> {
     Ok(rows)
 }
 
-/// Runs the rows, prints their results, and fails if any row fails.
+/// Runs the test cases, prints a table of their results, and fails if any case fails.
 pub(crate) async fn run(plan: &Plan<'_>) -> io::Result<()> {
     let rows = rows(plan)?;
     if hosts::is_isolated()? {
         let outcome = run_row(hosts::own_trial(&rows)?, plan.record).await;
         return print_line(&serde_json::to_string(&outcome.unwrap_or_else(Outcome::from))?);
     }
-    // Download the servers now, because a row's namespace has no internet access.
+    // Download nats-server now, because the test cases run in network namespaces without internet access.
     plan.versions.iter().try_for_each(|version| nats_server(Some(version)).map(drop))?;
     let starting = Mutex::new(());
     let children = rows.iter().enumerate().map(async |(index, row)| {

@@ -1,4 +1,7 @@
 //! Tracks the acknowledged messages of one stream, and checks that the stream still has them.
+//!
+//! Each message has a unique number as its payload. An audit compares the acknowledged messages with the
+//! stream's contents.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -21,7 +24,8 @@ pub(super) struct Acked {
     pub(super) sequence: u64,
     /// The time after which the stream may drop the message.
     pub(super) expires: Option<Instant>,
-    /// Whether the payload has been read back. If so, later audits only check the sequence.
+    /// Whether the payload has been read back from the stream. If so, later checks only verify that its
+    /// sequence still exists.
     pub(super) verified: bool,
 }
 
@@ -31,9 +35,10 @@ pub(super) struct Entries {
     pub(super) acked: BTreeMap<u64, Acked>,
     /// The payload numbers of the messages that a work queue or interest stream has delivered.
     pub(super) consumed: BTreeSet<u64>,
-    /// When each ack arrived.
+    /// The arrival time of each publish ack.
     pub(super) acks: Vec<Instant>,
-    /// When the last successful request was sent, by stream or consumer.
+    /// For the stream and each of its consumers, the time at which the last successful publish or other
+    /// request was sent.
     pub(super) worked: BTreeMap<String, Instant>,
 }
 
@@ -62,7 +67,8 @@ impl AckLog {
         moments.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
     }
 
-    /// Returns how many messages are lost, and forgets them; `None` if the stream cannot be read.
+    /// Returns how many acknowledged messages the stream has lost, or `None` if it cannot be read. Lost
+    /// messages are removed from this log, so that they are counted only once.
     pub(super) async fn audit(&self, app: &Application, stream: &str) -> Option<usize> {
         let mut lost = self.missing(app, stream).await?;
         if !lost.is_empty() {

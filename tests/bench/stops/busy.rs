@@ -28,7 +28,8 @@ use clients::Stream;
 use streams::Traffic;
 
 pub(crate) const VERSIONS: [&str; 3] = ["2.10.29", "2.12.8", "2.15.3"];
-/// How long `ok-to-stop` is called repeatedly before the restarts, and after them.
+/// The durations of the two phases that only call `ok-to-stop` repeatedly: `[before the restarts, after the
+/// restarts]`.
 const CALM: [Duration; 2] = [Duration::from_secs(900), Duration::from_secs(90)];
 /// The checks that are expected to fire when servers are stopped or killed.
 const OF_STOPS: [&str; 2] = ["META_001", "SERVER_008"];
@@ -49,20 +50,20 @@ impl std::fmt::Display for Share {
     }
 }
 
-/// The results with one version.
+/// The benchmark's results for one nats-server version.
 #[derive(Default)]
 struct Tally {
     /// How many `ok-to-stop` calls without `--wait` returned OK: `[before the restarts, after the restarts]`.
     calls: [Share; 2],
-    /// How many calls with `--wait 30s` returned OK: `[with no recent restart, right after a restart]`.
+    /// How many `ok-to-stop --wait 30s` calls returned OK: `[with no recent restart, right after a restart]`.
     waits: [Share; 2],
     waited: Samples,
-    /// How many calls with `--wait` correctly refused the stop, because a restart had left a replica with
-    /// missing messages. The application confirmed each gap.
+    /// How many `ok-to-stop --wait` calls correctly refused the stop, because a restart had left a replica
+    /// with missing messages. Each case was confirmed by reading the stream.
     gaps: usize,
     stops: usize,
     lost: usize,
-    /// How often the limit of a stream was raised or lowered.
+    /// How often a stream's age, size or message limit was raised or lowered.
     limit_changes: Arc<AtomicUsize>,
     /// The number of alerts that were not caused by a server stop, by check code.
     alerts: BTreeMap<String, usize>,
@@ -79,7 +80,7 @@ struct System<'a> {
     streams: Vec<Stream>,
 }
 
-/// Runs the versions side by side.
+/// Runs the benchmark on all these nats-server versions in parallel, and prints the results.
 pub(crate) async fn run(versions: &[&str], plan: &Plan<'_>) -> io::Result<()> {
     let mut tallies: Vec<Tally> = versions.iter().map(|_| Tally::default()).collect();
     let runs = versions.iter().zip(&mut tallies).map(|(version, tally)| run_version(version, plan, tally));
@@ -139,7 +140,7 @@ async fn run_version(version: &str, plan: &Plan<'_>, tally: &mut Tally) -> io::R
 }
 
 impl System<'_> {
-    /// Starts a watcher with the default checks and an empty state.
+    /// Starts a watcher with the default checks and a new state file.
     fn watcher(&self) -> io::Result<Sidecar> {
         let state = self.cluster.dir().join(format!("{}.state", self.tally.stops)).display().to_string();
         let flags = ["--interval", "2s", "--inventory", "30s", "--state", &state];
@@ -251,7 +252,8 @@ impl System<'_> {
         }
     }
 
-    /// Stops a server as soon as `ok-to-stop` allows it, and starts it once the others have taken over.
+    /// Stops a server as soon as `ok-to-stop` allows it, and starts it again once the R3 streams accept
+    /// messages without it, or after 30 s.
     async fn restart(&mut self, server: &str, by_lame_duck: bool) -> io::Result<()> {
         if !self.wait_for_gate(server, 1).await? && self.gate(server, " --wait 1m").await?["code"] != 0 {
             return Ok(());
@@ -286,7 +288,7 @@ impl System<'_> {
         self.cluster.wait_until_healthy().await
     }
 
-    /// Reads back what was acknowledged. Returns the streams that cannot be read.
+    /// Counts the acknowledged messages that the streams have lost. Returns the streams that cannot be read.
     async fn audit(&mut self) -> Vec<String> {
         let owing = || self.streams.iter().filter(|it| !it.ack_log.entries().acked.is_empty());
         let audits = owing().map(async |it| (it.label(), it.ack_log.audit(&it.app, it.spec.name).await));
@@ -304,7 +306,8 @@ impl System<'_> {
         unread
     }
 
-    /// Audits five times. If a stream is unreadable every time, all its messages count as lost.
+    /// Checks for lost messages five times. If a stream is unreadable every time, all its messages count as
+    /// lost.
     async fn last_audit(&mut self) {
         let mut unread = self.audit().await;
         for _ in 1..5 {

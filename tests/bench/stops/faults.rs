@@ -102,8 +102,8 @@ impl System<'_> {
                 self.damage(&server, &name, &snapshot)?;
                 self.cluster.boot(&server)?;
                 self.compare_impact().await?;
-                // Audit now, because a damaged replica may already have been elected, and that loss is not
-                // caused by a stop.
+                // Count lost messages now, so that they are blamed on the damage and not on the next stop.
+                // The damaged replica may already have become the leader.
                 self.audit().await;
             }
         }
@@ -122,12 +122,14 @@ impl System<'_> {
             }
         };
         let fitting: Vec<usize> = (0..self.streams.len()).filter(fits).collect();
-        // Prefer an archive stream for damage, because only that kind has a middle block file to lose.
+        // For disk damage, prefer a `Kind::Archive` stream, because only that kind has enough block files to
+        // lose one from the middle.
         let archive = fitting.iter().find(|index| self.streams[**index].kind == Kind::Archive);
         archive.copied().filter(|_| fault == Fault::Damage).or_else(|| self.pick(&fitting)).unwrap_or(0)
     }
 
-    /// Sends an API request once. An error is only logged, because it just makes the fault milder.
+    /// Sends a JetStream API request that is part of a fault. An error is only logged, because the benchmark
+    /// can continue with a partly injected fault.
     async fn request(&self, client: Application, api: &str, request: Value) {
         let reply =
             client.request(&format!("$JS.API.{api}"), request.to_string(), Duration::from_secs(5)).await;

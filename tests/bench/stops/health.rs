@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use super::workload::{Kind, Stream};
 
-/// The replies of the running servers.
+/// The `JSZ` and `RAFTZ` replies of the running servers.
 #[derive(Default, Serialize)]
 pub(super) struct Snapshot {
     jsz: Vec<Value>,

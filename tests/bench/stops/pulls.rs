@@ -20,7 +20,7 @@ pub(super) struct Pulls {
 }
 
 impl Pulls {
-    /// `consumer` is `STREAM.name`. Returns `None` if the connection is closed.
+    /// Creates a client for `consumer`, given as `STREAM.name`. Returns `None` if the connection is closed.
     pub(super) async fn start(
         app: &Application,
         consumer: &str,

@@ -18,8 +18,8 @@ use crate::cluster::sidecar::Sidecar;
 use crate::support::Random;
 use crate::{assets, tools};
 
-/// The number of streams. With many more, some stream would block half of the stops, which would hide wrong
-/// decisions about the other streams.
+/// The number of streams. With many more, `ok-to-stop` would refuse half of the stops because of one stream
+/// or another, which would hide its mistakes about the remaining streams.
 const STREAMS: usize = 7;
 pub(super) const REPLICAS: [usize; 8] = [1, 2, 2, 3, 3, 3, 3, 5];
 /// The time within which a working stream or consumer serves a request, unless the machine is overloaded.
@@ -104,8 +104,8 @@ impl<'a> System<'a> {
         failing()
     }
 
-    /// Checks all streams for lost messages. A loss is blamed on the fault only if the fault destroyed every
-    /// replica, or if no server with a replica was stopped since the last audit.
+    /// Checks all streams for lost messages. A loss is blamed on `ok-to-stop`, unless the injected fault
+    /// destroyed every replica, or no server with a replica was stopped since the previous check.
     pub(super) async fn audit(&mut self) {
         let audits = self.streams.iter().map(|stream| stream.ack_log.audit(&self.app, &stream.name));
         let losses = join_all(audits).await;
@@ -176,7 +176,8 @@ impl<'a> System<'a> {
         unhealthy
     }
 
-    /// Audits a stream for the last time. If it stays unreadable, all its messages count as lost.
+    /// Checks a stream for lost messages before it is discarded. If it stays unreadable, all its messages
+    /// count as lost.
     async fn last_audit(&mut self, index: usize) {
         let Stream { name, ack_log, .. } = &self.streams[index];
         let (begun, mut lost) = (Instant::now(), ack_log.audit(&self.app, name).await);
@@ -203,7 +204,8 @@ impl<'a> System<'a> {
         let name = self.streams.remove(index).name;
         let subject = format!("$JS.API.STREAM.DELETE.{name}");
         for _ in 0..10 {
-            // A stream without a leader is deleted without a reply.
+            // Ignore the result, because the servers send no reply when they delete a stream that has no
+            // leader.
             self.app.request(&subject, String::new(), Duration::from_secs(1)).await.ok();
             if self.snapshot().await.holders(&name).is_empty() {
                 return Ok(());

@@ -22,7 +22,8 @@ const DOWN_MAX: Duration = Duration::from_secs(12);
 /// On a healthy system, `ok-to-stop` must succeed within this time.
 const OPENS_WITHIN: Duration = Duration::from_secs(30);
 const INVENTORY_WITHIN: Duration = Duration::from_secs(8);
-/// This long after a fault, elections are over and leaders without a quorum have stepped down.
+/// How long `impact` may disagree with the application after a fault. By then, elections are over and leaders
+/// without a quorum have stepped down.
 const IMPACT_SETTLES: Duration = Duration::from_secs(30);
 
 impl System<'_> {
@@ -97,7 +98,7 @@ impl System<'_> {
     }
 
     /// Calls `ok-to-stop` as an operator would: if it refuses, retries with `--ignore` for the server's R1
-    /// memory streams.
+    /// memory streams, which cannot survive any restart.
     async fn gate(&mut self, server: &str, wait: Duration) -> io::Result<Value> {
         let (urls, snapshot) = (self.cluster.urls(), self.snapshot().await);
         let is_doomed = |stream: &&Stream| {

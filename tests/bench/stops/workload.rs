@@ -19,9 +19,9 @@ const MAX_AGE: Duration = Duration::from_secs(20);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
     Limits,
-    /// Enough messages that a new replica takes a while to catch up.
+    /// A stream with enough messages that a new replica takes a while to catch up.
     Large,
-    /// Several block files, and no new messages.
+    /// A stream that spans several block files and receives no new messages.
     Archive,
     /// No messages, but a non-zero last sequence. A mirror of such a stream is empty.
     Purged,
@@ -94,11 +94,12 @@ pub(super) struct Stream {
     /// The durable consumers as `STREAM/consumer`, with their replica counts. 0 inherits the stream's count.
     pub(super) consumers: Vec<(String, usize)>,
     pub(super) ack_log: AckLog,
-    /// Whether a server with a replica was allowed to stop since the last audit.
+    /// Whether a server with a replica was stopped since the stream was last checked for lost messages.
     pub(super) exposed: bool,
-    /// Whether the stream's only replica was stopped with `--ignore`.
+    /// Whether the stream was passed to `ok-to-stop --ignore` when its only replica was stopped, so that
+    /// losing its messages is expected.
     pub(super) given_up: bool,
-    /// Whether a fault has destroyed every copy.
+    /// Whether an injected fault has destroyed every replica of the stream.
     pub(super) destroyed: bool,
     /// Whether the stream is known to be permanently broken.
     pub(super) broken: bool,
@@ -193,7 +194,7 @@ impl Stream {
 async fn publish(app: Application, stream: String, kind: Kind, ack_log: AckLog) {
     let mut requests = JoinSet::new();
     for number in kind.initial() + 1.. {
-        // Every second message of a bucket overwrites one key.
+        // In a KV bucket, every second message overwrites key 0, and the others create new keys.
         let is_overwritten = kind == Kind::Kv && number % 2 == 0;
         let key = if is_overwritten { 0 } else { number };
         let subject = if kind == Kind::Kv { format!("{stream}.{key}") } else { stream.clone() };

@@ -1,5 +1,5 @@
-//! Tests replicas that are broken, empty or unlisted although their servers are running. Most of these faults
-//! occur only on certain versions of nats-server, so the tests pin a version.
+//! Tests replicas that are broken, empty or missing from `JSZ` although their servers are running. Most of
+//! these faults occur only on certain versions of nats-server, so the tests pin a version.
 
 mod gaps;
 
@@ -70,7 +70,7 @@ impl Site {
         eventually(async || (self.app.unavailable(&asset).await.is_empty() == works, json!(stream))).await;
     }
 
-    /// Waits until `impact` lists exactly these assets.
+    /// Waits until `impact` lists exactly these streams and consumers as unavailable and as degraded.
     async fn expect_impact(&self, unavailable: &[&str], degraded: &[&str]) -> Value {
         eventually(async || {
             let (_, list) = run_json(&self.urls, ADMIN, "impact").await;
@@ -80,7 +80,8 @@ impl Site {
         .await
     }
 
-    /// Waits until a stream blocks a stop for this reason. The stop must not be allowed meanwhile.
+    /// Repeats `ok-to-stop` with the arguments `words` until it lists `stream` as blocking for `reason`.
+    /// Panics if it allows the stop in the meantime.
     async fn expect_blocking(&self, words: &str, stream: &str, reason: &str) -> Value {
         eventually(async || {
             let mut response = refused(&self.urls, ADMIN, words).await;
@@ -135,8 +136,8 @@ async fn expect_named(events: &mut async_nats::Subscriber, check: &str, stream: 
 async fn restarts_keep_r2_messages_and_load_failures_are_reported() {
     let mut site = Site::start(Layout::cluster(3), "2.10.25").await;
     let pair = site.stream("SCANS", json!({"num_replicas": 2, "storage": "memory"}), 20_000).await;
-    // Read the count now: soon after the stop, the remaining replica steps down and the stream has no leader
-    // to report it.
+    // Read the message count before stopping a server, because the remaining replica then steps down and the
+    // stream has no leader to report it.
     let stored = site.messages("SCANS").await;
     site.cluster.stop(&pair[1]).await.unwrap();
     let last_copy = site.expect_blocking(&pair[0], "SCANS", "is offline").await;
@@ -173,7 +174,7 @@ async fn restarts_keep_r2_messages_and_load_failures_are_reported() {
 }
 
 #[tokio::test]
-async fn empty_mirror_and_ephemeral_consumers_allow_stop() {
+async fn ok_to_stop_allows_empty_mirror_and_ephemeral_consumers() {
     let site = Site::start(Layout::cluster(3), "2.12.8").await;
     site.stream("ORIGIN", json!({"num_replicas": 3}), 100).await;
     site.api("STREAM.PURGE.ORIGIN", json!({})).await;
@@ -208,7 +209,7 @@ async fn empty_mirror_and_ephemeral_consumers_allow_stop() {
 }
 
 #[tokio::test]
-async fn missing_replica_blocks_stop_with_reason() {
+async fn ok_to_stop_explains_why_replica_is_missing() {
     let mut site = Site::start(Layout::cluster(3), "2.12.8").await;
     let tracks = site.stream("TRACKS", json!({"num_replicas": 3}), 10).await;
     let (complete, missing) = (&tracks[1], &tracks[2]);
@@ -225,9 +226,9 @@ async fn missing_replica_blocks_stop_with_reason() {
 }
 
 /// A removed replica still counts towards the stream's quorum, but only `RAFTZ` shows it. Without permission
-/// for `RAFTZ`, the result must be unknown.
+/// for `RAFTZ`, `ok-to-stop` must report UNKNOWN.
 #[tokio::test]
-async fn stale_raft_voter_blocks_stop() {
+async fn ok_to_stop_counts_removed_replica_in_quorum_size() {
     let publish = ["JSZ", "STATSZ"].map(|endpoint| format!("$SYS.REQ.SERVER.PING.{endpoint}")).into();
     let user = User { account: "SYS", name: "blind", publish, subscribe: Vec::new() };
     let mut site = Site::start(Layout::cluster(4).user(user), "2.12.8").await;
@@ -274,7 +275,8 @@ async fn reports_sequence_reset_and_replica_loss() {
     let cache = site.stream("CACHE", json!({"num_replicas": 3, "storage": "memory"}), 10).await;
     site.stream("FILES", json!({"num_replicas": 3}), 10).await;
     site.expect_impact(&[], &[]).await;
-    // Kill the stream's leader too, because a surviving leader would keep its role.
+    // Kill the stream's leader and a follower, to leave the stream without a leader. If the leader survived,
+    // it would keep its role.
     cache[..2].iter().for_each(|server| site.cluster.kill(server).unwrap());
     site.cluster.boot(&cache[1]).unwrap();
     site.cluster.wait_until_healthy().await.unwrap();
@@ -292,7 +294,7 @@ async fn reports_sequence_reset_and_replica_loss() {
 }
 
 #[tokio::test]
-async fn lagging_distant_follower_allows_stop() {
+async fn ok_to_stop_tolerates_high_latency_follower() {
     let cluster =
         Cluster::start(Layout::cluster(3).proxied().version(tested_version().as_deref())).await.unwrap();
     let mut site =
@@ -327,7 +329,7 @@ async fn lagging_distant_follower_allows_stop() {
 }
 
 #[tokio::test]
-async fn large_stream_list_keeps_leaf_connected() {
+async fn listing_many_streams_does_not_disconnect_leaf_node() {
     let hub = Node { jetstream: false, ..Node::new("hub", "hub") };
     let leaf = |name| Node { domain: "edge".into(), leaf_of: Some("hub".into()), ..Node::new(name, "edge") };
     let layout = Layout { nodes: vec![hub, leaf("e1"), leaf("e2"), leaf("e3")], ..Layout::default() };
@@ -335,7 +337,7 @@ async fn large_stream_list_keeps_leaf_connected() {
     site.cluster.set_extra("max_payload: 8KB\n");
     site.restart("hub").await;
     site.app = Application(connect(&site.cluster.url("e1"), "app").await);
-    // Random names stay large when they are compressed.
+    // Use random stream names, so that the `JSZ` response exceeds `max_payload` even when it is compressed.
     let mut random = crate::support::Random::new(1);
     let mut name = || (0..14).map(|_| format!("{:016x}", random.next())).collect::<String>();
     site.app.create(&(0..240).map(|_| (name(), 1)).collect::<Vec<_>>(), "memory").await.unwrap();

@@ -77,7 +77,8 @@ async fn follower_write_errors_stay_critical_until_restart() {
     };
     let urls = cluster.urls();
     for format in ["nagios", "text", "json", "prometheus"] {
-        // No watcher uses this prefix, so `check` has to find the fault by itself.
+        // Use a `--prefix` that no watcher uses, so that `check` cannot fetch the watcher's alerts and has to
+        // find the fault by itself.
         let words = format!("check {ADMIN} --server {urls} --no-context --prefix other --format {format}");
         eventually(async || {
             let output = Command::new(BINARY).args(words.split(' ')).env_clear().output().await.unwrap();
@@ -117,10 +118,10 @@ async fn leader_write_error_found_in_raftz() {
     .await;
 }
 
-/// A full `HEALTHZ` can deadlock this server version, so metawatch requests it only when there is evidence of
-/// a fault.
+/// A `HEALTHZ` request that checks the streams can deadlock nats-server 2.12.8, so metawatch sends one only
+/// when there is evidence of a fault.
 #[tokio::test]
-async fn full_healthz_not_requested_when_healthy() {
+async fn healthz_skips_streams_while_cluster_is_healthy() {
     let (mut cluster, app, servers) = with_a_stream(Layout::cluster(3).version(Some("2.12.8"))).await;
     let (urls, admin) = (cluster.urls(), cluster.admin().await.unwrap());
     let mut requests = admin.subscribe("$SYS.REQ.SERVER.*.HEALTHZ").await.unwrap();
@@ -149,14 +150,15 @@ async fn consumer_write_error_is_warning() {
     let info = app.request_with_retry("$JS.API.CONSUMER.INFO.TRACKS.worker", &json!({})).await.unwrap();
     allowed(&cluster.urls(), ADMIN, "s1").await;
     for follower in cluster.names().iter().filter(|name| info["cluster"]["leader"] != **name) {
-        // Only the consumer's Raft log will exceed this limit, because the meta log is smaller and has
-        // stopped growing.
+        // Limit the file size to 10 kB. Only the consumer's Raft log will exceed that, because the meta log
+        // is smaller and has stopped growing.
         let words = [format!("--pid={}", cluster.pid(follower).unwrap()), "--fsize=10000:".to_owned()];
         if Command::new("prlimit").args(words).status().await.is_err() {
             return skipped("failed writes, because there is no prlimit");
         }
         for _ in 0..300 {
-            // A pulled message keeps its original subject, so the request needs a dedicated inbox.
+            // Use a dedicated inbox, because the client's shared inbox matches replies by subject, and a
+            // pulled message keeps its original subject.
             let pull =
                 async_nats::Request::new().inbox(app.0.new_inbox()).timeout(Some(Duration::from_secs(3)));
             if app.0.send_request("$JS.API.CONSUMER.MSG.NEXT.TRACKS.worker", pull).await.is_err() {
@@ -188,8 +190,8 @@ async fn warns_when_server_at_max_connections() {
     let (cluster, ..) = with_a_stream(layout).await;
     let (_watcher, mut events) = watch(&cluster, "s1").await;
     let (url, mut clients) = (cluster.url("s1"), Vec::new());
-    // Keep connecting, because a slot frees up whenever a connection closes, such as the watcher's inventory
-    // connection.
+    // Keep connecting to hold the server at `max_connections`. A slot frees up whenever a connection closes,
+    // such as the one that the watcher opens to list streams.
     let fill = async {
         loop {
             let options = async_nats::ConnectOptions::with_user_and_password("app".into(), "app".into());

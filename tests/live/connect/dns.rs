@@ -54,7 +54,7 @@ impl Relay {
         }
     }
 
-    /// Sends new connections to `url`, and clears the recorded lines.
+    /// Forwards new connections to `url`, and clears the recorded `CONNECT` lines.
     fn lead_to(&self, url: &str) {
         *self.target.lock().unwrap() = url.replace("nats://", "");
         self.connects.lock().unwrap().clear();
@@ -105,8 +105,8 @@ async fn check_meets_deadline_with_frozen_first_address() {
     let Some((mut cluster, port, _)) = three_hosts(layout()).await else { return };
     cluster.freeze("s1").unwrap();
     let mut place = Server::new();
-    // metawatch connects twice, so waiting out the timeout at the frozen address both times would miss the
-    // deadline.
+    // `check` connects twice, because this user may not use the default inbox prefix. It would miss the
+    // deadline if it waited for the frozen address to time out both times.
     let check = with_hosts(&place, &format!("check --server all.test:{port} --timeout 15s --deadline 30s"));
     let output = start(&mut place, check);
     wait_for_text(&output, "CRITICAL").await;
@@ -124,7 +124,8 @@ async fn reconnects_to_cached_addresses_without_dns() {
         wait_for_text(&log, "metawatch.alert.>").await;
         logs.push(log);
     }
-    // Give the subscriber time to resolve its other host names, which it doesn't log.
+    // Give `listen` time to resolve and cache its other host names. It logs nothing that the test could wait
+    // for.
     tokio::time::sleep(std::time::Duration::from_secs(3)).await;
     for place in &places {
         place.write("hosts", "");
@@ -153,7 +154,8 @@ async fn address_removed_from_dns_is_not_used() {
     let log = watcher(&mut place, port, &format!("{HOSTS}127.0.0.14 all.test\n"));
     wait_for_text(&log, "3 of 3 peers online").await;
     place.write("hosts", HOSTS);
-    // A foreign cluster with the same name and credentials takes over the removed address.
+    // An unrelated cluster with the same name and credentials takes over the address that was removed from
+    // the hosts file.
     let stranger = Relay::start(&format!("127.0.0.14:{port}"), &theirs.url("s1")).await;
     for (killed, logged) in [(&["s2", "s3"][..], "META_006"), (&["s1"], "still not connected")] {
         killed.iter().for_each(|name| ours.kill(name).unwrap());
@@ -182,11 +184,11 @@ async fn no_password_sent_to_reassigned_address() {
 }
 
 #[tokio::test]
-async fn inventory_is_fetched_from_new_server_after_failover() {
+async fn stream_list_is_fetched_from_new_server_after_failover() {
     let Some((cluster, port, relays)) = three_hosts(layout().proxied()).await else { return };
     let (silent, mut place) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Server::new());
     relays[0].lead_to(&silent.local_addr().unwrap().to_string());
-    // Only the second address responds at first.
+    // Make the third address hang like the first, so that the watcher connects to s2.
     relays[2].lead_to(&silent.local_addr().unwrap().to_string());
     let log = watcher(&mut place, port, HOSTS);
     wait_for_text(&log, "3 of 3 peers online").await;

@@ -60,7 +60,7 @@ async fn tls_failover_to_discovered_server() {
     let named = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     let cert = place.write("cert.pem", &named.cert.pem());
     let key = place.write("key.pem", &named.signing_key.serialize_pem());
-    // `allow_non_tls` is only for the test harness's own clients.
+    // `allow_non_tls` lets the test harness's own clients connect without TLS.
     let extra = format!("tls {{ cert_file: {cert:?}, key_file: {key:?} }}\nallow_non_tls: true\n");
     let mut cluster = Cluster::prepare(Layout { extra, ..advertised() }).await.unwrap();
     cluster.boot("s1").unwrap();
@@ -123,7 +123,8 @@ async fn skips_foreign_cluster_at_saved_address() {
     wait_for_text(saved, &ours.url("s2")).await;
     watcher.kill().unwrap();
     ours.names().iter().for_each(|name| ours.kill(name).unwrap());
-    // Point a saved address at a foreign cluster with the same name and credentials.
+    // In the watcher's saved server list, replace s2 with a server of an unrelated cluster that has the same
+    // name and credentials.
     std::fs::write(&file, saved().replace(&ours.url("s2"), &theirs.url("s2"))).unwrap();
     watcher.restart().unwrap();
     wait_for_text(|| watcher.log(), "not connected; retrying").await;
@@ -142,7 +143,7 @@ async fn no_failback_to_foreign_cluster() {
     watch.expect_status(Status::Ok).await;
     // The first configured address now leads to a foreign cluster with the same names and credentials.
     retired.set(Mode::Pass);
-    // The watcher probes its first address every 4 seconds.
+    // Give the watcher two chances to fail back by mistake. It probes its first address every 4 seconds.
     sleep(Duration::from_secs(8)).await;
     ours.kill("s3").unwrap();
     watch.expect_peer("s3", State::Firing).await;
@@ -165,7 +166,7 @@ async fn sends_page_when_failover_reaches_different_cluster() {
     wait_for_text(|| watcher.log(), "3 of 3 peers online").await;
     let forwarder = Forwarder::start(&ours, &["--server", &servers, "--webhook", &hook, "--only-critical"]);
     forwarder.wait_for_log("forwarding to").await;
-    // The other cluster accepts the same credentials.
+    // Make the first configured address lead to the other cluster, which accepts the same credentials.
     retired.set(Mode::Pass);
     ours.kill("s2").unwrap();
     ours.kill("s3").unwrap();
@@ -214,12 +215,13 @@ async fn fails_over_to_high_latency_server() {
 }
 
 #[tokio::test]
-async fn reconnects_while_other_attempt_hangs() {
+async fn unresponsive_address_does_not_block_reconnect() {
     let server = Server::with("").await;
     let balancer = Proxy::start(server.port).unwrap();
     let unreachable = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let list = format!("127.0.0.1:{},{}", balancer.port(), unreachable.local_addr().unwrap());
-    // The timeout is so long that the hanging attempt outlasts the test.
+    // Use a very long timeout, so that the connection attempt to the unresponsive address hangs for the whole
+    // test.
     let flags = ConnectFlags { server: secret(&list), timeout: Some(SOON * 10), ..server.flags() };
     let mut connection = once(&flags).await.unwrap();
     balancer.set(Mode::Reset);
@@ -230,7 +232,7 @@ async fn reconnects_while_other_attempt_hangs() {
 }
 
 #[tokio::test]
-async fn watcher_and_listen_leave_isolated_server() {
+async fn run_and_listen_fail_over_from_isolated_server() {
     let cluster = Cluster::start(advertised().proxied()).await.unwrap();
     let (url, mut place) = (cluster.url("s1"), Server::new());
     let watcher = Sidecar::start(&cluster, Path::new(BINARY), "watcher", &url, &AS_APP).unwrap();
@@ -250,7 +252,7 @@ async fn watcher_and_listen_leave_isolated_server() {
 }
 
 #[tokio::test]
-async fn leaves_isolated_server_behind_load_balancer() {
+async fn fails_over_from_isolated_server_via_load_balancer() {
     let cluster = Cluster::start(Layout { advertised: false, ..advertised() }.proxied()).await.unwrap();
     let own = cluster.follower("").await.unwrap();
     let other = cluster.follower(&own).await.unwrap();
@@ -279,7 +281,7 @@ async fn leaves_isolated_server_behind_load_balancer() {
 }
 
 #[tokio::test]
-async fn view_watch_leaves_isolated_server() {
+async fn view_watch_fails_over_from_isolated_server() {
     let cluster = Cluster::start(advertised().proxied()).await.unwrap();
     let (own, mut place) = (cluster.follower("").await.unwrap(), Server::new());
     let shown = start(&mut place, command("view --watch", "admin", &["--server", &cluster.url(&own)]));
@@ -296,7 +298,7 @@ async fn view_watch_leaves_isolated_server() {
 }
 
 #[tokio::test]
-async fn one_shot_commands_leave_isolated_server() {
+async fn one_shot_commands_fail_over_from_isolated_server() {
     let cluster = Cluster::start(advertised().proxied()).await.unwrap();
     let own = cluster.follower("").await.unwrap();
     let other = cluster.follower(&own).await.unwrap();
@@ -343,7 +345,7 @@ async fn returns_to_preferred_server_and_leaves_when_it_freezes() {
     let mut cluster = Cluster::start(advertised()).await.unwrap();
     let beyond = Watching { servers: cluster.url("s2"), ..Watching::default() };
     let mut watch = cluster.observe(beyond).await.unwrap();
-    // With this interval, missed pings alone would take several seconds to reveal the freeze.
+    // Poll every 2 s, so that missed pings alone would take several seconds to reveal that s1 is frozen.
     let (url, flags) = (cluster.url("s1"), ["--interval", "2s"]);
     let watcher = Sidecar::start(&cluster, Path::new(BINARY), "watcher", &url, &flags).unwrap();
     watch.expect_status(Status::Ok).await;

@@ -24,6 +24,7 @@ async fn pagers_authenticate_with_creds_file() {
     let commands = pagers::from_environment(&variables);
     let mut pagers = Pagers::start("a crash in operator mode", commands, None, &cluster.file(""));
     cluster.kill("s3");
-    // This proves that the pagers have authenticated, because they would otherwise report missing heartbeats.
+    // A page about s3 proves that the pagers have authenticated, because they would otherwise page about
+    // missing heartbeats.
     pagers.expect(&["+: s3 "]).await;
 }

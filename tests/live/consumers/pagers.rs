@@ -1,4 +1,7 @@
 //! Runs the five example pagers side by side, and checks their output at each step of a scenario.
+//!
+//! A pager is an example subscriber. It prints `PAGE`, a key that identifies the alert, and a text when it
+//! would page someone, and `all well` with the same key when the alert resolves.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
@@ -54,7 +57,8 @@ fn node() -> Option<Command> {
     let dir = libraries("node");
     let installed = dir.join("node_modules/@nats-io/transport-node").is_dir()
         || succeeds("npm", &["install", "--silent", "--no-save", "--prefix", ".", NODE_CLIENT], &dir);
-    // Node.js searches for a module next to the file that imports it.
+    // Run a copy of the script in the library directory, because Node.js searches for a module next to the
+    // file that imports it.
     let copy = dir.join("alerts.mjs");
     // Replace the copy atomically, because another test may be reading it.
     std::fs::copy(consumer("alerts.mjs"), dir.join("next")).unwrap();
@@ -93,8 +97,8 @@ fn shell() -> Option<Command> {
     })
 }
 
-/// Returns the command for `subscriber.rs`. Cargo builds it with the tests, unless only some of them were
-/// selected.
+/// Returns the command for `subscriber.rs`, if it has been built. `cargo test` builds the examples unless it
+/// is limited to certain test targets.
 fn rust() -> Option<Command> {
     let binary = Path::new(env!("CARGO_BIN_EXE_metawatch")).with_file_name("examples/subscriber");
     binary.is_file().then(|| Command::new(binary))
@@ -185,7 +189,7 @@ struct Pager {
     name: &'static str,
     child: Child,
     lines: mpsc::Receiver<(Instant, String)>,
-    /// The key and the text of each open page.
+    /// The open pages as the pager printed them: an alert identifier followed by a text.
     open: Vec<String>,
 }
 
@@ -201,8 +205,8 @@ impl Pager {
         Self { name, child, lines, open: Vec::new() }
     }
 
-    /// Returns the next change and its time: `+` for a new page or `-` for a resolution, followed by the
-    /// page's key and text.
+    /// Waits for the pager's next line of output. Returns its time and the affected page, prefixed with `+`
+    /// if the page is new or `-` if it is resolved.
     async fn next_change(&mut self) -> (Instant, String) {
         loop {
             let Ok((at, line)) = self.lines.try_recv() else {
@@ -248,8 +252,8 @@ impl Pagers {
             if let Some(ca) = ca {
                 command.envs([("SSL_CERT_FILE", ca), ("NODE_EXTRA_CA_CERTS", ca)]);
             }
-            // async-nats would load every certificate in this directory on each connection attempt, which is
-            // slow in a debug build.
+            // Unset `SSL_CERT_DIR`, or async-nats would load all its certificates on each connection attempt,
+            // which is slow in a debug build.
             command.env_remove("SSL_CERT_DIR");
             Pager::start(name, command.stderr(std::fs::File::create(logs.join(name)).unwrap()))
         };

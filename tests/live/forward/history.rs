@@ -41,7 +41,7 @@ async fn closed(cluster: &Cluster, ids: &[String]) -> Vec<Value> {
 }
 
 impl Mock {
-    /// Waits for the first post about an incident in this state.
+    /// Waits for the first webhook request about `incident` in this state, and returns its body.
     async fn first(&self, incident: &str, state: &str) -> Value {
         let mut count = 0;
         loop {

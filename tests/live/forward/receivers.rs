@@ -170,7 +170,8 @@ pub(super) async fn check_authorities(hook: &str, ca: &Path) {
     }
 }
 
-/// Checks that the HTTPS receiver at this address is reached through a proxy, unless it is exempt.
+/// Checks that the forwarder reaches the receiver at `address` through `HTTPS_PROXY`, unless `NO_PROXY` lists
+/// the receiver.
 pub(super) async fn check_proxy(address: &str, ca: &Path) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (proxy, hook) =
@@ -190,7 +191,7 @@ pub(super) async fn check_proxy(address: &str, ca: &Path) {
     };
     let both = tokio::join!(run_forward_test(&flags, &variables[..1]), tokio::time::timeout(LONG, tunnel));
     assert_eq!(both, (Ok(()), Ok(())));
-    // The proxy has stopped, so delivery now fails unless the receiver is exempt from it.
+    // The proxy has stopped, so delivery now fails unless `NO_PROXY` lists the receiver.
     let printed = run_forward_test(&flags, &variables[..1]).await.unwrap_err();
     assert!(printed.contains("through the proxy"), "{printed}");
     assert_eq!(run_forward_test(&flags, &variables).await, Ok(()));

@@ -67,8 +67,8 @@ async fn quick_start_delivers_crash_notification() {
     // Skip the steps that use a credentials file, which the `nsc` tests cover.
     let mut steps =
         commands(GUIDE).into_iter().filter(|step| !step.contains("--creds") && !step.starts_with("nsc "));
-    // Skip the reload, which `add_user` has done. The command must match the one in docs/permissions.md,
-    // whose steps the `recipes` tests cover.
+    // Skip the guide's command to reload the servers, because `add_user` has reloaded them. The command must
+    // match the one in docs/permissions.md, whose steps the `recipes` tests cover.
     let reload = steps.next().unwrap();
     assert!(commands("docs/permissions.md").contains(&reload), "{reload}");
     let contexts = [("system", context(&steps.next().unwrap(), &cluster))];

@@ -16,7 +16,8 @@ case $1 in
 esac
 "#;
 
-/// Returns whether the script succeeded, and what it ran.
+/// Runs `rolling-restart.sh` with a fake `ok-to-stop` that exits with `codes`. Returns whether the script
+/// succeeded, and the commands that it ran.
 fn roll(codes: &str, wait: &str) -> (bool, String) {
     let dir = tempfile::tempdir().unwrap();
     // Write the script from a child process, because it cannot be executed while this process has it open for

@@ -1,4 +1,7 @@
 //! Tests the manual's steps for adding a user to a running server that already has clients and a stream.
+//!
+//! If a cluster cannot have users, for example because it uses token authentication, the manual adds an
+//! "extra server" to it, which has a user for metawatch.
 
 mod table;
 
@@ -46,7 +49,7 @@ fn watcher() -> ConnectOptions {
     password("metawatch", "change-me")
 }
 
-/// Returns the configurations that the manual shows.
+/// Returns the server configurations in docs/permissions.md.
 fn blocks() -> impl Iterator<Item = &'static str> {
     // Read at run time, so that a change to the manual rebuilds no test.
     static MANUAL: LazyLock<String> = LazyLock::new(|| {
@@ -55,8 +58,8 @@ fn blocks() -> impl Iterator<Item = &'static str> {
     MANUAL.split("```").filter_map(|block| block.strip_prefix("text\n"))
 }
 
-/// Returns the manual's configuration for an extra server, with local addresses filled in. Only `route` leads
-/// to a running server.
+/// Returns the manual's configuration for a server that joins a cluster only to give metawatch access, with
+/// local addresses filled in. Of its routes, only `route` leads to a running server.
 fn extra_server(url: &str, route: &str) -> String {
     let recipe = blocks().find(|block| block.starts_with("# an extra server")).unwrap();
     let mut recipe = recipe.replace("NAME", "c1").replace("PRIVATE:4223", url).replace("HOST3:6222", route);
@@ -151,8 +154,8 @@ async fn cluster_with_token_auth_is_monitored_via_extra_server() {
         .unwrap();
     assert_eq!(seen["data"]["meta_cluster"]["cluster_size"], 2);
     assert!(async_nats::connect(&url).await.is_err());
-    // The listeners must bind only the private address, because anyone who reaches the route port can join
-    // the cluster without the token.
+    // The extra server must listen only on its private address, because anyone who reaches its route port can
+    // join the cluster without the token.
     let log = fs::read_to_string(log).unwrap();
     let listeners: Vec<&str> = log.lines().filter(|line| line.contains("Listening for")).collect();
     assert!(listeners.len() == 2 && listeners.iter().all(|line| line.contains(" on 127.0.0.1:")), "{log}");

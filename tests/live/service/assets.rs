@@ -91,7 +91,8 @@ async fn impact_and_ok_to_stop_work_through_exports() {
 
 #[tokio::test]
 async fn impact_and_ok_to_stop_endpoints_return_fresh_results() {
-    // Give the user `alerts` the permissions from release 0.2.0, which had neither endpoint.
+    // Give the user `alerts` the permissions from release 0.2.0, which had no `impact` or `ok-to-stop`
+    // endpoint.
     let conf = shipped("user.conf");
     let (system, rest) = conf.split_once("user: alerts").unwrap();
     let rest = rest.replace("\"metawatch.impact\"", "").replace("\"metawatch.ok-to-stop\"", "");
@@ -122,7 +123,8 @@ async fn impact_and_ok_to_stop_endpoints_return_fresh_results() {
         .await;
     assert!(!watcher.log().contains("WARN") && !watcher.log().contains("ERROR"), "{}", watcher.log());
 
-    // Concurrent requests must share their `JSZ` queries, so that 100 requests cause only a few per server.
+    // The watcher must share its `JSZ` queries among concurrent `ok-to-stop` requests, so that 100 requests
+    // cause only a few queries per server.
     let mut lists = client.subscribe("$SYS.REQ.SERVER.PING.JSZ").await.unwrap();
     let requests = (0..100).map(|number| stop(json!([format!("s{}", number % 2 + 1), format!("s{number}")])));
     let responses = join_all(requests).await;
@@ -136,7 +138,8 @@ async fn impact_and_ok_to_stop_endpoints_return_fresh_results() {
     let hostile = request(&client, "metawatch.ok-to-stop", json!({"a\r\nb": 1})).await;
     assert_eq!(hostile["error"]["code"], 400, "{hostile:#}");
 
-    // A request made after the crash must not get a result that was collected before it.
+    // Kill s3 while one `ok-to-stop` request is in progress. Requests made after the crash must not be
+    // answered from the data collected for that one.
     let safe = stop(json!(["s2"]));
     let after_the_crash = async {
         sleep(Duration::from_millis(300)).await;

@@ -52,7 +52,8 @@ async fn partition_between_followers_blocks_leader_stop() {
     allowed(&url, &ends[0]).await;
 }
 
-/// The manual's script succeeds only on an explicit OK, and a frozen watcher makes the result unknown.
+/// A frozen watcher makes `ok-to-stop` report UNKNOWN. Also checks that the script in docs/consumers.md
+/// succeeds only if a watcher explicitly allows the stop.
 #[tokio::test]
 async fn ok_to_stop_is_unknown_while_watcher_is_frozen() {
     let cluster = three().await;
@@ -97,8 +98,8 @@ async fn ok_to_stop_is_unknown_while_watcher_is_frozen() {
 async fn risks_other_than_quorum_loss_block_stop() {
     let cluster = three().await;
     let (url, app) = (cluster.url("s1"), Application(cluster.client("app").await.unwrap()));
-    // Leave out the R1 consumer. With memory storage it would block its server's stop, and that server might
-    // also hold ORIGIN.
+    // Leave out the R1 consumer. With memory storage it would block stopping its server, which might be the
+    // server that the test expects to be stoppable below.
     let mut replicated = assets(&[(3, 1)]);
     replicated.retain(|(_, replicas)| *replicas == 3);
     app.create(&replicated, "memory").await.unwrap();

@@ -1,5 +1,7 @@
 //! Limits how many tests run servers at once. Servers that are starved of CPU miss their heartbeats, which
 //! would raise alerts that the test doesn't expect.
+//!
+//! A test must hold a slot, which is a semaphore permit, while its servers run.
 
 use std::cell::RefCell;
 use std::sync::{Arc, LazyLock, Weak};
@@ -14,8 +16,8 @@ static CORES: LazyLock<u32> = LazyLock::new(|| {
 static FREE: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new((*CORES * SLOTS_PER_CORE) as usize));
 
 thread_local! {
-    /// The slot held by the test on this thread. It is reused, because tests could deadlock if each held one
-    /// slot while waiting for another.
+    /// The permit held by the test on this thread. The test's other clusters reuse it, because tests could
+    /// deadlock if each held one permit while waiting for another.
     static HELD: RefCell<Weak<SemaphorePermit<'static>>> = const { RefCell::new(Weak::new()) };
 }
 
@@ -25,14 +27,15 @@ pub struct Slot {
 }
 
 impl Slot {
-    /// Waits for a free slot, unless this test has one.
+    /// Waits for a permit to run servers, or reuses the one that this test already holds.
     pub async fn acquire() -> Self {
         Self::acquire_many(1).await
     }
 
     /// Reserves a whole CPU core's worth of slots. A CPU-heavy test calls this before it starts a cluster.
     pub async fn whole_core() -> Self {
-        // The extra slot prevents two such tests from running at once on a two-core machine.
+        // Take one slot more than a core has, so that two CPU-heavy tests cannot run at once on a two-core
+        // machine.
         Self::acquire_many((SLOTS_PER_CORE + 1).min(*CORES * SLOTS_PER_CORE)).await
     }
 

@@ -111,8 +111,8 @@ pub struct Ports {
     pub route: u16,
     pub gateway: u16,
     pub leaf: u16,
-    /// The gateway and leaf node ports that other servers connect to. In a distant layout, they belong to
-    /// proxies.
+    /// The gateway and leaf node ports that other servers connect to. If `Layout::distant` is set, they
+    /// belong to proxies that add latency.
     pub advertised_gateway: u16,
     pub advertised_leaf: u16,
 }

@@ -22,7 +22,7 @@ impl Distance {
         Ok(Self { round_trip: watch::Sender::default(), thread: Background::start()? })
     }
 
-    /// Changes the round trip, for existing connections too.
+    /// Sets the simulated round-trip time in milliseconds, for existing connections too.
     pub fn set_millis(&self, round_trip: u64) {
         self.round_trip.send_replace(Duration::from_millis(round_trip));
     }

@@ -128,7 +128,7 @@ impl Cluster {
         self.dir.path().to_path_buf()
     }
 
-    /// Writes the configuration of a server. Returns the server and its directory.
+    /// Writes a server's configuration file. Returns the server's settings and its directory.
     fn configure(&self, name: &str) -> io::Result<(Node, PathBuf)> {
         let node = self.layout.nodes.iter().find(|node| node.name == name);
         let node = node.ok_or_else(|| io::Error::other(format!("there is no server {name}")))?.clone();
@@ -261,7 +261,8 @@ impl Cluster {
     /// Requests a new stream, which every peer must write to its meta log. It doesn't wait for the response,
     /// because a leader that cannot write never sends one.
     pub async fn change_meta_log(&self) -> io::Result<()> {
-        // The long description forces the log to allocate a new block, which fails on a full disk.
+        // The long stream description forces the meta log to allocate a new disk block, which fails on a full
+        // disk.
         let stream =
             serde_json::json!({"name": "NEW", "storage": "memory", "description": "x".repeat(4_096)});
         let (app, subject) = (self.client("app").await?, "$JS.API.STREAM.CREATE.NEW");
@@ -367,7 +368,7 @@ impl Cluster {
         client.flush().await.map_err(io::Error::other)
     }
 
-    /// Starts a stopped server under a new name. The old name stays in the peer list.
+    /// Starts a stopped server under a new name. The old name stays in the meta group as an offline peer.
     pub fn rename(&mut self, name: &str, new: &str) -> io::Result<()> {
         for node in self.layout.nodes.iter_mut().filter(|node| node.name == name) {
             new.clone_into(&mut node.name);

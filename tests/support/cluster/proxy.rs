@@ -63,7 +63,7 @@ impl Proxy {
         self.port
     }
 
-    /// Changes the behaviour, for existing connections too.
+    /// Sets the proxy's mode, for existing connections too.
     pub fn set(&self, mode: Mode) {
         self.mode.send_replace(mode);
     }
@@ -120,7 +120,8 @@ async fn pass(
         match read {
             Ok(length) if length > 0 => {
                 if *mode.borrow() == Mode::Slow {
-                    // Data that arrives meanwhile waits, so the order is kept.
+                    // Sleep for a pseudo-random 150 to 300 ms. Later data waits in the socket, so it cannot
+                    // overtake this buffer.
                     delays = delays.wrapping_mul(1_103_515_245).wrapping_add(12_345);
                     tokio::time::sleep(Duration::from_millis(150 + u64::from(delays >> 16) % 150)).await;
                 }

@@ -19,7 +19,8 @@ pub struct Sidecar {
 }
 
 impl Sidecar {
-    /// Starts a watcher with this name for these servers. Its state and log are in the cluster's directory.
+    /// Starts a watcher with this name for these servers. Its state file and log are in the cluster's
+    /// directory.
     pub fn start(
         cluster: &Cluster,
         binary: &Path,

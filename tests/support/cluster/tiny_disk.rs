@@ -6,7 +6,8 @@ use std::process::{Command, Stdio};
 
 use super::{Process, Reaper};
 
-/// `exec` replaces the shell with the server, so that signals to the child process reach the server.
+/// A shell script that mounts a 10 MB tmpfs and starts the server. It uses `exec`, so that signals to the
+/// child process reach the server.
 const ON_TINY_DISK: &str = r#"mkdir -p "$2" && mount -t tmpfs -o size=10m tmpfs "$2" && exec "$0" -c "$1""#;
 
 /// Whether this machine allows mounting a disk for a single process.

@@ -32,7 +32,7 @@ pub struct Seen {
     /// The time of arrival.
     pub at: Instant,
     pub subject: String,
-    /// The summary that `nats sub` shows in the headers.
+    /// The value of the message's `Metawatch-Summary` header.
     pub summary: String,
     /// The event's `description`, which is the long form of the summary.
     pub description: String,
@@ -48,7 +48,7 @@ pub struct Watch {
     _subscribers: JoinSet<()>,
 }
 
-/// A metawatch inside this process. It has its own thread, so that a slow epoch delays no step of the test.
+/// A watcher inside the test process. It has its own thread, so that a slow poll doesn't delay the test.
 struct Daemon {
     stop: oneshot::Sender<()>,
     task: JoinHandle<()>,
@@ -162,8 +162,8 @@ impl Cluster {
         watching: &Watching,
     ) -> io::Result<(mpsc::Receiver<Seen>, JoinSet<()>, mpsc::Receiver<Heartbeat>)> {
         let servers = if watching.servers.is_empty() { self.urls() } else { watching.servers.clone() };
-        // `app` and `monitor` are outside the system account, so subscribe as them to see what their account
-        // receives.
+        // The users `app` and `monitor` are outside the system account, so subscribe as them to see what
+        // their account receives.
         let user = if matches!(watching.user, "app" | "monitor") { watching.user } else { "admin" };
         let (events, event_receiver) = mpsc::channel(10_000);
         let (heartbeats, heartbeat_receiver) = mpsc::channel(10_000);
@@ -229,8 +229,8 @@ fn event(message: &async_nats::Message) -> Seen {
     let mut sent: serde_json::Value =
         serde_json::from_slice(&message.payload).expect("an alert event is JSON");
     let typed = serde_json::json!(event);
-    // Some fields are in the schema but cannot be added to the public `AlertEvent`, so leave them out of the
-    // comparison.
+    // Some fields are in the schema but not in the public `AlertEvent`, where adding them would be a breaking
+    // change. Leave them out of the comparison.
     let is_detail = |key: &String| typed.get(key).is_none() && SCHEMA["properties"].get(key).is_some();
     sent.as_object_mut().expect("an object").retain(|key, _| !is_detail(key));
     assert_eq!(typed, sent, "the event is not what its schema says");
@@ -261,7 +261,7 @@ impl Watch {
         }
     }
 
-    /// Waits for an event of META_001 about this peer with this state.
+    /// Waits for an offline-peer event (META_001) about the peer `name` in this state.
     pub async fn expect_peer(&mut self, name: &str, state: State) -> Seen {
         self.expect(&format!("{name} {}", state.as_str()), |event| {
             let about = event.peer.as_ref().and_then(|peer| peer.name.as_deref());
@@ -270,7 +270,7 @@ impl Watch {
         .await
     }
 
-    /// Waits for a heartbeat with this status. Earlier heartbeats do not count.
+    /// Waits for a heartbeat with this status, ignoring any that arrived before this call.
     pub async fn expect_status(&mut self, status: Status) -> Heartbeat {
         self.expect_heartbeat(status.as_str(), |heartbeat| heartbeat.status == status).await
     }
@@ -316,7 +316,7 @@ impl Watch {
         self.seen().iter().map(line).collect()
     }
 
-    /// Stops metawatch gracefully and returns everything that was received.
+    /// Stops the in-process watcher gracefully, if there is one, and returns all the alert events received.
     pub async fn stop(mut self) -> Vec<Seen> {
         if let Some(daemon) = self.daemon.take() {
             daemon.stop.send(()).ok();

@@ -12,8 +12,8 @@ use crate::support::Random;
 
 /// A fault duration that is long enough for all pages about a failed server to arrive.
 const SHORT: Duration = Duration::from_secs(25);
-/// Long enough for the servers to close a silent gateway connection, and for the alerts that follow from
-/// that.
+/// A fault duration that is long enough for the servers to close a silent gateway connection, and for the
+/// resulting alerts to arrive.
 const LONG: Duration = Duration::from_secs(85);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,7 +56,8 @@ pub(super) const FAULTS: [(Fault, &str); 16] = [
 ];
 
 impl Fault {
-    /// With two clusters, losing their link is the same as partitioning one of them.
+    /// Whether to test this fault on `layout`. The gateway link faults need three clusters, because with two,
+    /// losing their link is the same as partitioning a cluster.
     pub(super) fn applies_to(self, layout: &Layout) -> bool {
         layout.clusters() > 2 || ![Self::LinkOfLeader, Self::LinkOfFollowers].contains(&self)
     }
@@ -230,8 +231,8 @@ impl Injector<'_, '_> {
     async fn lose_second_host(&mut self) -> io::Result<Expected> {
         let first = self.busiest_follower(EAST).await?;
         let senders = self.system.senders_through(first).await?;
-        // Prefer a server whose gateway connection leads to the first host. That is the hardest case, because
-        // it will already have an alert that blames the first host.
+        // For the second failure, prefer a server whose gateway connection leads to the first failed host.
+        // That is the hardest case, because the server will already have an alert that blames the first host.
         let second =
             self.pick(&if senders.is_empty() { self.layout.hosts_in(WEST) } else { senders.clone() });
         self.watch_except(&[first, second]).await?;

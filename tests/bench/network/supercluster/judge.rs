@@ -1,4 +1,5 @@
-//! Compares a trial's alerts with what really happened.
+//! Compares the alerts from one injected fault (a trial) with what really happened. "The repair" is the
+//! moment when the benchmark undoes the fault.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -18,16 +19,17 @@ pub(super) struct Expected {
     /// The acceptable ways to name the fault. A notification must contain every name in at least one of these
     /// lists.
     pub(super) causes: Vec<Vec<String>>,
-    /// The servers that must be reported offline at the time of the repair, unless the quorum is lost.
+    /// The servers that must be reported offline just before the fault is repaired, unless the quorum is
+    /// lost.
     pub(super) offline: Vec<String>,
-    /// Whether the `offline` servers are themselves the cause. If so, their final alerts must not blame
-    /// anything else.
+    /// Whether the `offline` servers failed individually. If so, their final alerts must not blame a whole
+    /// cluster or another server.
     pub(super) are_to_blame: bool,
     pub(super) loses_quorum: bool,
     pub(super) link_is_down: bool,
-    /// Text that an open alert must contain at the time of the repair.
+    /// Text that an open alert's summary must contain just before the fault is repaired.
     pub(super) finally: Option<&'static str>,
-    /// Text that no summary may contain before the repair.
+    /// Text that no alert summary may contain while the fault lasts.
     pub(super) never: Vec<&'static str>,
 }
 
@@ -62,9 +64,9 @@ pub(super) struct Outcome {
     pub(super) first_after: Option<Duration>,
     pub(super) first_names_fault: bool,
     pub(super) pages: usize,
-    /// The pages that do not name the fault.
+    /// The number of pages that do not name the injected fault.
     pub(super) other_pages: usize,
-    /// How many correct pages the `--against` binary sends sooner.
+    /// How many correct pages the binary under test sends later than the `--against` binary, or not at all.
     pub(super) later_pages: usize,
     pub(super) failures: Vec<String>,
     pub(super) timeline: Vec<String>,
@@ -84,14 +86,14 @@ fn is_gateway_warning(event: &Value) -> bool {
     event["state"] == "firing" && event["check"] == "META_104"
 }
 
-/// Returns the latest event of each critical or META_104 alert that is still firing.
+/// Returns the latest event of each critical alert or broken-link warning (META_104) that is still firing.
 pub(super) fn open_alerts(events: &[(Instant, Value)]) -> Vec<&Value> {
     let latest: BTreeMap<_, _> = events.iter().map(|(_, event)| (text(event, "/incident"), event)).collect();
     let is_critical = |event: &Value| event["state"] == "firing" && event["severity"] == "critical";
     latest.into_values().filter(|event| is_critical(event) || is_gateway_warning(event)).collect()
 }
 
-/// Returns the events that open a page or a META_104 warning, without their later updates.
+/// Returns the events that open a page or a broken-link warning (META_104), without their later updates.
 fn notifications(events: &[(Instant, Value)]) -> Vec<&(Instant, Value)> {
     let mut open = BTreeSet::new();
     let opens = |(_, event): &&(Instant, Value)| {
@@ -168,7 +170,8 @@ fn failures_before_repair(history: &History, expected: &Expected) -> Vec<String>
     failures
 }
 
-/// Returns the steps of the fault and the alerts, in order, without updates that change nothing for a reader.
+/// Returns a line for each action of the benchmark and each alert event, sorted by time. It omits `suspected`
+/// events, and updates that change neither the summary nor whether the alert pages.
 fn timeline(history: &History) -> Vec<String> {
     let mut lines: Vec<_> = history.steps.iter().map(|(at, step)| (*at, format!("({step})"))).collect();
     let mut last = BTreeMap::new();

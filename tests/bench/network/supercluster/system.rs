@@ -19,11 +19,11 @@ use crate::network::client::{WAIT_LIMIT, connect, request, retry};
 use crate::network::hosts::{Hosts, Rule, address};
 use crate::tools;
 
-/// A watcher flag that must also be passed to `metawatch replay`.
+/// The watcher's `--planned-grace` flag. `metawatch replay` needs it too, to reproduce the watcher's alerts.
 pub(super) const PLANNED_GRACE: &str = "--planned-grace=5m";
 /// The stream of each cluster, which has a replica on each of its servers.
 const STREAMS: [&str; 3] = ["ORDERS", "CLICKS", "AUDIT"];
-/// How long the watcher sees a healthy system before the fault, so that it has taken its inventory.
+/// How long the watcher runs before the fault is injected, so that it has time to list the streams.
 const WARM_UP: Duration = Duration::from_secs(10);
 /// A trial ends when no alert has been open for this long, which gives a false alert time to appear.
 const CALM_FOR: Duration = Duration::from_secs(15);
@@ -143,9 +143,11 @@ impl<'a> System<'a> {
         Ok(senders)
     }
 
-    /// Starts the watcher on a host. The trial's clock starts when this returns.
+    /// Starts the watcher on a host, and lets it warm up. Alert times are measured from the moment that this
+    /// returns.
     pub(super) async fn watch_from(&mut self, host: usize, delay: Duration) -> io::Result<()> {
-        // The second subscriber receives what is published while the watcher's server restarts.
+        // Also subscribe on a second host, to receive the alerts that are published while the watcher's
+        // server restarts.
         for host in [host, host % self.hosts.count() + 1] {
             let (admin, events) = (connect(host, "admin", "admin").await?, self.events.clone());
             let mut alerts = admin.subscribe("metawatch.alert.>").await.map_err(io::Error::other)?;
@@ -193,7 +195,8 @@ impl<'a> System<'a> {
         self.hosts.drop_packets(&self.dropped).await
     }
 
-    /// Kills servers. Their hosts close the connections, unless they are partitioned.
+    /// Kills the servers on these hosts. The OS closes their connections, which the other servers notice
+    /// unless the hosts are partitioned.
     pub(super) fn kill(&mut self, hosts: &[usize]) {
         self.note("kill", hosts);
         self.servers.retain(|host, _| !hosts.contains(host));

@@ -15,8 +15,8 @@ const OUTAGE: Duration = Duration::from_secs(65);
 /// restarted watcher drops an open alert.
 const LONG_OUTAGE: Duration = Duration::from_secs(90);
 const SHORT_DROP: Duration = Duration::from_secs(15);
-/// How long into the outage the watchers restart. The unreachable site has paged by then, so they must keep
-/// that page open.
+/// How long into the outage the watchers restart. By then, a page about the unreachable site is open, and the
+/// restarted watchers must keep it open.
 const WATCHERS_RESTART_AFTER: Duration = Duration::from_secs(45);
 
 #[derive(Clone, Copy)]
@@ -26,7 +26,8 @@ pub(super) enum Fault {
     SiteCrash(&'static Site),
     /// The site's peers crash, and its servers without JetStream keep running.
     JetStreamCrash(&'static Site),
-    /// All packets to and from the last site are dropped. With only one site, a peer is partitioned instead.
+    /// All packets to and from the topology's last site are dropped for this long. With only one site, a peer
+    /// is partitioned instead.
     LinkDrop(Duration),
     /// The server with the most inbound gateway and leaf node connections freezes.
     Freeze,

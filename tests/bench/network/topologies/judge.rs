@@ -11,15 +11,16 @@ use super::system::System;
 use super::topology::{Site, Topology};
 use crate::network::receivers::Page;
 
-/// The deadline for a page, from the start of the outage. The page must then stay open until the repair.
+/// The deadline for a page, from the start of the outage. The page must then stay open until the fault is
+/// repaired.
 pub(super) const PAGE_WITHIN: Duration = Duration::from_secs(60);
 /// How long pages may stay open once every server is back. It covers the watchers' flap window.
 const RESOLVE_WITHIN: Duration = Duration::from_secs(150);
-/// A row ends when no page has been open for this long, which gives a late page time to arrive.
+/// A test case ends when no page has been open for this long, which gives a late page time to arrive.
 const CALM_FOR: Duration = Duration::from_secs(12);
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Something that a page must name.
+/// A failed part of the system, which a page must name.
 pub(super) enum Down {
     /// The peer on this host.
     Peer(usize),
@@ -87,7 +88,8 @@ impl From<io::Error> for Outcome {
     }
 }
 
-/// Writes the table's columns for the result, the number of pages, the first page and the summaries.
+/// Formats the outcome as four cells of a Markdown table: passed or failed, the number of pages, the time to
+/// the first page, and the pages' summaries.
 impl fmt::Display for Outcome {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let result =

@@ -17,7 +17,7 @@ use crate::network::hosts::{Hosts, OUTSIDE, Rule, address};
 use crate::network::receivers::Receivers;
 use crate::tools;
 
-/// How long metawatch sees a healthy system before the fault, so that it has taken its inventory.
+/// How long the watchers run before the fault is injected, so that they have time to list the streams.
 const WARM_UP: Duration = Duration::from_secs(10);
 /// How long a restarting server is down, which is long enough for a poll to miss it.
 const RESTART_TAKES: Duration = Duration::from_secs(3);
@@ -40,8 +40,8 @@ impl Program {
         }
     }
 
-    /// Returns the process's name. Only server names include the site, so that a page about a watcher isn't
-    /// mistaken for a page about a peer.
+    /// Returns the process's name. Only server names include the site's name, because pages are matched by
+    /// the names in their summary, and a page about a watcher must not count as one about a peer.
     fn name(self, topology: &Topology, host: usize) -> String {
         match self {
             Self::Server => topology.server_name(host),
@@ -77,7 +77,8 @@ impl<'a> System<'a> {
         for &host in &all {
             fs::write(directory.join(format!("{host}.conf")), topology.configuration(host))?;
         }
-        // Leaf nodes connect to their preferred server only if it is already listening.
+        // Start the sites one at a time, hub first, because leaf nodes connect to their preferred hub server
+        // only if it is already listening.
         for site in topology.sites {
             system.boot(&[Program::Server], &topology.hosts_in(site))?;
             system.wait_for_servers().await?;
@@ -138,7 +139,8 @@ impl<'a> System<'a> {
         command.current_dir(self.directory).stdout(log.try_clone()?).stderr(log).spawn()
     }
 
-    /// Returns a command with the shipped user, and with the host's own server as its first address.
+    /// Returns a metawatch command that connects as the user from `user.conf`, with the host's own server
+    /// first in `--server`.
     fn metawatch(&self, host: usize, name: &str, arguments: &[&str]) -> io::Result<Command> {
         let mut servers = self.topology.watchers();
         servers.sort_by_key(|server| *server != host);

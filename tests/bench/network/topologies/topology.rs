@@ -1,4 +1,7 @@
 //! The topologies, their servers' configuration, and where the manual places metawatch in each.
+//!
+//! A topology consists of sites, each of which is a cluster or a standalone server. The other sites connect
+//! to the first.
 
 use crate::network::hosts::address;
 use crate::network::site::accounts;
@@ -7,7 +10,7 @@ use Link::{ExtendingLeaf, Gateway, LeafDomain, Root};
 /// How a site is connected to the first site. Every leaf node shares the system account.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Link {
-    /// This is the first site.
+    /// The topology's first site, to which the others connect.
     Root,
     Gateway,
     /// Leaf nodes with their own JetStream domain.
@@ -46,8 +49,8 @@ pub(super) static TOPOLOGIES: [Topology; 8] = [
         name: "core-hub",
         sites: &[site("hub", Root, 3, 0), site("plant", LeafDomain, 3, 3), site("edge", LeafDomain, 3, 3)],
     },
-    // Both leaves run JetStream. If only one does, a starting hub counts it as a fourth peer (measured on
-    // 2.12.8 and 2.15.3), and may elect no leader.
+    // Both leaf nodes run JetStream. If only one does, the three hub servers count it as a fourth peer at
+    // startup (measured on 2.12.8 and 2.15.3), and may elect no leader.
     Topology {
         name: "single-leaves",
         sites: &[site("hub", Root, 3, 3), site("kiosk", LeafDomain, 1, 1), site("shop", LeafDomain, 1, 1)],
@@ -56,7 +59,7 @@ pub(super) static TOPOLOGIES: [Topology; 8] = [
 ];
 
 impl Site {
-    /// Returns how many of the servers belong to a meta group. A single server has none.
+    /// Returns how many of the site's servers belong to a meta group. A standalone server has no meta group.
     pub(super) fn peers(&self) -> usize {
         if self.servers > 1 { self.jetstream } else { 0 }
     }

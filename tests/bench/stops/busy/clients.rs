@@ -1,4 +1,4 @@
-//! The busy system's application, which creates the streams, publishes and consumes.
+//! The application for `bench stops --busy`, which creates the streams, publishes and consumes.
 
 use std::io;
 use std::sync::Arc;
@@ -62,8 +62,9 @@ pub(crate) async fn start(app: &Application, account: &'static str) -> io::Resul
     Ok(started)
 }
 
-/// Raises and lowers the limit of a stream in turn, and counts the updates that succeed. The pauses let the
-/// stream reach the lower limit, and give META_107 time to fire under the higher one.
+/// Alternately raises and lowers a stream's retention limit, and counts the updates that succeed. The pauses
+/// let the stream reach the lower limit, and give a false replica alert (META_107) time to fire under the
+/// higher one.
 pub(super) fn change_limit(
     stream: &Stream,
     updates: Arc<AtomicUsize>,
@@ -81,7 +82,8 @@ pub(super) fn change_limit(
     })
 }
 
-/// Publishes a message that the stream must keep once it has acknowledged it.
+/// Publishes a message, and records its ack so that the benchmark can later check that the stream still has
+/// the message.
 async fn keep(app: Application, subject: String, number: u64, ack_log: AckLog) {
     let sent = Instant::now();
     let ack = app.request(&subject, number.to_string(), TIMEOUT).await.unwrap_or_default();
@@ -117,8 +119,8 @@ async fn publish(app: Application, stream: &'static str, traffic: Traffic, rate:
     }
 }
 
-/// Returns a message's subject suffix and headers. The headers are `None` if the stream must keep the
-/// message.
+/// Returns a message's subject suffix and headers. `None` instead of headers marks a message that the stream
+/// must keep, and whose ack is therefore tracked.
 fn message(traffic: Traffic, number: u64) -> (String, Option<Vec<(&'static str, &'static str)>>) {
     let (rollup, key) = (("Nats-Rollup", "sub"), format!("key.{}", number * 7 % 53));
     match (traffic, number) {

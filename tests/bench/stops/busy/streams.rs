@@ -1,10 +1,10 @@
-//! The streams of the busy system: 42 in three accounts, which receive about 220 messages a second.
+//! The streams for `bench stops --busy`: 42 in three accounts, which receive about 220 messages a second.
 
 use serde_json::{Value, json};
 
 pub(super) const ACCOUNTS: [&str; 3] = ["app", "shop", "lab"];
 
-/// SHOP and LAB may mirror the streams of APP.
+/// The servers' account configuration, whose exports let SHOP and LAB mirror the streams of APP.
 pub(super) const ACCOUNTS_SECTION: &str = r#"
 IMPORTS: [
   { service: { account: APP, subject: "$JS.API.CONSUMER.>" }, to: "JS.app.API.CONSUMER.>" }
@@ -30,14 +30,14 @@ pub(super) enum Traffic {
     /// Messages that the stream must keep: until they are consumed or indefinitely, depending on its
     /// retention policy. One in ten has the subject `rare`.
     Kept,
-    /// Like `Kept`, but only those on `rare` must be kept.
+    /// Like `Kept`, but the stream must keep only the messages on the subject `rare`.
     RareKept,
     /// Messages on 50 subjects, which may expire.
     Passing,
     /// KV traffic: one frequently updated key, some keys that get deleted and purged, and new keys that must
     /// be kept.
     Keys,
-    /// Objects of two chunks, each of which replaces an older one.
+    /// Object store traffic. Each object has two chunks, and replaces an older object.
     Objects,
     Rollups,
     /// Messages with times to live of 2 to 20 s, and some without.
@@ -64,7 +64,7 @@ pub(super) struct Spec {
     pub(super) name: &'static str,
     pub(super) config: Value,
     pub(super) traffic: Traffic,
-    /// Messages a second.
+    /// How many messages are published per second.
     pub(super) rate: u32,
     pub(super) consumers: Vec<(Value, Worker)>,
 }
@@ -108,8 +108,9 @@ fn bucket(history: u64) -> Value {
         "deny_delete": true})
 }
 
-/// Returns the streams of an account. nats-server 2.10 ignores message TTLs and consumer pauses. No interest
-/// stream uses memory storage, because a restart would leave real gaps in it.
+/// Returns the streams of an account. Some use message TTLs or paused consumers, which nats-server 2.10
+/// ignores. No interest stream uses memory storage, because a restarted replica of one would really be
+/// missing messages.
 pub(super) fn of(account: &str) -> Vec<Spec> {
     use Traffic::{Copied, Kept, Keys, Objects, Once, Passing, RareKept, Rollups, Sealed, Ttls};
     use Worker::{Absent, Failing, Reliable};

@@ -1,8 +1,8 @@
 //! Tests replicas whose message counts differ.
 //!
-//! A difference can be a real gap, or harmless leftovers such as deleted messages that a crash brought back.
-//! The main test has both in one cluster, because a rule that refused every stop, or none, would pass a test
-//! with only one kind.
+//! A difference can be a gap, where a replica is missing messages that it should have, or harmless leftovers
+//! such as deleted messages that a crash brought back. The main test has both in one cluster, because a rule
+//! that refused every stop, or none, would pass a test with only one kind.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -42,7 +42,7 @@ const RAISED: &str = "RAISED";
 const BACKLOG: u64 = 50;
 
 #[tokio::test]
-async fn only_real_gaps_block_stops_and_raise_alerts() {
+async fn ok_to_stop_tells_missing_messages_from_harmless_extras() {
     let extra = "mqtt { host: 127.0.0.1, port: -1, stream_replicas: 3 }\n".to_owned();
     let mut site = Site::start(Layout { extra, ..Layout::cluster(3) }, "2.12.8").await;
     // Connect to s1, the only server that this test never stops.
@@ -91,7 +91,7 @@ async fn only_real_gaps_block_stops_and_raise_alerts() {
 }
 
 #[tokio::test]
-async fn r5_gap_blocks_stopping_other_servers() {
+async fn incomplete_r5_replica_blocks_stopping_other_servers() {
     let mut site = Site::start(Layout::cluster(5), "2.12.8").await;
     site.app = Application(connect(&site.cluster.url("s1"), "app").await);
     site.stream_with_small_blocks(TRACKS, 5).await;
@@ -102,7 +102,7 @@ async fn r5_gap_blocks_stopping_other_servers() {
 }
 
 #[tokio::test]
-async fn work_queue_gap_blocks_stop_until_consumed() {
+async fn replica_missing_unconsumed_jobs_blocks_server_stop() {
     const JOBS: &str = "JOBS";
     let mut site = Site::start(Layout::cluster(3), "2.12.8").await;
     site.app = Application(connect(&site.cluster.url("s3"), "app").await);
@@ -117,8 +117,8 @@ async fn work_queue_gap_blocks_stop_until_consumed() {
     let block = total - incomplete;
     site.expect_blocking("s1", JOBS, &format!("s2 is missing {block} messages")).await;
 
-    // Once the consumer is partway through the lost block, the gap looks as if s2 merely starts at a later
-    // sequence.
+    // Consume all but the last 20 messages of the block that s2 lost. s2 then merely seems to start at a
+    // later sequence, but the missing messages must still block the stop.
     site.consume(JOBS, 1..=2 * block - 20).await;
     site.expect_blocking("s1", JOBS, "s2 is missing 20 messages").await;
 
@@ -202,7 +202,8 @@ impl Site {
         self.keep_publishing(format!("{name}.other"))
     }
 
-    /// Expects the worker to receive exactly these sequences next, and acknowledges them.
+    /// Pulls from the consumer `worker`, checks that it delivers exactly these sequences, and acknowledges
+    /// them.
     async fn consume(&self, stream: &str, sequences: RangeInclusive<u64>) {
         let next = format!("$JS.API.CONSUMER.MSG.NEXT.{stream}.worker");
         for sequence in sequences {
@@ -351,7 +352,7 @@ impl Site {
     }
 
     /// Moves the consumer's leader off s2. A consumer leader counts pending messages in its local replica, so
-    /// on s2 it would hide s2's gap.
+    /// on s2 its count would not reveal that s2 is missing messages.
     async fn move_consumer_off_s2(&self, stream: &str) {
         eventually(async || {
             let info = self.api(&format!("CONSUMER.INFO.{stream}.worker"), json!({})).await;

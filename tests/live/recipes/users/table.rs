@@ -40,15 +40,15 @@ const WITHOUT_USERS: [&str; 6] = [
 struct Admitted {
     anybody: bool,
     application: bool,
-    /// `None` if the original configuration has no administrator.
+    /// Whether the user `admin` can connect, or `None` if the original configuration has no such user.
     administrator: Option<bool>,
 }
 
 struct Server {
     binary: PathBuf,
     url: String,
-    /// The configuration before the edit. A `# flags:` comment in it gives the server's initial command-line
-    /// flags.
+    /// The configuration before the `metawatch` user is added. A `# flags:` comment in it gives the server's
+    /// initial command-line flags.
     before: String,
     flags: String,
     process: Option<Process>,
@@ -165,8 +165,8 @@ impl Server {
         }
     }
 
-    /// Checks that the same clients can connect, that the stream still has its message, and that the
-    /// `metawatch` user can query the server.
+    /// Checks that the server still accepts exactly the clients in `admitted`, that ORDERS still has its
+    /// message, and that the `metawatch` user can query the server.
     async fn expect_watched(&self, admitted: Admitted) {
         let (url, row) = (&self.url, &self.before);
         assert_eq!(self.admitted().await, admitted, "{row}");
@@ -193,7 +193,7 @@ impl Server {
 }
 
 #[tokio::test]
-async fn config_edits_keep_access_and_streams() {
+async fn adding_metawatch_user_keeps_clients_and_streams() {
     let rows: Vec<_> = blocks().filter_map(|block| Some(block.split_at(block.find("# after")?))).collect();
     assert_eq!(rows.len(), 11);
     for version in VERSIONS {
@@ -231,7 +231,7 @@ async fn config_edits_keep_access_and_streams() {
 }
 
 #[tokio::test]
-async fn extra_server_leaves_access_unchanged() {
+async fn adding_monitoring_server_keeps_client_access_unchanged() {
     for version in VERSIONS {
         for row in WITHOUT_USERS {
             let route = format!("127.0.0.1:{}", free_port().unwrap());
@@ -256,7 +256,7 @@ async fn extra_server_leaves_access_unchanged() {
 }
 
 #[tokio::test]
-async fn wrong_config_edit_detected_and_reverted() {
+async fn incompatible_auth_edit_is_detectable_and_reversible() {
     let others = ["# flags: --user app --pass secret", "authorization { timeout: 3 }"];
     for version in VERSIONS {
         for row in WITHOUT_USERS.into_iter().chain(others) {
@@ -292,7 +292,7 @@ async fn duplicate_system_account_locks_out_admin() {
 }
 
 #[tokio::test]
-async fn config_snippet_suggested_only_without_auth() {
+async fn system_user_snippet_suggested_only_without_auth() {
     assert!(blocks().any(|block| block.contains(FIRST_USER)));
     for version in VERSIONS {
         for (before, credentials) in [
