@@ -71,7 +71,8 @@ fn parent_dir(path: &Path) -> &Path {
 /// Opens `path` with `options` only if it is a regular file. Doesn't follow a symlink or block on a pipe.
 pub fn open_regular(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
     let other = || io::Error::other("it is not a regular file");
-    // Opening a pipe that has no reader fails before its type can be checked, so check the path instead.
+    // Opening a pipe for writing fails if it has no reader, which leaves no handle to inspect. To explain
+    // such an error, look up the file type by path.
     let is_other = || path.symlink_metadata().is_ok_and(|found| !found.is_file() && !found.is_symlink());
     let file = open_itself(path, options).map_err(|error| if is_other() { other() } else { error })?;
     if file.metadata()?.is_file() { Ok(file) } else { Err(other()) }
@@ -117,7 +118,7 @@ mod tests {
 
     #[cfg(unix)]
     #[test]
-    fn target_must_resolve_to_regular_file() {
+    fn follows_symlinks_and_rejects_devices() {
         assert_eq!(file_at(Path::new("/dev/null")), Err("it is not a regular file"));
         let dir = tempfile::tempdir().unwrap();
         let (file, link) = (dir.path().join("file"), dir.path().join("link"));

@@ -317,13 +317,14 @@ pub struct ReplayFlags {
 const OFFLINE: [&str; 8] =
     ["demo", "replay", "schema", "completions", "man", "install-docs", "example", "explain"];
 
-/// The commands whose exit code is a verdict. They exit with [`UNKNOWN`] instead of 1 on an error.
+/// The commands that report their result in the exit code. On an error they exit with [`UNKNOWN`], because
+/// Nagios reads 1 as WARNING.
 const VERDICT_COMMANDS: [&str; 2] = ["check", "ok-to-stop"];
 
-/// The exit code when no verdict could be reached.
+/// The exit code of `check` and `ok-to-stop` when they can't determine a result.
 pub(super) const UNKNOWN: u8 = 3;
 
-/// Makes the connection flags global, and hides them in the help of offline commands.
+/// Makes the connection flags global, and hides them in the help of commands that don't connect to NATS.
 pub(crate) fn with_connection(mut command: clap::Command) -> clap::Command {
     let is_connection = |arg: &clap::Arg| arg.get_help_heading() == Some("Connection");
     let connection: Vec<clap::Arg> =

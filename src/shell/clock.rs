@@ -12,7 +12,8 @@ const SLEEP_MIN_MS: u64 = 100;
 /// Reads the wall clock, and a monotonic clock that starts when this value is created.
 ///
 /// The monotonic clock is tokio's, so tests can pause it. Because it stops while the host is suspended, the
-/// suspended time is added. Otherwise, a watcher would wake up and rely on a lease that has long expired.
+/// suspended time is added. Otherwise, a watcher would wake up and still act as the active watcher, although
+/// its lease on that role has long expired.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     start: Instant,
@@ -55,7 +56,8 @@ impl Clock {
     /// Returns how long the host has been suspended since this clock was created.
     fn slept(&self) -> Duration {
         let slept = slept_since_boot().saturating_sub(self.slept_before);
-        // The two system clocks aren't read at the same instant, so ignore small differences.
+        // The suspended time is the difference between two system clocks that aren't read at the same
+        // instant, so ignore small values.
         Duration::from_millis(u64::try_from(slept).ok().filter(|slept| *slept >= SLEEP_MIN_MS).unwrap_or(0))
     }
 }
@@ -96,7 +98,8 @@ fn nanos(duration: Duration) -> i64 {
 mod tests {
     use super::*;
 
-    /// Leases must expire while the host is suspended, although tokio's clock stands still.
+    /// The active watcher's lease must expire while the host is suspended, although tokio's clock stands
+    /// still.
     #[tokio::test(start_paused = true)]
     async fn host_suspend_counts_as_elapsed_time() {
         let hour = Duration::from_secs(3_600);

@@ -1,5 +1,8 @@
 //! Runs the watcher's state machine ([`crate::daemon`]) and performs its I/O. Each effect runs in its own
 //! task or thread and reports its result as a new input, so the main loop only ever waits for the next input.
+//!
+//! An *effect* is an I/O action that the state machine requests, such as saving the state file. An *epoch* is
+//! one poll of all servers.
 
 mod aux_state_files;
 mod epochs;
@@ -50,8 +53,8 @@ use page::{LOOP_WAIT_MAX, StatusPage};
 
 /// The timeout for closing the recording and the connection at shutdown.
 const CLOSE_MAX: Duration = Duration::from_millis(500);
-/// The capacity of each report channel. When one is full, its sender waits; the loop never waits for a
-/// sender.
+/// The capacity of each channel on which a background task reports to the main loop. When a channel is full,
+/// the task waits; the main loop never waits for a task.
 const REPORTS_MAX: usize = 1_024;
 
 /// The options of `metawatch run`.
@@ -246,8 +249,8 @@ fn writer_of(
     state: StateFile,
     saved: mpsc::Sender<Result<(), String>>,
 ) -> Result<StateWriter<ReplicatedState>, Failure> {
-    // Ignore send errors. The channel can't be full, because only one write runs at a time, and a closed
-    // channel means that nobody needs the result.
+    // Ignore errors when passing a write's result to the main loop. The channel can't be full, because only
+    // one write runs at a time, and it is closed only after the loop has ended.
     let writer = state.into_writer(move |result| drop(saved.try_send(result)));
     writer.map_err(|error| {
         let message = format!("cannot start the thread that writes the state file: {error}");
@@ -267,7 +270,7 @@ fn log_startup(settings: &Settings, server: &str) {
     );
 }
 
-/// The daemon, and the tasks that carry out its effects.
+/// The watcher's state machine, and the tasks that perform the I/O that it requests.
 struct Driver {
     daemon: Daemon,
     clock: Clock,
@@ -286,7 +289,8 @@ struct Driver {
     rounds: Rounds,
     /// The connections that the micro service is offered on.
     clients: Vec<Client>,
-    /// The service on each of `clients`, by index. Empty while this watcher does not serve requests.
+    /// The micro service instance on each of `clients`, by index. Empty while this watcher isn't polling, and
+    /// so has no data to serve.
     services: Vec<Service>,
     prefix: String,
     page: StatusPage,

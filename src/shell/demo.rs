@@ -238,7 +238,8 @@ impl<'a> Demo<'a> {
         }
     }
 
-    /// Prints an event, unless it only adds details to the last one.
+    /// Prints an alert event, unless its state, cause and number of unavailable streams and consumers are the
+    /// same as in the last event printed.
     fn print_event(&mut self, event: &Event, begun: Stamp, style: Style) -> Result<(), Failure> {
         let key = (event.state, event.cause.as_ref().map(|cause| cause.kind), event.unavailable().count());
         if self.last_printed.replace(key) == Some(key) {

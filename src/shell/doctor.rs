@@ -51,7 +51,8 @@ const LISTEN: [Duration; 2] = [Duration::from_millis(2_500), Duration::from_secs
 /// What the servers reported about the user of each connection.
 pub(crate) type UserInfos = BTreeMap<Connection, UserInfo>;
 
-/// The data that the checks collect in addition to their results.
+/// What `doctor` learns about the NATS users and the system, for suggesting permissions and sending the test
+/// alert.
 #[derive(Default)]
 pub(crate) struct ExaminationResult {
     pub(crate) users: UserInfos,
@@ -77,7 +78,8 @@ pub(crate) async fn examine_users(
     let visibility = examination.watching(&mut watching, info.as_ref(), clock).await;
     let mut users = UserInfos::from_iter(info.clone().map(|info| (Connection::Watching, info)));
     match &options.alerts {
-        // Testing the alert permissions in the wrong account would be pointless.
+        // Alerts would use the polling connection, whose user has to be replaced anyway because it isn't in
+        // the system account. Skip testing its alert permissions.
         None if visibility == Visibility::WrongAccount => {}
         None => examination.alerts(Connection::Watching, &mut watching, info.as_ref()).await,
         Some(own) => match connect(own, Retry::Once).await {
@@ -150,8 +152,8 @@ async fn user_info(probe: &mut Probe) -> Option<UserInfo> {
     None
 }
 
-/// Looks for forwarders outside the system account. Skipped unless the user is known to have permission for
-/// `SUBSZ`, which a watcher doesn't need.
+/// Looks for forwarders that are connected outside the system account, by listing subscriptions with `SUBSZ`.
+/// A watcher doesn't need that permission, so this is skipped unless the user is known to have it.
 async fn forwarders(probe: &mut Probe, info: Option<&UserInfo>, prefix: &str) -> Option<Item> {
     if !info.is_some_and(|info| info.may(Operation::Publish, PING_SUBSZ)) {
         return None;
@@ -163,7 +165,7 @@ async fn forwarders(probe: &mut Probe, info: Option<&UserInfo>, prefix: &str) ->
     forwarders::judge(&subscribers(&forwarders::marker(prefix)).await, &subscribers(PING_SUBSZ).await)
 }
 
-/// What to check, and where to report the findings.
+/// One run of `doctor`: the watcher configuration under test, and the callback for its findings.
 struct Examination<'a> {
     options: &'a RunOptions,
     config: &'a ConnectConfig,
@@ -341,7 +343,7 @@ fn readings(responses: &Responses) -> Vec<ClockReading> {
     responses.replies.iter().filter_map(read).collect()
 }
 
-/// Checks the stream that would acknowledge alerts.
+/// Checks that a stream captures the alert subjects, as `--publish-mode jetstream` requires.
 async fn stream(connection: Connection, probe: &mut Probe, prefix: &str, reach: &Reach) -> Item {
     let request = serde_json::json!({ "subject": rights::sample_alert(prefix) }).to_string();
     let responses = probe.request(STREAM_NAMES, &request, ExpectedReplies::One).await;

@@ -31,7 +31,7 @@ pub enum FailureKind {
     Tls,
     /// Connected, but the account is not the system account (503: no responders).
     NotSystemAccount,
-    /// The user may not publish the request, or may not subscribe to the replies.
+    /// The NATS user may not publish a required request, or may not subscribe to its replies.
     Permission,
     /// There was no reply, and the reason is not known.
     NoReply,

@@ -46,7 +46,7 @@ const SAVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Where alerts are posted to, and how.
 #[derive(Clone, Debug)]
 pub struct ForwardOptions {
-    /// The prefix of the subjects.
+    /// The subject prefix under which the watchers publish alerts and heartbeats.
     pub prefix: String,
     /// Which alerts are forwarded.
     pub rules: ForwardRules,
@@ -74,7 +74,7 @@ pub(crate) struct ForwardConfig {
     pub(crate) pagerduty_url: Option<Secret>,
     /// Body templates: either one for all webhooks, or one per webhook.
     pub(crate) templates: Vec<PathBuf>,
-    /// Whether webhooks and Slack get only pages and their resolutions, as PagerDuty does.
+    /// Whether webhooks and Slack get only critical alerts and their resolutions, as PagerDuty does.
     pub(crate) only_critical: bool,
     /// The URL of a dead man's switch, or a reference to it such as `env://NAME`.
     pub(crate) ping_url: Option<Secret>,
@@ -233,7 +233,7 @@ fn forwarder(receivers: &[HttpReceiver], config: &ForwardConfig, now: Stamp) -> 
     forward
 }
 
-/// The state machine, and the tasks that send its posts.
+/// The forwarder's state machine, and the tasks that send its HTTP requests to the receivers.
 struct Driver {
     forward: Forward,
     receivers: Vec<Arc<HttpReceiver>>,
@@ -268,8 +268,8 @@ impl Driver {
         }
     }
 
-    /// Sends the posts that are due, and then waits for `next`, a response or a timer. Returns `Some` only if
-    /// `next` completed.
+    /// Sends the notifications that are due, and then waits for the `next` future, a receiver's HTTP response
+    /// or a timer. Returns `Some` only if `next` completed.
     async fn step<T>(&mut self, next: impl Future<Output = T>) -> Option<T> {
         let now = self.clock.now();
         while let Some(post) = self.forward.poll_post(now) {

@@ -102,7 +102,7 @@ impl HttpServer {
         self.address
     }
 
-    /// Publishes a snapshot, which is shown from now on.
+    /// Replaces the status and the metrics that the server returns.
     pub fn publish(&self, status: Option<SystemStatus>, numbers: Option<Numbers>) {
         self.serve(StatusDocument { status, numbers, ..StatusDocument::default() });
     }
@@ -148,7 +148,7 @@ fn cannot_listen(address: SocketAddr, error: &std::io::Error) -> Failure {
     Failure::new(FailureKind::Io, format!("cannot listen on {address}: {error}"), hint)
 }
 
-/// Accepts connections until the snapshot sender is dropped.
+/// Accepts connections until the [`HttpServer`] is dropped.
 async fn serve(listener: TcpListener, site: Arc<Site>) {
     let listener = match tokio::net::TcpListener::from_std(listener) {
         Ok(listener) => listener,

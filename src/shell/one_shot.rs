@@ -1,4 +1,7 @@
 //! Polls the cluster until there is a result, for one-shot commands such as `check` and `view`.
+//!
+//! An *epoch* is one poll of all servers, and a *verdict* is a check's conclusion about a peer or a meta
+//! group. An *observation* is the outcome of all the polls of one command.
 
 use std::time::Duration;
 
@@ -27,18 +30,20 @@ use crate::shell::nats::poller::{PollResult, Poller};
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The shortest time between two pings, however short the timeout is.
 const PING_INTERVAL_MIN: Duration = Duration::from_millis(10);
-/// The maximum number of rounds of follow-up requests.
+/// The maximum number of consecutive batches of `HEALTHZ` and `RAFTZ` requests for diagnosing the problems
+/// that a poll found.
 const ROUNDS_MAX: usize = 2;
 
 /// How long to keep polling.
 pub enum ObserveUntil<'a> {
-    /// One epoch.
+    /// Poll the servers once.
     Once,
     /// Until every verdict is final, which is immediately for a healthy system. Otherwise, polling lasts
     /// 2.5 s, up to 11 s without a leader, or up to 22 s if the leader has no contact with a peer that
     /// responds to us.
     UntilSettled {
-        /// Called once with a progress message if the verdict needs one of the longer waits.
+        /// Called once with a progress message if polling has to wait for a leader, or to confirm that a peer
+        /// is offline.
         progress: &'a mut dyn FnMut(&str),
     },
 }
@@ -68,7 +73,7 @@ pub(crate) struct ObservationResult {
     pub(crate) pipeline: Pipeline,
     /// The settings for further connections, which prefer the server that was used last.
     pub(crate) connection: ConnectConfig,
-    /// The connection of the observation, which is still open.
+    /// The connection that was used for polling, which is still open.
     pub(crate) nats: Option<FailoverHandle>,
 }
 
@@ -98,7 +103,8 @@ pub(crate) async fn observe_within(
     })
 }
 
-/// An observation in progress. It can be cancelled at any time without losing the result so far.
+/// Polls the servers for a one-shot command. It can be cancelled at any time without losing the result of the
+/// last successful poll.
 pub(crate) struct OneShotObserver<'a> {
     config: ConnectConfig,
     how: ObserveUntil<'a>,
@@ -112,8 +118,8 @@ pub(crate) struct OneShotObserver<'a> {
     server: Option<ServerAddr>,
     nats: Option<FailoverHandle>,
     epochs: u32,
-    /// The subject prefix for requesting a watcher's alerts when a group has no leader. Cleared after that
-    /// request.
+    /// The subject prefix for asking a running watcher whether a leaderless meta group has lost its quorum.
+    /// Cleared after use, so that the watcher is asked only once.
     watcher_prefix: Option<String>,
 }
 
@@ -161,7 +167,7 @@ impl<'a> OneShotObserver<'a> {
             let polled = self.poll(&mut poller).await;
             if polled.trouble.is_none() {
                 self.evaluate(&polled.gathered);
-                // The new epoch may need further follow-up requests.
+                // The new poll may have found further problems to diagnose.
                 self.send_follow_ups(poller.collector.client()).await;
             }
         }
@@ -203,13 +209,14 @@ impl<'a> OneShotObserver<'a> {
         Ok(FullObservation { result, alerts: self.pipeline.alert_table().clone(), epochs: self.epochs })
     }
 
-    /// Sends follow-up requests to diagnose the open problems. A missing response doesn't make a verdict
-    /// worse. Returns whether the responses could change the result of another epoch.
+    /// Sends `HEALTHZ` and `RAFTZ` requests to diagnose the open problems. A missing response isn't treated
+    /// as a fault. Returns whether the responses revealed something that makes another poll worthwhile.
     async fn send_follow_ups(&mut self, client: &Client) -> bool {
         let Some(EpochResult { step, .. }) = &self.last else { return false };
         let mut follow_ups = FollowUpTask::new(client.clone());
         let mut learned = false;
-        // Each request is sent once. Requests that don't fit into one round are sent in the next.
+        // The loop doesn't retry anything. A later batch only sends the requests that didn't fit into the
+        // earlier one.
         for _ in 0..ROUNDS_MAX {
             let Some(follow_up) = self.pipeline.follow_ups(step) else { break };
             follow_ups.ask(follow_up);
@@ -220,7 +227,7 @@ impl<'a> OneShotObserver<'a> {
         learned
     }
 
-    /// Polls until another epoch can't change a verdict.
+    /// Polls until further polls can't change the result of any check.
     async fn settle<P: Transport>(
         &mut self,
         poller: &mut Poller<P>,
@@ -235,7 +242,7 @@ impl<'a> OneShotObserver<'a> {
             }
             let PollResult { gathered, trouble } = polled;
             match trouble {
-                // Keep the result of the earlier epochs, even though it isn't final.
+                // This poll failed, so report the last successful poll's result, even though it isn't final.
                 Some(_) if self.last.is_some() => break,
                 Some(Trouble::Disconnected)
                     if poller.collector.reconnected(Stamp::new(0, 0).plus(timeout)).await =>

@@ -91,7 +91,7 @@ impl ServiceManager {
         }
     }
 
-    /// Returns the earlier of `wake` and the time at which the next scheduled message is due.
+    /// Returns the earlier of `wake` and the time at which the next `sd_notify` message is due.
     pub(super) fn wake_by(&self, wake: Stamp) -> Stamp {
         let due = self.channel.as_ref().and_then(|(_, supervision)| supervision.due());
         due.filter(|due| wake.has_reached(*due)).unwrap_or(wake)
@@ -168,7 +168,7 @@ impl Channel {
         Ok(Self { socket, address })
     }
 
-    /// Returns whether the message was accepted.
+    /// Sends an `sd_notify` message without blocking. Returns whether the socket accepted it.
     fn send(&self, message: &str) -> bool {
         self.socket.send_to_addr(message.as_bytes(), &self.address).is_ok()
     }
@@ -195,7 +195,7 @@ mod tests {
     use crate::shell::failure::FailureKind;
 
     #[test]
-    fn truncated_status_keeps_env_var_hint() {
+    fn systemd_status_truncates_error_but_keeps_hint() {
         let message = "nats://ä:4222 rejected the user name or password; ".repeat(40);
         let failure =
             Failure::new(FailureKind::Credentials, message, "check --user and --inbox-prefix, or so");

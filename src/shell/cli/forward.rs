@@ -63,7 +63,7 @@ impl ForwardFlags {
         addresses(values).into_iter().filter(|address| !address.expose().is_empty()).collect()
     }
 
-    /// Converts the flags into options.
+    /// Converts the flags into the forwarder's options, dropping empty URLs and headers.
     pub fn into_options(self) -> ForwardOptions {
         let given = |list: Vec<Secret>| list.into_iter().filter(|one| !one.expose().is_empty()).collect();
         ForwardOptions {
@@ -79,7 +79,7 @@ impl ForwardFlags {
     }
 }
 
-/// The prefixes that start a URL, or a reference to one.
+/// The prefixes that start a receiver's URL, or that point to where the URL is stored, such as `env://`.
 const SCHEMES: [&str; 5] = ["http://", "https://", "env://", "file://", "data:"];
 
 /// Splits comma-separated lists of URLs, as used in environment variables. A comma is a separator only if one

@@ -97,7 +97,7 @@ fn chosen(word: &str) -> Result<Chosen, String> {
 }
 
 impl LimitFlags {
-    /// Returns why these limits contradict each other, if they do.
+    /// Returns an error message if a warning threshold is above the corresponding critical threshold.
     pub(super) fn conflict(&self) -> Option<String> {
         if self.snapshot_warning > self.snapshot_critical {
             return Some("--snapshot-warning is longer than --snapshot-critical".to_owned());
@@ -121,7 +121,7 @@ impl LimitFlags {
         Some(CHECKS.iter().filter(is_chosen).map(|check| check.code).collect())
     }
 
-    /// Returns the limits.
+    /// Returns the checks' thresholds, as set by these flags.
     pub fn limits(&self) -> Limits {
         Limits {
             leader_changes: self.leader_changes,

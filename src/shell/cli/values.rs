@@ -21,8 +21,8 @@ pub(crate) fn interval(text: &str) -> Result<Duration, String> {
     between(text, Duration::from_millis(100), Duration::from_secs(3_600))
 }
 
-/// Parses a lost-contact time. The minimum is 2 s, because the leader's last contact with a healthy peer can
-/// be up to one Raft heartbeat (1 s) old.
+/// Parses `--lost-contact` or `--lost-contact-silent`. The minimum is 2 s, because the leader's last contact
+/// with a healthy peer can be up to one Raft heartbeat (1 s) old.
 pub(crate) fn lost_contact(text: &str) -> Result<Duration, String> {
     between(text, Duration::from_secs(2), Duration::from_secs(86_400))
 }

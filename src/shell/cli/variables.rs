@@ -10,7 +10,7 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, Id};
 
-/// Ignores variables that count as not set: empty ones, and `0` or `false` for a switch.
+/// Makes clap ignore environment variables that are empty, or that set a boolean flag to `0` or `false`.
 pub(super) fn without_unset(command: Command) -> Command {
     without(command, &counts_as_unset)
 }
@@ -31,7 +31,8 @@ pub(super) fn parse(command: &Command, words: &[OsString]) -> Result<ArgMatches,
         return parsed;
     }
     let pairs = contradictions(command);
-    // Parse again without the variables that can conflict. A conflict between two flags is still an error.
+    // To find out which flags were typed, parse again without the environment variables that can conflict. A
+    // conflict between two typed flags is still an error.
     let has_conflict = |arg: &Arg| pairs.iter().any(|pair| pair.contains(arg.get_id()));
     let flags = without(command.clone(), &has_conflict).try_get_matches_from(words)?;
     let given = given(&flags);

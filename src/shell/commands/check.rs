@@ -52,7 +52,8 @@ pub(super) fn run(args: &CheckArgs, invocation: &Invocation<'_>, out: &mut Out) 
             Some(failure),
         ),
     };
-    // Ignore `--problems` for Prometheus output, because every scrape must contain the same series.
+    // Ignore `--problems` for Prometheus output, because the series of healthy peers must not disappear
+    // between scrapes.
     let whole = !flags.selection.problems || format == CheckFormat::Prometheus;
     let report = if whole { report } else { report.only_problems() };
     let (result, style) = (Report { check: &report, assets: &assets }, out.style());

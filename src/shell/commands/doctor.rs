@@ -1,4 +1,4 @@
-//! `metawatch doctor`: prints the findings.
+//! `metawatch doctor`: checks a watcher's setup, and prints the results and suggested fixes.
 
 use super::invocation::Invocation;
 use super::run::{WatcherFlags, run_options};

@@ -21,7 +21,8 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) struct HealthChecks(Vec<(TargetServer, Result<HealthCheck, String>)>);
 
 impl HealthChecks {
-    /// Requests a health check from every peer in the named groups, waiting at most `left`.
+    /// Requests a health check from every peer in the meta groups `names`. `left` is the time remaining until
+    /// `--deadline`.
     pub(super) async fn request(
         handle: &FailoverHandle,
         step: &Step,

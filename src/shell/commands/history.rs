@@ -24,8 +24,8 @@ use crate::shell::nats::connect::{LinkEvent, Operation, Retry, connect};
 use crate::shell::nats::service::history::request;
 use crate::shell::terminal::report::{self, Out};
 
-/// How many times to send the request. Each attempt reaches an arbitrary watcher, which may be stuck or have
-/// no history.
+/// How many times to request the incident history. Each attempt reaches an arbitrary watcher, which may be
+/// stuck or too old to keep a history.
 const ATTEMPTS: u32 = 5;
 
 pub(super) const HELP: &str = "\

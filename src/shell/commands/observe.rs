@@ -1,4 +1,5 @@
-//! The one-shot observation that `check` and `view` share.
+//! The steps that `check` and `view` share: polling the servers or reading a file, finding the affected
+//! streams and consumers ("assets"), and merging in a running watcher's alerts.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -54,9 +55,9 @@ impl AssetFlags {
     }
 }
 
-/// Finds the streams and consumers that are affected or catching up, within the time that `left` returns.
-/// Assets that are broken on running servers become findings, so that a report never shows OK while a stream
-/// is down.
+/// Finds the streams and consumers that are affected or catching up. `left` returns the time remaining until
+/// `--deadline`. Any that are broken although their servers are running are added to the findings, so that
+/// the command never shows OK while a stream is down.
 pub(super) fn assets(
     observation: &mut FullObservation,
     flags: &AssetFlags,
@@ -99,9 +100,9 @@ pub(super) fn assets(
 /// How long to keep polling.
 #[derive(Clone, Copy)]
 pub(super) enum PollDepth {
-    /// One epoch.
+    /// Poll the servers once.
     Once,
-    /// Until every verdict is final, or until the deadline.
+    /// Poll until the result of every check is final, or until this optional time limit expires.
     Verdict(Option<Duration>),
 }
 

@@ -9,8 +9,8 @@ use crate::shell::terminal::report;
 
 /// Makes every later panic end the process with this exit code.
 ///
-/// Nothing is saved or handed over, because the state may be half changed. The next start recovers as it does
-/// after a kill.
+/// The state is neither saved nor handed over to a standby watcher, because the panic may have left it
+/// inconsistent. The next start recovers as it does after SIGKILL.
 #[expect(clippy::disallowed_methods, reason = "the orderly end may need the task that has panicked")]
 pub(super) fn exit_on_panic(code: u8) {
     let print_panic = std::panic::take_hook();

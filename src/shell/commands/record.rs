@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::shell::files::record::Rotation;
 
-/// The minimum size limit. The current file and the rotated file must each have room for one epoch.
+/// The minimum for `--record-max-size`. The current and the rotated recording must each have room for one
+/// poll.
 const BYTES_MIN: f64 = 20_000.0;
 
 #[derive(Debug, Default, clap::Args)]

@@ -1,4 +1,4 @@
-//! Turns flags into the settings of the core.
+//! Converts command-line flags into the settings for checks and alerts.
 
 use std::hash::BuildHasher;
 

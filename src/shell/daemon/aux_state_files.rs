@@ -1,5 +1,5 @@
-//! Saves each auxiliary state in a file of its own beside the state file, so that a corrupt file doesn't
-//! affect the others.
+//! Saves the watcher's auxiliary states: the stream inventory, the incident history and the record of server
+//! restarts. Each has its own file beside the state file, so that a corrupt file doesn't affect the others.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -23,7 +23,7 @@ impl Persistent for Content {
         in that file. Open incidents are not affected";
 }
 
-/// The threads that write the files.
+/// The threads that save the stream inventory, the incident history and the record of server restarts.
 pub(super) struct AuxStateFiles {
     writers: BTreeMap<AuxState, StateWriter<Content>>,
     results: mpsc::Receiver<Input>,
@@ -33,7 +33,8 @@ impl AuxStateFiles {
     /// Opens the auxiliary files next to the state file `state`. Returns their writers and their saved
     /// contents.
     pub(super) fn open(state: Option<&Path>) -> (Self, AuxStateContents) {
-        // One slot per file is enough, because each file has at most one write in progress.
+        // The channel for write results needs only one slot per file, because each file has at most one write
+        // in progress.
         let (report, results) = mpsc::channel(AuxState::ALL.len());
         let open = |aux_state: AuxState| {
             let mut path = state?.as_os_str().to_owned();

@@ -1,4 +1,5 @@
-//! Runs the epochs in a task of their own, so that a slow epoch delays nothing else.
+//! Runs the epochs (polls of all servers) in their own task, so that a slow poll delays nothing else. The
+//! main loop starts each epoch by sending a `Plan`, which says what to request and how long to wait.
 
 use std::time::Duration;
 
@@ -25,14 +26,15 @@ pub(super) enum EpochReport {
     Ended {
         /// The replies that the epoch collected.
         end: Box<EpochEnd>,
-        /// The connection events since the last report.
+        /// The connection events that haven't been passed to the main loop yet.
         news: Vec<LinkEvent>,
-        /// The polling task's loss counters, as totals since startup.
+        /// How many requests, connection events and recorded items the polling task has dropped since
+        /// startup.
         lost: Vec<(LossKind, u64)>,
     },
-    /// A server event arrived that calls for an early poll.
+    /// A server event, such as a shutdown or a leader election, calls for an immediate poll.
     Urgent,
-    /// The client has reconnected. Holds the connection events since the last report.
+    /// The client has reconnected. Holds the connection events that haven't been passed to the main loop yet.
     Connected(Vec<LinkEvent>),
 }
 
@@ -105,7 +107,8 @@ impl EpochTask {
     }
 }
 
-/// Waits until `until` or until the connection is back. With `or_urgent`, an urgent event ends the wait, too.
+/// Waits until `until` or a reconnect. With `or_urgent`, a server event such as a shutdown also ends the
+/// wait.
 async fn idle(collector: &mut Collector, until: Stamp, or_urgent: bool) -> WakeReason {
     if or_urgent { collector.idle_until(until).await } else { collector.listen_until(until).await }
 }

@@ -1,4 +1,7 @@
 //! Keeps a watcher's status page and health endpoints up to date.
+//!
+//! A reserve watcher doesn't poll the servers, so its page shows a status that it fetches ("relays") from the
+//! active watcher. The page also suggests `nats` and metawatch commands for fixing each problem.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -45,9 +48,10 @@ pub(super) struct StatusPage {
     relay_request: JoinSet<Option<RelayedStatus>>,
     /// The status relayed from the active watcher, and when it arrived.
     relayed: Option<(Stamp, Arc<RelayedStatus>)>,
-    /// The polling connection, whose server address appears in the suggested commands.
+    /// The polling connection. The commands that the status page suggests use its server address.
     connection: Option<(ConnectConfig, FailoverHandle)>,
-    /// The task that checks whether this watcher's user has the permissions for the suggested commands.
+    /// The task that checks whether this watcher's NATS user may run the admin commands that the status page
+    /// suggests.
     is_admin: JoinSet<bool>,
 }
 
@@ -70,8 +74,8 @@ impl StatusPage {
         let config = config.for_public_display();
         if self.server.is_some() && config.has_credentials() {
             let failover_handle = failover_handle.clone();
-            // Use a separate connection, because a denial on the polling connection would be logged as a
-            // missing permission.
+            // Test for admin permissions on a separate connection. They are optional, but a denial on the
+            // polling connection would be logged as a missing permission.
             self.is_admin.spawn(async move {
                 let Ok(connection) = failover_handle.open_sibling("page").await else { return false };
                 is_admin(&connection.client).await

@@ -185,7 +185,8 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         let servers = self.servers.iter_mut().filter_map(|server| server.process.take());
         for process in servers.chain(self.watcher.take()).collect::<Vec<_>>() {
-            // Ignore errors, because the reaper kills any process that is left.
+            // Ignore errors, because the `Reaper` helper shell kills any remaining child process when it is
+            // dropped.
             drop(process.kill(&mut self.reaper));
         }
     }

@@ -105,7 +105,7 @@ impl Process {
         self.reap(reaper)
     }
 
-    /// Waits for the process to exit, and unregisters it from the reaper.
+    /// Waits for the process to exit, and removes its PID from those that `reaper` kills on cleanup.
     pub fn reap(&mut self, reaper: &mut Reaper) -> io::Result<()> {
         self.child.wait()?;
         reaper.send('-', self.child.id())

@@ -1,4 +1,7 @@
 //! Tests the permissions of a connection's user. Every wait has a timeout.
+//!
+//! Permission to publish alerts is tested with trace-only messages (nats-server 2.11 and later). The servers
+//! don't deliver such a message, but send *trace events* that say who would have received it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,7 +27,8 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for a permissions violation if the user may not subscribe to its inbox, and therefore
 /// can't receive replies.
 const INBOX_DENIED_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long to collect trace events. The wait is extended if none of them has named a subscriber by then.
+/// How long to collect the trace events that say who would have received a test message. The wait is extended
+/// if none of them has named a subscriber by then.
 const TRACE_WINDOW: Duration = Duration::from_millis(300);
 /// How long to wait for permissions violations after a reply. The server sends them before the reply, but the
 /// client may deliver them later, on another channel.
@@ -76,8 +80,8 @@ pub(super) struct Probe {
     connection: Link,
     clock: Clock,
     inbox: String,
-    /// The subject for trace events. `None` means not determined yet, and `Some(None)` that no subject is
-    /// permitted.
+    /// The subject to which the servers send the trace of a test message. `None` means not determined yet,
+    /// and `Some(None)` that this user may not publish to any of the candidate subjects.
     destination: Option<Option<String>>,
     subscription: Option<Subscriber>,
     number: u64,
@@ -88,7 +92,8 @@ pub(super) struct Probe {
     servers: Option<usize>,
     /// Whether the server has denied the subscription to our reply inbox.
     is_inbox_denied: bool,
-    /// Whether the probe fell back to [`SHIPPED_INBOX`], because the configured inbox prefix was denied.
+    /// Whether the probe fell back to [`SHIPPED_INBOX`], the inbox prefix of our example configurations,
+    /// because the configured prefix was denied.
     uses_shipped_inbox: bool,
 }
 
@@ -125,7 +130,7 @@ impl Probe {
         &self.connection.client
     }
 
-    /// Converts the result of a permission test into a report item.
+    /// Converts the result of a permission test into a finding in `doctor`'s output.
     pub(super) fn judge(&self, permission: &Right, tried: &Tried) -> Item {
         if self.uses_shipped_inbox && permission.is_inbox() {
             permission.forgotten_flag()
@@ -286,8 +291,8 @@ impl Probe {
         all
     }
 
-    /// Returns who would have received the message. The names are known only if the trace events go to our
-    /// inbox.
+    /// Returns the subscribers that the last trace-only message would have reached. Their names are known
+    /// only if the trace events go to our inbox (`reports_to_us`).
     async fn reach(&mut self, reports_to_us: bool) -> Reach {
         if !reports_to_us {
             return Reach::Somebody(BTreeSet::new());

@@ -12,7 +12,8 @@ use crate::shell::nats::connect::{Retry, connect};
 use crate::tools::doctor::test_alert::TestAlert;
 use crate::tools::doctor::{Item, Outcome};
 
-/// How long the test alert fires. After 10 s, subscribers would resolve it because no heartbeat lists it.
+/// How long the test alert fires. It must be under 10 s, after which subscribers would resolve the alert
+/// themselves, because no watcher's heartbeat lists it.
 const FIRING_DURATION: Duration = Duration::from_secs(5);
 
 /// Fires the test alert, and resolves it after [`FIRING_DURATION`] or when `stop` completes.

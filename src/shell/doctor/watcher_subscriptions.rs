@@ -1,4 +1,4 @@
-//! Listens for other watchers while everything else is checked.
+//! Listens for running watchers while `doctor` performs its other checks.
 
 use async_nats::{Client, Message, Subscriber};
 use futures_util::stream::{SelectAll, select_all};
@@ -17,7 +17,7 @@ const MESSAGES_MAX: usize = 10_000;
 pub(super) struct WatcherSubscriptions {
     subscribers: SelectAll<Subscriber>,
     pub(super) watchers: Watchers,
-    /// The system that the last heartbeat named.
+    /// The system name or ID from the last watcher heartbeat.
     pub(super) system: Option<String>,
     /// The meta groups that the last heartbeat listed.
     pub(super) report: WatcherReport,

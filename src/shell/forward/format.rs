@@ -43,7 +43,8 @@ impl BodyFormat {
         if let Self::PagerDuty(key) = self { Some(key.expose()) } else { None }
     }
 
-    /// Returns the body for a document; `None` if there is nothing to post.
+    /// Converts a notification's JSON (`document`) into this receiver's request body. Returns `None` if a
+    /// webhook template renders nothing. `is_over` means that the incident has since resolved or fired again.
     pub(super) fn body(&self, document: &str, is_over: bool) -> Option<String> {
         let message = || Message::new(document, is_over);
         match self {

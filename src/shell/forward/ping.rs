@@ -14,7 +14,7 @@ use crate::shell::nats::config::Env;
 use crate::tools::forward::Forward;
 use crate::tools::forward::ping::{PingSchedule, outcome};
 
-/// The outside service that pages when the pings stop.
+/// The dead man's switch at `--ping-url`: an external service that pages when the forwarder stops calling it.
 #[derive(Clone)]
 pub(super) struct PingService {
     /// The service's name in log messages. It omits the URL's path and query, which are secret.
@@ -24,7 +24,7 @@ pub(super) struct PingService {
 }
 
 impl PingService {
-    /// Returns `None` if `--ping-url` is not given.
+    /// Creates the client for the dead man's switch, or returns `None` if `--ping-url` isn't set.
     pub(super) fn from_config(config: &ForwardConfig, env: &Env) -> Result<Option<Self>, Failure> {
         let Some(given) = &config.ping_url else { return Ok(None) };
         let tls = tls_config(config.options.tls_ca.as_deref())?;
@@ -42,7 +42,7 @@ impl PingService {
     }
 }
 
-/// The pings of a running forwarder.
+/// Calls the dead man's switch periodically while the forwarder runs.
 pub(super) struct Pinger {
     service: PingService,
     schedule: PingSchedule,

@@ -153,8 +153,8 @@ impl HttpReceiver {
         let credentials_hint = "pass the credentials in a header: --webhook-header or --alertmanager-header \
             'Authorization: env://NAME'";
         let Endpoint { origin, mut url, client } = Endpoint::parse(flag, given, credentials_hint, tls, env)?;
-        // The origin is not normalized, because saved queues and the default state file are looked up by this
-        // name.
+        // Keep the scheme, host and port as the user wrote them. Saved notification queues and the default
+        // state file are looked up by this name, so normalizing it would orphan them.
         let name = format!("{word} {origin}");
         if format.routing_key().is_some() && url.path() == "/" {
             url.set_path("/v2/enqueue");
@@ -208,7 +208,8 @@ impl HttpReceiver {
         if let Some(key) = key.and_then(|key| HeaderValue::from_str(&printable(key)).ok()) {
             headers.entry("idempotency-key").or_insert(key);
         }
-        // Send this flag as a header, because a plain webhook must receive the event's JSON unchanged.
+        // Mark an outdated notification with a header instead of a JSON field, because a plain webhook must
+        // receive the event's JSON unchanged.
         if is_already_over {
             headers.insert("metawatch-already-over", HeaderValue::from_static("true"));
         }
@@ -265,7 +266,8 @@ fn client(url: &Url, tls: &ClientConfig) -> reqwest::Result<Client> {
         .tls_backend_preconfigured(tls.clone())
         .user_agent(concat!("metawatch/", env!("CARGO_PKG_VERSION")))
         .redirect(redirect::Policy::none())
-        // Don't reuse connections: a page must not wait on an idle connection that a firewall has dropped.
+        // Don't reuse connections: a critical alert must not wait on an idle connection that a firewall has
+        // dropped.
         .pool_max_idle_per_host(0)
         .connect_timeout(CONNECT_TIMEOUT)
         .timeout(RESPONSE_TIMEOUT);

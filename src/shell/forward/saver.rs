@@ -16,21 +16,22 @@ use crate::tools::forward::{Forward, ReceiverKind, SavedForward};
 
 /// The shortest pause between two saves. The first change is saved at once.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
-/// The pause between saves is at least this multiple of the time that it took to copy the state.
+/// The pause between saves is at least this multiple of the time that it took to copy the forwarder's state,
+/// because the copy blocks forwarding.
 const PAUSE_FACTOR: u32 = 20;
 /// The shortest pause between saves after a failed write.
 const PAUSE_FAILED: Duration = Duration::from_secs(10);
 /// How often a shutdown checks whether the final state has been written.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Saves the state, if there is a file for it.
+/// Saves the forwarder's open alerts and undelivered notifications. Does nothing without a state file.
 #[derive(Debug, Default)]
 pub(super) struct Saver {
     file: Option<(StateWriter<SavedForward>, Arc<SaveResult>)>,
     pub(super) path: Option<PathBuf>,
-    /// How many states were passed to the writer.
+    /// How many saves have been queued for the writer thread. A shutdown waits until that many have finished.
     submitted: u64,
-    /// The revision of the state that was last passed to the writer.
+    /// The forwarder's change counter at the last save, for detecting unsaved changes.
     revision: u64,
     next_save_at: Option<Stamp>,
 }
@@ -43,7 +44,7 @@ struct SaveResult {
 }
 
 impl Saver {
-    /// Opens the file, and returns the saved state.
+    /// Opens the forwarder's state file, and also returns what the previous process saved there.
     pub(super) fn open(location: &StateLocation) -> Result<(Self, Option<SavedForward>), Failure> {
         let Some((file, restored)) = StateFile::open(location)? else { return Ok((Self::default(), None)) };
         let path = file.path().to_owned();
@@ -78,7 +79,7 @@ impl Saver {
         due.then(|| self.next_save_at.filter(|at| !now.has_reached(*at)).unwrap_or(now))
     }
 
-    /// Saves the state if a save is due.
+    /// Saves the forwarder's state if it has unsaved changes and the pause since the last save has elapsed.
     pub(super) fn save(&mut self, forward: &Forward, clock: &Clock) {
         let now = clock.now();
         if self.next_at(forward, now).is_some_and(|at| now.has_reached(at)) {
@@ -86,7 +87,8 @@ impl Saver {
         }
     }
 
-    /// Saves the state now. Returns whether the writer accepted it.
+    /// Passes a copy of the forwarder's state to the writer thread. Returns false if the thread can't accept
+    /// it now.
     fn save_now(&mut self, forward: &Forward, clock: &Clock) -> bool {
         let Some((writer, result)) = &self.file else { return true };
         let began = clock.now();
@@ -113,8 +115,8 @@ impl Saver {
     }
 }
 
-/// Returns the default state file location. If no file exists there, the file from this forwarder's previous
-/// configuration is moved there.
+/// Returns the default location of the state file, which depends on the servers and receivers. If no file
+/// exists there, the file from this forwarder's previous configuration is moved there.
 pub(super) fn default_location(
     env: &Env,
     connection: &ConnectConfig,
@@ -124,7 +126,8 @@ pub(super) fn default_location(
     let names: Vec<&str> = receivers.iter().map(|(_, name)| name.as_str()).collect();
     let alertmanagers = receivers.iter().take_while(|(kind, _)| *kind == ReceiverKind::Alertmanager).count();
     let location = StateLocation::usual_of_forward(env, connection, prefix, &names);
-    // The shipped systemd units give the forwarder the watcher's environment, including the system name.
+    // `forward` has no `--system` flag, but the packaged systemd units give it the watcher's environment,
+    // which includes the system name.
     location.inherit_for_forwarder(
         connection,
         prefix,

@@ -1,4 +1,4 @@
-//! Turns the flags into receivers.
+//! Validates the flags of `metawatch forward`, and creates an HTTP client for each receiver.
 
 use std::fs::File;
 use std::io::Read;

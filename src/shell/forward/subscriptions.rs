@@ -21,8 +21,8 @@ use crate::tools::doctor::forwarders;
 use crate::tools::doctor::rights::SHIPPED_INBOX;
 use crate::tools::forward::{self, Forward};
 
-/// How long to hold back heartbeats while waiting for the reply to a history query. Both report missed
-/// incidents, but only the history includes their cause and advice.
+/// How long to pause reading heartbeats while waiting for a watcher's incident history. Both reveal incidents
+/// that the forwarder has missed, but only the history includes their cause and advice.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The subscriptions of one connection.
@@ -32,11 +32,12 @@ pub(super) struct Subscriptions {
     prefix: String,
     alerts: Subscriber,
     heartbeats: Subscriber,
-    /// `doctor` finds forwarders by this subscription. It is read only so that stray messages do not pile up.
+    /// A dummy subscription by which `doctor` recognizes a forwarder in the servers' subscription lists. It
+    /// is read only so that stray messages don't pile up.
     marker: Subscriber,
     inbox: String,
     replies: Subscriber,
-    /// Set while the reply to a history query is pending.
+    /// When to stop waiting for a watcher's incident history; `None` if no such request is pending.
     reply_deadline: Option<Instant>,
     /// Whether the server has denied the history request, or the subscription to its inbox, on this
     /// connection.
@@ -183,7 +184,8 @@ impl Subscriptions {
         Ok(())
     }
 
-    /// Handles a connection event. Returns whether to query the watchers' history.
+    /// Handles a connection event. Returns true if alerts may have been missed, as after a reconnect, so that
+    /// the caller should request the watchers' incident history.
     async fn handle_connection_event(&mut self, event: &LinkEvent) -> Result<bool, Failure> {
         let LinkEvent::PermissionDenied { operation, subject } = event else {
             let has_gap = matches!(event, LinkEvent::Connected | LinkEvent::SlowConsumer);

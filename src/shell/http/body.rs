@@ -23,8 +23,8 @@ const STREAM_MAX: Duration = Duration::from_secs(3_600);
 /// Tells a browser to wait 2,000 ms before it reconnects.
 const RETRY: &str = "retry: 2000\n\n";
 
-/// The data to serve after an epoch. The JSON, the event and the metrics are rendered on first use and
-/// cached.
+/// The watcher's status after one poll. It is rendered as JSON, as a server-sent event and as metrics on
+/// first use, and each form is cached.
 #[derive(Debug, Default)]
 pub(super) struct StatusSnapshot {
     document: StatusDocument,
@@ -85,7 +85,7 @@ impl StatusSnapshot {
 pub(super) enum ResponseBody {
     /// A complete body.
     Full(Option<Bytes>),
-    /// A stream of snapshots.
+    /// A stream of status updates, encoded as server-sent events.
     Events(mpsc::Receiver<Bytes>),
 }
 

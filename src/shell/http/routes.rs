@@ -63,7 +63,7 @@ impl Site {
         Self { snapshots, vitals, hosts, streams, policy: policy(), clock }
     }
 
-    /// Waits until the snapshot sender is dropped.
+    /// Waits until the `HttpServer` is dropped, which closes the channel of status updates.
     pub(super) async fn closed(&self) {
         let mut snapshots = self.snapshots.clone();
         while snapshots.changed().await.is_ok() {}
@@ -97,7 +97,8 @@ impl Site {
         let named = request.headers().get(header::HOST).map(|host| host.to_str().unwrap_or_default());
         let named = uri.authority().map(|authority| authority.as_str()).or(named);
         match named {
-            // Only browsers are vulnerable to DNS rebinding, and they always send a `Host` header.
+            // The `Host` check prevents DNS rebinding, which only affects browsers. Scrapers and probes can
+            // therefore skip it, and so can HTTP/1.0 requests without a `Host`, which no browser sends.
             _ if route.is_some_and(|route| route.any_host) && !is_from_browser(request.headers()) => {}
             None if request.version() == Version::HTTP_10 => {}
             Some(host) if access::is_our_host(host, &self.hosts) => {}

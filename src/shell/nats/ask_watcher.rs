@@ -13,8 +13,8 @@ use crate::decide::watcher_report::WatcherReport;
 
 /// How long to wait if the subject has a subscriber that doesn't respond.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// The interval for repeating the request. Only one watcher receives each request, and it may be on the host
-/// that has failed.
+/// How often to resend an unanswered query. NATS delivers each one to a single watcher, whose host may have
+/// just failed.
 const REPEAT: Duration = Duration::from_millis(250);
 
 /// Why no watcher responded.

@@ -4,6 +4,10 @@
 //! A server disconnects a client whose backlog exceeds `max_pending`, so a large reply could interrupt
 //! polling. The lists therefore use a separate connection. They are also decoded on another thread, so that
 //! they don't delay the epochs.
+//!
+//! An *asset* is a stream or a consumer, and a *snapshot* combines the asset lists of several servers. A
+//! *sample* reads the replicas' message counts on several servers at the same moment, so that they can be
+//! compared.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,11 +31,11 @@ use crate::observe::replication::sample_wanted;
 
 /// How many small requests a server gets at once.
 const CONCURRENCY: usize = 8;
-/// The maximum number of streams whose health is requested from one server in one round.
+/// The maximum number of missing streams per server for which [`explain`] requests a health check.
 const HEALTH_MAX: usize = 256;
 /// The pause between two samples of the replicas' message counts, which lets in-flight replication finish.
 const SAMPLE_PAUSE: Duration = Duration::from_millis(50);
-/// An upper estimate of the size of one stream or consumer in a list without configurations.
+/// An upper estimate of the bytes per stream or consumer in a `JSZ` reply that omits their configurations.
 const ASSET_BYTES: u64 = 1_000;
 /// Compression is requested if the estimated reply size exceeds this multiple of `max_payload`. For
 /// comparison, the default `max_pending` is 64 times `max_payload`.
@@ -58,8 +62,8 @@ pub(crate) async fn collect(
     snapshot
 }
 
-/// Samples the replicas' message counts until there is enough data to compare the replicas. The samples are
-/// added to the second snapshot in `both`.
+/// Samples the replicas' message counts until there is enough data to compare the replicas. `both` holds an
+/// earlier and a later snapshot of the same servers, and the samples are added to the later one.
 pub(crate) async fn compare(
     link: &mut Link,
     mut both: [AssetSnapshot; 2],
@@ -111,8 +115,8 @@ pub(crate) async fn sample(
     sample
 }
 
-/// Adds the sizes of the Raft groups to a snapshot. Stops at the first failure, because the other servers
-/// would probably fail in the same way.
+/// Requests the number of voters in each stream's and consumer's Raft group, and adds them to `snapshot`.
+/// Stops at the first failure, because the other servers would probably fail in the same way.
 pub(crate) async fn count_voters(
     link: &mut Link,
     snapshot: &mut AssetSnapshot,
@@ -145,7 +149,8 @@ pub(crate) async fn add_system_groups(
 }
 
 /// Requests a health check for each stream that a server should have listed but didn't, and adds the results
-/// to `snapshot`. Unsafe requests are skipped. Each entry of `streams` is `(server, stream, is_replicated)`.
+/// to `snapshot`. A check is skipped if it could modify the server, as `HEALTHZ` does in some versions. Each
+/// entry of `streams` is `(server, stream, is_replicated)`.
 pub(crate) async fn explain(
     link: &mut Link,
     snapshot: &mut AssetSnapshot,
@@ -167,8 +172,8 @@ pub(crate) async fn explain(
     }
 }
 
-/// Requests one server's list, unless the reply could close a leaf node connection by exceeding
-/// `max_payload`. Routes and gateways have no such limit (nats-server, `server/leafnode.go`).
+/// Requests one server's streams and consumers, unless the reply could close a leaf node connection by
+/// exceeding `max_payload`. Routes and gateways have no such limit (nats-server, `server/leafnode.go`).
 async fn list(
     link: &mut Link,
     target: &TargetServer,
@@ -212,7 +217,8 @@ fn is_same_cluster(link: &Link, target: &TargetServer) -> bool {
         || own.cluster.as_deref().is_some_and(|cluster| Name::new(cluster) == target.cluster)
 }
 
-/// Sends requests to the server with this ID, and returns its replies in the same order.
+/// Sends one request per payload, and returns the replies from the server whose ID is `run`, in the same
+/// order.
 async fn request_all<D: DeserializeOwned + Send + 'static>(
     link: &mut Link,
     subject: &str,

@@ -4,6 +4,9 @@
 //! within one absolute deadline. Without a connection or the required permissions, it returns immediately
 //! with the reason. Messages that arrive between epochs go into a bounded buffer, and are passed to the next
 //! epoch.
+//!
+//! An *epoch* is one round of requests to all servers. A connection's *generation* is the number of times
+//! that the client has connected, so it changes with every reconnect.
 
 mod capture;
 mod diagnose_access;
@@ -46,7 +49,7 @@ const CONNECTION_EVENTS_MAX: usize = 64;
 const BATCH: usize = 1_024;
 /// If an epoch's timer fires this much too late, the process was suspended or the host was busy.
 const OVERSLEPT: Duration = Duration::from_millis(50);
-/// How long messages are still read after a deadline has been missed.
+/// How long to keep reading queued messages after an epoch or an idle wait has overrun its deadline.
 const GRACE: Duration = Duration::from_millis(20);
 /// How long the client may take to accept a request. After that, the request counts as not sent.
 const SEND_TIMEOUT: Duration = Duration::from_millis(500);
@@ -55,7 +58,8 @@ const SEND_TIMEOUT: Duration = Duration::from_millis(500);
 /// first. The server waits 10 s, and then closes its client connections over 2 minutes (nats-server
 /// `server/const.go`).
 const LAME_DUCK_STAY: Duration = Duration::from_secs(1);
-/// How long the next epoch waits for the connection to another server.
+/// After leaving a server in lame duck mode, how long the next poll waits for the connection to another
+/// server.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why [`Collector::idle_until`] returned.
@@ -92,10 +96,10 @@ pub struct Collector<P = NatsTransport> {
     connection_events: VecDeque<LinkEvent>,
     /// How many connection events were dropped because `connection_events` was full.
     connection_events_dropped: u64,
-    /// How many requests the client did not accept.
+    /// How many polls had a request that the NATS client failed to queue for sending.
     unsent: u64,
     capture: Capture,
-    /// The replies of the last epochs.
+    /// The servers' replies from earlier polls, for recognizing unchanged ones.
     last_replies: LastReplies,
     /// Whether a server event or an election has arrived since the last epoch opened, so that the next epoch
     /// should start immediately.
@@ -263,7 +267,8 @@ impl<P: Transport> Collector<P> {
         [(LossKind::Questions, self.unsent), (LossKind::ConnectionEvents, events)]
     }
 
-    /// Takes the payloads of the last epoch. There are none without [`CollectorOptions::raw`].
+    /// Takes the raw replies and server events of the last poll, for a recording. They are empty unless
+    /// [`CollectorOptions::raw`] is set.
     pub fn take_capture(&mut self) -> Capture {
         std::mem::take(&mut self.capture)
     }
@@ -284,7 +289,8 @@ impl<P: Transport> Collector<P> {
         Trouble::of(gathered, denied(Permission::Jsz), denied(Permission::Inbox))
     }
 
-    /// Handles the messages that have already arrived. Call this after waiting for something else.
+    /// Buffers the messages that have already arrived for the next epoch, and handles pending connection
+    /// events. Doesn't wait for more.
     pub fn drain(&mut self) {
         for _ in 0..crate::observe::epoch::REPLIES_MAX {
             let Some(incoming) = self.transport.ready() else { return };
@@ -500,7 +506,7 @@ impl<P: Transport> Collector<P> {
 #[derive(Debug)]
 struct OpenEpoch {
     number: u64,
-    /// The generation of the connection on which the epoch was opened.
+    /// The client's connection count when the epoch opened, for detecting a reconnect since then.
     generation: u64,
     epoch: Epoch,
 }

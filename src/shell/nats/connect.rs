@@ -1,4 +1,7 @@
 //! Connects to the servers, reconnects after a loss, and reports what happens to the connection.
+//!
+//! *Configured* servers come from the user's settings, and *advertised* servers from a server's `INFO`. A
+//! *probe* is a short-lived extra connection that tests a server before the main connection moves there.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -58,8 +61,9 @@ const SUBSCRIPTION_CAPACITY: usize = 2 * REPLIES_MAX;
 /// this limits the backlog during a burst to 2 MiB.
 const READ_BYTES: u16 = 16 << 10;
 
-/// The poll interval from which a subscriber's ping interval is derived. It is short, so that the subscriber
-/// leaves a frozen server before the alert about that server is published.
+/// The interval from which `listen` and `forward` derive their ping interval, as a watcher does from
+/// `--interval`. It is short, so that they leave a frozen server before the alert about that server is
+/// published.
 const SUBSCRIBER_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How many connection events may wait to be read.
@@ -252,8 +256,8 @@ fn connect_timeout(config: &ConnectConfig, retry: Retry, attempt: usize) -> Conn
     }
 }
 
-/// Connects with [`round`]. If the user's permissions turn out to require a different inbox prefix, connects
-/// again, because the prefix of an existing client can't be changed.
+/// Connects to the first available server. If the user's permissions turn out to require a different inbox
+/// prefix, connects again, because the prefix of an existing client can't be changed.
 async fn round_with_inbox(
     dialer: &Dialer,
     connect_timeout: ConnectTimeout,
@@ -330,7 +334,8 @@ async fn first_to_connect<F: Future<Output = Result<Link, Failure>>>(
                 continue;
             }
         };
-        // Only a failure of the most recently started attempt starts the next one early.
+        // If the newest attempt has failed, try the next server immediately. If an older one has failed, the
+        // newest still keeps its head start.
         is_next_due = place + 1 == next;
         unanswered.remove(&place);
         match outcome {
@@ -379,8 +384,8 @@ async fn authenticate_at_any_address(
     }
 }
 
-/// Connects to one server. If it rejects the credentials, tries the alternative interpretations of the
-/// settings.
+/// Connects to one server. If it rejects the credentials, tries the fallbacks in `alternative_auth`, such as
+/// a context's password with `$VAR` expanded.
 async fn authenticate(
     dialer: &Dialer,
     server: &ServerAddr,
@@ -421,11 +426,11 @@ async fn attempt(
         return Err(diagnose::failure(server, config, limit, &error));
     }
     let (sender, events) = mpsc::channel(EVENT_CAPACITY);
-    // Probes get a short timeout, because a failover search may wait for all of them, even for a frozen
-    // server.
+    // The test connections that look for a failover target get a short timeout, because the search may wait
+    // for all of them, even for a frozen server.
     let probing = dialer.within(connect_timeout.head_start.max(RESPONSE_TIMEOUT).min(limit));
-    // Don't pass the preferred address on to reconnects. It is trusted without verification, and may later be
-    // reassigned to another system.
+    // Don't pass `config.preferred` on to reconnects. That address skips the check that its server belongs to
+    // our system, and may later be reassigned to another system.
     let monitor = ConnectionMonitor::new(sender.clone(), probing.preferring(None));
     // The client resolves the host without a timeout, and then applies one to each address (async-nats 0.51,
     // `try_connect_to_server`). Our own lookup runs concurrently, so slow DNS delays the attempt only once.
@@ -481,7 +486,7 @@ async fn rejection_at_any_address(
     addresses: &[SocketAddr],
 ) -> Option<Failure> {
     let count = u32::try_from(addresses.len()).unwrap_or(u32::MAX).max(1);
-    // This only improves the error message, so all addresses share a single timeout.
+    // These extra attempts only improve the error message, so all addresses share a single timeout.
     let (config, each) = (&*dialer.config, dialer.limit / count);
     for address in addresses {
         let single: ServerAddr = format!("{}://{address}", server.scheme()).parse().ok()?;

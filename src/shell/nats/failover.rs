@@ -27,7 +27,8 @@ const IN_CONTACT: Duration = Duration::from_secs(2);
 /// The timeout for the first reply, and then a second timeout for the remaining replies. With a single
 /// timeout, a distant server would seem to reach fewer peers just because of our latency to it.
 const REPLIES_WITHIN: Duration = Duration::from_millis(500);
-/// The backoff between two searches grows within these limits, because the servers may really be down.
+/// The limits of the backoff between searches for a better-connected server. The missing peers may really be
+/// down, in which case no search succeeds.
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(30);
 
@@ -39,12 +40,14 @@ enum GroupReachability {
     /// A majority responds, but we get no reply from some peer that the leader can still reach.
     LessThanTheLeader,
     Minority,
-    /// Not even the connected server responds. A ping timeout would take seconds longer to detect this.
+    /// Not even the connected server responds, so it is probably frozen. Failing over now is seconds faster
+    /// than waiting for a ping timeout.
     Nobody,
 }
 
 impl GroupReachability {
-    /// Returns `None` if the epoch failed, or the connected server didn't respond as a meta group peer.
+    /// Classifies a poll by how many meta group peers replied. Returns `None` if the poll failed, or the
+    /// connected server didn't respond as a peer.
     fn of(epoch: &EpochData) -> Option<Self> {
         if epoch.heard == 0 && matches!(epoch.ended, Ended::Deadline | Ended::Quiet) {
             return Some(Self::Nobody);
@@ -70,7 +73,8 @@ impl GroupReachability {
 #[derive(Debug)]
 pub(super) struct Failover {
     failover_handle: FailoverHandle,
-    /// When to search next, and the backoff after that.
+    /// When to next look for a better-connected server, and the backoff after that. `None` while there is no
+    /// reason to fail over.
     due: Option<(Stamp, Duration)>,
     search: JoinSet<bool>,
     majority: watch::Sender<BTreeSet<String>>,
@@ -81,8 +85,9 @@ impl Failover {
         Self { failover_handle, due: None, search: JoinSet::new(), majority: watch::Sender::default() }
     }
 
-    /// Returns a receiver for the IDs of the responding servers. The set is empty unless a majority of the
-    /// meta group responds, but not all of it.
+    /// Returns a receiver for the IDs of the responding servers, which the alert connection uses to stay on
+    /// the majority side of a partition. The set is empty unless a majority of the meta group responds, but
+    /// not all of it.
     pub(super) fn majority(&self) -> watch::Receiver<BTreeSet<String>> {
         self.majority.subscribe()
     }
@@ -111,8 +116,8 @@ impl Failover {
         }
         let delay = match reach {
             Some(GroupReachability::Minority | GroupReachability::Nobody) => Duration::ZERO,
-            // Delay the search, because the missing peer may simply have crashed. The leader's last contact
-            // with a crashed peer still looks recent for `IN_CONTACT`.
+            // Wait before looking for another server, because the missing peer may simply have crashed. The
+            // leader's last contact with a crashed peer still looks recent for `IN_CONTACT`.
             Some(GroupReachability::LessThanTheLeader) => IN_CONTACT,
             Some(GroupReachability::All | GroupReachability::Majority) | None => {
                 self.due = None;
@@ -127,7 +132,8 @@ impl Failover {
         }
     }
 
-    /// Waits for the running search, or starts the first search immediately. Returns whether it failed over.
+    /// Waits for the search for a better-connected server, starting it early if the first one is still
+    /// scheduled. Returns whether the connection failed over.
     pub(super) async fn search_now(&mut self, now: Stamp) -> bool {
         if self.due.is_some_and(|(_, backoff)| backoff == BACKOFF_MIN) {
             self.begin_search(now);
@@ -163,8 +169,8 @@ pub(crate) async fn fail_back(failover_handle: FailoverHandle) {
     failover_handle.fail_back(reaches_as_many).await;
 }
 
-/// Returns the IDs of the servers that respond through the probe (`there`) and through the current connection
-/// (`here`), or `None` if a request fails.
+/// Returns the IDs of the servers that respond through a candidate server (`there`) and through the current
+/// connection (`here`), or `None` if a request fails.
 ///
 /// Both are polled at once, so that a server that has just restarted counts for both.
 async fn poll_both(there: &Client, here: &FailoverHandle) -> Option<(Vec<String>, Vec<String>)> {

@@ -3,6 +3,8 @@
 //!
 //! A permission denial, a missing endpoint and a timeout all just mean that there is no reply, which is
 //! harmless. If a health request has no route to its server, each known address is queried directly instead.
+//!
+//! A *follow-up* is a batch of `HEALTHZ` and `RAFTZ` requests that diagnose a problem found by a poll.
 
 use std::time::Duration;
 
@@ -45,14 +47,16 @@ impl ReplyLog {
     /// Records the replies to one follow-up, each with the subject of its request.
     fn record(&self, replies: Vec<(String, Vec<u8>)>) {
         let now = self.clock.now();
-        // There is at most one follow-up for each epoch, so this fails only when the recording has ended.
+        // Ignore send errors. The recorder reads one entry after every poll, and a poll causes at most one
+        // follow-up, so sending fails only when the recording has ended.
         self.answers
             .try_send(replies.into_iter().map(|(subject, reply)| (now, subject, reply)).collect())
             .ok();
     }
 }
 
-/// Sends the requests of one follow-up at a time, and collects the replies.
+/// Sends the `HEALTHZ` and `RAFTZ` requests that diagnose a problem, one batch at a time, and collects the
+/// replies.
 #[derive(Debug)]
 pub struct FollowUpTask {
     client: Client,

@@ -1,4 +1,5 @@
-//! Carries the reports of `ok-to-stop --any` to all watchers.
+//! Sends the results ("reports") of `ok-to-stop --any` to all watchers, which raise a warning if the command
+//! keeps refusing.
 
 use std::time::Duration;
 
@@ -8,18 +9,20 @@ use tokio::time::timeout;
 
 use crate::observe::gate_reports::GateReport;
 
-/// The size limit for a report. Larger messages are ignored.
+/// The size limit for a message with an `ok-to-stop` result. Larger messages are ignored.
 const BYTES_MAX: usize = 32 << 10;
-/// The longest time that `ok-to-stop` waits for its reports to be flushed before returning its result.
+/// The longest time that `ok-to-stop` spends sending its result to the watchers.
 const FLUSH_MAX: Duration = Duration::from_millis(250);
 
-/// Returns the subject for reports. It needs no additional permission, and 0.2.0 watchers ignore it because
-/// it looks like part of the inventory exchange.
+/// Returns the subject on which `ok-to-stop` sends its results to the watchers. The permissions for
+/// `<prefix>.watcher.*` already cover it, and 0.2.0 watchers ignore it because its last token starts with
+/// `inventory`.
 fn subject(prefix: &str) -> String {
     format!("{prefix}.watcher.inventory-gate")
 }
 
-/// Sends the reports on a best-effort basis. A failure doesn't affect the command's result.
+/// Sends the results of `ok-to-stop --any` to the watchers on a best-effort basis. A failure doesn't affect
+/// the command's outcome.
 pub(super) async fn send(client: &Client, prefix: &str, reports: &[GateReport]) {
     let sending = async {
         for report in reports {
@@ -32,7 +35,7 @@ pub(super) async fn send(client: &Client, prefix: &str, reports: &[GateReport]) 
     }
 }
 
-/// A watcher's subscription to the reports.
+/// A watcher's subscription to the results of `ok-to-stop --any`.
 pub(crate) struct GateReports(Option<Subscriber>);
 
 impl GateReports {
@@ -40,7 +43,7 @@ impl GateReports {
         Self(client.subscribe(subject(prefix)).await.ok())
     }
 
-    /// Returns the next report; `None` if no more can come. Cancel safe.
+    /// Returns the next `ok-to-stop` result, or `None` if the subscription has failed or ended. Cancel safe.
     pub(crate) async fn next(&mut self) -> Option<GateReport> {
         loop {
             let payload = self.0.as_mut()?.next().await?.payload;

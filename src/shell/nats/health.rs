@@ -1,5 +1,6 @@
-//! Runs health checks on the servers, which is the cheap way to detect a replica that cannot write.
-//! [`HealthPlan`] decides which requests are safe to send.
+//! Runs health checks on the servers, which is the cheap way to detect a replica that cannot write. In some
+//! nats-server versions `HEALTHZ` can modify the server, so [`HealthPlan`] decides which requests are safe to
+//! send.
 
 use std::io::Read;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,7 +23,8 @@ use crate::shell::clock::Clock;
 
 /// How many servers are queried at once. Their replies together must stay below `max_pending`.
 const CONCURRENCY: usize = 16;
-/// How many requests a server gets at once. An epoch's `JSZ` waits behind them.
+/// How many health requests a server gets at once. The limit is low, because our regular `JSZ` poll queues
+/// behind them.
 const REQUESTS_PER_SERVER: usize = 8;
 /// The delay before a health check is repeated to confirm an error that may be transient.
 const REPEAT_AFTER: Duration = Duration::from_secs(1);
@@ -87,8 +89,9 @@ pub(super) async fn round(
     Ok(round.targets.iter().map(|target| target.run.clone()).zip(responses).collect())
 }
 
-/// Lists the streams of these servers and checks their health. The more expensive list of consumers is
-/// requested only if the first results call for it. Returns the results in the order of `targets`.
+/// Lists the streams of these servers and checks their health. Listing consumers is more expensive, so the
+/// check is repeated with them only if `HealthCheck::need_consumers` requires it. Returns the results in the
+/// order of `targets`.
 pub(crate) async fn list_and_check(
     link: &FailoverHandle,
     targets: &[TargetServer],
@@ -158,8 +161,8 @@ async fn of_each<'a, F: Future>(
     stream::iter(requests).buffered(CONCURRENCY).collect().await
 }
 
-/// Requests a server's asset list. Returns `None` if the server has no assets, or if its health can't be
-/// checked.
+/// Requests a server's streams and, depending on `detail`, its consumers. Returns `None` if the server has
+/// none, or if its health can't be checked.
 async fn list<D: DeserializeOwned + Send + 'static>(
     requester: &Requester<'_>,
     target: &TargetServer,

@@ -1,4 +1,7 @@
 //! Collects the inventory of streams and consumers: once for a command, or periodically for a watcher.
+//!
+//! The *inventory* records which servers hold the replicas of each stream and consumer ("asset"). A *refresh*
+//! queries the servers to bring it up to date.
 
 mod exchange;
 
@@ -25,11 +28,12 @@ use crate::pipeline::Step;
 use crate::shell::clock::Clock;
 use crate::watcher::daemon::Input;
 
-/// The pauses before a command rechecks broken assets. They give a newly created stream time to get its
-/// replicas and a leader.
+/// The pauses before a command rechecks streams and consumers that look broken. They give a newly created
+/// stream time to get its replicas and a leader.
 const CONFIRM_AFTER: [Duration; 2] = [Duration::from_secs(1), Duration::from_millis(2_500)];
 
-/// Runs inventory refreshes. It connects only when it has a request to send.
+/// Queries the servers to update the inventory of streams and consumers. It connects only when it has a
+/// request to send.
 struct InventoryRefresher {
     config: ConnectConfig,
     clock: Clock,
@@ -104,7 +108,8 @@ impl InventoryRefresher {
     }
 }
 
-/// Collects the inventories once, and returns the impact report of each group for which there is data.
+/// Lists the streams and consumers once, and returns the affected ones for each meta group that could be
+/// listed.
 pub(crate) async fn current_reports(
     config: &ConnectConfig,
     prefix: &str,
@@ -135,8 +140,8 @@ pub(crate) async fn collect(config: &ConnectConfig, prefix: &str, view: &Cluster
     inventories
 }
 
-/// Refreshes these groups again while they have faults that may be transient, and keeps only the faults that
-/// persist. Cancel safe.
+/// Lists the streams and consumers of these meta groups again while they have faults that may be transient,
+/// and keeps only the faults that persist. Cancel safe.
 pub(crate) async fn confirm(config: &ConnectConfig, groups: &[&GroupView], inventories: &mut Inventories) {
     let mut refresher = InventoryRefresher::of_command(config);
     for pause in CONFIRM_AFTER {
@@ -206,13 +211,14 @@ impl InventoryTasks {
         self.current.send_replace(inventories);
     }
 
-    /// Starts a refresh. Only one runs at a time. If the task has stopped, [`Self::next`] returns `None`.
+    /// Starts updating the inventory in the background. Only one update runs at a time. If the task has
+    /// stopped, [`Self::next`] returns `None`.
     pub(crate) fn refresh(&self, refresh: InventoryRefresh) {
         self.orders.try_send(refresh).ok();
     }
 
-    /// Starts a round of health checks, which runs concurrently with refreshes so that neither delays the
-    /// other.
+    /// Starts the servers' health checks. They run in a different task from inventory updates, so that
+    /// neither delays the other.
     pub(crate) fn check_health(&self, round: HealthRound) {
         self.health_rounds.try_send(round).ok();
     }

@@ -128,7 +128,8 @@ pub async fn listen(
     listen_with_details(config, prefix, options, shutdown, &mut |reported, _| emit(reported)).await
 }
 
-/// Like [`listen`], but the callback also receives the `ListDetails` that accompany a heartbeat's alerts.
+/// Like [`listen`], but the callback also receives the heartbeat's JSON fields that the public `Heartbeat`
+/// type lacks.
 pub(crate) async fn listen_with_details(
     config: &ConnectConfig,
     prefix: &str,

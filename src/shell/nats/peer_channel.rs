@@ -4,6 +4,10 @@
 //!
 //! Separate tasks receive messages, send the latest message, send the replicated state and receive
 //! heartbeats, so that none of them delays another.
+//!
+//! In this module, a *peer* is another watcher. The *replicated state* holds the open alerts that a standby
+//! needs in order to take over, and is sent in *chunks*. An *echo* is one of our own messages that the server
+//! delivers back to us, which proves that the server received it.
 
 mod roster;
 
@@ -27,11 +31,12 @@ use crate::watcher::daemon::Wake;
 use crate::watcher::election::{Audience, MESSAGE_VERSION, PeerMessage};
 pub(crate) use roster::Roster;
 
-/// How many messages may wait for the daemon. Further ones are dropped and counted: later messages repeat
-/// their content.
+/// How many messages from watchers may be queued for the main loop. Further ones are dropped and counted,
+/// which is safe because later messages repeat their content.
 const WAITING_MAX: usize = 1_024;
-/// The part of [`WAITING_MAX`] that is reserved for echoes of our own messages. The lease depends on them, so
-/// they must get through even if the subject is flooded.
+/// The part of [`WAITING_MAX`] that is reserved for our own messages, which the server echoes back. The
+/// active watcher needs those echoes to keep its role, so they must get through even if the subject is
+/// flooded.
 const RESERVED_FOR_OWN: usize = 64;
 /// How many messages are passed to the daemon at once.
 const BATCH: usize = 64;
@@ -42,7 +47,7 @@ const WAKES_MAX: usize = 64;
 /// How long to wait for the server to echo a chunk of replicated state back to us. The receiving watchers
 /// also give up on the next chunk after this time.
 const ECHO_TIMEOUT: Duration = Duration::from_secs(10);
-/// How many batches may wait to be sent.
+/// How many batches of messages for other watchers may wait to be sent.
 const BATCHES_MAX: usize = 4;
 
 /// The channel to the other watchers. Dropping it ends its tasks.
@@ -62,7 +67,8 @@ pub struct PeerChannel {
 }
 
 impl PeerChannel {
-    /// Starts to listen, at first only to the active watcher and to our own messages.
+    /// Starts exchanging messages with other watchers. Until [`Self::receive_all`] is called, only the common
+    /// subject and our own are subscribed to.
     pub async fn start(client: Client, clock: Clock, prefix: &str, instance: &str) -> Self {
         let subjects = Subjects {
             every: format!("{prefix}.watcher.*"),
@@ -153,7 +159,8 @@ impl PeerChannel {
         self.subscribes_to_all.send_replace(all);
     }
 
-    /// Sends this message now. It replaces an earlier one that could not be sent yet.
+    /// Sends a message to the other watchers. It replaces any earlier message from this method that is still
+    /// unsent.
     pub fn say(&self, message: PeerMessage) {
         self.latest.send_replace(Some(message));
     }
@@ -198,8 +205,8 @@ impl PeerSubscriptions {
     async fn next(&mut self) -> Option<Message> {
         match self {
             Self::Every(every) => every.next().await,
-            // Read the shared subject first. Anything that another watcher sent before our own message must
-            // be handled before our message's echo.
+            // Read the shared subject first. The election assumes that once our own message is echoed back,
+            // we have seen everything that other watchers sent before it.
             Self::Few { all, own } => tokio::select! {
                 biased;
                 message = all.next() => message,
@@ -217,7 +224,7 @@ struct PeerReceiver {
     instance: String,
     incoming: mpsc::Sender<PeerMessage>,
     wakes: mpsc::Sender<Wake>,
-    /// The `sent_ns` of our most recent state chunk that the server has echoed.
+    /// The send time of the latest chunk of our replicated state that the server has delivered back to us.
     echoed: watch::Sender<i64>,
     dropped: Arc<AtomicU64>,
 }
@@ -259,8 +266,8 @@ impl PeerReceiver {
             };
             match received {
                 Some(message) => self.handle_message(&message),
-                // Subscribe again before the old subscription ends. Some messages may then arrive twice,
-                // which does no harm.
+                // The set of wanted subjects has changed. Subscribe to the new ones before dropping the old,
+                // so that nothing is missed. Duplicate messages are harmless.
                 None => {
                     let every = *wanted.borrow_and_update();
                     subscriptions = self.subscribe(every).await;
@@ -270,7 +277,8 @@ impl PeerReceiver {
     }
 
     fn handle_message(&self, message: &Message) {
-        // Inventory transfers and `ok-to-stop` reports have their own subscriptions.
+        // Skip inventory transfers and `ok-to-stop` results. They match our wildcard, but other subscriptions
+        // handle them.
         if message.subject.contains(".watcher.inventory") {
             return;
         }
@@ -322,7 +330,8 @@ struct PeerSender {
     client: Client,
     clock: Clock,
     subjects: Subjects,
-    /// The `sent_ns` of our most recent state chunk that the server has echoed.
+    /// The send time of the latest chunk of our replicated state that the server has delivered back to us.
+    /// The next chunk waits for this confirmation.
     echoes: watch::Receiver<i64>,
 }
 
@@ -359,8 +368,9 @@ impl PeerSender {
         }
     }
 
-    /// Sends one message of a batch and, unless it is the last, waits for its echo. Otherwise, on a slow
-    /// connection, alerts and lease renewals would queue behind the entire replicated state.
+    /// Sends one message of a batch and, unless it is the last, waits until the server delivers it back to
+    /// us. Otherwise, on a slow connection, alerts and the active watcher's lease renewals would queue behind
+    /// the entire replicated state.
     async fn send_batch_message(&mut self, message: PeerMessage, is_last: bool) -> bool {
         let Some(sent_ns) = self.send(message).await else { return false };
         // The flush completes when the message is written or the client reconnects. Sending more before then
@@ -423,7 +433,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn next_state_chunk_is_sent_after_previous_is_echoed() {
+    async fn state_replication_sends_one_chunk_at_a_time() {
         let (client, mut server) = fake_server::connect().await;
         let mut peers = PeerChannel::start(client, Clock::new(), "p", "me").await;
         assert!(peers.tell((0..3).map(part).collect()));

@@ -27,16 +27,19 @@ pub(crate) struct PollResult {
     pub(crate) trouble: Option<Trouble>,
 }
 
-/// Runs epochs for a command, which schedules them and evaluates the results.
+/// Polls the servers and fails over when necessary. The caller schedules the polls and evaluates their
+/// results.
 #[derive(Debug)]
 pub(crate) struct Poller<P = NatsTransport> {
     /// Exposed for listening between epochs. Don't call its `epoch` method, which would bypass failover.
     pub(crate) collector: Collector<P>,
-    /// `None` on a transport that has no other server.
+    /// Looks for a better-connected server when peers stop responding. `None` if the transport can't switch
+    /// servers, as in tests.
     failover: Option<Failover>,
     /// Whether the last epoch with replies gave a reason to fail over.
     is_failing_over: bool,
-    /// Whether the first server required authentication.
+    /// Whether the server that we first connected to required authentication. If not, error hints explain how
+    /// to create a system account user.
     auth_required: bool,
     config: ConnectConfig,
     clock: Clock,
@@ -80,7 +83,8 @@ impl<P: Transport> Poller<P> {
         self.run(plan(self.number + 1, self.clock.now(), self.config.timeout)).await
     }
 
-    /// Runs one epoch. Any failover search that it triggers continues in the background.
+    /// Polls the servers once. If too few respond, a search for a better-connected server continues in the
+    /// background.
     pub(crate) async fn run(&mut self, plan: Plan) -> PollResult {
         self.number = plan.number;
         let gathered = self.collector.epoch(plan).await;
@@ -140,8 +144,9 @@ impl<P: Transport> Poller<P> {
         failure
     }
 
-    /// Returns a receiver for the IDs of the responding servers. The set is empty unless a majority of the
-    /// meta group responds, but not all of it.
+    /// Returns a receiver for the IDs of the responding servers, which the alert connection uses to stay on
+    /// the majority side of a partition. The set is empty unless a majority of the meta group responds, but
+    /// not all of it.
     pub(crate) fn majority(&self) -> watch::Receiver<BTreeSet<String>> {
         self.failover.as_ref().map_or_else(|| watch::Sender::default().subscribe(), Failover::majority)
     }

@@ -5,6 +5,9 @@
 //! because a server processes each connection in order. On the polling connection, any later epoch provides
 //! that request; a separate alert connection uses a `barrier`. In JetStream mode, an event is confirmed by
 //! the stream's acknowledgement.
+//!
+//! An *order* is an instruction from the dispatcher, such as to publish a batch of events. A connection's
+//! *generation* is the number of times that its client has connected.
 
 mod alert_connection;
 mod barrier;
@@ -35,18 +38,18 @@ use barrier::{Barrier, DenialMeaning};
 pub(in crate::shell) use message::header_map;
 use message::{PublishResult, publish};
 
-/// The capacity of the queue of [`Order`]s. Excess heartbeats are dropped, and the dispatcher limits the
-/// other orders itself.
+/// The capacity of the publishing task's instruction queue. Excess heartbeats are dropped, and the daemon
+/// itself limits how many alert events are in flight.
 const ORDERS_MAX: usize = 2_048;
 /// How long the client may take to accept messages.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often the state of the connection is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// What the publisher reports.
+/// A message from the publishing task to the watcher's main loop.
 #[derive(Debug)]
 pub enum PublisherReport {
-    /// A report for the daemon.
+    /// The outcome of publishing alert events, or a change in the alert connection's state.
     Delivery(DeliveryReport),
     /// The client of the separate alert connection. Sent once, when it has connected.
     Client(Client),
@@ -102,7 +105,8 @@ impl Publisher {
         self.order_with(order, &ListDetails::default())
     }
 
-    /// Like [`Self::order`], but adds `details` to a heartbeat's list of alerts.
+    /// Like [`Self::order`], but a heartbeat also gets the JSON fields in `details`, which the public
+    /// `Heartbeat` type lacks.
     pub(crate) fn order_with(&self, order: Order, details: &ListDetails) -> Option<DeliveryReport> {
         let details =
             if matches!(order, Order::Heartbeat(_)) { details.clone() } else { ListDetails::default() };
@@ -147,7 +151,7 @@ impl Drop for Publisher {
     }
 }
 
-/// The background task that executes a [`Publisher`]'s orders and reports their outcome.
+/// The background task that publishes alert events and heartbeats, and reports the outcome to the main loop.
 struct PublishTask {
     connection: AlertConnection,
     clock: Clock,
@@ -156,12 +160,12 @@ struct PublishTask {
     barrier: Barrier,
     /// The JetStream publishes that are awaiting an acknowledgement.
     storing: JoinSet<(u64, u64, Stored)>,
-    /// The state of the connection that was last reported.
+    /// The alert connection's state as last reported to the daemon, so that only changes are reported.
     known: AlertLink,
-    /// The alert connection's generation at the last `Connected` event that we handled. While this lags
-    /// behind the client's generation, queued events may still refer to an earlier connection.
+    /// The client's connection count at the last `Connected` event that we handled. While this lags behind
+    /// the client's current count, queued connection events may still refer to an earlier connection.
     announced_generation: u64,
-    /// The connection's generation at the last `check_connection`.
+    /// The client's connection count when `check_connection` last ran.
     checked_generation: u64,
     has_logged_inbox_denial: bool,
     /// A heartbeat that is waiting for a connection, and when it was queued.
@@ -177,8 +181,8 @@ impl PublishTask {
             self.report_connection().await;
             self.send_waiting_heartbeat().await;
             tokio::select! {
-                // Handle connection events first. If a denial and a reply are both ready, the denial was sent
-                // first.
+                // Handle connection events first, so that a permission denial for an alert is seen before the
+                // later reply that would confirm its delivery.
                 biased;
                 news = self.connection.news() => self.handle_connection_event(&news).await,
                 Some(Ok((place, generation, outcome))) = self.storing.join_next() => {
@@ -198,7 +202,7 @@ impl PublishTask {
     }
 
     async fn report(&self, report: DeliveryReport) {
-        // Ignore the error, because a closed channel means that nobody needs the report.
+        // Ignore send errors, because the channel is closed only after the main loop has ended.
         self.reports.send(PublisherReport::Delivery(report)).await.ok();
     }
 
@@ -304,8 +308,9 @@ impl PublishTask {
                     tracing::trace!(parent: &span, "handed to the client");
                     published.accepted.push((place, self.clock.now()));
                     publish_critical(current, &outgoing).instrument(span).await;
-                    // Flush after each event, so that on a slow connection the batch doesn't queue ahead of
-                    // lease renewals. The client may reconnect in the meantime.
+                    // Flush after each event, so that on a slow connection the batch doesn't delay the
+                    // messages that renew this watcher's active role. Then check that the client hasn't
+                    // reconnected during the flush.
                     let is_out = matches!(timeout_at(deadline, current.flush()).await, Ok(Ok(())));
                     client = self.client_of(generation).filter(|_| is_out);
                 }

@@ -72,8 +72,8 @@ enum EndpointKind {
 }
 
 impl EndpointKind {
-    /// Whether this endpoint existed in the first release. A denied subscription to a newer endpoint isn't
-    /// logged, because permissions written for that release don't cover it.
+    /// Whether this endpoint existed in metawatch's first release. A denied subscription to a newer endpoint
+    /// isn't logged, because users who kept their original permissions would get a warning after upgrading.
     fn is_basic(self) -> bool {
         matches!(self, Self::View | Self::Alerts | Self::Check)
     }
@@ -108,7 +108,7 @@ pub struct Request {
     kind: EndpointKind,
     body: Bytes,
     pending: PendingRequest,
-    /// The largest reply, in bytes.
+    /// The maximum size of the reply in bytes, which is the server's `max_payload`.
     limit: usize,
     responses: mpsc::Sender<Response>,
     error_counts: Arc<ErrorCounts>,
@@ -147,7 +147,8 @@ struct AlertsReply<'a> {
 #[derive(Debug)]
 pub struct Service(JoinHandle<()>);
 
-/// The waiting requests of all connections.
+/// The micro service requests that are waiting for a response, from both the polling and the alert
+/// connection.
 #[derive(Debug)]
 pub struct Requests {
     request_sender: mpsc::Sender<Request>,
@@ -159,7 +160,8 @@ pub struct Requests {
     cached_responses: BTreeMap<EndpointKind, Result<Bytes, ServiceError>>,
     error_counts: Arc<ErrorCounts>,
     clock: Clock,
-    /// Whether this watcher has stopped polling, so that no epoch will follow.
+    /// Whether this watcher has left the polling to other watchers, and so must reject requests for current
+    /// data.
     stands_by: bool,
     /// The connections for which a denied service subscription has been logged.
     denied: BTreeSet<&'static str>,
@@ -271,8 +273,8 @@ impl Requests {
         self.cached_responses.entry(kind).or_insert_with(to_json).clone()
     }
 
-    /// Sets whether this watcher leaves the polling to others. If so, requests that need an epoch get a 503
-    /// error.
+    /// Sets whether this watcher leaves the polling to other watchers. If so, service requests that need a
+    /// poll's result get a 503 error.
     pub fn stand_by(&mut self, stands_by: bool) {
         self.stands_by = stands_by;
         if stands_by {
@@ -280,8 +282,8 @@ impl Requests {
         }
     }
 
-    /// Handles an event of a connection. Logs once per connection if the service cannot be fully offered
-    /// there.
+    /// Handles a connection event. Logs a warning, once per connection, if the server denies one of the micro
+    /// service's subscriptions.
     pub fn receive_link_news(&mut self, news: &LinkEvent, connection: &'static str, prefix: &str) {
         let LinkEvent::PermissionDenied { operation: Operation::Subscribe, subject } = news else { return };
         let own = subject.strip_prefix(prefix).and_then(|rest| rest.strip_prefix('.'));
@@ -325,7 +327,8 @@ impl Requests {
             error_counts: self.error_counts.clone(),
         };
         let (responses, outgoing) = mpsc::channel(RESPONSES_MAX);
-        // This task ends by itself, after the last reply.
+        // The task that sends replies is detached, so that queued replies still go out after the service is
+        // dropped. It ends after the last one.
         tokio::spawn(micro::deliver(policy.clone(), self.clock, outgoing));
         let task_of = |(name, kind)| EndpointTask {
             kind,
@@ -387,7 +390,8 @@ impl Drop for Service {
 #[derive(Clone, Debug)]
 struct ReplyPolicy {
     client: Client,
-    /// The prefix of metawatch's own subjects.
+    /// The prefix of metawatch's own subjects. Replying there is forbidden, because subscribers would receive
+    /// the reply as if it were an alert or a heartbeat.
     own: String,
     error_counts: Arc<ErrorCounts>,
 }

@@ -25,18 +25,20 @@ use crate::shell::nats::poller::{PollResult, Poller};
 use crate::shell::nats::request::run_blocking;
 use crate::shell::nats::{asset_snapshot, gate_reports, health, request};
 
-/// The pause between two attempts.
+/// With `--wait`, the pause before checking again whether the servers can be stopped.
 const PAUSE: Duration = Duration::from_millis(500);
 /// How many times to query a watcher, for one second each. If all attempts time out, the stop is not
 /// approved.
 const WATCHER_TRIES: usize = 3;
-/// The reply timeout for a poll sent through one particular server. `ALL_POLLS_TIMEOUT` limits all such polls
-/// together, including connection setup, which takes seven round trips for an advertised address with TLS.
+/// The reply timeout when `ok-to-stop` connects to one particular server and polls the others through it, to
+/// test its routes. `ALL_POLLS_TIMEOUT` limits all such polls together, including connection setup, which
+/// takes seven round trips for an advertised address with TLS.
 const POLL_THROUGH_TIMEOUT: Duration = Duration::from_millis(1_500);
 const ALL_POLLS_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Evaluates the stop at least once, and repeats until it is safe or `wait` has elapsed. `progress` receives
-/// the intermediate decisions. The critical alerts of a watcher under `prefix` are included in the evidence.
+/// Checks whether the servers in `stop` can be stopped, and repeats until that is safe or `wait` has elapsed.
+/// `progress` receives the intermediate decisions. The critical alerts of a running watcher with the subject
+/// `prefix` are taken into account.
 pub(crate) async fn evaluate(
     config: &ConnectConfig,
     stop: &StopRequest,
@@ -112,8 +114,8 @@ impl GateRunner {
         Ok(self.connection().await?.0.clone())
     }
 
-    /// Returns the connection for listing assets, opening it if necessary. It prefers the poller's server,
-    /// which reaches the most other servers.
+    /// Returns the separate connection for listing streams and consumers, opening it if necessary. It prefers
+    /// the poller's server, which reaches the most other servers.
     async fn lists<'a>(&mut self, link: &'a mut Option<Link>) -> Result<&'a mut Link, Failure> {
         let open = match link.take() {
             Some(open) => open,
@@ -179,8 +181,9 @@ impl GateRunner {
                 GateRequest::Watcher(answer) => *answer = watcher(self.failover_handle().await?).await,
                 GateRequest::Heartbeats(payloads) => {
                     let client = self.failover_handle().await?.client;
-                    // Ignoring errors is safe. If a request isn't sent, the route check sees no heartbeat and
-                    // the stop isn't approved.
+                    // These requests make the servers publish `STATSZ` heartbeats, to test their routes.
+                    // Ignoring send errors is safe, because a missing heartbeat never counts as evidence of a
+                    // working route.
                     for payload in payloads {
                         timeout(reply_timeout, client.publish(PING_STATSZ, payload.into())).await.ok();
                     }
@@ -215,8 +218,9 @@ impl GateRunner {
     }
 }
 
-/// Adds the servers' health checks to the snapshot. A timeout is recorded as a failure, like a timeout while
-/// listing assets. A missing permission is only noted in the result, because it may be permanent.
+/// Adds the servers' health checks to the snapshot. A timeout is recorded as a failure, which prevents an OK.
+/// A missing permission is only mentioned in the output, because it could otherwise block every stop
+/// indefinitely.
 async fn check_health(
     link: &FailoverHandle,
     snapshot: &mut AssetSnapshot,
@@ -247,8 +251,8 @@ async fn ask_watcher(link: FailoverHandle, prefix: &str, clock: Clock) -> Watche
     WatcherResponse::Silent
 }
 
-/// Polls through each server in `runs` that is reachable at a known address. Returns each server's ID with
-/// the IDs of the servers that responded through it.
+/// Tests the routes by connecting to each server whose ID is in `runs`, if it is reachable, and polling
+/// through it. Returns each server's ID with the IDs of the servers that responded through it.
 async fn poll_through_each(link: &FailoverHandle, runs: BTreeSet<Name>) -> Vec<(Name, BTreeSet<Name>)> {
     let (runs, polls) = (Arc::new(runs), Arc::new(Mutex::new(Vec::new())));
     let results = Arc::clone(&polls);

@@ -108,7 +108,7 @@ async fn unanswered_poll_fails_with_hint_about_inbox() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn disconnect_keeps_earlier_result() {
+async fn reports_last_successful_poll_after_disconnect() {
     let (sender, receiver) = tokio::sync::oneshot::channel();
     let outcome = check(|fake| {
         let reply = |name| jsz(name, Some("s1"), &[]);

@@ -128,7 +128,8 @@ fn write_stderr(line: &str) {
     drop(writeln!(io::stderr().lock(), "{line}"));
 }
 
-/// Writes a printable message to stderr. It is wrapped only in a terminal, so that logs stay searchable.
+/// Writes a label such as `error: ` and an already escaped message to stderr. Lines are wrapped only in a
+/// terminal, so that logs stay searchable.
 fn write_labelled(label: &str, message: &str) {
     if io::stderr().is_terminal() {
         write_stderr(&wrap_labelled(label, message, terminal_columns()));
@@ -137,10 +138,11 @@ fn write_labelled(label: &str, message: &str) {
     }
 }
 
-/// Wraps a printable message, and aligns it after its label. Text in backticks and indented lines are never
-/// broken, so that they can be copied.
+/// Wraps an already escaped message, and aligns its lines after a label such as `hint: `. Text in backticks
+/// and indented lines are never broken, so that commands can be copied.
 fn wrap_labelled(label: &str, message: &str, columns: usize) -> String {
-    // Stands in for a space that must not become a line break. Printable text cannot contain it.
+    // Stands in for a space that must not become a line break. The message can't contain a NUL, because its
+    // control characters have been escaped.
     const GLUE: &str = "\0";
     let mut lines = Vec::new();
     for line in message.split('\n') {
@@ -158,7 +160,8 @@ fn wrap_labelled(label: &str, message: &str, columns: usize) -> String {
     format!("{label}{}", lines.join(&line_break).replace(GLUE, " "))
 }
 
-/// Whether messages go through the log, as one JSON object per line.
+/// Whether `--log-format json` is set, in which case errors, warnings and notes are written as JSON log lines
+/// too.
 static AS_JSON: AtomicBool = AtomicBool::new(false);
 
 fn is_json() -> bool {
@@ -204,7 +207,7 @@ fn safe_lines(text: &str) -> String {
 /// Prints a usage error or the requested help.
 pub fn refused(error: &clap::Error, env: &Env) {
     if !error.use_stderr() {
-        // If the stream is closed, the error does not matter.
+        // Print the help text, ignoring errors such as a closed pipe.
         drop(error.print());
         return;
     }
@@ -290,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_are_not_wrapped() {
+    fn shell_commands_in_hints_stay_on_one_line() {
         let hint = "first run `nsc edit user --expiry`, and then this:\n  nsc generate creds";
         for columns in 0..80 {
             let text = wrap_labelled("hint: ", hint, columns);

@@ -36,7 +36,7 @@ use alerts::WatcherAlerts;
 use assets::AssetWatch;
 use terminal::{Terminal, TerminalInput};
 
-/// How often the ages on the screen are updated.
+/// How often the screen is redrawn between polls, to keep the elapsed times on it current.
 const TICK: Duration = Duration::from_secs(1);
 /// How long closing the connection may take.
 const CLOSE_MAX: Duration = Duration::from_millis(500);
@@ -117,7 +117,8 @@ impl Observer {
         }
         observer.chosen.learn(&result.step)?;
         let mut seen = observer.seen(&result, None);
-        // Show a problem immediately, but check the streams before showing OK.
+        // If the first poll found a problem, show it immediately. Otherwise check the streams first, so that
+        // the screen doesn't show OK while a stream is down.
         if seen.status.status == Status::Ok {
             observer.assets.update(
                 &result,
@@ -203,7 +204,8 @@ impl Observer {
             self.assets.update(&result, self.pipeline.alert_table(), &self.chosen, &self.config);
             results.send_replace(self.seen(&result, trouble.as_ref()));
             due = opened.plus(step.next_in);
-            // Replies to follow-up requests appear in the next status.
+            // While waiting for the next poll, handle the replies to diagnostic requests. The screen shows
+            // their effect after that poll.
             self.wait_handling_replies(step, opened, &mut due, &results).await;
         }
         drop(timeout(CLOSE_MAX, self.poller.collector.close()).await);

@@ -1,4 +1,4 @@
-//! The payloads of one epoch, unchanged, for a recording.
+//! Keeps the raw replies and server events of one poll, for `--record`.
 
 use crate::base::stamp::Stamp;
 use crate::observe::epoch::BYTES_MAX;
@@ -14,7 +14,7 @@ pub struct Capture {
     pub statsz: Vec<Vec<u8>>,
     /// The events: arrival time, subject and payload.
     pub events: Vec<(Stamp, String, Vec<u8>)>,
-    /// How many payloads did not fit.
+    /// How many payloads were omitted because the capture had reached its size limit.
     pub left_out: u64,
     bytes: usize,
 }

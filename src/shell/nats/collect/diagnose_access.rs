@@ -9,11 +9,11 @@ use crate::tools::doctor::judge::SYSTEM_USER_HINT;
 /// Why metawatch cannot poll the servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trouble {
-    /// The request had no responders, so the user is not in the system account.
+    /// The `JSZ` request had no responders, so the user is not in the system account.
     NotSystemAccount,
-    /// The user may not publish the request.
+    /// The user may not publish the `JSZ` request.
     MayNotAsk,
-    /// The user may not subscribe to the replies.
+    /// The user may not subscribe to its reply inbox.
     MayNotHear,
     /// There was neither a reply nor an error. With the right permissions, the connected server always
     /// responds.
@@ -37,7 +37,8 @@ impl Trouble {
         })
     }
 
-    /// Returns the failure to report, with a hint. `inbox_prefix` is the configured one.
+    /// Converts this problem into a user-facing error, whose hint may mention the connection's
+    /// `inbox_prefix`.
     pub fn failure(self, inbox_prefix: &str) -> Failure {
         match self {
             Self::NotSystemAccount => Failure::new(
@@ -83,7 +84,8 @@ impl Trouble {
 pub struct Access {
     logged: Option<Trouble>,
     silent: u32,
-    /// The generation of the last connection on which replies were received.
+    /// The client's connection count at the last poll that got replies. It shows whether polling has ever
+    /// worked on the current connection.
     last_working_generation: Option<u64>,
 }
 
@@ -95,13 +97,14 @@ const SILENT_EPOCHS_MAX: u32 = 2;
 const SILENT_EPOCHS_MAX_AFTER_SUCCESS: u32 = 5;
 
 impl Access {
-    /// Records what was wrong in an epoch, if anything. `generation` identifies the connection.
+    /// Records the outcome of a poll, and logs when polling starts failing or recovers. `trouble` is `None`
+    /// if the poll got replies. `generation` is the client's connection count.
     pub fn take(&mut self, trouble: Option<Trouble>, generation: u64, inbox_prefix: &str) {
         self.silent = if trouble == Some(Trouble::NoReply) { self.silent.saturating_add(1) } else { 0 };
         let has_worked = self.last_working_generation == Some(generation);
         let silent_epochs_max = if has_worked { SILENT_EPOCHS_MAX_AFTER_SUCCESS } else { SILENT_EPOCHS_MAX };
         match trouble {
-            // The connection itself logs that it was lost, and why.
+            // Don't log a disconnect here, because the reconnect code already logs it with its reason.
             Some(Trouble::Disconnected) => {}
             Some(Trouble::NoReply) if self.silent < silent_epochs_max => {}
             Some(trouble) if self.logged == Some(trouble) => {}

@@ -55,12 +55,12 @@ pub(super) struct MessageBuffer {
 impl MessageBuffer {
     /// Buffers a reply that arrived after its epoch had ended.
     pub(super) fn reply(&mut self, at: Stamp, message: &Message) {
-        // A status message has no content to keep.
+        // Skip status messages such as "no responders", which contain no server data.
         if message.status.is_some() {
             return;
         }
-        // Buffer only a limited number of late replies, so that a burst of them doesn't affect the next
-        // epoch.
+        // Limit the buffered late replies. A burst of them could otherwise overflow the buffer, and the next
+        // epoch would count as having lost messages.
         if self.replies >= REPLIES_MAX {
             self.excess_replies += 1;
             return;
@@ -73,8 +73,8 @@ impl MessageBuffer {
         self.keep(at, MessageKind::Event, message);
     }
 
-    /// Buffers an election advisory. Advisories beyond [`ELECTIONS_MAX`] are dropped without counting as
-    /// lost.
+    /// Buffers a leader election advisory. Those beyond [`ELECTIONS_MAX`] are dropped silently, so that a
+    /// flood of them doesn't mark the next epoch as having lost messages.
     pub(super) fn election(&mut self, at: Stamp, message: &Message) {
         if self.elections < ELECTIONS_MAX {
             self.elections += 1;

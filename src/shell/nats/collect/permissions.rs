@@ -19,7 +19,7 @@ const OPTIONAL_RETRY_AFTER: Duration = Duration::from_secs(600);
 pub(super) enum Permission {
     /// To publish the `JSZ` request.
     Jsz,
-    /// To subscribe to the replies.
+    /// To subscribe to the inbox on which the servers reply.
     Inbox,
     /// To request `STATSZ` from the connected server.
     OwnStatsz,
@@ -76,9 +76,8 @@ pub(super) struct Permissions {
 }
 
 impl Permissions {
-    /// Records a denial, and logs its consequences once per process.
-    ///
-    /// The denial of a required permission is reported with the result of the epoch instead.
+    /// Records a permission denial. For an optional permission, logs once per process what no longer works. A
+    /// missing required permission makes the poll fail, and is reported with that failure instead.
     pub(super) fn record_denial(&mut self, permission: Permission, subject: &str, now: Stamp) {
         self.denied.insert(permission, now);
         // Related permissions share one log message, because they are normally granted together.

@@ -68,7 +68,7 @@ fn took(gathered: &EpochData) -> u128 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn epoch_ends_at_last_reply() {
+async fn poll_ends_once_all_servers_have_replied() {
     let mut fixture = Fixture::healthy().await;
     let first = fixture.epoch().await;
     assert_eq!((first.ended, first.replies.len()), (Ended::AllHeard, 3));
@@ -110,7 +110,7 @@ async fn epoch_without_replies_times_out() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn denied_request_backs_off() {
+async fn denied_jsz_request_is_retried_after_backoff() {
     let mut fixture = Fixture::new().await;
     let denial = denied(Operation::Publish, PING_JSZ);
     let requesting = async {
@@ -216,14 +216,15 @@ async fn late_reply_flood_does_not_affect_next_epoch() {
     }
     fixture.idle(SECOND).await;
     let gathered = fixture.epoch().await;
-    // The replies belong to an earlier epoch, so the current one has lost nothing.
+    // The 5,000 replies belong to an earlier epoch, so they count as late, not as dropped from the current
+    // one.
     assert_eq!((gathered.counts.late, gathered.counts.dropped), (5_000, 0));
     assert!(gathered.proves_absence());
     assert_eq!(fixture.epoch().await.counts.dropped, 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn deadline_adapts_to_slow_peers() {
+async fn poll_timeout_adapts_to_slow_peers() {
     let mut fixture = Fixture::healthy().await;
     for _ in 0..3 {
         assert_eq!(fixture.epoch().await.heard, 3);
@@ -262,7 +263,7 @@ async fn connection_change_wakes_collector_immediately() {
 /// An event about an earlier disconnect doesn't end the epoch, and a disconnect without an event is still
 /// detected.
 #[tokio::test(start_paused = true)]
-async fn epoch_trusts_connection_state_over_disconnect_events() {
+async fn poll_tolerates_stale_or_lost_disconnect_events() {
     let mut fixture = Fixture::healthy().await;
     let fake = fixture.fake.clone();
     let sending = async {
@@ -285,7 +286,7 @@ async fn epoch_trusts_connection_state_over_disconnect_events() {
     assert_eq!((gathered.ended, took(&gathered)), (Ended::Disconnected, 5_000));
 }
 
-/// The delay leaves time to publish the alert about the server.
+/// Staying briefly on a server in lame duck mode leaves time to publish the alert about that server.
 #[tokio::test(start_paused = true)]
 async fn lame_duck_failover_is_delayed() {
     let mut fixture = Fixture::healthy().await;
@@ -385,7 +386,7 @@ async fn unexpected_messages_are_counted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn listening_is_interrupted_by_reconnect_but_not_by_election() {
+async fn listen_until_wakes_on_reconnect_not_election() {
     let mut fixture = Fixture::healthy().await;
     fixture.fake.elect("s2");
     assert_eq!(fixture.idle(SECOND).await.0, WakeReason::Event);

@@ -55,7 +55,7 @@ pub trait Transport {
     fn dropped(&self) -> u64;
     /// Whether there is a connection now.
     fn connected(&self) -> bool;
-    /// Returns how many connections there have been. A different number means a different connection.
+    /// Returns how many times the client has connected. Callers compare the number to detect a reconnect.
     fn generation(&self) -> u64;
     /// Returns the ID of the connected server; empty when not known.
     fn server_id(&self) -> String;
@@ -101,7 +101,8 @@ impl NatsTransport {
 impl Transport for NatsTransport {
     async fn next(&mut self) -> Incoming {
         let incoming = tokio::select! {
-            // Connection events come first, because they affect how messages are interpreted.
+            // Handle connection events first, because a disconnect or a permission denial changes how the
+            // collector interprets the messages that follow.
             biased;
             Some(event) = self.link.events.recv() => return Incoming::Link(event),
             message = next_message(&mut self.replies) => Incoming::Reply(message),

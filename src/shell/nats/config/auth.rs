@@ -1,4 +1,5 @@
-//! Chooses the credentials from the layers of settings.
+//! Chooses the credentials from the sources of settings ("layers"). In order of priority, those are flags,
+//! `METAWATCH_…` variables, `NATS_…` variables and the nats CLI context.
 
 use super::flags::{Layer, Setting, SettingSource};
 use super::secret::{self, ConfigValue, NSC_HINT, invalid};
@@ -6,7 +7,8 @@ use super::server::{self, UrlCredentials};
 use super::{Auth, EmbeddedCredentials, Layers, SecretSource};
 use crate::shell::failure::{Failure, FailureKind};
 
-/// The settings that each select an authentication method, in order of precedence within a layer.
+/// The settings that each select an authentication method. If one source, such as a context, sets several,
+/// the first in this list wins.
 pub(super) const AUTH_SETTINGS: [Setting; 6] =
     [Setting::User, Setting::Creds, Setting::Nkey, Setting::UserJwt, Setting::Token, Setting::Nsc];
 
@@ -16,14 +18,16 @@ pub(super) const AUTH_SETTINGS: [Setting; 6] =
 pub(crate) struct AlternativeAuth {
     pub(crate) auth: Auth,
     pub(crate) token: Option<SecretSource>,
-    /// How this interpretation differs, for the log. `hint` explains how to remove the ambiguity.
+    /// How these fallback credentials were derived, such as "after expanding $VAR in the context". If they
+    /// work, this is logged with `hint`, which explains how to make the settings unambiguous.
     pub(crate) how: &'static str,
     pub(crate) hint: &'static str,
 }
 
 impl Layers<'_> {
-    /// Returns the credentials of the highest-priority layer that has any, even if they are only in a server
-    /// URL. A token in the same layer is returned too, to be sent with them.
+    /// Returns the credentials from the highest-priority source (flags, variables or context) that has any,
+    /// even if they are only in a server URL. A token from the same source is returned too, for auth
+    /// callouts.
     pub(super) fn auth(
         &self,
         embedded: &EmbeddedCredentials,
@@ -108,9 +112,9 @@ impl Layers<'_> {
         others.filter(|other| (&other.auth, other.token.as_ref()) != (auth, token)).collect()
     }
 
-    /// Merges the layers as the nats CLI does: a token from one layer is combined with the credentials from
-    /// another, and `NATS_JWT` yields to other methods. A context's secrets are still sent only to its own
-    /// servers.
+    /// Returns fallback credentials that combine flags, variables and the context as the nats CLI does: a
+    /// token from one source is sent with the credentials from another, and `NATS_JWT` yields to other
+    /// methods. A context's secrets are still sent only to its own servers.
     fn merged(&self, embedded: &EmbeddedCredentials, auth: &Auth) -> Option<AlternativeAuth> {
         let elsewhere = !self.uses_only_context_servers();
         let layers = || self.layers.iter().filter(move |layer| !(layer.is_context() && elsewhere));

@@ -9,15 +9,15 @@ use super::{Auth, ConnectConfig, DEFAULT_INBOX, DEFAULT_SERVER, Env, SecretSourc
 use crate::decide::advice::shell_quoted;
 use crate::publish::event::PREFIX;
 
-/// How a suggested `nats` command must treat contexts.
+/// Which context flags a `nats` command in our advice needs in order to reach the same servers as metawatch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum CliContext {
     /// No context is involved.
     Absent,
     /// A context exists but must not be used, so the command needs `--no-context`.
     Ignored,
-    /// The selected context supplies the credentials, but may point to another system, so the command needs
-    /// `--server`.
+    /// Whoever runs the suggested command authenticates with their own default context. That context may
+    /// point to another NATS system, so the command needs `--server`.
     Selected,
     /// The credentials come from this context.
     Used {
@@ -69,7 +69,7 @@ impl ConnectConfig {
     }
 
     /// Returns the flags for suggested `nats` commands, pointing them at `server`, which is known to respond.
-    /// Our own credentials are included only if they belong to an admin.
+    /// Those commands need admin permissions, so our own credentials are included only if `is_admin` is set.
     pub(crate) fn advice_flags(&self, server: Option<&ServerAddr>, is_admin: bool) -> String {
         let mut config = self.clone();
         if let Some(server) = server.filter(|server| self.servers != [(*server).clone()]) {

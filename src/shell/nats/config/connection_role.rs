@@ -30,8 +30,8 @@ impl ConnectionRole {
         }
     }
 
-    /// Returns the hint for connecting without a context. The alert connection only uses a context that is
-    /// named explicitly.
+    /// Returns the error hint that explains how to connect without a nats CLI context. The alert connection
+    /// never uses the default context, so omitting its flag is enough.
     pub(super) fn without_context(self) -> &'static str {
         match self {
             Self::Watching => "use --no-context",

@@ -12,7 +12,7 @@ use crate::shell::text_file::read_to_string;
 /// Which context to use, and where that was set.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum ContextChoice {
-    /// No context, not even the selected one.
+    /// Use no context, not even the default from `nats context select`.
     Nothing,
     /// The context that `nats context select` chose, if any.
     Selected,

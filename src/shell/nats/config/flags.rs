@@ -155,7 +155,7 @@ pub(super) fn with_alert_variant() -> impl Iterator<Item = &'static str> {
     TABLE.iter().filter(move |names| !shared(names.key)).filter_map(|names| names.flag)
 }
 
-/// Where a layer of values comes from.
+/// Where a set of connection settings comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum SettingSource {
     Flags,
@@ -189,7 +189,7 @@ impl SettingSource {
     }
 }
 
-/// The values from one source. An empty value counts as not given.
+/// The connection settings from one source, such as the flags or a context. An empty value counts as unset.
 #[derive(Clone, Debug)]
 pub(super) struct Layer {
     pub(super) source: SettingSource,

@@ -52,7 +52,8 @@ pub struct ConnectConfig {
     /// The servers, in the order in which they are tried. There is at least one, and no URL contains
     /// credentials.
     pub servers: Vec<ServerAddr>,
-    /// An address to try before `servers`. It may be an advertised address.
+    /// An address to try before `servers`, usually one that another connection is already using. It may have
+    /// been advertised by the cluster instead of configured.
     pub(crate) preferred: Option<ServerAddr>,
     /// The state file, next to which a long-running process saves the advertised servers.
     pub(crate) state_file: Option<PathBuf>,
@@ -68,9 +69,9 @@ pub struct ConnectConfig {
     pub tls: Tls,
     /// The prefix of the reply subjects.
     pub inbox_prefix: String,
-    /// Whether the user's permissions require [`SHIPPED_INBOX`] instead of the default inbox prefix. The
-    /// first connection detects this for all clones of the configuration. `None` if a prefix was set
-    /// explicitly.
+    /// Whether the user's permissions require [`SHIPPED_INBOX`], the inbox prefix of our example
+    /// configurations, instead of `_INBOX`. The first connection detects this for all clones of the
+    /// configuration. `None` if a prefix was set explicitly.
     pub(crate) needs_shipped_inbox: Option<Arc<OnceLock<bool>>>,
     /// The name of the connection, as servers list it.
     pub name: String,
@@ -83,7 +84,7 @@ pub struct ConnectConfig {
     pub role: ConnectionRole,
     /// The nats CLI context that was used, if any.
     pub context: Option<String>,
-    /// How a suggested `nats` command must treat contexts in order to connect in the same way.
+    /// Which context flags a `nats` command in our advice needs in order to connect in the same way.
     pub(crate) cli_context: CliContext,
     /// A shell expression that stands for the password or token in suggested commands, such as
     /// `"$METAWATCH_PASSWORD"`.
@@ -166,7 +167,8 @@ impl ConnectConfig {
         if needs_shipped && self.inbox_prefix == DEFAULT_INBOX { SHIPPED_INBOX } else { &self.inbox_prefix }
     }
 
-    /// Returns the cell for `needs_shipped_inbox` if the inbox prefix still has to be detected.
+    /// Returns the cell that records which inbox prefix the user may subscribe to. Returns `None` if that is
+    /// already known, or if a prefix was set explicitly.
     pub(crate) fn inbox_to_find(&self) -> Option<&OnceLock<bool>> {
         let found = self.needs_shipped_inbox.as_deref();
         found.filter(|found| found.get().is_none() && self.inbox_prefix == DEFAULT_INBOX)
@@ -227,13 +229,13 @@ impl ConnectConfig {
     }
 }
 
-/// The layers of settings, highest priority first.
+/// The sources of connection settings, highest priority first: flags, environment variables, and the context.
 struct Layers<'a> {
     layers: Vec<Layer>,
     env: &'a Env,
 }
 
-/// The credentials in a server URL, with the index of the layer that the URL came from.
+/// The credentials in a server URL, with the index in [`Layers`] of the source that gave the URL.
 type EmbeddedCredentials = Option<(usize, UrlCredentials)>;
 
 impl Layers<'_> {
@@ -290,7 +292,7 @@ impl Layers<'_> {
             return CliContext::Ignored;
         }
         let name = match choice {
-            // Keep the value as it was given, because it may be a path.
+            // Use the `--context` value instead of the context's name, because the value may be a file path.
             ContextChoice::Named { value, .. } => value.as_str(),
             ContextChoice::Selected | ContextChoice::Nothing => context,
         };
@@ -310,7 +312,8 @@ impl Layers<'_> {
     fn tls(&self) -> Result<Tls, Failure> {
         let path = |written: ConfigValue<'_>| secret::path(written, self.env);
         let is_pair = |layer: &&Layer| layer.has(Setting::ClientCert) || layer.has(Setting::ClientKey);
-        // Never combine a certificate from a flag or variable with a key from the context, or vice versa.
+        // Never combine a certificate from a flag or variable with a private key from the context, or vice
+        // versa, because they are unlikely to match.
         let from_context = self.layers.iter().find(is_pair).is_some_and(Layer::is_context);
         let half = |key: Setting| {
             let mut fitting = self.layers.iter().filter(|layer| layer.is_context() == from_context);

@@ -133,7 +133,7 @@ impl<T: Into<Secret>> From<T> for SecretSource {
     }
 }
 
-/// A value as the user wrote it, and its name for errors.
+/// A setting's value as the user wrote it, with the setting's name for error messages.
 #[derive(Clone, Copy)]
 pub(super) struct ConfigValue<'a> {
     /// The name of the flag, variable or field; never the value.
@@ -179,7 +179,8 @@ pub(crate) fn resolve_secret(name: &str, value: &str, env: &Env) -> Result<Secre
     Ok(if words.is_empty() { found } else { Secret::from(format!("{words} {}", found.expose())) })
 }
 
-/// Resolves an NKey or credentials setting, which can be a reference, the key material itself or a file path.
+/// Resolves an NKey or credentials setting, which can be a reference such as `env://NAME`, the key material
+/// itself or a file path.
 pub(super) fn material(written: ConfigValue<'_>, env: &Env) -> Result<SecretSource, Failure> {
     match pointer(written, env)? {
         Pointer::File(path) => Ok(SecretSource::File(path)),
@@ -248,7 +249,7 @@ fn pointer<'a>(written: ConfigValue<'a>, env: &Env) -> Result<Pointer<'a>, Failu
     Ok(Pointer::Plain(value))
 }
 
-/// The hint to use a file instead of nsc.
+/// The error hint for credentials that refer to an `nsc` store, which metawatch can't read.
 pub(super) const NSC_HINT: &str =
     "write the credentials to a file with `nsc generate creds`, and pass it with --creds FILE";
 
@@ -330,7 +331,7 @@ fn is_name_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte == b'_'
 }
 
-/// Returns a failure about the value called `name`.
+/// Returns a configuration error about the flag, variable or context field `name`.
 pub(super) fn invalid(name: &str, what: &str, hint: &str) -> Failure {
     Failure::new(FailureKind::Config, format!("{name} {what}"), hint)
 }
@@ -348,7 +349,7 @@ pub(crate) fn unreadable(name: &str, path: &Path, error: &std::io::Error) -> Fai
     Failure::new(FailureKind::Config, message, hint)
 }
 
-/// Returns the cause as text, without the error number of the operating system.
+/// Describes an I/O error without the "(os error N)" suffix.
 pub(crate) fn reason(error: &std::io::Error) -> String {
     if error.kind() == std::io::ErrorKind::NotFound {
         "no such file".to_owned()

@@ -86,7 +86,7 @@ const ESCAPE_HINT: &str = "pass the credentials with --user and --password, or e
     %2C %2F %3F %23; in a list, begin every address with its scheme";
 
 fn parse_one(name: &str, text: &str) -> Result<(ServerAddr, Option<UrlCredentials>), Failure> {
-    // The text before the last `@` may be a password, even if the rest cannot be parsed.
+    // In errors, show only the part after the last `@`, because the part before it may be a password.
     let shown = text.rsplit_once('@').map_or(text, |(_, address)| address);
     let bad = |what: &str| invalid(name, &format!("names the server {shown:?}, {what}"), HINT);
     // A URL's host ends at `/`, `?` or `#`, so part of the credentials would be parsed as the host.

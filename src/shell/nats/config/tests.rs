@@ -85,7 +85,7 @@ fn flags_override_env_vars_which_override_context() {
     }
 }
 
-/// An empty variable counts as unset.
+/// Also checks that an empty environment variable counts as unset.
 #[test]
 fn settings_are_read_from_metawatch_env_vars() {
     let home = home();
@@ -119,7 +119,8 @@ fn settings_are_read_from_metawatch_env_vars() {
     }
 }
 
-/// Credentials in a higher-priority layer override all credentials in the layers below.
+/// Credentials from a higher-priority source, such as a flag, replace all credentials from lower ones, such
+/// as a context.
 #[test]
 fn credentials_come_from_highest_priority_source() {
     let home = home();
@@ -143,8 +144,8 @@ fn credentials_come_from_highest_priority_source() {
         (ConnectFlags { user: some("fu"), ..on("user") }, &[], Auth::Token("fu".into())),
         // A password without a user belongs to the user of the context.
         (ConnectFlags { password: some("fp"), ..on("user") }, &[], password("cu", "fp")),
-        // Credentials in a URL have the priority of the URL's layer, unless that layer also has explicit
-        // credentials.
+        // Credentials in a URL have the priority of the flag or context that gave the URL. Explicit
+        // credentials from the same source win over them.
         (ConnectFlags { server: some("u:p@h"), ..on("creds") }, &[("NATS_USER", "nu")], password("u", "p")),
         (ConnectFlags { server: some("nats://t%40k@h"), ..on("user") }, &[], Auth::Token("t@k".into())),
         (ConnectFlags { server: some("u:p@h"), creds: some("/fc"), ..on("user") }, &[], file("/fc")),
@@ -248,7 +249,7 @@ fn all_context_fields_are_applied() {
 }
 
 #[test]
-fn suggested_flags_override_selected_context() {
+fn suggested_nats_command_uses_our_server_and_user() {
     let home = home();
     let none = ConnectFlags::default;
     let login = |flags: &ConnectFlags| resolve(flags, home.path(), &[]).expect("a configuration").login();
@@ -276,7 +277,7 @@ fn suggested_flags_override_selected_context() {
 }
 
 #[test]
-fn suggested_flags_omit_non_admin_credentials() {
+fn suggested_commands_omit_non_admin_credentials() {
     let home = home();
     let none = ConnectFlags::default;
     let user = || ConnectFlags { server: some("u:p@a,b"), ..none() };
@@ -306,7 +307,7 @@ fn suggested_flags_omit_non_admin_credentials() {
 }
 
 #[test]
-fn suggested_flags_hide_password() {
+fn suggested_commands_never_show_password() {
     let home = home();
     let file = home.path().join("password").to_str().expect("UTF-8").to_owned();
     std::fs::write(&file, "hunter2").expect("a file");

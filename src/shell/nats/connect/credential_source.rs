@@ -29,7 +29,7 @@ struct Credentials {
     password: Option<String>,
     token: Option<String>,
     jwt: Option<String>,
-    /// Signs the nonce.
+    /// The NKey pair that signs the server's authentication nonce.
     pair: Option<KeyPair>,
 }
 
@@ -193,7 +193,7 @@ fn claims(jwt: &str) -> Option<JwtUser> {
         issuer_account: Option<String>,
     }
     let Claims { name, issuer, nats } = payload(jwt)?;
-    // The issuer may be a signing key of the account.
+    // Prefer `issuer_account`, because the JWT's issuer may be a signing key instead of the account itself.
     let account = nats.issuer_account.filter(|account| !account.is_empty()).unwrap_or(issuer);
     // The name and the account appear in a suggested shell command, so allow only safe characters.
     let is_plain = |text: &str| {
@@ -253,7 +253,8 @@ fn no_block(place: &str, what: &str) -> Failure {
     Failure::new(FailureKind::Config, format!("{place}: no {what}"), hint)
 }
 
-/// Returns the seed in a seed file: from a decorated block, or the first line that looks like a seed.
+/// Returns the NKey seed in a file: from a `-----BEGIN … NKEY SEED-----` block, or else the first line that
+/// looks like a seed.
 fn seed_line(text: &str) -> Option<&str> {
     let bare = || text.lines().map(str::trim).find(|line| line.starts_with('S'));
     block(text, "NKEY SEED").or_else(bare)

@@ -102,7 +102,8 @@ pub(super) fn unknown_host(server: &ServerAddr, error: &io::Error) -> Failure {
     )
 }
 
-/// Returns the failure for rejected credentials. The server is known only on the first connect.
+/// Returns the failure for rejected credentials. `server` is `None` during a reconnect, where the client's
+/// error doesn't name the server.
 pub(super) fn rejected(server: Option<&ServerAddr>, auth: &Auth, role: ConnectionRole) -> Failure {
     rejected_with(server, auth, role, "Authorization Violation")
 }
@@ -151,7 +152,8 @@ pub(super) fn is_auth_error(text: &str) -> bool {
     ["authorization", "authentication"].iter().any(|word| text.contains(word))
 }
 
-/// Combines the failures of several servers. The kind and the hint are those of the most helpful one.
+/// Combines the connection failures of several servers into one message. The kind and the hint come from the
+/// most specific failure, so rejected credentials win over an unreachable server.
 pub(super) fn combine_failures(failures: Vec<(ServerAddr, Failure)>) -> Failure {
     let failures: Vec<Failure> = failures.into_iter().map(|(_, failure)| failure).collect();
     let rank = |failure: &Failure| match failure.kind() {

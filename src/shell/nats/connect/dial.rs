@@ -36,7 +36,7 @@ pub(super) struct Dialer {
     /// The cluster name and addresses that identify our system, shared by all clones of the dialer.
     system: Arc<Mutex<KnownSystem>>,
     pub(super) resolved: Arc<ResolvedNames>,
-    /// The time limit for one IP address.
+    /// The timeout for connecting to one IP address.
     pub(super) limit: Duration,
     /// Whether to use the client's built-in TLS setup instead of [`TlsPolicy`]. With a custom configuration,
     /// the client fails if it can't read all system certificates, even if `--tlsca` replaces them (async-nats
@@ -45,7 +45,7 @@ pub(super) struct Dialer {
 }
 
 impl Dialer {
-    /// Fails if a configured file cannot be used.
+    /// Loads the TLS files and validates the credentials. Fails if any of them is unreadable or invalid.
     pub(super) async fn new(config: &ConnectConfig) -> Result<Self, Failure> {
         let tls_policy = Arc::new(TlsPolicy::new(tls::load(&config.tls).await?, &config.servers));
         let credential_source = CredentialSource { auth: config.auth.clone(), token: config.token.clone() };
@@ -109,8 +109,8 @@ impl Dialer {
             timeout(self.limit, Discovery::greet(config, &self.tls_policy, server, &addresses)).await;
         let greeting = match greeted.map_err(|_| ConnectErrorKind::TimedOut)? {
             Ok((_, greeting)) => greeting,
-            // TLS failed, or this is not a NATS server. The client will fail in the same way, with a better
-            // message.
+            // TLS failed, or this is not a NATS server. Let the real connection attempt proceed, because it
+            // will fail in the same way with a better error message.
             Err(error) if error.kind() == io::ErrorKind::InvalidData => return Ok(()),
             Err(error) => return Err(error.into()),
         };
@@ -139,7 +139,8 @@ impl Dialer {
         self.servers_file.as_ref().map_or(&[], |file| &file.remembered.addresses)
     }
 
-    /// Returns a dialer that tries this address first, and trusts it like a configured one.
+    /// Returns a dialer that tries `preferred` first. As with a configured address, it doesn't check that the
+    /// server there belongs to our system.
     pub(super) fn preferring(&self, preferred: Option<ServerAddr>) -> Self {
         let mut dialer = self.clone();
         Arc::make_mut(&mut dialer.config).preferred = preferred;
@@ -182,12 +183,13 @@ impl Dialer {
             .require_tls(tls.required())
             .custom_inbox_prefix(self.config.inbox())
             .connection_timeout(self.limit)
-            // The client would connect to discovered servers with nats://, whatever the configured scheme.
+            // We add discovered servers to the pool ourselves, because the client would connect to them with
+            // nats://, whatever the configured scheme.
             .ignore_discovered_servers()
     }
 
-    /// Opens a short-lived extra connection. An address that is neither configured nor advertised came from
-    /// DNS, and is used only while a configured name still resolves to it.
+    /// Opens a short-lived connection to test a server. An IP address from an earlier DNS lookup may have
+    /// been reassigned, so it is used only while a configured host name still resolves to it.
     pub(super) async fn probe(self, server: ServerAddr) -> Result<Client, ConnectError> {
         let is_listed = self.config.servers.contains(&server) || self.system().addresses.contains(&server);
         if !is_listed && !self.resolved.is_current(&self.config.servers, &server).await {
@@ -218,7 +220,8 @@ impl Dialer {
         }
     }
 
-    /// Retries [`Self::fallback`] until it finds an address.
+    /// Waits until DNS is failing for `server` and one of its cached IP addresses accepts a connection.
+    /// Returns that address.
     pub(super) async fn wait_for_fallback(&self, server: &ServerAddr) -> ServerAddr {
         loop {
             if let Some(address) = self.fallback(server).await {

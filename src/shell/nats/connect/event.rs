@@ -57,7 +57,7 @@ impl LinkEvent {
 /// How many connection attempts on a server must fail before the reason is logged. A few failures are normal,
 /// because a restart takes a second or two.
 const FAILURES_BEFORE_LOGGING: usize = 7;
-/// The capacity of the channel for denied subjects.
+/// The capacity of the channel that broadcasts the subjects of permissions violations.
 const DENIALS_MAX: usize = 16;
 
 /// Receives the client's connection events and passes them on, chooses the next server after a loss, and logs
@@ -74,9 +74,10 @@ pub(super) struct ConnectionMonitor {
 pub(super) struct ConnectionState {
     /// Whether the last reconnect failed to authenticate.
     rejected: AtomicBool,
-    /// Which servers reject the credentials. Cleared by a successful connection.
+    /// Whether all servers or only some reject our credentials. Cleared by a successful connection.
     pub(super) rejection: watch::Sender<Option<Rejection>>,
-    /// Wakes the task that sets `rejection`: a server has rejected us, or attempts keep failing.
+    /// Wakes the task that tests our credentials on every server and updates `rejection`. Notified when a
+    /// server rejects them, or when reconnects keep failing.
     pub(super) reconnect_failed: Notify,
     /// Notified after a reconnect, to wake the task that updates `rejection` if it is sleeping.
     pub(super) reconnected: Notify,
@@ -190,19 +191,20 @@ impl ConnectionMonitor {
                     }
                 }
             }
-            // This is the outcome of an attempt to reconnect.
+            // The client reports a failed reconnect attempt as this generic error.
             Event::ClientError(ClientError::Other(text)) => {
                 state.rejected.store(is_auth_failure(text), Ordering::Relaxed);
                 if is_auth_failure(text) {
                     state.reconnect_failed.notify_one();
                 }
             }
-            // Don't log an error yet, because the next attempt may find a renewed credentials file.
+            // The server no longer accepts our credentials. Don't log an error yet, because the reconnect may
+            // find a renewed credentials file.
             Event::ServerError(ServerError::AuthorizationViolation) => state.servers().credentials_expired(),
             Event::ServerError(ServerError::Other(text)) if diagnose::is_auth_error(text) => {
                 state.servers().credentials_expired();
             }
-            // The loss and its reason are logged when the next server is chosen.
+            // A disconnect isn't logged here, but with its reason during the reconnect.
             Event::Disconnected
             | Event::LameDuckMode
             | Event::Draining
@@ -211,7 +213,8 @@ impl ConnectionMonitor {
             | Event::ServerError(_)
             | Event::ClientError(_) => {}
         }
-        // If the credentials could not even be sent, `choose` logs the reason.
+        // A failure to sign the nonce is a local problem, not a rejection by the server. `choose` logs it
+        // instead.
         let rejected = matches!(&event, Event::ClientError(ClientError::Other(text)) if is_auth_failure(text) && !is_signing_failure(text));
         let Some(event) = translate(event) else { return };
         if rejected && !self.state.has_logged_failure.swap(true, Ordering::Relaxed) {
@@ -227,7 +230,8 @@ impl ConnectionMonitor {
         if let LinkEvent::PermissionDenied { subject, .. } = &event {
             state.denials.send(subject.clone()).ok();
         }
-        // Reserve a quarter of the queue for one-off events. Never block, because there may be no reader.
+        // Reserve a quarter of the queue for one-off events, so that a flood of errors can't displace a
+        // disconnect. Never block, because there may be no reader.
         let full = self.sender.capacity() <= self.sender.max_capacity() / 4;
         if (full && event.is_noise()) || self.sender.try_send(event).is_err() {
             self.state.dropped.fetch_add(1, Ordering::Relaxed);
@@ -360,7 +364,8 @@ fn denied(text: &str) -> Option<LinkEvent> {
         rest if rest.starts_with("subscription") => Operation::Subscribe,
         _ => return None,
     };
-    // Subjects are case-sensitive, so this is taken from the original text.
+    // Take the subject from the original text instead of the lowercased copy, because subjects are
+    // case-sensitive.
     let subject = text.split('"').nth(1)?.to_owned();
     Some(LinkEvent::PermissionDenied { operation, subject })
 }

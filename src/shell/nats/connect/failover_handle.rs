@@ -24,7 +24,7 @@ use crate::shell::failure::Failure;
 use crate::tools::doctor::{Item, Outcome};
 
 const SECOND: Duration = Duration::from_secs(1);
-/// The longest pause between two attempts to open the connection for discovery.
+/// The maximum backoff for reopening the extra connection that listens for newly advertised servers.
 const DISCOVERY_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// How long to stay connected to a server in lame duck mode, so that the alert about it isn't lost during the
 /// failover.
@@ -37,13 +37,13 @@ const REDIALS_MAX: usize = 16;
 const CLUSTER_FORMATION_TIME: Duration = Duration::from_secs(3);
 /// How many times to probe a newly advertised server, which may be too slow to respond while it is starting.
 const NEW_SERVER_PROBES: usize = 5;
-/// A saved server is forgotten if it isn't advertised again within this time. The time is generous, because a
-/// whole site may be slow to start.
+/// A server address saved by an earlier process is forgotten if the cluster doesn't advertise it again within
+/// this time. The time is generous, because a whole site may be slow to start.
 const RETIRED_AFTER: Duration = Duration::from_secs(24 * 3_600);
 /// How often the configured host names are looked up.
 const RESOLVE_EVERY: Duration = Duration::from_secs(60);
-/// How long to wait for a heartbeat on other servers. `HEARTBEAT_SEARCH_EVERY` is the number of seconds
-/// between such searches.
+/// When watcher heartbeats stop arriving, how long a subscriber listens for them on other servers.
+/// `HEARTBEAT_SEARCH_EVERY` is the number of seconds between such searches.
 const HEARTBEAT_WAIT: Duration = Duration::from_secs(15);
 const HEARTBEAT_SEARCH_EVERY: u32 = 15;
 
@@ -82,7 +82,8 @@ impl FailoverHandle {
         self.state.denials.subscribe()
     }
 
-    /// Identifies the current connection; `None` while there is none.
+    /// Returns the client's connection count, which changes with every reconnect, or `None` while
+    /// disconnected.
     pub(super) fn generation(&self) -> Option<u64> {
         let connected = self.client.connection_state() == ClientState::Connected;
         connected.then(|| self.client.statistics().connects.load(Ordering::Relaxed))
@@ -260,8 +261,8 @@ impl FailoverHandle {
             if self.client.server_info().server_id != left {
                 return;
             }
-            // A round-robin balancer keeps picking the same server if our dials are evenly spaced in its
-            // rotation. An extra probe shifts the rotation.
+            // A round-robin load balancer can pick the same server for each of our reconnects if other
+            // clients connect in between. An extra connection shifts its rotation.
             if redial % 2 == 1 {
                 self.dialer().clone().probe(server.clone()).await.ok();
             }
@@ -304,7 +305,8 @@ impl FailoverHandle {
         Some(Item::new("connection", Outcome::Warning, text).next(hint))
     }
 
-    /// Logs the warning from [`Self::failover`], and logs again once another server has been discovered.
+    /// Logs a warning if there is no other server to fail over to, and logs again once one has been
+    /// discovered.
     pub(super) async fn warn_of_no_failover(&self) {
         sleep(CLUSTER_FORMATION_TIME).await;
         let mut known = self.state.servers().pool().len();
@@ -341,7 +343,8 @@ impl FailoverHandle {
                     async move {
                         let Ok(mut heartbeats) = there.subscribe(subject).await else { return false };
                         let heard = matches!(timeout(HEARTBEAT_WAIT, heartbeats.next()).await, Ok(Some(_)));
-                        // Give the same heartbeat time to arrive on the current connection.
+                        // Before failing over, give the heartbeat seen on the other server time to arrive on
+                        // the current connection too.
                         sleep(SECOND / 2).await;
                         heard && here.in_messages.load(Ordering::Relaxed) == before
                     }

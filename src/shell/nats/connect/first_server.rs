@@ -13,9 +13,10 @@ use super::servers::DisconnectReason;
 /// How often to check whether a failback is needed. Also how long the first server must stay up before we
 /// return to it.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The maximum backoff while the first server is unreachable.
+/// The maximum pause between failback attempts while the first configured server is unreachable.
 const DOWN_BACKOFF_MAX: Duration = Duration::from_secs(4);
-/// The maximum backoff while the first server is reachable but not ready.
+/// The maximum pause between failback attempts while the first configured server accepts connections but
+/// isn't ready, for example because it is missing routes.
 const UNFIT_BACKOFF_MAX: Duration = Duration::from_secs(30);
 
 /// The result of probing the first configured address.
@@ -33,7 +34,7 @@ impl FailoverHandle {
     pub(crate) async fn fail_back<F: Future<Output = bool>>(&self, is_ready: impl Fn(Client) -> F) {
         let Some(first_server) = self.state.dialer.config.servers.first() else { return };
         // If we turn out to be connected to the first server through a different address, `at_first_server`
-        // remembers that connection's generation.
+        // remembers that connection, so that we stop probing until the next reconnect.
         let (mut at_first_server, mut backoff) = (None, CHECK_INTERVAL);
         loop {
             sleep(backoff).await;
@@ -51,8 +52,8 @@ impl FailoverHandle {
                 FirstServer::AlreadyConnected => at_first_server = generation,
                 FirstServer::Ready if self.generation() == generation => {
                     self.leave(DisconnectReason::Failback, Some(first_server.clone())).await;
-                    // Back off anyway, because a load balancer may repeatedly accept the probe but fail the
-                    // reconnect.
+                    // Back off even though the probe succeeded, because a load balancer may repeatedly accept
+                    // the probe but fail the reconnect.
                     backoff = (backoff * 2).min(UNFIT_BACKOFF_MAX);
                 }
                 FirstServer::Ready => {}

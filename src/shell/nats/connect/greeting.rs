@@ -26,8 +26,8 @@ impl KnownSystem {
             Some("it is not in the same cluster")
         } else if others.peek().is_some() && !others.any(|url| self.addresses.iter().any(|it| is_at(it, url)))
         {
-            // A matching name isn't enough, because many clusters use the same one, such as the Helm chart's
-            // default.
+            // A matching cluster name isn't enough, because many clusters use the same one, such as the Helm
+            // chart's default.
             Some("it advertises none of the known servers")
         } else {
             None

@@ -1,7 +1,8 @@
 //! Detects which inbox prefix the user may subscribe to, if none is configured.
 //!
-//! A server doesn't acknowledge subscriptions, but it processes a connection in order. A request sent after
-//! the subscription therefore ends the wait, whether it gets a reply, "no responders" or a denial of its own.
+//! A server doesn't acknowledge subscriptions, but it processes a connection in order. We therefore send a
+//! request after subscribing. If any response to it (a reply, "no responders" or a denial) arrives before a
+//! denial of the subscription, the subscription was accepted.
 
 use futures_util::StreamExt;
 use tokio::time::timeout;
@@ -10,7 +11,8 @@ use super::{Link, LinkEvent, RESPONSE_TIMEOUT};
 use crate::tools::doctor::rights::SHIPPED_INBOX;
 use crate::tools::doctor::user_info::USER_INFO;
 
-/// Whether the server denies the default inbox but allows [`SHIPPED_INBOX`]. Returns `None` on a timeout.
+/// Whether the server denies `_INBOX` but allows [`SHIPPED_INBOX`], the inbox prefix of our example
+/// configurations. Returns `None` on a timeout.
 pub(super) async fn needs_shipped(link: &mut Link) -> Option<bool> {
     let mut others = Vec::new();
     let needs_shipped = timeout(RESPONSE_TIMEOUT / 2, trial(link, &mut others)).await.ok().flatten();

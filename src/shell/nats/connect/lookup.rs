@@ -43,13 +43,14 @@ fn urls_if_several(server: &ServerAddr, addresses: &[SocketAddr]) -> Vec<ServerA
     if are_several_hosts(addresses) { urls(server, addresses) } else { Vec::new() }
 }
 
-/// Returns `None` if the lookup fails or is slow.
+/// Resolves a server's host name, or returns `None` if DNS fails or takes longer than [`LOOKUP_SLOW`].
 async fn look_up_quickly(server: &ServerAddr) -> Option<Vec<SocketAddr>> {
     timeout(LOOKUP_SLOW, look_up(server)).await.ok()?.ok()
 }
 
-/// Caches the last IP addresses of each configured host name. A reconnect by name needs two lookups, one for
-/// the probe and one for the client. During a DNS outage, that takes long enough for a forwarder to page.
+/// Caches the last IP addresses of each configured host name. A reconnect by name needs two lookups, one to
+/// test the server and one for the real connection. During a DNS outage, that takes long enough for a
+/// forwarder to page about missing heartbeats.
 ///
 /// The addresses are never saved to disk, and each lookup replaces them, because a former address may be
 /// reassigned to another system.
@@ -81,7 +82,7 @@ impl ResolvedNames {
         several
     }
 
-    /// Looks these servers up again.
+    /// Resolves the host names of these servers again, and caches their IP addresses.
     pub(super) async fn refresh(&self, servers: &[ServerAddr]) {
         let lookups: Vec<_> = servers.iter().map(|server| self.resolve(server)).collect();
         join_all(lookups).await;

@@ -10,7 +10,8 @@ use tokio::time::sleep;
 
 /// Waits for `silent_for`, and then completes only if the address responds to an HTTP request.
 ///
-/// A working NATS server sends `INFO` immediately, so the caller connects before the request is sent.
+/// The caller races this against its NATS connection attempt. A working NATS server sends `INFO` immediately,
+/// so it never receives the HTTP request.
 pub(super) async fn speaks_http(address: SocketAddr, silent_for: Duration) {
     sleep(silent_for).await;
     if !responds_with_http(address).await.unwrap_or(false) {

@@ -13,8 +13,8 @@ use tokio::time::{sleep, timeout};
 use super::{FailoverHandle, diagnose};
 use crate::base::rejection::{Attempt, Rejection};
 
-/// The pause between surveys of all servers. It is longer than the reconnect backoff, because servers log
-/// every rejection.
+/// The pause before testing our credentials on all servers again. It is longer than the reconnect backoff,
+/// because servers log every authentication failure.
 const SURVEY_PAUSE: Duration = Duration::from_secs(10);
 
 impl FailoverHandle {
@@ -43,7 +43,8 @@ impl FailoverHandle {
         }
     }
 
-    /// Tries every known address once.
+    /// Tries our credentials once at every known address. If no server accepts them, returns whether all or
+    /// some reject them.
     async fn survey(&self) -> Option<Rejection> {
         let (dialer, pool) = (&self.state.dialer, self.state.servers().pool());
         let advertised = self.client.server_info().connect_urls;

@@ -37,7 +37,7 @@ pub(super) enum DisconnectReason {
 }
 
 impl DisconnectReason {
-    /// Returns what happened, for messages.
+    /// Returns the log text for this kind of disconnect, such as "connection lost".
     pub(super) fn what(self) -> &'static str {
         match self {
             Self::Closed | Self::CredentialsExpired => "connection lost",
@@ -46,7 +46,7 @@ impl DisconnectReason {
         }
     }
 
-    /// Returns the reason, for messages.
+    /// Returns the explanation of the disconnect, for the log's `reason` field.
     pub(super) fn reason(self) -> &'static str {
         match self {
             Self::Closed => "closed by the server or the network, or pings timed out",
@@ -59,7 +59,7 @@ impl DisconnectReason {
     }
 }
 
-/// The configured servers, and the search for the next connection.
+/// The known server addresses, and the progress of reconnecting after a disconnect.
 #[derive(Debug)]
 pub(super) struct ServerPool {
     /// The configured servers, in their order.
@@ -79,7 +79,7 @@ pub(super) struct ServerPool {
     search: Option<Search>,
 }
 
-/// A search for a server, from the loss of a connection to the next connection.
+/// The progress of reconnecting, from a disconnect until the next successful connection.
 #[derive(Debug)]
 struct Search {
     /// The frozen, partitioned or lame duck server that we left. It may still accept connections, so it is
@@ -108,7 +108,7 @@ pub(super) struct LostConnection {
     pub(super) address: String,
 }
 
-/// The result of a search that has ended.
+/// What remains to be logged after a successful reconnect.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct SearchResult {
     /// The disconnect, if it hasn't been logged yet.
@@ -172,7 +172,7 @@ impl ServerPool {
         self.pool()
     }
 
-    /// Replaces the addresses of the configured names.
+    /// Replaces the IP addresses that the configured host names resolve to.
     pub(super) fn set_resolved(&mut self, resolved: Vec<ServerAddr>) {
         // Release 0.7.0 saved resolved addresses as if they had been advertised, so remove them from
         // `learned`.
@@ -219,7 +219,8 @@ impl ServerPool {
         }
     }
 
-    /// Ends the search after a reconnect. Returns `None` if there was no disconnect.
+    /// Records a successful reconnect, and returns what remains to be logged. Returns `None` if there was no
+    /// disconnect.
     pub(super) fn found(&mut self) -> Option<SearchResult> {
         self.credentials_expired = false;
         self.search.take().map(|search| SearchResult { unlogged: search.unlogged })
@@ -277,9 +278,9 @@ impl ServerPool {
         if let [only] = known {
             return Some(vec![plan(&only.addr, Duration::ZERO)]);
         }
-        // The probe succeeded but the client's own attempt failed, so retry once without a probe. Otherwise a
-        // load balancer that alternates between a live and a dead server would always give the client the
-        // dead one.
+        // After an odd number of failures, our test connection to this server succeeded but the client's own
+        // attempt failed, so retry once without a test. Otherwise a load balancer that alternates between a
+        // live and a dead server would always give the client the dead one.
         if search.failures(current) % 2 == 1 {
             return Some(vec![plan(current, Duration::ZERO)]);
         }
@@ -372,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn advertised_addresses_keep_scheme_and_are_capped() {
+    fn server_pool_is_bounded_and_keeps_url_scheme() {
         for scheme in ["nats", "tls", "ws", "wss"] {
             let at = |port: usize| format!("{scheme}://a:{port}").parse::<ServerAddr>().expect("an address");
             let mut servers = ServerPool::new(&[at(1)], &[]);
@@ -385,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn unadvertised_saved_server_is_forgotten() {
+    fn saved_server_is_dropped_if_no_longer_advertised() {
         let mut servers = ServerPool::new(&[addr("a")], &["used", "advertised", "retired"].map(addr));
         servers.begin(&addr("used"));
         assert_eq!(servers.learn(&["advertised:4222".to_owned()]).len(), 4);

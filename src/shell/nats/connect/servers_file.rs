@@ -54,8 +54,9 @@ pub(super) struct ServersFile {
 }
 
 impl ServersFile {
-    /// Reads the file of this connection; `None` if it has no state file. A file that cannot be used counts as
-    /// empty, and is replaced once servers are known.
+    /// Reads the server addresses that an earlier process saved for this connection. Returns `None` if no
+    /// state file is configured. An unusable servers file counts as empty, and is replaced once servers are
+    /// known.
     pub(super) async fn open(config: &ConnectConfig, login: &CredentialSource) -> Option<Self> {
         let path = path_of(config.state_file.as_deref()?, config.role);
         let given = urls(&config.servers);
@@ -156,7 +157,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn stale_mismatched_or_corrupt_file_is_ignored() {
+    async fn outdated_or_corrupt_server_list_is_ignored() {
         let dir = tempfile::tempdir().unwrap();
         let state = dir.path().join("state");
         let remembered = async |given: &str, token: &str| {

@@ -35,8 +35,8 @@ pub(super) async fn load(tls: &Tls) -> Result<TlsFiles, Failure> {
             let hint = "use RSA with 2,048 to 4,096 bits, ECDSA with P-256 or P-384, or Ed25519";
             wrong("the client key", key, "has an unsupported type", hint)
         })?;
-        // Match the key ourselves, because rustls's check rejects X.509 v1 certificates, which
-        // `openssl x509 -req` creates and servers accept.
+        // Check ourselves that the private key matches the certificate. rustls's check rejects X.509 v1
+        // certificates, which `openssl x509 -req` creates and servers accept.
         let is_foreign = chain
             .first()
             .zip(private.public_key())

@@ -63,8 +63,8 @@ impl TlsPolicy {
     }
 }
 
-/// Whether the error means that a server presented a CA certificate as its own. The validity period is
-/// checked before this error is raised.
+/// Whether the error means that a server presented a CA certificate as its own. rustls checks the validity
+/// period first, so tolerating this error doesn't admit an expired certificate.
 pub(super) fn is_authority(error: &Error) -> bool {
     matches!(error, Error::InvalidCertificate(CertificateError::Other(other))
         if other.to_string() == "CaUsedAsEndEntity")
@@ -81,7 +81,8 @@ impl ServerCertVerifier for TlsPolicy {
     ) -> Result<ServerCertVerified, Error> {
         let authorities = self.files().authorities.clone();
         let authorities = authorities.unwrap_or_else(public_authorities);
-        // `openssl req -x509` marks a self-signed certificate as an authority.
+        // Accept a CA certificate as the server's own if we trust that exact certificate, because
+        // `openssl req -x509` marks every self-signed certificate as a CA.
         let is_trusted_itself = authorities.iter().any(|trusted| trusted[..] == presented[..]);
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(authorities);

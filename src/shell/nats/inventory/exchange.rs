@@ -28,7 +28,7 @@ use crate::shell::nats::request::run_blocking;
 
 /// The maximum chunk size in bytes, which is small enough not to delay the polling connection.
 const PAGE_MAX: usize = 64 << 10;
-/// The largest inventory, packed or not, in bytes.
+/// The maximum size of a transferred inventory in bytes, both before and after decompression.
 const BYTES_MAX: usize = 64 << 20;
 /// How long to wait for each chunk.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -40,7 +40,8 @@ fn subject(prefix: &str) -> String {
     format!("{prefix}.watcher.inventory")
 }
 
-/// Waits for the first inventory, and then serves requests.
+/// Waits until this watcher has an inventory of streams and consumers, and then serves it to CLI commands in
+/// chunks.
 pub(super) async fn serve(client: Client, prefix: String, mut current: watch::Receiver<Inventories>) {
     if current.wait_for(|inventories| !inventories.is_empty()).await.is_err() {
         return;
@@ -87,7 +88,8 @@ pub(super) async fn fetch(link: &mut Link, prefix: &str, has_failed: bool) -> Op
     }
 }
 
-/// Returns the chunks that arrive in time, concatenated, or `None` if no watcher is running.
+/// Downloads a watcher's gzipped inventory chunk by chunk. The data is truncated if a chunk times out.
+/// Returns `None` if no watcher is running.
 async fn pages(client: &Client, prefix: &str) -> Option<Vec<u8>> {
     let inbox = format!("{}-{}", subject(prefix), client.new_inbox().rsplit('.').next()?);
     let mut packed = Vec::new();

@@ -1,9 +1,10 @@
 //! The data that watchers exchange only for their status pages: their host names, and the active watcher's
 //! status.
 //!
-//! A reserve requests the status on `<prefix>.watcher.page`, which needs no additional permission. Older
-//! watchers, which send no host name, would count that request as a lost message. The active watcher
-//! therefore offers its status only while none of them subscribes to the subject.
+//! A reserve watcher doesn't poll, so it requests the status on `<prefix>.watcher.page`, which needs no
+//! additional permission. Watchers of older releases, recognizable by sending no host name, would count that
+//! request as an invalid message. The active watcher therefore offers its status only while none of them
+//! subscribes to the subject.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -28,7 +29,8 @@ const WATCHERS_MAX: usize = 1_024;
 const LISTED_MAX: usize = 32;
 /// The longest name of a watcher, a host or a server, in bytes.
 const NAME_MAX: usize = 128;
-/// How long a reserve waits for the status. The active watcher responds after its next epoch, or within 3 s.
+/// How long a reserve watcher waits for the status page data. The active watcher responds after its next
+/// poll, or within 3 s.
 const TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Extra fields in a watcher message, used only for the status page. Messages that carry a state chunk omit
@@ -81,7 +83,8 @@ impl Roster {
         known
     }
 
-    /// Returns the roster's fields for an outgoing message.
+    /// Returns the fields to add to a message for other watchers: our host name, and whether we serve status
+    /// page data.
     pub(super) fn extra_fields(&self, message: &PeerMessage) -> RosterFields {
         if message.chunk.is_some() {
             return RosterFields::default();
@@ -91,7 +94,8 @@ impl Roster {
         RosterFields { host: Some(HOST.clone()), page }
     }
 
-    /// Updates the sender's entry, or removes it if the sender is shutting down.
+    /// Adds or updates a message's sender in the list of known watchers, or removes it if it is shutting
+    /// down.
     pub(super) fn record_sender(&self, message: &PeerMessage, payload: &[u8]) {
         if message.chunk.is_some() {
             return;
@@ -101,7 +105,8 @@ impl Roster {
         let [instance, name, server] = [&message.instance, &message.name, &message.server].map(short);
         let watchers = &mut self.lock().watchers;
         watchers.remove(&instance);
-        // Reserves and joining watchers must leave room for the active watcher and its standbys.
+        // Keep some slots in the list free, so that many reserve or joining watchers can't crowd out the
+        // active watcher and its standbys.
         let room = if role == Role::Reserve || role == Role::Joining {
             WATCHERS_MAX - LISTED_MAX
         } else {

@@ -30,7 +30,8 @@ pub enum AlertConnection {
 #[derive(Debug)]
 pub struct Own {
     link: Option<Link>,
-    /// Whether [`AlertConnection::lend`] has returned its client.
+    /// Whether [`AlertConnection::lend`] has already handed out this connection's client, which it does only
+    /// once.
     lent: bool,
     inbox_prefix: String,
     /// The task that connects; empty once it is done.
@@ -38,13 +39,13 @@ pub struct Own {
 }
 
 impl AlertConnection {
-    /// Starts a separate connection.
+    /// Starts a separate connection for alerts, which connects in the background.
     pub fn own(config: ConnectConfig) -> Self {
         Self::following_majority(config, watch::Sender::default().subscribe())
     }
 
-    /// Starts a separate connection that fails over to one of the server IDs in `majority` whenever that set
-    /// is not empty.
+    /// Starts a separate connection for alerts. During a partition, `majority` holds the IDs of the servers
+    /// on the majority side, and the connection fails over to one of them.
     pub(crate) fn following_majority(
         config: ConnectConfig,
         majority: watch::Receiver<BTreeSet<String>>,
@@ -88,7 +89,7 @@ impl AlertConnection {
         (!std::mem::replace(lent, true)).then(|| link.client.clone())
     }
 
-    /// Returns how many events of the separate connection were dropped.
+    /// Returns how many connection events the separate alert connection dropped because its queue was full.
     pub fn dropped(&self) -> u64 {
         match self {
             Self::Shared(_) => 0,

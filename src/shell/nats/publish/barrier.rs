@@ -1,10 +1,10 @@
 //! Confirms that the server has received the events published on a separate alert connection. Core NATS has
 //! no acknowledgements, so an alert written just before a disconnect would otherwise be lost silently.
 //!
-//! A server processes each connection in order, so any response to a later request proves that it has
-//! received the events: a reply, "no responders" (503), or even a permission denial. The barrier therefore
-//! only needs permission to subscribe to its inbox. Without permission to publish the request, the server
-//! logs a violation each time.
+//! A *barrier* is a confirmation request sent after the events. A server processes each connection in order,
+//! so any response to it proves that the server has received them: a reply, "no responders" (503), or even a
+//! permission denial. The barrier therefore only needs permission to subscribe to its inbox. Without
+//! permission to publish the request, the server logs a violation each time.
 //!
 //! The client may resend a request after a reconnect, where it proves nothing about events on the old
 //! connection. A reply therefore counts only on the connection on which the request was made. A denial names
@@ -14,21 +14,26 @@ use async_nats::Client;
 use async_nats::client::RequestErrorKind;
 use tokio::task::JoinSet;
 
-/// The connected server responds to this request for every user in every account. Source: nats-server 2.10 to
-/// 2.15, `server/events.go` (`userDirectReqSubj`).
+/// The subject of the request that confirms delivery of earlier alerts. The connected server responds to it
+/// for every user in every account. Source: nats-server 2.10 to 2.15, `server/events.go`
+/// (`userDirectReqSubj`).
 pub(super) const SUBJECT: &str = crate::tools::doctor::user_info::USER_INFO;
 
-/// What a permission denial proves about the events published before the barrier request.
+/// Whether a permission denial proves that the server has received the alert events that are awaiting
+/// confirmation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DenialMeaning {
-    /// The pending request was denied, so the server has received the events before it.
+    /// The server denied the pending confirmation request. It processes messages in order, so it has received
+    /// all alert events published before that request.
     Passed,
-    /// A barrier request was denied, but possibly an earlier one.
+    /// The server denied a confirmation request, but possibly an older one, which proves nothing about the
+    /// latest alert events.
     Inconclusive {
-        /// Whether this is the first denial of a barrier request.
+        /// Whether this is the first denied confirmation request, so that the missing permission is logged
+        /// only once.
         is_first: bool,
     },
-    /// The denied subject is unrelated to the barrier.
+    /// The denial is for some other subject than that of a confirmation request.
     Other,
 }
 
@@ -37,13 +42,14 @@ pub(super) enum DenialMeaning {
 #[derive(Debug, Default)]
 pub(super) struct Barrier {
     requesting: JoinSet<(u64, bool)>,
-    /// Whether the server has denied permission for the request.
+    /// Whether the server has ever denied us permission to publish to [`SUBJECT`].
     denied: bool,
     number: u64,
 }
 
 impl Barrier {
-    /// Whether a request is awaiting its reply. The reply won't confirm events published after the request.
+    /// Whether a confirmation request is awaiting its reply. That reply covers only the alert events
+    /// published before the request was sent.
     pub(super) fn is_pending(&self) -> bool {
         !self.requesting.is_empty()
     }
@@ -64,13 +70,14 @@ impl Barrier {
         });
     }
 
-    /// Returns the subject for the current request. Once [`SUBJECT`] has been denied, the request number is
-    /// appended, so that each further denial can be matched to its request.
+    /// Returns the subject for the current confirmation request. Once [`SUBJECT`] has been denied, the
+    /// request number is appended, so that each further denial can be matched to its request.
     fn subject(&self) -> String {
         if self.denied { format!("{SUBJECT}.{}", self.number) } else { SUBJECT.to_owned() }
     }
 
-    /// Handles a permission denial, and returns what it proves about the events before the request.
+    /// Handles a permission denial for `subject`. If the server denied our pending confirmation request, that
+    /// proves that it has received the alert events published earlier.
     pub(super) fn handle_denial(&mut self, subject: &str) -> DenialMeaning {
         if !subject.starts_with(SUBJECT) {
             return DenialMeaning::Other;
@@ -83,8 +90,8 @@ impl Barrier {
         if is_current { DenialMeaning::Passed } else { DenialMeaning::Inconclusive { is_first } }
     }
 
-    /// Returns the connection generation of the pending request, and whether the server responded in time.
-    /// Waits forever if no request is pending. Cancel safe.
+    /// Waits for the pending confirmation request. Returns the connection generation that it was sent on, and
+    /// whether the server responded in time. Waits forever if none is pending. Cancel safe.
     pub(super) async fn passed(&mut self) -> (u64, bool) {
         while let Some(joined) = self.requesting.join_next().await {
             if let Ok(passed) = joined {
@@ -94,7 +101,7 @@ impl Barrier {
         std::future::pending().await
     }
 
-    /// Cancels the open request.
+    /// Cancels the pending confirmation request, if any.
     pub(super) fn cancel(&mut self) {
         self.requesting = JoinSet::new();
     }
@@ -105,7 +112,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn stale_denial_does_not_confirm_delivery() {
+    async fn stale_permission_error_does_not_confirm_delivery() {
         let mut barrier = Barrier::default();
         let up = |barrier: &mut Barrier| {
             barrier.number += 1;

@@ -22,8 +22,8 @@ struct PubAckError {
     description: String,
 }
 
-/// The reason given for a timeout. A missing stream also causes a timeout if the subject has other
-/// subscribers.
+/// The error text for a JetStream publish that times out. If the subject has other subscribers, a missing
+/// stream also causes a timeout instead of "no responders".
 const ACK_TIMEOUT_REASON: &str = "no stream acknowledged it in time";
 const SEE_STREAM: &str = "check `nats stream report` and the limits of the stream";
 

@@ -17,7 +17,7 @@ struct HistoryEnvelope {
     history: HistoryQuery,
 }
 
-/// Returns the subject and the body of a request.
+/// Returns the subject and the body for requesting a watcher's incident history.
 pub(in crate::shell) fn request(prefix: &str, query: &HistoryQuery) -> (String, Bytes) {
     (format!("{prefix}.alerts"), serde_json::json!({ "history": query }).to_string().into())
 }

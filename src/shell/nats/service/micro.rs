@@ -66,7 +66,8 @@ impl Verb {
     }
 }
 
-/// One service on one connection.
+/// One instance of the metawatch micro service, as `$SRV` discovery requests describe it. Each connection has
+/// its own.
 #[derive(Debug)]
 pub(super) struct MicroService {
     pub(super) id: String,
@@ -148,7 +149,7 @@ struct StatsJson {
 }
 
 impl MicroService {
-    /// Creates a service of this watcher. `id` distinguishes it from all others.
+    /// Creates a micro service instance for this watcher. `id` must be unique among all instances.
     pub(super) fn new(id: String, monitor: &Monitor, started: Stamp, endpoints: Vec<Arc<Endpoint>>) -> Self {
         let metadata =
             BTreeMap::from([("name", monitor.name.clone()), ("instance", monitor.instance.clone())]);
@@ -175,7 +176,7 @@ impl MicroService {
         }
     }
 
-    /// Returns the reply to `verb`.
+    /// Returns the JSON reply to a `$SRV.PING`, `$SRV.INFO` or `$SRV.STATS` request.
     pub(super) fn response(&self, verb: Verb) -> Result<Vec<u8>, serde_json::Error> {
         serde_json::to_vec(&self.describe(verb))
     }
@@ -226,7 +227,8 @@ impl Endpoint {
     }
 }
 
-/// Sends the replies, so that the watcher itself never waits for a connection.
+/// Publishes the micro service's queued replies. This runs in its own task, so that a stuck connection can't
+/// block the watcher's main loop.
 pub(super) async fn deliver(policy: ReplyPolicy, clock: Clock, mut responses: mpsc::Receiver<Response>) {
     let client = &policy.client;
     while let Some((pending, response)) = responses.recv().await {

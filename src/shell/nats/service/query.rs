@@ -13,8 +13,8 @@ use crate::decide::stop_gate::StopRequest;
 use crate::observe::view::ClusterView;
 use crate::tools::asset_reports::ImpactList;
 
-/// The fields of an asset that are kept with `--no-asset-names`. Reasons are dropped too, because they can
-/// contain names.
+/// The JSON fields of a stream or consumer that are kept with `--no-asset-names`. Free-text reasons aren't
+/// among them, because they can contain names.
 const ANONYMOUS_FIELDS: [&str; 8] =
     ["group", "state", "replicas", "online", "in_sync", "needed", "loses_messages", "broken"];
 
@@ -56,7 +56,7 @@ fn read<'a, T: Deserialize<'a>>(body: &'a [u8], example: &str) -> Result<T, Serv
     if body.len() > BODY_MAX {
         return Err(malformed(&format!("the request has more than {BODY_MAX} bytes"), example));
     }
-    // serde would also deserialize the struct from an array.
+    // Require an object explicitly, because serde would also deserialize the struct from an array.
     if !body.trim_ascii().starts_with(b"{") {
         return Err(malformed("the request is not a JSON object", example));
     }
@@ -77,7 +77,8 @@ pub(super) fn impact(
     if reports.is_empty() {
         return service_error(503, "no peer has listed its streams; try again");
     }
-    // For a mistyped name, an empty list would wrongly suggest that nothing is affected.
+    // Fail if the filter matches no known account or stream. For a mistyped name, an empty list would wrongly
+    // suggest that nothing is affected.
     if *filter != AssetFilter::default() && !reports.values().any(|report| report.holds(filter)) {
         let why =
             "unknown account or stream; check the spelling, or send {} to list everything that is affected";
@@ -86,7 +87,7 @@ pub(super) fn impact(
     response(&ImpactList::new(view, reports).only(filter), names)
 }
 
-/// Serializes a response, and removes the names of assets unless `names` is set.
+/// Serializes a response. Unless `names` is set, removes the names of accounts, streams and consumers.
 pub(super) fn response(document: &impl Serialize, names: bool) -> Result<Bytes, ServiceError> {
     if names {
         return to_json(document);

@@ -151,9 +151,9 @@ impl Worker {
         }
     }
 
-    /// Waits for an epoch that starts at or after `began`. Returns `None` if this watcher has stopped
-    /// polling. If `settles` is set and a peer has just stopped responding, also waits for the verdict on
-    /// that peer, like the CLI command.
+    /// Waits for a poll that starts at or after `began`. Returns `None` if this watcher has stopped polling.
+    /// If `settles` is set and a peer has just stopped responding, also waits until it is clear whether that
+    /// peer is offline, as `metawatch impact` does.
     async fn epoch_after(&self, began: Stamp, settles: bool) -> Option<Epoch> {
         let (mut settled, mut epochs) = (Settled::default(), 0);
         loop {
@@ -173,8 +173,8 @@ impl Worker {
         }
     }
 
-    /// Returns the critical alerts after a new epoch. An earlier epoch would miss failures that happened
-    /// while the streams were being listed.
+    /// Waits for a new poll, and returns this watcher's critical alerts for `ok-to-stop`. An earlier poll
+    /// would miss failures that happened while the streams were being listed.
     async fn own_alerts(&self) -> WatcherResponse {
         let asked = self.clock.now();
         let Some((result, table)) = self.epoch_after(asked, false).await else {
@@ -224,9 +224,10 @@ impl Worker {
                 }
             }
         };
-        // Evaluating thousands of streams must not delay the epochs.
+        // Build the responses on another thread, because evaluating thousands of streams would delay polling.
         run_blocking(move || {
-            // Reverse order puts the `ok-to-stop` queries first, because their evidence expires.
+            // Reverse order puts the `ok-to-stop` queries first, because a stop can only be approved while
+            // the servers' data is fresh.
             for (query, waiting) in batch.into_iter().rev() {
                 let response = response(&query);
                 waiting.into_iter().for_each(|request| request.respond(response.clone()));
@@ -236,7 +237,7 @@ impl Worker {
     }
 }
 
-/// Whether an unresponsive peer still counts as online because it has no verdict yet.
+/// Whether some peer has stopped responding, but too recently to be reported as suspected or offline.
 fn has_undecided_peer(Step { view, findings, .. }: &Step) -> bool {
     check::by_group(view, findings).any(|(group, found)| {
         let mut unknown = check::peers_of(found).filter(|finding| finding.verdict == Verdict::Unknown);

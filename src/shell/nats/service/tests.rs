@@ -8,7 +8,7 @@ use crate::observe::epoch::{Ended, Epoch};
 use crate::pipeline::{Pipeline, Step};
 
 #[test]
-fn ignores_reserved_reply_subjects() {
+fn never_replies_to_system_or_alert_subjects() {
     for reply in ["_INBOX.a.b", "_R_.x", "metawatchers.a", "SYS.REQ"] {
         assert!(is_allowed_reply_subject(reply, "metawatch."), "{reply}");
     }
@@ -86,7 +86,7 @@ fn response_over_max_payload_is_error() {
 }
 
 #[test]
-fn check_request_waits_for_fresh_epoch() {
+fn check_endpoint_waits_for_fresh_poll() {
     let (mut requests, alerts) = (Requests::new(Clock::new()), AlertTable::default());
     let (responses, sent) = mpsc::channel(1);
     let mut late = request(EndpointKind::Check, 100_000, responses, &requests);
@@ -148,7 +148,7 @@ fn step() -> Step {
 }
 
 #[test]
-fn view_and_alerts_wait_for_first_epoch() {
+fn view_and_alerts_endpoints_wait_for_first_poll() {
     let mut requests = Requests::new(Clock::new());
     let (step, alerts) = (step(), AlertTable::default());
     let (responses, mut sent) = mpsc::channel(1);

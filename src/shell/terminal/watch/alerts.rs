@@ -13,8 +13,8 @@ use crate::shell::nats::ask_watcher::{NoResponse, query_watcher};
 use crate::shell::nats::connect::FailoverHandle;
 
 const REQUEST_INTERVAL: Duration = Duration::from_secs(2);
-/// How long to keep the last alerts while no watcher responds, so that a takeover doesn't look like a
-/// recovery.
+/// How long to keep the last alerts while no watcher responds, so that a standby watcher taking over doesn't
+/// look like a recovery.
 const HELD_FOR: Duration = Duration::from_secs(10);
 
 /// The reply on `<prefix>.alerts`. Watchers up to 0.5.0 send only the alerts.
@@ -26,7 +26,8 @@ struct Reply {
 }
 
 pub(super) struct WatcherAlerts {
-    /// `None` once the request has been denied, because the server would log a violation for every retry.
+    /// The connection for querying a watcher. `None` once permission has been denied, because the server
+    /// would log a violation for every retry.
     connection: Option<FailoverHandle>,
     subject: String,
     requested_at: Stamp,
@@ -37,7 +38,8 @@ pub(super) struct WatcherAlerts {
 }
 
 impl WatcherAlerts {
-    /// Sends the first request and waits for it, so that the first screen already shows the alerts.
+    /// Requests a running watcher's alerts and waits for the reply, so that the first screen already shows
+    /// them.
     pub(super) async fn start(connection: FailoverHandle, prefix: String, now: Stamp) -> Self {
         let subject = prefix + ".alerts";
         let response = query_watcher(&connection, subject.clone(), Bytes::new()).await;
@@ -77,8 +79,8 @@ impl WatcherAlerts {
         self.known.system.as_deref()
     }
 
-    /// Starts the next request if it is due. This happens even while our own polls find nothing wrong,
-    /// because many alerts are about faults that a poll can't show.
+    /// Requests the watcher's alerts again if that is due. This happens even while our own polls find nothing
+    /// wrong, because many alerts are about faults that a poll can't show.
     pub(super) fn request_if_due(&mut self, now: Stamp) {
         if let Some(connection) = self.connection.clone()
             && self.in_flight.is_empty()

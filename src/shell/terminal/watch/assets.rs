@@ -18,7 +18,8 @@ use crate::shell::clock::Clock;
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::inventory;
 
-/// The refresh interval while assets are affected or catching up, and the interval otherwise.
+/// How often to list the streams and consumers: the first value while any are affected or catching up, and
+/// the second otherwise.
 const REFRESH_INTERVALS: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(60));
 /// How long the first screen may wait for the inventory.
 const FIRST_WITHIN: Duration = Duration::from_secs(9);
@@ -28,7 +29,8 @@ const FIRST_WITHIN: Duration = Duration::from_secs(9);
 struct ListedAssets {
     inventories: Inventories,
     overview: AssetOverview,
-    /// Whether the initial listing found a broken asset on running servers, even if it wasn't confirmed.
+    /// Whether a stream or consumer looked broken although its servers are running, even if the recheck
+    /// didn't confirm that.
     has_broken: bool,
 }
 
@@ -38,8 +40,8 @@ pub(super) struct AssetWatch {
     prefix: Option<String>,
     known: ListedAssets,
     is_current: bool,
-    /// The numbers of responding servers and open incidents at the last refresh, and the time of that
-    /// refresh.
+    /// The numbers of responding servers and open incidents when the streams were last listed, and the time
+    /// of that listing. A change in either number makes the listing outdated.
     last: Option<((usize, u64), Stamp)>,
     in_flight: JoinSet<ListedAssets>,
 }
@@ -49,7 +51,7 @@ impl AssetWatch {
         Self { prefix, ..Self::default() }
     }
 
-    /// Waits for the refresh in progress, and returns whether it found a broken stream or consumer.
+    /// Waits for the background listing of streams and consumers, and returns whether any of them is broken.
     pub(super) async fn finds_broken(&mut self, clock: Clock) -> bool {
         if let Ok(Some(Ok(listed))) = timeout(FIRST_WITHIN, self.in_flight.join_next()).await {
             self.store(listed, clock.now());
@@ -70,7 +72,7 @@ impl AssetWatch {
         self.last = self.last.map(|(state, _)| (state, now));
     }
 
-    /// Starts a refresh if one is due.
+    /// Starts listing the streams and consumers in the background, if that is due.
     pub(super) fn update(
         &mut self,
         result: &EpochResult,
@@ -96,13 +98,15 @@ impl AssetWatch {
         }
     }
 
-    /// Returns the overview from the last refresh, or an empty one if the system has changed since.
+    /// Returns the affected streams and consumers from the last listing. The overview is empty if the number
+    /// of responding servers or open incidents has changed since.
     pub(super) fn current(&self) -> &AssetOverview {
         if self.is_current { &self.known.overview } else { AssetOverview::NONE }
     }
 }
 
-/// Lists the assets, and checks broken ones again in case the fault is transient, such as an election.
+/// Lists the streams and consumers, and checks broken ones again in case the fault is transient, such as an
+/// election.
 async fn list(
     config: &ConnectConfig,
     prefix: &str,

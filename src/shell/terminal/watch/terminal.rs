@@ -23,9 +23,9 @@ use crate::present::screen::{Key, Line, Size};
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::terminal::report::hold_back;
 
-/// How many inputs may wait; further ones are lost.
+/// How many key presses and resize events can be queued before the input thread blocks.
 const INPUTS_MAX: usize = 64;
-/// How long to wait for the last frame.
+/// On exit, how long to wait for the drawing thread to finish and restore the terminal.
 const LEAVE_MAX: Duration = Duration::from_secs(1);
 
 /// An input from the terminal.
