@@ -1,5 +1,5 @@
 //! Compares metawatch's output with the expected result, for outages that operators reported and similar
-//! ones.
+//! ones. Each outage, with its input and its expected result, is a *case*.
 //!
 //! `tests/data/cases/README.md` explains the files. `CASE=name cargo test --test metawatch cases` runs only
 //! the cases whose names contain `name`, and prints their events.
@@ -38,7 +38,8 @@ impl Case {
     }
 }
 
-/// Returns the cases, which are played once and shared by all tests. `cargo test` uses one case in ten.
+/// Returns the outage cases in `tests/data/cases`, which are played once and shared by all tests. To save
+/// time, `cargo test` uses only one case in ten.
 pub(crate) fn all() -> &'static [Case] {
     static ALL: LazyLock<Vec<Case>> = LazyLock::new(play_all);
     &ALL
@@ -110,7 +111,7 @@ fn scenario(file: &Path) -> Case {
 }
 
 #[test]
-fn all_cases_match_expected_results() {
+fn known_outages_produce_expected_output() {
     let show = std::env::var_os("CASE").is_some();
     let nothing = Observation::default();
     let mut wrong = Vec::new();

@@ -15,8 +15,8 @@ use serde_json::Value;
 
 use statement::Statement;
 
-/// The true state in one epoch, read directly from the replies. Statements can also be checked without it,
-/// but fewer contradictions are then found.
+/// The servers' true state in one epoch, read directly from their replies. Without it, an event or finding
+/// can only be checked for contradicting itself.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Truth {
     /// The peers that responded with JetStream enabled, by domain and name.
@@ -55,7 +55,8 @@ fn truths(recording: &str) -> Vec<(i64, Truth)> {
         for reply in &replies {
             let text = |key: &str| reply["server"][key].as_str().unwrap_or_default().to_owned();
             let key = (text("domain"), text("name"));
-            // A server that is in no meta group may have the same name as a peer.
+            // A server outside the meta group may have the same name as a peer, so it must not overwrite the
+            // peer's entry.
             if reply["data"]["meta_cluster"].is_object() {
                 truth.responded.insert(key.clone());
                 truth.clusters.insert(key, text("cluster"));

@@ -54,7 +54,7 @@ fn shipped_env_variables_exist() {
     let variable = Regex::new("METAWATCH_[A-Z_]+[A-Z]").unwrap();
     let known: BTreeSet<&str> = variable.find_iter(&help).map(|found| found.as_str()).collect();
     assert!(known.contains("METAWATCH_CREDS") && known.contains("METAWATCH_LISTEN_HOST"), "{known:?}");
-    // This is the name of a stream, not a variable.
+    // `METAWATCH_LAST` looks like an environment variable, but is the name of a stream.
     let others = ["METAWATCH_LAST"];
     for file in files(&root().join("examples/deploy")) {
         let text = fs::read_to_string(&file).unwrap();
@@ -133,7 +133,8 @@ fn systemd_units_valid_and_hardened() {
         if let Some(output) = output(&mut verify, "whether the unit is understood") {
             let printed = String::from_utf8_lossy(&output.stderr);
             let words = ["Unknown", "ignoring", "Failed to parse"];
-            // The output also covers other units of this host.
+            // `systemd-analyze verify` also warns about the host's other units, so keep only the lines about
+            // ours.
             let own: Vec<&str> = printed.lines().filter(|line| line.contains(name)).collect();
             assert!(!own.iter().any(|line| words.iter().any(|word| line.contains(word))), "{printed}");
         }
@@ -186,7 +187,7 @@ fn crate_package_has_required_files() {
 }
 
 #[test]
-fn helm_values_only_add_to_chart() {
+fn helm_values_keep_existing_nats_chart_settings() {
     let Some(chart) = std::env::var_os("METAWATCH_NATS_CHART") else {
         return skipped("the NATS chart with the values, because METAWATCH_NATS_CHART names no chart");
     };
@@ -242,7 +243,7 @@ fn group_interval_exceeds_alertmanager_peer_wait() {
 /// A recurring fault needs a new Alertmanager group. In its old group, the page would wait for
 /// `group_interval` instead of `group_wait`.
 #[test]
-fn alertmanager_groups_by_flap_count() {
+fn recurring_alert_gets_new_alertmanager_group() {
     let route = shipped("alertmanager.yml");
     let (for_pager, _) = route.split_once("receiver: notice").unwrap();
     let groups: Vec<&str> = for_pager.lines().filter(|line| line.contains("group_by:")).collect();
@@ -259,9 +260,10 @@ fn alertmanager_groups_by_alertname() {
     assert!(!groups.is_empty() && groups.iter().all(|labels| labels.contains("alertname")), "{groups:?}");
 }
 
-/// If a silence has suppressed a resolution, the next crash only pages after `repeat_interval`.
+/// If an Alertmanager silence has suppressed a resolution, the next crash only pages after `repeat_interval`.
+/// The manual must state that delay correctly.
 #[test]
-fn repeat_interval_matches_manual() {
+fn alertmanager_repeat_interval_matches_manual() {
     let route = shipped("alertmanager.yml");
     let setting = Regex::new(r"repeat_interval: (\w+)").unwrap().captures(&route).unwrap();
     let minutes = humantime::parse_duration(&setting[1]).unwrap().as_secs() / 60;
@@ -272,7 +274,7 @@ fn repeat_interval_matches_manual() {
 }
 
 #[test]
-fn relabel_drops_only_forwarded_alerts() {
+fn prometheus_drops_only_alerts_that_forwarder_sends() {
     let prometheus = shipped("compose/prometheus.yml");
     let line = prometheus.lines().find(|line| line.contains("action: drop")).unwrap();
     let manual = shipped("../../docs/metrics.md");
@@ -284,14 +286,15 @@ fn relabel_drops_only_forwarded_alerts() {
     for (group, is_forwarded) in [(of_servers, true), (of_watchers, false)] {
         for rule in group.split("- alert: ").skip(1) {
             let (name, can_page) = (rule.lines().next().unwrap(), !rule.contains("severity: warning"));
-            // A lost quorum must page even if all forwarders are down.
+            // Prometheus keeps its own lost-quorum alert, so that it pages even if all forwarders are down.
             let is_kept = name == "MetawatchQuorumLost";
             assert_eq!(dropped.is_match(name), is_forwarded && can_page && !is_kept, "{name}");
         }
     }
 }
 
-/// If the files had a working default name, all systems would share it and resolve each other's alerts.
+/// If the Kubernetes examples had a valid default system name, all clusters installed from them would share
+/// it and resolve each other's alerts.
 #[test]
 fn kubernetes_files_require_system_name() {
     let variable = Regex::new(r#"METAWATCH_SYSTEM(?:, value)?: "(.*)""#).unwrap();

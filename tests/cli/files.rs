@@ -182,7 +182,7 @@ fn recording_is_private_and_rejects_symlinks() {
     let mut command = metawatch(&[&["run", "--record", &at("new")], &server[..]].concat());
     let mut child = command.stderr(Stdio::null()).spawn().expect("metawatch starts");
     let is_there = || std::fs::metadata(at("new")).ok();
-    // Wait up to a minute for the recording.
+    // Wait up to a minute for `run --record` to create its file.
     for _ in 0..3_000 {
         if is_there().is_some() || child.try_wait().expect("a process").is_some() {
             break;
@@ -195,7 +195,7 @@ fn recording_is_private_and_rejects_symlinks() {
 }
 
 #[test]
-fn raw_replies_form_one_epoch() {
+fn raw_jsz_replies_are_read_as_one_poll() {
     let [first, rest @ ..] = &healthy()[..] else { panic!("three replies") };
     let pretty = serde_json::to_string_pretty(first).expect("JSON");
     let concatenated: String = rest.iter().map(Value::to_string).collect();
@@ -257,7 +257,7 @@ fn reads_recording_in_other_encodings_and_layouts() {
 }
 
 #[test]
-fn repeated_replies_split_into_epochs() {
+fn second_reply_from_same_server_starts_new_poll() {
     let later = |mut reply: Value| {
         reply["server"]["time"] = json!("2026-11-22T20:43:52.300Z");
         reply
@@ -299,9 +299,9 @@ fn directory_as_output_path_is_rejected() {
 }
 
 #[test]
-fn replay_reads_or_infers_interval() {
+fn replay_reads_or_infers_poll_interval() {
     // One epoch every 10 s. If replay assumed the default interval of 2 s, every pause would look like an
-    // interruption and reset the timers.
+    // interruption and restart the measurement of how long s3 has been silent.
     let silent = |second: u64| epoch(second, &healthy()[..2]);
     let slow: String =
         (0..6).map(|n| if n < 2 { epoch(n * 10, &healthy()) } else { silent(n * 10) }).collect();

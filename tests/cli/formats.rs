@@ -1,4 +1,4 @@
-//! The output formats.
+//! The output formats of `check`, `view` and `replay`.
 
 mod agreement;
 

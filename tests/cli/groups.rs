@@ -14,7 +14,8 @@ use serde_json::{Value, json};
 use super::{healthy, one_offline, peer_reply, row, run};
 use crate::support::pipeline;
 
-/// Moves replies into a domain. The servers keep their names, as those of a Helm chart do.
+/// Moves replies into a JetStream domain. The servers keep their names, so names repeat across domains, as
+/// they do when a Helm chart is installed twice.
 fn in_domain(domain: &str, mut replies: Vec<Value>) -> Vec<Value> {
     for reply in &mut replies {
         let id = json!(format!("{}{domain}", reply["server"]["id"].as_str().expect("an id")));
@@ -53,7 +54,8 @@ fn with_duplicate_name() -> Vec<Value> {
     [healthy(), vec![namesake]].concat()
 }
 
-/// Returns one recording for each kind of remark about group `b`, with part of the remark's text.
+/// Returns recordings that each cause a different remark (a note or warning in the output) about group `b`.
+/// Each comes with a part of the remark's text.
 fn remarks_about_b() -> Vec<(String, &'static str)> {
     let changed = |change: fn(&mut Vec<Value>)| {
         let mut replies = healthy();
@@ -74,7 +76,7 @@ fn remarks_about_b() -> Vec<(String, &'static str)> {
 }
 
 #[test]
-fn remarks_stay_in_their_group_when_server_names_collide() {
+fn group_flag_hides_same_named_server_in_other_group() {
     for (recording, words) in remarks_about_b() {
         let output = |command, format, group| {
             run(&[command, "--from", "-", "--format", format, "--group", group], &recording)
@@ -95,7 +97,8 @@ fn remarks_stay_in_their_group_when_server_names_collide() {
 
 #[test]
 fn warning_affects_only_own_group() {
-    // Both groups have a server with this ID, so not even the ID in the warning identifies the group.
+    // Give a server in group `a` the same ID as s2 in group `b`, so that the server ID in the duplicate-name
+    // warning doesn't identify the group.
     let mut replies = [in_domain("a", healthy()), in_domain("b", with_duplicate_name())].concat();
     replies[1]["server"]["id"] = json!("Ns2b");
     let output = run(&["view", "--from", "-", "--format", "json", "--problems"], &recording(&replies, &[]));
@@ -106,7 +109,7 @@ fn warning_affects_only_own_group() {
 }
 
 #[test]
-fn warning_of_selected_group_survives_truncation() {
+fn selected_group_keeps_warning_among_many_groups() {
     let replies: Vec<Value> =
         (10..50).flat_map(|n| in_domain(&format!("d{n}"), with_duplicate_name())).collect();
     let output = run(&["check", "--from", "-", "--group", "d49"], &recording(&replies, &[]));
@@ -115,7 +118,7 @@ fn warning_of_selected_group_survives_truncation() {
 }
 
 #[test]
-fn ungrouped_warning_always_shown() {
+fn group_flag_keeps_warning_about_standalone_server() {
     let alone =
         |config| json!({"server": super::server("s2"), "data": {"server_id": "Ns2", "config": config}});
     let mut disabled = alone(json!({}));
@@ -161,7 +164,7 @@ fn library_output_matches_cli() {
 }
 
 #[test]
-fn library_finds_group_of_custom_warning() {
+fn custom_warning_applies_to_group_named_in_its_text() {
     let Observation { mut step, alerts, .. } = observe(&with_healthy_a(healthy(), &[]));
     step.view.warnings.push("meta group b is being moved".to_owned());
     for (group, status) in [("a", Status::Ok), ("b", Status::Warning)] {

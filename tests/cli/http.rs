@@ -368,7 +368,8 @@ fn has_passed_in_another_process(test: &str) -> bool {
     true
 }
 
-/// Returns the memory of this process in kB, including the clients.
+/// Returns the resident memory of this process in kB, which covers both the HTTP server and the test's
+/// clients.
 fn resident() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
@@ -376,7 +377,7 @@ fn resident() -> u64 {
 }
 
 #[tokio::test]
-async fn event_stream_sends_every_epoch() {
+async fn event_stream_sends_status_after_every_poll() {
     let server = serve(&[]);
     let mut stream = TcpStream::connect(server.address()).await.unwrap();
     stream.write_all(b"GET /events HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();

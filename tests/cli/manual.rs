@@ -71,7 +71,7 @@ fn cited_explain_topics_exist() {
 }
 
 #[test]
-fn explain_prints_entry_or_cause() {
+fn explain_prints_runbook_for_check_or_single_cause() {
     let codes: Vec<&str> = metawatch::check::CHECKS.iter().map(|check| check.code).collect();
     check(&["explain"], "", 0, &codes, &[]);
     let listed =
@@ -97,7 +97,8 @@ fn explain_prints_entry_or_cause() {
     let words = ["metawatch ok-to-stop", "Cause: crashed,", "systemctl status nats-server", "dmesg -T"];
     let one = check(&["explain", "META_001", "crashed"], "", 0, &words, &[]);
     assert_eq!(one.out.matches("Cause:").count(), 1, "{}", one.out);
-    // A notification may suggest `explain` with a cause for any check, not only META_001.
+    // `explain` must accept a cause for checks other than META_001 too, because notifications suggest such
+    // commands.
     check(&["explain", "META_006", "too_few_members"], "", 0, &["nats server cluster rescue"], &[]);
 }
 
@@ -110,9 +111,9 @@ fn explain_shows_crash_advice_on_first_screen() {
     assert!(at("`metawatch explain lost-store`") < at("systemctl start nats-server"));
 }
 
-/// Events, scripts and older manuals name these topics, so each must keep working.
+/// Events, scripts and older manuals name these `explain` topics, so each must keep working.
 #[test]
-fn explain_keeps_released_procedures() {
+fn explain_accepts_topics_of_earlier_releases() {
     let topics = "all-down differing edit evacuate interest leftovers lost-store rebuild rejoin remove restart scale \
                   scale-down stale-voters";
     for topic in topics.split(' ') {

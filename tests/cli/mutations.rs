@@ -1,7 +1,7 @@
 //! Randomly corrupts inputs that show an outage. Whatever is lost, duplicated, reordered or of the wrong
 //! type, nothing may panic and the status must not become OK.
 //!
-//! `MUTATION=seed cargo test --test metawatch mutations` repeats one of the random histories.
+//! `MUTATION=seed cargo test --test metawatch mutations` repeats the random corruption with that seed.
 
 mod damage;
 mod health;
@@ -19,16 +19,17 @@ use crate::core::recordings::{Line, lines};
 use crate::support::{Random, files, pipeline};
 use damage::{Damage, every_field};
 
-/// How many random histories `tests/run` plays. Each is a case with a few mutations.
+/// How many randomly corrupted recordings `tests/run` plays.
 const HISTORIES: u64 = 800;
-/// Inputs with more epochs are skipped here. Other tests play them once.
+/// Recordings with more epochs than this are not mutated, to save time.
 const EPOCHS_MAX: usize = 40;
-/// The maximum number of single-field mutations to try on each capture.
+/// The maximum number of single-field mutations to try on each capture of server replies in
+/// `tests/data/wire`.
 const DAMAGES_MAX: usize = 150;
-/// Only one capture in this many is used.
+/// To save time, only one in this many captures from `tests/data/wire` is mutated.
 const CAPTURES_STEP: usize = 9;
 
-/// An input with a critical result.
+/// A recording or capture of an outage, which `check` reports as CRITICAL before it is corrupted.
 struct Input {
     name: String,
     lines: Vec<Line>,
@@ -131,8 +132,8 @@ fn corrupt_field_never_turns_outage_ok() {
     assert!(wrong.is_empty(), "{} of {tried} damages:\n{}", wrong.len(), first(&wrong));
 }
 
-/// Applies several mutations anywhere in a history. The status may only be OK if the last epoch proves it: a
-/// leader's complete list contains every peer that was ever listed, and each of them responds.
+/// Applies several mutations anywhere in a recording. The status may only be OK if the last epoch proves it:
+/// a leader's complete list contains every peer that was ever listed, and each of them responds.
 #[test]
 #[ignore = "slow: tests/run runs it"]
 fn corrupt_recording_never_turns_outage_ok() {

@@ -21,7 +21,8 @@ fn firing(recording: &Path, grace: &str, severity: &str) -> Vec<Value> {
     events.filter(fits).filter(|event| event["severity"] == severity).collect()
 }
 
-/// Returns the description of the first critical event about s3, with a grace of 30 s.
+/// Plays a scenario with `--planned-grace 30s`, and returns the description of the first critical event about
+/// s3.
 fn page(servers: &str, script: &str) -> Option<String> {
     let script = format!("group {servers} leader s1 version 2.14\n+1s×3\n{script}");
     let file = tempfile::NamedTempFile::new().unwrap();
@@ -90,7 +91,8 @@ fn lame_duck_server_keeps_grace_period() {
     }
     let killed = path("cases/lame-duck-killed.2.15.3.ndjson.gz");
     assert_eq!(firing(&killed, "5m", "critical"), [] as [Value; 0]);
-    // A watcher that starts during lame duck mode has missed the announcement.
+    // Drop the recording up to the LAMEDUCK event, as if the watcher had started after it. The stop must
+    // still count as planned.
     let recording = String::from_utf8(crate::core::recordings::read(&killed)).unwrap();
     let later: Vec<&str> = recording.lines().skip_while(|line| !line.contains("LAMEDUCK")).skip(1).collect();
     let file = tempfile::NamedTempFile::new().unwrap();

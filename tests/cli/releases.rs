@@ -26,7 +26,7 @@ pub(crate) const RELEASES: [&str; 9] =
 pub(crate) struct Surface(pub(crate) BTreeSet<String>);
 
 impl Surface {
-    /// Adds the path and the type of every value.
+    /// Adds the path and type of every value in a JSON document to the interface.
     pub(crate) fn json(&mut self, at: &str, value: &Value) {
         let kind = match value {
             Value::Object(fields) => {
@@ -74,7 +74,7 @@ impl Surface {
         }
     }
 
-    /// Returns the interface lines that an earlier release had but this surface is missing. `list` names the
+    /// Returns the interface lines that an earlier release had but that are missing now. `list` names the
     /// file to read in each release's directory.
     pub(crate) fn missing(&self, list: &str) -> Vec<String> {
         let text = |release| std::fs::read_to_string(path(&format!("releases/{release}/{list}"))).unwrap();
@@ -85,7 +85,8 @@ impl Surface {
             .collect()
     }
 
-    /// Writes this surface to a file named `list`, in the directory of the release given by `$RELEASE`.
+    /// Writes the interface lines to a file named `list`, in the directory of the release given by
+    /// `$RELEASE`.
     pub(crate) fn write(&self, list: &str) {
         let release = std::env::var("RELEASE").expect("RELEASE names a folder of tests/data/releases");
         let text: String = self.0.iter().map(|line| format!("{line}\n")).collect();
@@ -97,7 +98,7 @@ pub(crate) fn released_program() -> PathBuf {
     std::env::var_os("METAWATCH_OLD").expect("METAWATCH_OLD names the program of a release").into()
 }
 
-/// Returns what a release recorded while a follower was paused for 15 s.
+/// Returns the recording that an earlier metawatch release made while a follower was paused for 15 s.
 fn pause(release: &str) -> String {
     String::from_utf8(read(&path(&format!("releases/{release}/pause.ndjson.gz")))).unwrap()
 }
@@ -139,7 +140,7 @@ fn surface_of_commands(program: &Path) -> Surface {
 }
 
 #[test]
-fn released_cli_surface_is_kept() {
+fn cli_stays_compatible_with_earlier_releases() {
     let missing = surface_of_commands(Path::new(env!("CARGO_BIN_EXE_metawatch"))).missing("commands.txt");
     assert!(missing.is_empty(), "{missing:#?}");
 }
@@ -167,7 +168,8 @@ fn events_match_all_released_schemas() {
     }
 }
 
-/// Also checks that setting only `--lost-contact` is enough to tolerate the recorded 15-second pause.
+/// Recordings from earlier releases must still replay. Each has a 15-second pause of a follower, which is
+/// critical by default but not with `--lost-contact 1m`.
 #[test]
 fn released_recordings_replay() {
     for input in RELEASES.map(pause) {
@@ -232,7 +234,8 @@ fn released_forwarder_state_loads() {
         let again = serde_json::to_value(forward.save()).unwrap();
         assert!(is_json_superset(&again["standing"], &stored["standing"]), "{again}\n{stored}");
         assert!(is_json_superset(&again["waiting"][0][1], &stored["waiting"][0][1]), "{again}\n{stored}");
-        // A program written for an earlier release delivers the queued notifications with these methods.
+        // Deliver a queued notification with `wake`, `next` and `done`, because programs written for earlier
+        // releases still call these methods.
         forward.wake(now);
         let post = forward.next(now).unwrap();
         assert!(queue.iter().any(|event| event["body"] == *post.body), "{post:?}");

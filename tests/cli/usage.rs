@@ -46,7 +46,7 @@ fn listed_commands(help: &str) -> Vec<&str> {
         .collect()
 }
 
-/// Also checks that every flag in the short help exists in the long help.
+/// The output of `-h` must fit an 80×24 terminal, and list only flags that `--help` lists too.
 #[test]
 fn short_help_fits_one_screen() {
     let help = |words: &[&str]| {
@@ -318,7 +318,7 @@ fn json_log_format_prints_one_object_per_line() {
 #[test]
 fn closed_stderr_is_not_fatal() {
     let mut command = metawatch(&["schema", "--log-format", "json"]);
-    // An invalid filter is logged as a warning.
+    // An invalid log filter causes a warning, which makes the command write to stderr.
     command.env("METAWATCH_LOG", "metawatch=loud");
     assert!(!command.output().unwrap().stderr.is_empty());
     let (reader, writer) = std::io::pipe().unwrap();

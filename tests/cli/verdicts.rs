@@ -118,18 +118,18 @@ fn view_shows_invalid_replies() {
 }
 
 #[test]
-fn last_known_state_kept_without_leader() {
+fn offline_peer_stays_critical_after_leader_is_lost() {
     let mut input = timeline().lines().take(9).map(|line| format!("{line}\n")).collect::<String>();
     input.push_str(&epoch(9, &[peer_reply("s1", None, 3, &[]), peer_reply("s2", None, 3, &[])]));
     let words = ["CRITICAL metawatch last known state of s3: offline", "no leader"];
     check(&FROM, &input, 2, &words, &[]);
-    // An epoch in which no server responded is no evidence about any server.
+    // If no server responds at all, the status is UNKNOWN, even though s3 was last known to be offline.
     input.push_str(&epoch(10, &[]));
     check(&FROM, &input, 3, &["UNKNOWN metawatch no server responded"], &[]);
 }
 
 #[test]
-fn basis_flag_controls_severity() {
+fn silent_peer_is_only_warning_with_basis_reported() {
     // s3 is silent and out of contact with the leader for 20 s, but is never flagged offline.
     let input: String = (0..25)
         .map(|second: u64| {
@@ -233,7 +233,8 @@ fn flag_overrides_conflicting_variable() {
         ("METAWATCH_WATCH=1 METAWATCH_ONCE=1", view.clone(), 0, ""),
         ("METAWATCH_FROM=x METAWATCH_ONCE=1", watch, 1, "--server contains no server"),
         ("METAWATCH_ONCE=1", listen, 1, "--server contains no server"),
-        // These two variables conflict only for `listen`, the one command that has both flags.
+        // `METAWATCH_ONCE` and `METAWATCH_COUNT` conflict only for `listen`, the one command that has both
+        // flags.
         ("METAWATCH_ONCE=1 METAWATCH_COUNT=2", view, 0, ""),
         ("METAWATCH_ONCE=1 METAWATCH_COUNT=2", vec!["listen"], 1, "METAWATCH_ONCE and METAWATCH_COUNT"),
         ("METAWATCH_VERBOSE=1 METAWATCH_QUIET=1", with(&[]), 3, "METAWATCH_VERBOSE and METAWATCH_QUIET"),

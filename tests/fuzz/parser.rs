@@ -9,7 +9,8 @@ use std::{env, fs, process};
 
 use metawatch::fuzz::{TARGETS, Target};
 
-/// Neighbouring samples are very similar, so only about this many are used, evenly spaced.
+/// The approximate number of seed inputs for a fuzz target. They are picked at even intervals, because
+/// consecutive samples are very similar.
 const SAMPLES_MAX: usize = 200;
 
 static CHOSEN: LazyLock<(&Target, Vec<Vec<u8>>)> = LazyLock::new(|| {

@@ -30,7 +30,7 @@ fn roll(size: usize, old: &str, new: &str, random: &mut Random) -> String {
 }
 
 #[test]
-fn domain_change_has_one_incident_per_stop() {
+fn domain_rename_opens_one_incident_per_server_stop() {
     let changes = [
         ("", "domain hub", "hub"),
         ("domain hub", "domain eu", "eu"),

@@ -72,8 +72,8 @@ fn reserve_takes_over_if_standbys_fail() {
             let mut fleet = Fleet::new(seed + round, count, 500);
             fleet.pass(40_000);
             fleet.lose_electors();
-            // Allow 3 intervals to notice the failure, plus the reserves' random delay, 1 more interval, and
-            // the time that a candidate waits for better candidates.
+            // Allow 3 intervals for the reserves to notice the failure, `spread` for their staggered start, 1
+            // more interval, and 400 ms in which a candidate waits for better candidates.
             let (took, delivered) = fleet.takeover(4 * INTERVAL + spread + 400);
             assert!(delivered <= 60 * count as u64 + 1_000, "{count}: {delivered} deliveries, {took} ms");
             fleet.pass(60_000);
@@ -126,7 +126,8 @@ fn blind_or_silent_active_watcher_is_replaced() {
 fn blind_watchers_cause_no_standby_churn() {
     let mut fleet = Fleet::new(45, 6, 500);
     fleet.pass(30_000);
-    // The watchers on one server see no servers, so the standbys can't all be on separate servers.
+    // Make the watchers on one of the three servers blind. The active watcher and its two standbys then can't
+    // each have a server of their own, which must not cause constant role changes.
     let server = (fleet.watchers[fleet.active()[0]].server + 1) % 3;
     for watcher in fleet.watchers.iter_mut().filter(|watcher| watcher.server == server) {
         watcher.blind = true;
@@ -149,7 +150,7 @@ fn claim(instance: &str, term: u64, like: &PeerMessage) -> PeerMessage {
 }
 
 #[test]
-fn forged_claims_pause_alerts_only_briefly() {
+fn forged_active_watcher_pauses_alerts_only_briefly() {
     for pace in crate::support::one_in(3, [300, 1_000, 6_000]) {
         let mut fleet = Fleet::new(51, 8, 500);
         fleet.pass(30_000);
@@ -157,7 +158,8 @@ fn forged_claims_pause_alerts_only_briefly() {
         let like = fleet.beat(active);
         let mut silent = 0;
         for round in 0..600_000 / pace {
-            // A different name each time, and the highest possible term.
+            // Each forged claim to be the active watcher has a new instance ID and the highest possible
+            // election term.
             let forged = claim(&format!("x{round}"), (1 << 48) - 1, &like);
             for watcher in &mut fleet.watchers {
                 watcher.election.receive(forged.clone(), stamp(fleet.now));
@@ -215,8 +217,8 @@ fn forged_standbys_do_not_block_takeover() {
     let begin = fleet.now;
     while fleet.active().is_empty() {
         send_forged_messages(&mut fleet);
-        // The takeover may be as slow as if all standbys had failed, in a system whose size includes the
-        // forged watchers.
+        // Forged watchers may hold the standby roles, so allow the time that a reserve needs to take over
+        // among a thousand watchers.
         assert!(fleet.now - begin <= 8 * INTERVAL + 400, "nobody for {} ms", fleet.now - begin);
     }
 }

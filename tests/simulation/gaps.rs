@@ -1,5 +1,6 @@
 //! Tests gap detection on simulated R3 interest and work queue streams. The test knows exactly which messages
-//! each replica has, while `ok-to-stop` only sees the resulting counts.
+//! each replica has, while `ok-to-stop` only sees the resulting counts. A *gap* is a run of messages that a
+//! replica is missing although it has newer ones.
 //!
 //! `SEEDS=10000 cargo test --lib simulation::gaps -- --nocapture` prints how often each outcome occurs.
 
@@ -51,7 +52,7 @@ struct Queue {
     /// The maximum number of messages that are published between the replies of two servers.
     skew: usize,
     consumers: Vec<Consumer>,
-    /// The sequences that each replica has skipped.
+    /// The sequence numbers of the messages that each replica is missing.
     gaps: [BTreeSet<u64>; 3],
     /// The sequences that each replica keeps although no consumer needs them.
     leftovers: [BTreeSet<u64>; 3],
@@ -63,8 +64,8 @@ enum Outcome {
     RefusedForGap,
     /// `--strict` did not allow the stop, because the stopping replica has more messages than both others.
     FullestKept,
-    /// A consumer's leader is missing the same messages. This and the next three variants are the
-    /// undetectable gaps that the manual lists.
+    /// The gap is hidden because the consumer's leader is missing the same messages, and so reports too small
+    /// a backlog. The manual lists this and the next three variants as undetectable.
     GapOnLeader,
     /// The replica keeps messages that no consumer needs, which offset the gap in its count.
     GapOffsetByLeftovers,
@@ -72,7 +73,8 @@ enum Outcome {
     /// consumer yet, or their consumer is skipped because its filter overlaps with a consumer that has a
     /// larger backlog.
     GapOutsideBacklogs,
-    /// The gap is smaller than the traffic between two replies.
+    /// The gap is hidden because at least as many messages can be published between the replies of two
+    /// servers.
     GapWithinTraffic,
     FalseOk,
     CompleteReplicaBlamed,
@@ -153,7 +155,7 @@ impl Queue {
         (1..=self.last).filter(is_kept).collect()
     }
 
-    /// Returns the queue after `published` more messages.
+    /// Returns the stream's state after `published` more messages have been published.
     fn after(&self, published: u64) -> Self {
         let mut later = Self { last: self.last + published, ..self.clone() };
         for consumer in later.consumers.iter_mut().filter(|consumer| consumer.keeps_up) {
@@ -252,7 +254,8 @@ impl Queue {
         let are_apart = self.consumers.iter().any(|consumer| consumer.topic == Some(1));
         let counted = if are_apart { sizes.sum() } else { sizes.max().unwrap_or(0) };
         let uncounted = (1..=self.last).filter(|seq| self.is_awaited(*seq)).count() - counted;
-        // Each reason explains a limited number of missing messages. Their sum must cover the whole gap.
+        // Each reason can hide only a limited number of missing messages, so together they must account for
+        // the whole gap.
         let reasons = [
             (self.consumers.iter().map(on_leader).sum(), Outcome::GapOnLeader),
             (self.leftovers[server].len(), Outcome::GapOffsetByLeftovers),
@@ -269,8 +272,8 @@ impl Queue {
     /// replica has a needed message that either remaining replica is missing. One complete copy is not
     /// enough, because either replica can become the leader.
     fn judge(&self, strict: bool, decision: &GateDecision) -> Outcome {
-        // Which messages are in a consumer's backlog changes while `ok-to-stop` runs, so evaluate the queue
-        // at both its first and its last sample.
+        // Which messages are in a consumer's backlog changes while `ok-to-stop` runs, so evaluate the stream
+        // at the times of the command's first and last samples.
         let sampled = [1_200, 1_500].map(|ms| self.after(self.rate * ms / 1_000));
         let undetected_gap =
             |server| sampled[0].undetected_gap(server).min(sampled[1].undetected_gap(server));
@@ -306,7 +309,8 @@ impl Queue {
     }
 }
 
-/// Also checks that a complete replica is never reported as missing messages.
+/// `ok-to-stop` may only overlook the kinds of gap that the manual lists, and must never report a complete
+/// replica as missing messages.
 #[test]
 fn only_documented_gaps_go_undetected() {
     let mut wrong = Vec::new();
@@ -343,7 +347,7 @@ fn orders(topics: &[usize], last: u64, rate: u64, leader: usize) -> Queue {
 }
 
 #[test]
-fn gaps_block_stop_despite_growing_backlog() {
+fn missing_messages_block_stop_while_backlog_grows() {
     for rate in [10, 100, 1_000] {
         let gaps = [BTreeSet::new(), (300..405).collect(), (300..405).collect()];
         assert_eq!(
@@ -355,7 +359,7 @@ fn gaps_block_stop_despite_growing_backlog() {
 }
 
 #[test]
-fn stop_is_blocked_until_consumer_passes_gap() {
+fn missing_messages_block_stop_until_acknowledged() {
     for limit in LIMITS {
         let mut queue = Queue { limit: Some(limit), ..orders(&[0], 800, 10, 0) };
         queue.consumers[0].keeps_up = true;

@@ -116,7 +116,7 @@ fn add_fault(system: &mut System, dice: &mut Dice) {
     }
 }
 
-/// Returns a random request, and each set of servers that may be stopped if the result is OK.
+/// Returns random arguments for `ok-to-stop`, and each set of servers that an OK would allow to stop.
 fn random_request(dice: &mut Dice, most: usize) -> (StopRequest, Vec<Vec<usize>>) {
     let group = (dice.below(4) == 0).then(|| "d0".to_owned());
     if dice.below(3) == 0 {
@@ -148,7 +148,8 @@ fn stated_limits(result: &Value, now: u64) -> StatedLimits {
 
 #[test]
 fn random_faults_never_get_false_ok() {
-    // For each kind of fault, how often it made a stop unsafe, and how often the result was OK anyway.
+    // For each kind of fault, how often it made a stop unsafe, and how often `ok-to-stop` allowed the stop
+    // anyway.
     let mut kinds = BTreeMap::<&str, [u64; 2]>::new();
     let (mut codes, mut wrong) = (BTreeMap::<u64, u64>::new(), Vec::new());
     for seed in seeds(60, 2_000) {
@@ -194,11 +195,11 @@ fn faulty_server_may_be_restarted() {
         let dice = &mut Dice(Random::new(seed));
         let mut system = System { watcher: Watcher::Responds, ..healthy(seed, dice) };
         let domain = &mut system.domains[0];
-        // An R2 memory stream has no quorum after the fault, so the remaining replica cannot be shown to be
-        // complete.
+        // Leave out R2 memory streams. The fault costs them their quorum, so `ok-to-stop` can't confirm that
+        // the other replica is complete, and may rightly refuse.
         domain.streams.retain(|stream| !stream.in_memory || stream.peers.len() != 2);
-        // The last replica is the stream leader, so never pick it for the `behind` fault. Otherwise its
-        // followers would count as lagging.
+        // Never pick the last replica for the `behind` fault (case 5), because it is the stream leader, which
+        // can't lag behind its followers.
         let faulty = dice.pick(&domain.streams[0].peers[..if seed % 7 == 5 { 2 } else { 3 }]);
         let (server, stream) = (&mut domain.servers[faulty], &mut domain.streams[0]);
         match seed % 7 {
@@ -222,7 +223,7 @@ fn faulty_server_may_be_restarted() {
 }
 
 #[test]
-fn healthy_system_gets_ok() {
+fn stop_is_allowed_in_healthy_system() {
     for seed in seeds(20, 500) {
         let dice = &mut Dice(Random::new(seed));
         let mut system = healthy(seed, dice);

@@ -2,7 +2,7 @@
 //! scenario that must get a different result.
 //!
 //! The replies are modelled on the recording in `tests/data/cases` that each test names. `SEEDS=200` tries
-//! more systems.
+//! more systems. In the scenario clauses, `@` stands for a server's name.
 
 use std::ops::RangeInclusive;
 use std::path::Path;
@@ -16,7 +16,7 @@ use crate::support::{Random, texts};
 /// One seed for each group size from 3 to 9.
 const SEEDS: u64 = 7;
 const VERSIONS: &[&str] = &["2.10", "2.15", "2.12", "2.14"];
-/// On 2.10, an emptied or deleted store does not stop an election.
+/// The server versions in which an emptied or deleted store can block an election. On 2.10 it does not.
 const SINCE_2_12: &[&str] = &["2.12", "2.15", "2.14"];
 const FILLED: &str = "@ has streams 3; @ has storage 9MB";
 const EMPTY: &str = "@ has streams 0; @ has storage 0";
@@ -57,13 +57,14 @@ impl Story {
         self.names.iter().copied().filter(|other| *other != name).collect()
     }
 
-    /// Adds a state that lasts for a random number of seconds.
+    /// Appends a script line that applies these clauses, and then polls for a random number of seconds.
     fn lasts(&mut self, seconds: RangeInclusive<usize>, clauses: &str) {
         let seconds = self.pick(seconds);
         self.script += &format!("+1s×{seconds} {clauses}\n");
     }
 
-    /// Returns the clauses for a group without a leader. On 2.15, each peer then lists itself as current.
+    /// Returns the script clauses for a group without a leader. On 2.15, each peer then lists itself as
+    /// current.
     fn leaderless(&self) -> String {
         format!("nobody leads; {}", each(&self.names, "@ says @ current 400ms"))
     }
@@ -115,12 +116,13 @@ impl Outcome {
     }
 }
 
-/// Repeats the clauses with each name in place of `@`.
+/// Repeats the script clauses once for each server, with its name in place of `@`.
 fn each(names: &[&str], clauses: &str) -> String {
     names.iter().map(|name| clauses.replace('@', name)).collect::<Vec<_>>().join("; ")
 }
 
-/// Runs all seeds even after a failure, because the failing seeds show which sizes and versions are affected.
+/// Runs `trial` with every seed, even after a failure, because the failing seeds show which sizes and
+/// versions are affected.
 fn for_each_seed(versions: &[&str], trial: fn(Story)) {
     let seeds = super::seeds(2, SEEDS).map(|seed| seed as usize);
     let fails = |seed: &usize| {
@@ -133,7 +135,7 @@ fn for_each_seed(versions: &[&str], trial: fn(Story)) {
 /// Modelled on the recording `grey-02-restarted-without-routes`. In the control scenario, the routes come up
 /// after a moment.
 #[test]
-fn isolated_server_does_not_blame_peers() {
+fn watcher_on_isolated_server_reports_no_peer_offline() {
     for_each_seed(VERSIONS, |mut story| {
         let (own, others) = (story.names[0], story.names[1..].to_vec());
         if story.pick(0..=1) == 0 {
@@ -216,7 +218,7 @@ fn overloaded_leader_is_diagnosed() {
 /// Modelled on the recording `emptied-while-another-is-down`. In the control scenario, the servers keep their
 /// stores and elect a leader.
 #[test]
-fn stuck_election_names_missing_server() {
+fn alert_for_stuck_election_names_server_to_start() {
     for_each_seed(SINCE_2_12, |mut story| {
         let names = story.names.clone();
         // The servers that keep running are one short of a quorum.
@@ -266,7 +268,7 @@ fn alert_for_deleted_stores_advises_disk_check() {
 /// Modelled on the recording `grey-catch-up`. In the control scenario, the server never responds again, so
 /// its alert must keep firing.
 #[test]
-fn late_replies_in_catch_up_raise_no_alert() {
+fn slow_replies_after_restart_raise_no_extra_alert() {
     for_each_seed(VERSIONS, |mut story| {
         let (leader, followers) = (story.leader, story.all_but(story.leader));
         let (own, victim, everybody) = (followers[0], followers[1], story.names.join(" "));

@@ -1,7 +1,7 @@
-//! Seeds that fail because of a documented limitation. Listing them lets a wide range of seeds pass, so that
-//! any new failure stands out as a regression.
+//! Simulation seeds that fail because of a documented limitation. Listing them lets a wide range of seeds
+//! pass, so that any new failure stands out as a regression.
 
-/// The documents that describe the limitations.
+/// The documentation pages that must describe the limitation behind each known failure.
 const DOCUMENTS: [&str; 2] = ["docs/internals/forward.md", "docs/limits.md"];
 
 /// Seeds that fail for the same reason.

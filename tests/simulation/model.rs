@@ -28,7 +28,7 @@ pub(crate) struct Server {
     pub(crate) name: String,
     pub(crate) cluster: String,
     pub(crate) domain: String,
-    /// The minor version: 9 to 15.
+    /// The minor version of nats-server, from 9 to 15.
     pub(crate) minor: u32,
     pub(crate) run: u32,
     pub(crate) reply_mode: ReplyMode,
@@ -54,7 +54,8 @@ pub(crate) struct Server {
     pub(crate) also_lists: Vec<String>,
     /// Extra raw JSON rows in this server's peer list.
     pub(crate) lists_rows: Vec<Value>,
-    /// The load that the server reports, by field name; empty for a server that reports none.
+    /// The usage figures in the server's JSZ reply, such as `streams` and `storage`, by field name; empty for
+    /// a server that reports none.
     pub(crate) load: BTreeMap<String, Value>,
     /// Overrides the default version string, `2.<minor>.1`.
     pub(crate) version: Option<String>,
@@ -82,7 +83,7 @@ impl PeerRow {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Group {
     pub(crate) servers: Vec<Server>,
-    /// The listed peers. A server can run without being a peer.
+    /// The names of the group's peers. A server in `servers` can run without being a peer.
     pub(crate) peers: BTreeSet<String>,
     pub(crate) leader: Option<String>,
     pub(crate) listing: BTreeMap<(String, String), PeerRow>,
@@ -283,12 +284,12 @@ fn envelope(server: &Server) -> Value {
     envelope
 }
 
-/// Returns a forged reply which claims that the server has JetStream disabled.
+/// Returns a forged JSZ reply which claims that the server has JetStream disabled.
 fn forged(server: &Server) -> String {
     json!({"server": envelope(server), "data": {"disabled": true, "config": {}}}).to_string()
 }
 
-/// Returns the subject and the payload of a server's announcement.
+/// Returns the subject and payload of a server's system event or advisory, such as `SHUTDOWN`.
 pub(crate) fn announcement(server: &Server, kind: &str) -> (String, String) {
     let (kind, stream) = kind.split_once(' ').unwrap_or((kind, ""));
     if kind == "ELECTED" {
@@ -334,11 +335,11 @@ pub(crate) fn server(name: &str, cluster: &str, domain: &str, minor: u32) -> Ser
     }
 }
 
-/// A complete system.
+/// A simulated NATS system, with all its meta groups.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct World {
     pub(crate) groups: Vec<Group>,
-    /// The number of epochs so far. All counters grow with it.
+    /// The number of epochs so far. The routes' message counters grow with it.
     pub(crate) epoch: u64,
     /// Whether gateways connect the clusters.
     pub(crate) gateways: bool,

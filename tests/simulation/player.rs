@@ -34,8 +34,7 @@ pub(crate) fn describe_event(event: &AlertEvent) -> String {
     if let Some(cause) = event.cause.as_ref().filter(|_| event.peer.is_some()) {
         words.push_str(&format!(" ({})", cause.kind));
     }
-    // Only show the severity for checks with a measured value. META_001 and its related checks have a fixed
-    // one.
+    // Only show the severity for checks that measure a value, because it can vary with that value.
     if event.measure.is_some() && event.severity == Severity::Critical {
         words.push_str(" critical");
     }
@@ -45,8 +44,8 @@ pub(crate) fn describe_event(event: &AlertEvent) -> String {
     words
 }
 
-/// Formats an event for a script's expected output. Scripts named `rule_…` also show the rule and the
-/// evidence, and scripts named `supercluster_…` show the summary of a firing alert.
+/// Formats an event for a script's expected output. Scripts named `rule_…` also show the detection rule that
+/// fired and its evidence, and scripts named `supercluster_…` show the summary of a firing alert.
 fn written(file: &Path, outgoing: &Outgoing) -> String {
     let words = describe_event(&outgoing.event);
     let name = file.file_name().unwrap_or_default().to_string_lossy();
@@ -155,7 +154,7 @@ pub(crate) fn settings(script: &Script) -> (Rules, AlertRules) {
     (rules, life)
 }
 
-/// Parses `default`, `all`, or codes separated by commas.
+/// Parses a comma-separated list of check codes, which may include `default` or `all`.
 fn checks(words: &str) -> BTreeSet<&'static str> {
     let named = |code: &str, usual| {
         words.split(',').any(|word| word == code || word == "all" || (word == "default" && usual))
@@ -163,8 +162,8 @@ fn checks(words: &str) -> BTreeSet<&'static str> {
     CHECKS.iter().filter(|check| named(check.code, check.usual)).map(|check| check.code).collect()
 }
 
-/// Returns the diagnosis events that would follow an epoch if every follow-up request got a very long error
-/// as its response.
+/// Returns the diagnosis events that would follow an epoch if every follow-up `HEALTHZ` or `RAFTZ` request
+/// got a very long error as its response.
 fn diagnosed(pipeline: &Pipeline, step: &Step, now: Stamp) -> Vec<Outgoing> {
     let mut pipeline = pipeline.clone();
     let Some(follow_up) = pipeline.follow_ups(step) else { return Vec::new() };
@@ -184,13 +183,14 @@ fn diagnosed(pipeline: &Pipeline, step: &Step, now: Stamp) -> Vec<Outgoing> {
     pipeline.answer(&follow_up, &replies, step, now)
 }
 
-/// The result of a script.
+/// The output of playing a scenario script.
 #[derive(Default)]
 pub(crate) struct Played {
-    /// The script, with the events next to its lines.
+    /// The script's text, with each line followed by the events that it caused.
     pub(crate) written: String,
     pub(crate) events: Vec<Outgoing>,
-    /// The events that would have been added if follow-up requests had returned errors.
+    /// The events that would have been added if the follow-up `HEALTHZ` and `RAFTZ` requests had returned
+    /// errors.
     pub(crate) diagnosis_events: Vec<Outgoing>,
     /// The script's epochs as a recording, which cannot express dropped messages or watcher restarts.
     pub(crate) recording: String,

@@ -74,7 +74,7 @@ const EDGE_WITHOUT_DOMAIN: &str = "group e1 e2 e3 leader e1 version 2.15 cluster
 const EDGE_IS_LOST: &str = "all 3 servers in cluster edge are unreachable";
 const DAY: u64 = 86_400;
 
-/// Two sites, and a watcher that has seen both of them healthy.
+/// Two clusters with separate meta groups, and a watcher that has seen both of them healthy.
 struct Sites {
     script: Script,
     watcher: Pipeline,
@@ -117,7 +117,7 @@ impl Sites {
         self.second += 1;
         self.script.world.epoch = self.second;
         let step = play(&self.script, &mut self.watcher, self.second, at(self.second)).0;
-        // A site that returns with new server IDs also raises META_108, which is not the subject here.
+        // Ignore META_108 (total outage), which a site also raises when all its servers return with new IDs.
         for event in step.events.iter().map(|it| &it.event).filter(|it| it.check != "META_108") {
             if event.state == State::Firing && event.severity == Severity::Critical {
                 self.pages.insert(event.incident.clone(), event.summary.clone());
@@ -127,7 +127,8 @@ impl Sites {
         }
     }
 
-    /// Polls for 40 s, after which exactly these pages must be open.
+    /// Polls for 40 s, and then asserts that there is one open page for each summary fragment in `expected`,
+    /// and no other.
     #[track_caller]
     fn expect_pages(&mut self, expected: &[&str]) {
         (0..40).for_each(|_| self.poll());
@@ -167,7 +168,7 @@ fn losing_sole_jetstream_site_opens_page() {
 }
 
 #[test]
-fn saved_site_expires_after_one_week() {
+fn cluster_unseen_for_over_a_week_does_not_page() {
     let mut sites = Sites::new([HUB, EDGE]);
     sites.lose(1);
     sites.restart_watcher(8 * DAY);
@@ -186,7 +187,7 @@ fn page_resolves_when_site_returns_in_new_domain() {
         sites.expect_pages(&[EDGE_IS_LOST]);
         if restarts_again {
             sites.restart_watcher(60);
-            // A sidecar can poll before its own server is up.
+            // Poll once with no server responding, as a sidecar does if it starts before its own server.
             sites.lose(0);
             sites.poll();
             sites.start(0);
@@ -198,7 +199,7 @@ fn page_resolves_when_site_returns_in_new_domain() {
 }
 
 #[test]
-fn old_domain_stays_forgotten_in_later_outage() {
+fn outage_after_domain_rename_pages_only_once() {
     let mut sites = Sites::new([HUB, EDGE]);
     sites.restart_watcher(60);
     sites.change(1, |it| it.domain = "eu".to_owned());

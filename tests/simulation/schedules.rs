@@ -67,7 +67,8 @@ struct Schedule {
     random: Random,
     daemon: Daemon,
     options: Options,
-    /// Whether the watcher is killed and restarted at random. If so, its disk never fails.
+    /// Whether the watcher is killed and restarted at random. If so, its disk never fails, so the test can
+    /// require every published event to have been saved first.
     gets_killed: bool,
     now: i64,
     /// The pending inputs, ordered by due time and then by insertion.
@@ -78,7 +79,7 @@ struct Schedule {
     /// The open epoch: when it opened, when it ends, and its connection.
     open_epoch: Option<OpenEpoch>,
     opened: i64,
-    /// The states written to the disk, each with the time at which its write completes.
+    /// The versions of the state file, each with the time at which its write completes.
     written: Vec<(i64, ReplicatedState)>,
     /// Until this time the disk completes no write.
     hangs_until: i64,
@@ -307,8 +308,8 @@ impl Schedule {
         }
     }
 
-    /// Kills and restarts the watcher. Checks that no unsaved event was published, because the restarted
-    /// watcher creates those events again.
+    /// Kills and restarts the watcher. Checks that every published event had been saved, because otherwise
+    /// the restarted watcher would publish it again as a new event.
     fn restart(&mut self) {
         let (now, dropped) = (self.now, self.daemon.outbox().dropped());
         // Discard the writes that were still in progress when the watcher was killed.
@@ -339,7 +340,7 @@ impl Schedule {
         self.dropped_before += dropped;
     }
 
-    /// Floods the watchers' subject with messages from unknown senders.
+    /// Floods the watchers' election subject with messages from unknown senders.
     fn flood(&mut self) {
         let Some(own) = self.last_peer_message.clone() else { return };
         for number in 0..50 {
@@ -489,7 +490,7 @@ fn run(seed: u64) -> Schedule {
     let mut schedule = Schedule::new(seed);
     schedule.connect();
     schedule.run(FAULT_PHASE);
-    // A stall may have lasted beyond the fault phase.
+    // A simulated suspension of the watcher may have moved the clock past the end of the fault phase.
     let calm = schedule.now.max(FAULT_PHASE);
     schedule.heal();
     schedule.run(calm + RECOVERY_PHASE);

@@ -5,7 +5,8 @@
 //!
 //! The watchers are real [`metawatch::daemon::Daemon`]s, which make all decisions. Everything that carries
 //! out their effects is simulated: the files, the connections, the messages between watchers, the clocks and
-//! the servers.
+//! the servers. One simulation is a `Story`, and each watcher in it is a `Node`. A watcher is *blind* while
+//! it gets no replies from the servers.
 
 mod assets;
 mod blackouts;
@@ -109,9 +110,9 @@ fn check_resolved(story: &Story) {
     }
 }
 
-/// Checks the incidents after a partition. If a fault returns within the flap window, it continues the same
-/// incident on both sides. With odd seeds, messages are buffered during the partition and delivered when it
-/// heals.
+/// Partitions the watchers twice while servers fail, and checks that every incident resolves. If a fault
+/// returns within the flap window, it continues the same incident on both sides. With odd seeds, messages are
+/// buffered during the partition and delivered when it heals.
 fn check_partition(seed: u64, flap_window: Duration) {
     let mut story = Story::with_flap_window(seed, 4, flap_window);
     (story.partitions, story.links_stall) = (true, seed % 2 == 1);

@@ -65,10 +65,10 @@ impl Observation {
     }
 }
 
-/// One line of an expectation.
+/// One assertion about a case's output, parsed from a line such as `must: META_001 s3 firing`.
 #[derive(Clone, Debug)]
 enum Rule {
-    /// `check` has this status.
+    /// The status that `check` reports, such as `CRITICAL`, matches this pattern.
     Check(Regex),
     CheckSays(Regex),
     ViewSays(Regex),
@@ -80,7 +80,7 @@ enum Rule {
     NeverSays(Regex),
     /// A matching alert is still open after the last epoch. `None` means that no alert is open.
     OpenAtEnd(Option<Regex>),
-    /// The group, field name and value of a count in the JSON of `check`.
+    /// An expected peer count in the JSON of `check`: the meta group, the field name and the value.
     Counts(String, String, Value),
 }
 
@@ -140,7 +140,7 @@ impl Expectation {
 }
 
 impl Rule {
-    /// Returns why the rule does not hold.
+    /// Returns an explanation if the events or the command output violate this rule.
     fn wrong(&self, reported: &[ReportedEvent], observation: &Observation) -> Option<String> {
         let all = || {
             let words: Vec<&str> = reported.iter().map(|reported| reported.words.as_str()).collect();

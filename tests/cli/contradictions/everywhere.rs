@@ -10,7 +10,7 @@ use crate::cli::cases::{self, Case, Observation};
 use crate::core::{recordings, scenarios};
 use crate::support::{one_in, with_full_summary};
 
-/// One input and the events that result from it.
+/// A recording, and the alert events that metawatch publishes for it.
 struct Input {
     name: String,
     recording: String,
@@ -30,7 +30,8 @@ const SHOWN_MAX: usize = 3;
 /// The size limit for running `check` and `view` on an input. Larger inputs are slow and reveal nothing new.
 const REPORTED_BYTES_MAX: usize = 300_000;
 
-/// Returns the event once with its description and once with its summary, because the rules apply to both.
+/// Returns two copies of the event, one with the long description as its summary and one unchanged, so that
+/// both texts are checked for contradictions.
 fn both_forms(outgoing: &Outgoing) -> [AlertEvent; 2] {
     [with_full_summary(outgoing.document()), outgoing.event.clone()]
 }
@@ -97,7 +98,8 @@ fn of_view(report: &Value, view: &Value) -> Vec<String> {
     found
 }
 
-/// Searches for contradictions in the events of each input, and in its reports if there are any.
+/// Searches for contradictions in the events of each input, and in its `check` and `view` output if that is
+/// given.
 #[track_caller]
 fn check<'a>(inputs: impl Iterator<Item = (&'a Input, Option<&'a Observation>)>) {
     let mut found: BTreeMap<String, Vec<String>> = BTreeMap::new();
@@ -146,7 +148,7 @@ fn no_contradictions_in_recordings() {
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn no_contradictions_in_cases() {
+fn output_for_known_outages_has_no_contradictions() {
     let inputs: Vec<Input> = cases::all().iter().map(Input::of_case).collect();
     let observation =
         |case: &'static Case| (case.input.len() <= REPORTED_BYTES_MAX).then(|| case.observation());

@@ -46,7 +46,8 @@ pub(super) fn all(statement: &Statement, truth: Option<&Truth>) -> Vec<String> {
         .collect()
 }
 
-/// Returns the ways in which a report's findings contradict each other, its status or its counts.
+/// Returns the ways in which the findings in a `check` report contradict each other, its status or its
+/// counts.
 pub(super) fn across_findings(report: &Value, statements: &[Statement]) -> Vec<String> {
     let mut found = Vec::new();
     let text: String = statements.iter().map(|statement| statement.text() + " | ").collect();
@@ -75,7 +76,7 @@ macro_rules! words {
     };
 }
 
-// Some alternatives match the wording of earlier releases, whose events are checked too.
+// Some alternatives in these patterns match the wording of earlier releases, whose events are checked too.
 words! {
     PEER_REMOVE = r"peer-remove|SERVER\.REMOVE|remove (its|this) peer";
     NO_REMOVAL = r"(do not|never|don't) remove (a |any |the )?peers?\b";
@@ -217,7 +218,8 @@ fn advises_starting_responding_peer(statement: &Statement, truth: Option<&Truth>
         advice.contains("start it again") || advice.contains(&format!(" {again} "))
     };
     let start = statement.advice.iter().any(starts);
-    // The peer may have responded a moment before it announced its stop.
+    // Advice to start the peer is correct if the peer responded and then announced its stop in the same
+    // epoch.
     let announced = statement.evidence.as_ref().is_some_and(|evidence| evidence.announced.is_some());
     (start && !announced && peer_responded(statement, truth))
         .then_some("it is to be started, and answers as a member")

@@ -1,4 +1,4 @@
-//! Tests of the rules themselves, with a real event that is changed to contradict itself.
+//! Tests of the contradiction rules, with a real event that is changed to contradict itself.
 
 use std::collections::BTreeMap;
 

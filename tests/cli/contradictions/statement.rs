@@ -11,7 +11,8 @@ pub(crate) struct Statement {
     /// The peer's name and ID. Both are absent in a statement about a group.
     pub(crate) name: Option<String>,
     pub(crate) id: Option<String>,
-    /// `firing`, `suspected` or `resolved`. For a finding, the state that it corresponds to.
+    /// `firing`, `suspected` or `resolved`. A finding's verdict `fault` maps to `firing`, and `suspect` to
+    /// `suspected`.
     pub(crate) state: String,
     pub(crate) reason: String,
     pub(crate) cause: String,
@@ -52,7 +53,7 @@ impl Statement {
         }
     }
 
-    /// Returns the findings of a report, each as a separate statement.
+    /// Returns the findings of a JSON report of `check`, each as a separate statement.
     pub(crate) fn of_report(report: &Value) -> Vec<Self> {
         let groups: Vec<&Value> = report["groups"].as_array().into_iter().flatten().collect();
         report["findings"]
@@ -91,13 +92,13 @@ impl Statement {
         }
     }
 
-    /// Joins the summary, the reasons and the advice.
+    /// Joins the summary, the reasons for the cause and the advice into one searchable text.
     pub(crate) fn text(&self) -> String {
         let parts = [self.summary.clone()].into_iter().chain(self.because.clone()).chain(self.advice.clone());
         parts.collect::<Vec<_>>().join(" | ")
     }
 
-    /// Returns the key of a server in its group: domain and name.
+    /// Returns the domain and name of a server in this statement's group, for looking it up in `Truth`.
     pub(crate) fn server(&self, name: &str) -> (String, String) {
         let domain = self.group.as_ref().map_or(String::new(), |group| group.domain.clone());
         (domain, name.to_owned())

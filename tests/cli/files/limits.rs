@@ -63,7 +63,7 @@ fn rejects_corrupt_or_unrelated_zip() {
 }
 
 #[test]
-fn reads_epochs_after_many_corrupt_lines() {
+fn replay_continues_after_many_corrupt_lines() {
     let text = "{\"replies\":[\n".repeat(20) + &timeline();
     check(&["replay", "-"], &text, 0, &[], &["15 polls, 20 unreadable lines, 2 events"]);
 }

@@ -50,7 +50,7 @@ fn check_reads_http_jsz_output() {
         (vec![led(json!({}))], 0, "only the leader's view"),
         (healthy(), 0, "3 of 3 peers online"),
         ([healthy(), one_offline("s3")].concat(), 2, "s3 is offline"),
-        // A leader still lists a crashed peer as current for 10 s.
+        // A leader lists a crashed peer as current for 10 s, so a 6-second-old contact gives UNKNOWN, not OK.
         (vec![led(json!({"active": 6_000_000_000_u64}))], 3, "s3"),
         (vec![led(json!({"active": 60_000_000_000_u64, "current": false}))], 1, "s3"),
         (vec![led(json!({})), peer_reply("s2", None, 3, &[])], 1, "a server that has no leader"),
@@ -67,7 +67,7 @@ fn check_reads_http_jsz_output() {
 }
 
 #[test]
-fn newer_leader_wins_across_election() {
+fn jsz_file_spanning_election_shows_new_leader() {
     let at = |second: u32, mut reply: Value| {
         reply["data"]["now"] = json!(format!("2026-11-22T12:00:{second:02}Z"));
         reply
@@ -105,7 +105,7 @@ fn healthy_audit_archive_is_ok() {
 }
 
 #[test]
-fn stream_details_may_exceed_reply_limit() {
+fn accepts_jsz_file_with_huge_stream_details() {
     let mut replies = healthy();
     replies[0]["data"]["account_details"] = json!([{"name": "x".repeat(5 << 20)}]);
     for text in [lines(&replies), jsz(&replies)] {

@@ -1,5 +1,6 @@
-//! Pasted output. The files in `tests/data/files/pasted` are from nats-server 2.15 and nats CLI 0.5.0, except
-//! for `ascii.txt`, which has the layout of the first CLI with this report.
+//! Tests of `--from` with text pasted from a terminal, such as the output of `nats server report jetstream`.
+//! The files in `tests/data/files/pasted` are from nats-server 2.15 and nats CLI 0.5.0, except for
+//! `ascii.txt`, which has the report's oldest layout.
 
 use serde_json::{Value, json};
 
@@ -22,7 +23,7 @@ fn each_line(text: &str, prefix: &str, ending: &str) -> String {
 }
 
 #[test]
-fn tables_and_excerpts_show_leader_view() {
+fn pasted_report_is_labeled_as_leader_view_only() {
     for (name, code, status, view) in [
         ("healthy.txt", 0, "3 of 3 peers online", "domain hub, cluster c, leader n2"),
         ("supercluster.txt", 0, "4 of 4 peers online", "leader w14"),
@@ -46,7 +47,7 @@ fn tables_and_excerpts_show_leader_view() {
 }
 
 #[test]
-fn table_row_decides_status() {
+fn peer_row_in_pasted_table_decides_exit_code() {
     let with = |row: &str| sample("ascii.txt").replace("false   | true    | 8.00s  | 7", row);
     for (row, code) in [
         ("true | false | 0.00s | 0", 0),
@@ -111,7 +112,7 @@ fn reads_json_excerpt_without_outer_object() {
 }
 
 #[test]
-fn worst_report_per_group_wins() {
+fn worst_of_several_pasted_reports_decides_status() {
     let [healthy, down, no_leader] = ["healthy.txt", "down.txt", "no-leader.txt"].map(sample);
     let led_by_n1 =
         meta_table("healthy.txt").replace("n1 ", "nx ").replace("n2 ", "n1 ").replace("nx ", "n2 ");
@@ -204,8 +205,8 @@ fn without_timestamp(is_down: bool) -> Vec<String> {
     vec![report, format!("\"meta_cluster\": {meta:#}"), format!("{meta:#}")]
 }
 
-/// Checks the exit code of `check` on emails that contain one report from each list. Each pair is tried in
-/// both orders, with and without `> ` quoting of the second report.
+/// Checks the exit code of `check` on emails that contain one pasted JetStream report from `ones` and one
+/// from `others`. Each pair is tried in both orders, with and without `> ` quoting of the second report.
 fn check_mails(ones: &[String], others: &[String], code: i32) {
     for (one, other) in ones.iter().flat_map(|one| others.iter().map(move |other| (one, other))) {
         for (upper, lower, quote) in
@@ -219,7 +220,7 @@ fn check_mails(ones: &[String], others: &[String], code: i32) {
 }
 
 #[test]
-fn outage_wins_over_healthy_report() {
+fn paste_with_outage_and_healthy_report_is_critical() {
     let [outages, healthy] = [(true, 20), (false, 10)]
         .map(|(is_down, second)| [without_timestamp(is_down), with_timestamp(is_down, second)].concat());
     check_mails(&outages, &healthy, 2);
@@ -232,7 +233,7 @@ fn several_healthy_reports_are_ok() {
 }
 
 #[test]
-fn only_newer_report_clears_outage() {
+fn only_newer_healthy_report_overrides_pasted_outage() {
     check_mails(&with_timestamp(true, 10), &with_timestamp(false, 20), 0);
     let outage = [jsz(true, 10)];
     check_mails(&outage, &[format!("{}\n{}", jsz(false, 300), sample("healthy.txt"))], 0);
@@ -243,7 +244,7 @@ fn only_newer_report_clears_outage() {
 }
 
 #[test]
-fn partial_outage_evidence_is_not_ok() {
+fn truncated_outage_report_prevents_ok_status() {
     let (healthy, offline) = ([sample("healthy.txt"), jsz(false, 10)], sample("offline.json"));
     let leaderless = r#"{"name": "c1", "cluster_size": 3}"#.to_owned();
     let without_top = offline[offline.find("\"replicas\"").unwrap()..].to_owned();

@@ -74,7 +74,8 @@ fn compare(place: &str, step: &Step, alerts: &AlertTable) -> CheckReport {
     }
 
     let events = step.events.iter().map(|outgoing| &outgoing.event.group);
-    // If an epoch cannot count the online peers, its events repeat the last known count, so skip them.
+    // If an epoch cannot count the online peers, its events repeat the last known count, so don't compare
+    // those events with the current report.
     let events = events.filter(|published| {
         step.view.groups.iter().any(|it| it.key.as_str() == published.name && it.online.is_some())
     });
@@ -106,7 +107,8 @@ fn compare(place: &str, step: &Step, alerts: &AlertTable) -> CheckReport {
         assert!(page.starts_with(word) && page.contains(&report.summary), "{place}: {page}");
         assert!(status.incidents.iter().all(|incident| page.contains(&incident.summary)), "{place}: {page}");
     }
-    // The library's `table::report` has no access to alerts. `compare_commands` checks the binary's table.
+    // `table::report` has no access to the open alerts, so compare it with a report that is built without
+    // them. `compare_commands` checks the table that the binary prints.
     let (fresh, table) =
         (CheckReport::of_problems(step, 1, &AlertTable::default()), table::report(step, Shown::All, plain));
     assert!(table.starts_with(fresh.status.as_str()), "{place}: {table}");
@@ -170,7 +172,7 @@ fn all_outputs_agree_in_every_scenario() {
 }
 
 #[test]
-fn group_filter_hides_other_warnings() {
+fn group_flag_hides_warnings_of_other_groups() {
     let group = |domain: &str| {
         let mut replies = healthy();
         for (number, reply) in replies.iter_mut().enumerate() {

@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 use crate::core::recordings::Line;
 use crate::support::Random;
 
-/// Placeholders for a duplicate JSON key, which sort before and after all real keys.
+/// Placeholder keys that are later renamed to duplicate a real JSON key. One sorts before all real keys, and
+/// the other after them.
 const FIRST: &str = "!again";
 const LAST: &str = "~again";
 
@@ -21,19 +22,20 @@ pub(super) struct Damage {
 
 #[derive(Clone, Debug)]
 enum Kind {
-    /// The field at this pointer is missing.
+    /// The field at this JSON pointer is missing.
     Missing(String),
-    /// The field has another value.
+    /// The field at this JSON pointer is replaced with this value.
     Other(String, Value),
-    /// The key occurs twice. The marker decides whether the extra value comes before or after the real one.
+    /// The field at this JSON pointer occurs a second time, with this value. `FIRST` or `LAST` puts the
+    /// duplicate before or after the real field.
     Twice(String, Value, &'static str),
     RowsReversed,
     RowTwice(usize),
     Lost,
     Duplicated,
-    /// Only this many bytes arrive.
+    /// The reply is truncated to this many bytes.
     Truncated(usize),
-    /// One byte is different.
+    /// The reply's byte at this offset is replaced with this value.
     Byte(usize, u8),
     /// The replies arrive in another order.
     Rotated,
@@ -161,7 +163,7 @@ impl Damage {
         })
     }
 
-    /// Returns a change that loses no information.
+    /// Returns a mutation that only duplicates or reorders data, and so must not change any verdict.
     pub(super) fn without_loss(epoch: usize, lines: &[Line], random: &mut Random) -> Self {
         let kind = match random.below(3) {
             0 => Kind::Duplicated,
@@ -197,7 +199,8 @@ impl Damage {
 }
 
 impl Kind {
-    /// Returns the reply with the change applied; `None` if it does not have that field or is not valid JSON.
+    /// Returns the reply with this mutation applied, or `None` if the reply is not valid JSON or doesn't have
+    /// the field to mutate.
     fn changed(&self, reply: &[u8]) -> Option<Vec<u8>> {
         let mut value: Value = serde_json::from_slice(reply).ok()?;
         let parent =

@@ -97,7 +97,8 @@ pub(super) fn documents() -> Vec<Vec<u8>> {
     released.map(content).into_iter().chain(own).collect()
 }
 
-/// Checks that a watcher or a forwarder keeps working after loading any document that it can parse.
+/// Checks that a watcher or a forwarder keeps working after loading any state file or `ok-to-stop` report
+/// that it can parse.
 pub(super) fn document(_: &[u8], input: &[u8]) -> bool {
     if serde_json::from_slice::<Value>(input).is_err() {
         return false;

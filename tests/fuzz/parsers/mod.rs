@@ -14,9 +14,9 @@ pub use targets::TARGETS;
 pub struct Target {
     /// The target's name on the command line.
     pub name: &'static str,
-    /// Returns inputs that real servers and programs wrote.
+    /// Returns the seed inputs to mutate, most of which real servers and programs wrote.
     pub samples: fn() -> Vec<Vec<u8>>,
-    /// Gets a sample and a mutation of it. Returns whether the parser accepted the mutation.
+    /// Runs the parser, given a seed input and a mutated copy. Returns whether the parser accepted the copy.
     pub run: fn(&[u8], &[u8]) -> bool,
 }
 

@@ -17,7 +17,7 @@ type Samples = Vec<Vec<u8>>;
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 
-/// The lines of some recordings with faults.
+/// The epochs of four recorded server failures, one JSON line each.
 pub(super) static LINES: LazyLock<Samples> = LazyLock::new(|| {
     let mut text = String::new();
     for name in [

@@ -1,4 +1,4 @@
-//! One target for each parser of ours. None of them opens a connection.
+//! One fuzz target for each of metawatch's parsers. None of them opens a connection.
 
 use metawatch::election::PeerMessage;
 use metawatch::event::incidents::Incidents;
@@ -17,7 +17,7 @@ use super::samples::{self, SECOND};
 use super::{Target, assets};
 use crate::support::pipeline;
 
-/// All targets.
+/// All fuzz targets.
 pub const TARGETS: &[Target] = &[
     Target { name: "jsz", samples: samples::jsz, run: jsz },
     Target {
@@ -110,7 +110,7 @@ fn context(_: &[u8], input: &[u8]) -> bool {
     config.is_ok()
 }
 
-/// Runs a file through to the final report, and checks that its warnings are few and short.
+/// Processes the input as `check --from` would, and checks that the warnings about it are few and short.
 fn file(_: &[u8], input: &[u8]) -> bool {
     assert!(items(input, 1).count() <= input.len());
     let (file, mut complaints) = (tempfile::NamedTempFile::new().expect("a file"), Vec::new());
@@ -127,8 +127,8 @@ fn file(_: &[u8], input: &[u8]) -> bool {
     true
 }
 
-/// Checks that a watcher keeps working from any state that it can parse, and can read back what it then
-/// saves.
+/// Checks that a watcher keeps working from any replicated state that it can parse, and can read back what it
+/// then saves.
 fn state(_: &[u8], input: &[u8]) -> bool {
     let Ok(state) = serde_json::from_slice::<ReplicatedState>(input) else { return false };
     let (mut pipeline, mut clock) = (pipeline(SECOND), RecordingClock::default());

@@ -1,4 +1,4 @@
-//! Runs the targets on seeded mutations.
+//! Runs the fuzz targets as an ordinary test, on reproducible random mutations of their samples.
 
 use std::panic::catch_unwind;
 use std::time::{Duration, Instant};

@@ -39,7 +39,8 @@ pub(crate) struct Fleet {
     pub(crate) delivered: u64,
     /// The election events to log, each with the index of its watcher.
     pub(crate) notices: Vec<(usize, Notice)>,
-    /// Every state merge: the time, the merging watcher, the sender's name and the state.
+    /// Each time that a watcher had to merge another's replicated state: the time, its index, the sender's
+    /// name and the state.
     pub(crate) merges: Vec<(i64, usize, String, ReplicatedState)>,
 }
 
@@ -117,7 +118,7 @@ impl Fleet {
         }
     }
 
-    /// Does what the daemon does on every wake.
+    /// Advances one watcher's election and sends its due messages, as the real daemon does whenever it wakes.
     pub(crate) fn act(&mut self, at: usize) {
         let now = stamp(self.now);
         let watcher = &mut self.watchers[at];
@@ -229,7 +230,7 @@ impl Fleet {
         (took, self.delivered - delivered)
     }
 
-    /// Returns the number of deliveries per second, measured over this many seconds.
+    /// Returns the number of election messages delivered per second, measured over this many seconds.
     pub(crate) fn rate(&mut self, seconds: i64) -> u64 {
         let before = self.delivered;
         self.pass(seconds * 1_000);

@@ -6,7 +6,8 @@ use super::driver::{evidence, ok_to_stop};
 use super::system::{CALLED_AT, Domain, Failure, Partition, Server, Stream, System, Watcher};
 use crate::decide::stop_gate::{Safety, StopRequest};
 
-/// Returns domains of three servers with an idle stream. s3 leads, and `ok-to-stop` connects to it.
+/// Returns a healthy system in which each domain has three servers and an idle R3 stream. s3 is the leader,
+/// and `ok-to-stop` connects to it.
 fn system(domains: usize) -> System {
     let stream = Stream { name: "ORDERS".to_owned(), peers: vec![0, 1, 2], ..Stream::default() };
     let domain = Domain { servers: vec![Server::default(); 3], streams: vec![stream], ..Domain::default() };
@@ -67,7 +68,7 @@ fn refusal_names_peer_in_lame_duck_mode() {
 }
 
 #[test]
-fn blocked_domain_does_not_block_others() {
+fn lagging_replica_blocks_stops_only_in_its_domain() {
     let (mut system, any) = (system(3), StopRequest { any: true, ..StopRequest::default() });
     system.domains[1].streams[0].behind = Some(0);
     let reports = evidence(&mut system, &any).unwrap().reports(&any);
@@ -77,7 +78,7 @@ fn blocked_domain_does_not_block_others() {
 }
 
 #[test]
-fn five_domains_are_checked_before_evidence_expires() {
+fn ok_to_stop_checks_five_domains_within_3s() {
     let mut system = system(5);
     let decision = evidence(&mut system, &stop("s1")).unwrap().decision(&stop("s1"));
     assert!(system.now < CALLED_AT + 3_000, "{}", system.now);
@@ -87,7 +88,7 @@ fn five_domains_are_checked_before_evidence_expires() {
 }
 
 #[test]
-fn hung_watcher_is_not_treated_as_absent() {
+fn hung_watcher_blocks_stop_but_absent_one_does_not() {
     for (watcher, code, is_heard) in [
         (Watcher::Responds, 2, true),
         (Watcher::Hangs, 3, false),
@@ -129,7 +130,7 @@ fn unwritable_replicas_excluded_from_quorum() {
 }
 
 #[test]
-fn meta_write_error_excluded_from_quorum() {
+fn peer_with_write_error_does_not_count_for_quorum() {
     let mut system = system(1);
     system.domains[0].servers[0].failure = Some((Failure::BrokenDisk, CALLED_AT - 100));
     let result = ok_to_stop(&mut system.clone(), &stop("s2"));
@@ -139,7 +140,7 @@ fn meta_write_error_excluded_from_quorum() {
 }
 
 #[test]
-fn deposed_leader_may_stop() {
+fn former_leader_with_broken_disk_may_stop() {
     let mut system = System { entry: 0, ..system(1) };
     system.domains[0].servers[2].failure = Some((Failure::BrokenDisk, CALLED_AT - 30_000));
     let codes = ["s1", "s2", "s3"].map(|name| ok_to_stop(&mut system.clone(), &stop(name))["code"].take());

@@ -12,7 +12,7 @@ use crate::decide::stop_gate::{
 use crate::observe::asset_snapshot::{AssetSnapshot, HealthCheck, Sample, TargetServer};
 use crate::tools::stop_report::StopReport;
 
-/// Returns the result as `--format json` prints it.
+/// Runs `ok-to-stop` against the simulated system, and returns its `--format json` output.
 pub(super) fn ok_to_stop(system: &mut System, stop: &StopRequest) -> Value {
     let decision = evidence(system, stop).map(|evidence| evidence.decision(stop).decided_at(system.stamp()));
     let decision = decision.unwrap_or_else(|| GateDecision::cannot_tell("no reply".to_owned()));
@@ -43,8 +43,8 @@ fn handle_request(system: &mut System, request: GateRequest<'_>) -> Option<()> {
                 system.now += system.list_time;
             }
         }
-        // These need no reply: the simulated groups have no stale voters, and a missing replica blocks the
-        // stop even without an explanation.
+        // These requests can go unanswered: the simulated groups have no stale voters, and a missing replica
+        // blocks the stop even without an explanation.
         GateRequest::Voters(..) | GateRequest::SystemGroups(..) | GateRequest::Explain(..) => system.now += 5,
         GateRequest::Health(snapshot, targets) => {
             targets.iter().for_each(|target| check_health(system, snapshot, target))

@@ -61,7 +61,7 @@ pub(super) struct Stream {
     pub(super) is_bucket: bool,
     /// A replica with a gap, and how many messages it is missing.
     pub(super) gap: Option<(usize, u64)>,
-    /// A replica that stopped storing messages 30 s before the call.
+    /// A replica that stopped storing messages 30 s before `ok-to-stop` is called.
     pub(super) behind: Option<usize>,
     /// When a short-lived stream is created and deleted.
     pub(super) life: Option<[u64; 2]>,
@@ -72,7 +72,8 @@ pub(super) struct Domain {
     pub(super) servers: Vec<Server>,
     pub(super) partition: Option<Partition>,
     pub(super) streams: Vec<Stream>,
-    /// How many of the heartbeats that `ok-to-stop` requested have arrived, by receiver and sender.
+    /// How many of the server heartbeats that `ok-to-stop` triggers to test the routes have arrived, by
+    /// receiving and sending server.
     pub(super) heartbeats: BTreeMap<[usize; 2], u64>,
 }
 
@@ -87,7 +88,7 @@ pub(super) enum Watcher {
 #[derive(Clone, Debug)]
 pub(super) struct System {
     pub(super) now: u64,
-    /// `ok-to-stop` connects to the first domain. All domains use the same server names.
+    /// The JetStream domains, which all use the same server names. `ok-to-stop` connects to the first.
     pub(super) domains: Vec<Domain>,
     pub(super) entry: usize,
     pub(super) watcher: Watcher,
@@ -102,7 +103,7 @@ pub(super) struct System {
     pub(super) draws: u64,
 }
 
-/// A domain and a server in it.
+/// The index of a domain, and the index of a server in that domain.
 pub(super) type Place = (usize, usize);
 
 pub(super) fn name(server: usize) -> String {
@@ -156,7 +157,7 @@ impl Domain {
         running.iter().copied().max_by_key(heard).filter(|leader| heard(leader) > peers.len() / 2)
     }
 
-    /// Returns what a server reports of a Raft group.
+    /// Returns the leader and peer list that `server` reports for the Raft group of these peers.
     fn group(&self, server: usize, peers: &[usize], time: u64) -> Value {
         let broken = self.servers[server].failure.filter(|(failure, _)| *failure == Failure::BrokenDisk);
         let broken = broken.map(|(_, since)| since).filter(|since| *since <= time);
@@ -292,7 +293,7 @@ impl System {
         AssetListReply::read(self.jsz(place, true).to_string().as_bytes())
     }
 
-    /// Runs an epoch. Returns `None` if no server responds.
+    /// Polls all servers once. Returns `None` if no server responds.
     pub(super) fn epoch(&mut self, plan: impl FnOnce(u64, Stamp, Duration) -> Plan) -> Option<EpochData> {
         let mut plan = plan(self.now, self.stamp(), Duration::from_secs(5));
         plan.ask_statsz &= self.statsz_allowed;
@@ -321,7 +322,7 @@ impl System {
         Some(epoch.close(self.stamp(), ended)).filter(|epoch| epoch.heard > 0)
     }
 
-    /// Returns the reply of a watcher on `metawatch.alerts`.
+    /// Returns the open alerts that a watcher would list in its reply on `metawatch.alerts`.
     pub(super) fn alerts(&self) -> Value {
         let alert = |server| {
             json!({"check": "META_103", "group": "d0", "name": "_", "state": "firing", "severity": "critical",

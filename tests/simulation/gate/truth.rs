@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use super::system::{CALLED_AT, Domain, Stream, System, Watcher};
 
-/// `ok-to-stop` is allowed to miss a failure that is more recent than this.
+/// `ok-to-stop` may miss a failure that began less than this many milliseconds before it finished.
 pub(super) const GRACE: u64 = 2_000;
 
-/// The limits that an `ok-to-stop` result reports for its own checks.
+/// What `ok-to-stop` says that it did not check. Faults in those areas don't make an OK wrong.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct StatedLimits {
-    /// The result only covers partitions that began by this time.
+    /// `ok-to-stop` is only expected to detect partitions that began by this time.
     pub(super) routes_until: u64,
     pub(super) write_errors: bool,
 }

@@ -1,4 +1,5 @@
-//! The parser for scenario scripts. `tests/data/scenarios/README.md` explains the language.
+//! The parser for scenario scripts. `tests/data/scenarios/README.md` explains the language. A script has a
+//! header that describes the servers, and then lines with a time and *clauses*, such as `s3 crashed`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,11 +22,11 @@ pub(crate) enum EpochFault {
     Dropped,
 }
 
-/// The state of a script while it is read.
+/// The simulated system and settings that a scenario script has built up so far.
 #[derive(Default)]
 pub(crate) struct Script {
     pub(crate) world: World,
-    /// The system as the header describes it.
+    /// The initial, healthy system from the script's header, which the clause `all well` restores.
     healthy: World,
     pub(crate) settings: Vec<(String, String)>,
     pub(crate) epoch_fault: EpochFault,
@@ -44,7 +45,7 @@ pub(crate) struct Script {
 }
 
 impl Script {
-    /// Reads a line of the header; false if it is not part of the header.
+    /// Applies a `group` or `with` line of the script's header. Returns `false` for any other line.
     pub(crate) fn header(&mut self, line: &str) -> bool {
         let mut words = line.split_whitespace();
         match words.next() {
@@ -81,7 +82,8 @@ impl Script {
         Ok((step, epochs))
     }
 
-    /// Ages the lost contacts. A leader lists a peer as current for 10 s after the last contact.
+    /// Adds `step` to the time since the last contact with each silent peer. A leader lists a peer as current
+    /// for 10 s after the last contact.
     pub(crate) fn pass_time(&mut self, step: Duration) {
         for (reporter, peer, age) in &mut self.lost_contacts {
             *age += step;
@@ -98,7 +100,7 @@ impl Script {
         self.health.clear();
     }
 
-    /// Applies one clause of a line.
+    /// Applies one clause of a script line, such as `s3 crashed`, to the simulated system.
     pub(crate) fn apply(&mut self, clause: &str) -> Result<(), String> {
         let words: Vec<&str> = clause.split_whitespace().collect();
         match words[..] {
@@ -267,8 +269,8 @@ fn change(server: &mut Server, words: &[&str]) -> Result<(), String> {
     Ok(())
 }
 
-/// Sets a field of the load: `streams 200`, `storage 91GB`, `snapshot 6s`, or a JSON value. `nothing` removes
-/// the field.
+/// Sets a usage figure in the server's JSZ reply: `streams 200`, `storage 91GB`, `snapshot 6s`, or a JSON
+/// value. `nothing` removes the field.
 fn set_load(server: &mut Server, field: &str, reported: &str) -> Result<(), String> {
     let units = [("kB", 1_000), ("MB", 1_000_000), ("GB", 1_000_000_000_u64)];
     let sized = units.iter().find_map(|(unit, bytes)| {

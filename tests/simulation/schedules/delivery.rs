@@ -74,8 +74,8 @@ impl Schedule {
         }
     }
 
-    /// Rejects a publish. On the shared connection the next epoch reports the rejection, while a separate
-    /// alert connection reports it directly.
+    /// Simulates the server denying a publish. If alerts share the polling connection, the watcher learns of
+    /// the denial when the epoch ends, and otherwise immediately.
     fn reject(&mut self, subject: String) {
         if self.options.shared {
             self.news.push(LinkNews::Refused { subject, publish: true });

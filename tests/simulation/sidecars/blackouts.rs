@@ -12,8 +12,8 @@ use crate::publish::history::HistoryQuery;
 
 const OUTAGE_DURATION: i64 = 25_000;
 
-/// Returns a healthy simulation that has run for 30 s, so that the server history which the watchers
-/// replicated at startup is no longer recent.
+/// Returns a healthy simulation that has run for 30 s. By then, the last-response times of the servers that
+/// the watchers exchanged at startup are out of date.
 fn healthy_story(seed: u64, watchers: usize) -> Story {
     let mut story = Story::new(seed, watchers);
     story.io_faults = false;

@@ -1,5 +1,5 @@
-//! The auxiliary state files of one watcher, on a disk that is sometimes slow or full. A crash loses the
-//! writes in progress.
+//! One watcher's auxiliary state files (its stream inventory, incident history and server restarts), on a
+//! disk that is sometimes slow or full. A crash loses the writes in progress.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::watcher::daemon::{AuxState, AuxStateContents, Input};
 #[derive(Clone)]
 pub(super) struct AuxStateFiles {
     pub(super) contents: AuxStateContents,
-    /// Writes fail until this time.
+    /// Until this time the disk is full, so writes fail.
     pub(super) full_until: i64,
     /// Writes don't complete until this time.
     pub(super) hangs_until: i64,

@@ -12,7 +12,7 @@ use super::story::Story;
 use crate::tools::forward::answer::Answer;
 use crate::tools::forward::{Forward, ForwardRules, Post, ReceiverAudience, ReceiverKind, SavedForward};
 
-/// A webhook that deduplicates by idempotency key, and PagerDuty.
+/// The two simulated receivers: a webhook that deduplicates by idempotency key, and PagerDuty.
 pub(super) const PAGERS: [ReceiverAudience; 2] = [ReceiverAudience::Program, ReceiverAudience::Pager];
 
 /// What a watcher publishes.
@@ -26,7 +26,8 @@ pub(super) struct Forwarder {
     forward: Forward,
     /// The index of the watcher that shares this forwarder's host.
     host: usize,
-    /// The messages in transit from each watcher. They stay here while the link is stalled.
+    /// The messages in transit from each watcher. They stay here while a partition separates that watcher
+    /// from this forwarder.
     inbox: BTreeMap<usize, VecDeque<Message>>,
     pub(super) reaches_pagers: bool,
 }
@@ -55,8 +56,8 @@ impl Pagers {
         }
         let body: Value = serde_json::from_str(&post.body).unwrap();
         let key = (post.receiver, body["incident"].as_str().unwrap_or("quiet").to_owned());
-        // PagerDuty pages for every alert that it gets, whereas the webhook ignores alerts that are part of a
-        // lost quorum.
+        // PagerDuty pages for every alert that it gets, whereas the webhook ignores peer alerts with a
+        // `quorum_incident`, because the lost quorum has its own page.
         let is_folded = is_webhook && !body["quorum_incident"].is_null();
         if body["state"] == "resolved" || (is_over && !is_webhook) {
             self.open.remove(&key);

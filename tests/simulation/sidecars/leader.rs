@@ -39,8 +39,8 @@ fn publishers_of(story: &Story, server: &str) -> Vec<usize> {
     reported.map(|(_, who, _)| *who).collect()
 }
 
-/// Runs three watchers and applies `hurt` to the active one. Asserts that another is active `after`
-/// milliseconds later.
+/// Runs three watchers and injects the fault `hurt` into the active one. Asserts that another is active
+/// `after` milliseconds later.
 fn assert_takeover(seed: u64, after: i64, hurt: impl FnOnce(&mut Story, usize)) -> (Story, usize) {
     let mut story = Story::new(seed, 3);
     story.io_faults = false;
@@ -68,7 +68,8 @@ fn disconnected_or_stuck_watcher_steps_down() {
     for seed in 0..crate::support::tries(1, 4) {
         let (story, leader) = assert_takeover(seed, 4 * INTERVAL, |story, at| story.nodes[at].blind = true);
         assert!(has_logged(&story, leader, "cannot reach the servers"), "{:?}", story.lines);
-        // Allow for the epoch timeout, its two seconds of slack, and the takeover.
+        // A hung poll is only noticed two seconds after the poll timeout, so allow for both before the
+        // takeover.
         let (story, leader) = assert_takeover(seed, 9 * INTERVAL, |story, at| story.nodes[at].stuck = true);
         assert!(has_logged(&story, leader, "cannot reach the servers"), "{:?}", story.lines);
     }
@@ -133,7 +134,8 @@ fn active_watcher_is_stable_when_none_may_publish() {
             story.run_for(INTERVAL);
             assert_eq!(story.active(), active, "seed {seed}: {}", story.roles());
         }
-        // A new connection may have other permissions.
+        // Grant another watcher permission and reconnect it. It must try to publish again, because a new
+        // connection may have other permissions.
         let other = (active[0] + 1) % 3;
         story.nodes[other].publish_denied = false;
         story.break_connection(other);
@@ -149,7 +151,7 @@ fn active_watcher_is_stable_when_none_may_publish() {
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn restored_permission_works_without_reconnect() {
+fn restored_publish_permission_needs_no_reconnect() {
     let mut story = Story::new(1, 3);
     story.io_faults = false;
     story.run_for(12_000);
@@ -196,7 +198,8 @@ fn disconnected_standby_does_not_take_over() {
             story.run_for(INTERVAL);
             assert_eq!(story.active(), [leader], "seed {seed}: {}", story.roles());
         }
-        // The standby reconnects, and the first heartbeat that it receives is from another system.
+        // The standby reconnects, and the first heartbeat that it receives is from another system. That must
+        // not make it take over.
         story.wake(other, Wake::Delivery(DeliveryReport::Link(AlertLink { up: true, ..link })));
         story.wake(other, Wake::Heartbeat("stranger".into()));
         story.nodes[other].misses_heartbeats = false;

@@ -18,7 +18,8 @@ enum Links {
 }
 
 impl Story {
-    /// Stops the active watcher and its standbys at the same time, if a reserve has their state.
+    /// Stops the active watcher and its standbys at the same time, if a reserve has an up-to-date copy of the
+    /// replicated state.
     fn stop_active_and_standbys(&mut self) {
         let elects = |role: Role| matches!(role, Role::Active | Role::Standby | Role::Candidate);
         let newest = self.newest.clone();
@@ -67,7 +68,8 @@ fn check_many(seed: u64, links: Links) {
     }
     (story.latency, story.loses_one_in) = (60, None);
     if links != Links::Good {
-        // Some state may exist only on the disk of a watcher that has stopped.
+        // Restart the stopped watchers, because an open incident may exist only in their state files and
+        // could not resolve otherwise.
         let dead: Vec<usize> = (0..story.nodes.len()).filter(|at| !story.nodes[*at].running).collect();
         dead.into_iter().for_each(|at| story.restart_watcher(at));
     }

@@ -72,7 +72,8 @@ pub(super) struct Node {
     pub(super) misses_heartbeats: bool,
     /// Whether the server denies this watcher permission to publish alerts.
     pub(super) publish_denied: bool,
-    /// The events on the polling connection since the last epoch.
+    /// Notifications from the polling connection, such as denied publishes, which the daemon gets when the
+    /// epoch ends.
     pub(super) news: Vec<LinkNews>,
     /// Which side of a partition the watcher is on.
     pub(super) side: u8,
@@ -158,7 +159,7 @@ impl Node {
     }
 
     /// Whether this watcher sees the servers, is active or a standby, and has the active watcher's newest
-    /// state. With `reserve_suffices`, a reserve counts too.
+    /// replicated state. With `reserve_suffices`, a reserve counts too.
     pub(super) fn is_healthy(&self, newest: Option<&StateVersion>, reserve_suffices: bool) -> bool {
         let role = self.daemon.role();
         let sees =

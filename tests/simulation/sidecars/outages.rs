@@ -18,7 +18,8 @@ use crate::simulation::known_failures::{KnownFailure, listed_seeds, unexpected_r
 use crate::simulation::model::{PeerRow, announcement};
 
 pub(super) const GRACE: i64 = 30_000;
-/// All failed writes are retried within this time after a disk recovers. The retry interval is 5 s.
+/// All failed writes of auxiliary state files are retried within this time after a disk recovers. The retry
+/// interval is 5 s.
 const REWRITTEN_WITHIN: i64 = 6_500;
 /// The seeds whose [`random_trial`] is known to fail a check in `promises`.
 const KNOWN_FAILURES: &[KnownFailure] = &[
@@ -141,7 +142,7 @@ impl Trial {
         self.blackouts.push(start..self.story.now);
     }
 
-    /// Lets all watchers run again, and catch up.
+    /// Restarts or repairs every watcher, and gives them 12 s to synchronize their state.
     fn settle(&mut self) {
         self.has_watcher_faults = false;
         for who in 0..self.story.nodes.len() {
@@ -223,7 +224,8 @@ fn random_trial_of(seed: u64, usual: &str) -> Trial {
             trial.story.create_stream(&[server]);
         }
         trial.pass(12_000);
-        // In a crash loop, the alert about the peer stays open between its outages.
+        // Stop after a server's third crash. In a crash loop its alert stays open, so later outages would not
+        // get pages of their own.
         if trial.third_crash().is_some() {
             break;
         }

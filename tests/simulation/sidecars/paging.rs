@@ -1,10 +1,12 @@
-//! Checks the forwarder's three delivery guarantees ("promises") at the receivers while faults overlap.
+//! Checks the forwarder's three delivery guarantees ("promises") while faults overlap: every fault pages,
+//! every page resolves, and a starting forwarder doesn't page for a fault that is over.
 //!
 //! Each host has a server of [`crate::simulation::virtual_system`], a real watcher and a real forwarder. All
-//! forwarders post to models of PagerDuty, an Alertmanager and a webhook. [`judge`] defines the promises.
+//! forwarders post to models of PagerDuty, an Alertmanager and a webhook. [`judge`] has the exact rules and
+//! deadlines.
 //!
 //! `FIRST_SEED=40000 SEEDS=500 tests/run --core paging::random` simulates 2,000 outages, and must pass. It
-//! prints the counts, and every seed that breaks a promise and is not among the [`KNOWN_FAILURES`].
+//! prints statistics, and every seed that breaks a promise and is not among the [`KNOWN_FAILURES`].
 
 mod cases;
 mod complications;
@@ -142,7 +144,7 @@ fn check_promises(stories: impl Iterator<Item = Outages>, known: &[KnownFailure]
 #[test]
 fn random_overlapping_faults_page_and_resolve() {
     let counts = check_promises(seeds(1, 8).map(complicated_story), KNOWN_FAILURES);
-    // A small sample can exceed the limit by chance, so two standard deviations are allowed.
+    // A small sample can exceed `SURPLUS_MAX` by chance, so two standard deviations are allowed.
     let expected = SURPLUS_MAX * counts.outages as f64;
     assert!(
         counts.with_a_surplus_page as f64 <= expected + 2.0 * expected.sqrt(),

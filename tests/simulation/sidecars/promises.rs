@@ -23,7 +23,7 @@ const GAP: i64 = 8_000;
 const DETECTION: i64 = 4_000;
 /// A new stream appears in the inventory within this time, even across a takeover.
 const LISTED_WITHIN: i64 = 20_000;
-/// An auxiliary state write takes less than this on a healthy disk.
+/// Writing an auxiliary state file takes less than this on a healthy disk.
 const WRITTEN_WITHIN: i64 = 200;
 
 type Verdict = Result<(), String>;
@@ -79,7 +79,7 @@ pub(super) fn pages(trial: &Trial) -> Verdict {
     Ok(())
 }
 
-/// Checks that every page has been resolved, even at a receiver that deduplicates by key.
+/// Checks that every page has been resolved, even at a receiver that deduplicates by idempotency key.
 pub(super) fn pages_resolve(story: &Story) -> Verdict {
     let open = story.pagers.open.first();
     open.map_or(Ok(()), |(pager, id)| {
@@ -98,8 +98,8 @@ fn true_impact(trial: &Trial, outage: &Outage) -> (ImpactCounts, bool) {
     (ImpactCounts { unavailable: count(1..3), no_margin: count(3..4) }, is_listed)
 }
 
-/// Checks the stream counts in firing events. Counts marked as complete must be correct, and they are
-/// required once all affected streams are in the inventory.
+/// Checks the numbers of affected streams in firing events. An impact that is marked as complete must be
+/// correct, and one is required once the watchers have had time to list all affected streams.
 pub(super) fn impact(trial: &Trial) -> Verdict {
     for outage in &trial.outages {
         let (truth, is_listed) = true_impact(trial, outage);
@@ -115,8 +115,8 @@ pub(super) fn impact(trial: &Trial) -> Verdict {
     Ok(())
 }
 
-/// Checks that a crash loop is reported if and only if one server crashed three times. Trials are shorter
-/// than the crash loop window, and their leader never fails.
+/// Checks that a crash loop is reported if and only if one server crashed three times. A plain count is
+/// enough, because trials are shorter than the crash loop window and their meta leader never fails.
 pub(super) fn crash_loop(trial: &Trial) -> Verdict {
     let third = trial.third_crash().map(|outage| outage.time.end);
     let published = trial.story.arrived.iter().find(|(.., outgoing)| outgoing.event.check == "META_103");
@@ -125,8 +125,8 @@ pub(super) fn crash_loop(trial: &Trial) -> Verdict {
     ensure(is_right, || format!("crash loop: told at {published:?}, and the third crash ended at {third:?}"))
 }
 
-/// Checks that each outage that fired appears in the history once, with the right start, end, cause and worst
-/// impact. No stream loses messages in these trials, so the last event must not report a loss.
+/// Checks that each outage that fired appears in the incident history once, with the right start, end, cause
+/// and worst impact. No stream loses messages in these trials, so the last event must not report a loss.
 pub(super) fn postmortem(trial: &Trial) -> Verdict {
     let Some(node) = trial.story.nodes.iter().find(|node| node.running) else { return Ok(()) };
     let now = stamp(trial.story.now, node.skew);
@@ -178,7 +178,7 @@ pub(super) fn postmortem(trial: &Trial) -> Verdict {
 }
 
 /// Checks that every watcher's history lists each incident once, up to its last event. An event may only be
-/// missing if all watchers died while it was being written.
+/// missing if all watchers died while it was being written to the history file.
 pub(super) fn history(story: &Story, blackouts: &[Range<i64>]) -> Verdict {
     let (mut last, mut merged) = (BTreeMap::new(), BTreeSet::new());
     for (at, _, Outgoing { event, .. }) in &story.arrived {

@@ -40,7 +40,8 @@ impl Story {
         self.nodes.iter().map(role).collect::<Vec<_>>().join(", ")
     }
 
-    /// Returns what subscribers received about each incident: the peer, and the state for each event number.
+    /// Returns what subscribers received about each incident: the peer, and the alert state at each sequence
+    /// number.
     pub(super) fn reported(&self) -> BTreeMap<String, (String, BTreeMap<u64, State>)> {
         let seed = self.seed;
         let mut reported: BTreeMap<String, (String, BTreeMap<u64, State>)> = BTreeMap::new();

@@ -23,7 +23,7 @@ impl Story {
         (known.reply_mode, known.isolated) = (ReplyMode::Silent, true);
     }
 
-    /// Updates what the leader reports about a server that crashed at this time.
+    /// Updates the leader's peer list to show the time since this server crashed.
     pub(super) fn age(&mut self, name: &str, crashed: i64) {
         let now = self.now;
         let group = &mut self.world.groups[0];

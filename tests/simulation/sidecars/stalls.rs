@@ -1,5 +1,6 @@
 //! Tests with a network that drops packets, so that links stall and deliver their backlog when the partition
-//! heals. An outage must page once from each side and never after it is over, and every page must resolve.
+//! heals. An outage must page once from each side of the partition and never after it is over, and every page
+//! must resolve.
 
 use std::time::Duration;
 
@@ -20,7 +21,8 @@ pub(super) struct Partition {
 }
 
 impl Partition {
-    /// Returns the servers as a watcher sees them. All routes stay open.
+    /// Returns the servers as the watcher `who` sees them during this partition. Those on the other side are
+    /// silent, but their routes stay open.
     pub(super) fn seen_by(self, who: usize, mut world: World, now: i64) -> World {
         let (group, lasted) = (&mut world.groups[0], now - self.since);
         for (host, server) in group.servers.iter_mut().enumerate() {
@@ -120,8 +122,8 @@ fn partition_pages_once_from_each_side() {
             let began = story.now;
             let lasts = 24_000 + story.random.below(10_000) as i64;
             story.run_for(lasts);
-            // TCP may wait long before it retransmits on a stalled link, while a new connection to the pager
-            // succeeds at once.
+            // Let the forwarder reach the receivers before the routes recover. A new HTTP connection succeeds
+            // at once, whereas TCP may wait long before it retransmits on a stalled route.
             story.forwarders[1].reaches_pagers = true;
             let backoff = story.random.below(12_000) as i64;
             story.run_for(backoff);
@@ -214,7 +216,7 @@ fn page_resolves_despite_reused_event_id() {
 /// A server that crashed before the quorum was lost keeps its page. A server that is still offline after the
 /// quorum returns gets a new page.
 #[test]
-fn peer_offline_outside_quorum_loss_gets_own_page() {
+fn peer_down_before_or_after_quorum_loss_gets_own_page() {
     let mut story = healthy_story(1, 1, &[0]);
     let mut pages_after = |changes: &[(&str, bool)], millis| {
         changes.iter().for_each(|(server, is_down)| story.set_down(server, *is_down));

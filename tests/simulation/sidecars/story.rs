@@ -32,7 +32,8 @@ pub(super) struct Fault {
 pub(super) struct Story {
     pub(super) seed: u64,
     pub(super) random: Random,
-    /// Decides how long auxiliary state writes and asset refreshes take.
+    /// A separate random generator for the durations of auxiliary state writes and stream inventory
+    /// refreshes.
     pub(super) delays: Random,
     pub(super) now: i64,
     pub(super) order: u64,
@@ -40,7 +41,8 @@ pub(super) struct Story {
     pub(super) streams: Vec<Stream>,
     pub(super) nodes: Vec<Node>,
     pub(super) faults: Vec<Fault>,
-    /// The events that subscribers received: when, from which watcher.
+    /// The events that subscribers received, each with its arrival time and the index of the publishing
+    /// watcher.
     pub(super) arrived: Vec<(i64, usize, Outgoing)>,
     /// The IDs of the events that the watchers have logged.
     pub(super) announced: BTreeSet<String>,
@@ -48,21 +50,22 @@ pub(super) struct Story {
     pub(super) no_active_since: Option<i64>,
     pub(super) longest_without_active: i64,
     pub(super) runs: u64,
-    /// The newest state of the active watcher.
+    /// The latest version of the active watcher's replicated state.
     pub(super) newest: Option<StateVersion>,
     pub(super) partitions: bool,
-    /// Whether one healthy reserve with the full state is enough to allow faults in all other watchers.
+    /// Fault injection always spares one healthy watcher with up-to-date state. If this is set, that watcher
+    /// may be a reserve.
     pub(super) reserve_suffices: bool,
-    /// Whether connections break, disks hang and floods arrive.
+    /// Whether to inject broken connections, hanging disks and floods of messages.
     pub(super) io_faults: bool,
     /// The longest delay of a message between watchers, in milliseconds.
     pub(super) latency: i64,
     pub(super) loses_one_in: Option<usize>,
     /// Two watchers whose servers have no route to each other.
     pub(super) unrouted: Option<[usize; 2]>,
-    /// A watcher whose messages to and from others take this much longer.
+    /// The index of a watcher with a slow link, and the extra delay of its messages in milliseconds.
     pub(super) lagging: Option<(usize, i64)>,
-    /// Whether a link that does not work holds its messages, and delivers them when it works again.
+    /// Whether messages across a partition are buffered until it heals, instead of being lost.
     pub(super) links_stall: bool,
     /// The messages that are buffered in stalled links, as sender, recipient and message.
     pub(super) stalled: Vec<(usize, usize, Wake)>,
@@ -197,8 +200,8 @@ impl Story {
             return;
         }
         let who = self.random.below(self.nodes.len());
-        // Keep at least one healthy watcher with the full state. No takeover could recover state that exists
-        // only on stopped or frozen watchers.
+        // Keep at least one healthy watcher with the latest replicated state. No takeover could recover state
+        // that exists only on stopped or frozen watchers.
         let side = self.nodes[who].side;
         let newest = if self.partitions { self.newest_of(side) } else { self.newest.clone() };
         let goes_on = |(at, node): &(usize, &Node)| {
@@ -206,7 +209,8 @@ impl Story {
         };
         let healthy = self.nodes.iter().enumerate().filter(goes_on).count();
         let action = self.random.below(4);
-        // A takeover is measured from the last disturbance of any watcher.
+        // Restart the measurement of the takeover time, because this fault may interrupt an election in
+        // progress.
         self.no_active_since = self.no_active_since.map(|_| self.now);
         if !self.nodes[who].running {
             return self.restart_watcher(who);
@@ -224,7 +228,7 @@ impl Story {
         }
     }
 
-    /// Returns the state of the active watcher on one side of a partition.
+    /// Returns the version of the active watcher's replicated state on one side of a partition.
     fn newest_of(&self, side: u8) -> Option<StateVersion> {
         let active = self.active().into_iter().find(|at| self.nodes[*at].side == side)?;
         self.nodes[active].daemon.version().cloned()
@@ -246,7 +250,7 @@ impl Story {
         *node = Node { side: node.side, server: node.server.take(), ..fresh };
     }
 
-    /// Makes a disk hang, breaks a connection, or sends a flood.
+    /// Occasionally hangs a random watcher's disk, breaks its connection, or floods it with messages.
     pub(super) fn inject_io_fault(&mut self) {
         if !self.io_faults || !self.random.one_in(80) {
             return;
@@ -323,7 +327,7 @@ impl Story {
             }
             Effect::SendLatestToPeers(message) => self.schedule(who, 0, Pending::SendLatestToPeers(message)),
             Effect::SendToPeers(messages) => self.schedule(who, after, Pending::SendToPeers(messages)),
-            // The fixed delay keeps subscription changes in order.
+            // Use a fixed delay, because random delays could reorder a subscribe and an unsubscribe.
             Effect::SubscribeToAllPeers(all) => self.schedule(who, TICK, Pending::SubscribeToAllPeers(all)),
             Effect::Deliver(Order::Publish { batch, generation, confirm }) => {
                 self.schedule(who, after, Pending::Publish(batch, generation, confirm));
@@ -353,7 +357,7 @@ impl Story {
         }
     }
 
-    /// Carries out a task of a watcher and reports the result.
+    /// Simulates one of a watcher's pending I/O operations, and passes the outcome to its daemon.
     pub(super) fn run_task(&mut self, who: usize, pending: Pending) {
         let node = &mut self.nodes[who];
         let (now, current) = (stamp(self.now, node.skew), node.generation);
@@ -363,7 +367,8 @@ impl Story {
                 let link = AlertLink { generation: current, up: true, max_payload: 1 << 20 };
                 Wake::Delivery(DeliveryReport::Link(link))
             }
-            // The simulated servers of a `World` don't respond to follow-up requests.
+            // The simulated servers of a `World` don't respond to the follow-up `HEALTHZ` and `RAFTZ`
+            // requests.
             Pending::Ask(_) => return,
             Pending::Epoch(..) if node.stuck => return,
             Pending::Epoch(plan, opened) => {
@@ -428,7 +433,7 @@ impl Story {
         self.wake(who, wake);
     }
 
-    /// Publishes events and reports which of them the client has accepted.
+    /// Publishes events and reports which of them the NATS client has accepted.
     fn publish(&mut self, who: usize, batch: Vec<Dispatched>, generation: u64, confirm: bool) {
         let now = stamp(self.now, self.nodes[who].skew);
         let mut published = Published { generation, ..Published::default() };
@@ -454,7 +459,8 @@ impl Story {
         }
     }
 
-    /// Returns the extra delay from one watcher to another; `None` if nothing arrives.
+    /// Returns the extra delay of messages from one watcher to another, or `None` if a partition or a missing
+    /// route separates them.
     pub(super) fn route(&self, from: usize, to: usize) -> Option<i64> {
         let is_missing = self.unrouted.is_some_and(|ends| ends == [from, to] || ends == [to, from]);
         let lag = self.lagging.filter(|(who, _)| (from == *who) != (to == *who)).map_or(0, |(_, lag)| lag);
@@ -585,7 +591,7 @@ impl Story {
             self.tick();
         }
         self.partitions = false;
-        // Events that could not be published are retried within half a minute.
+        // Run for 40 s more, because events that could not be published are retried within half a minute.
         for _ in 0..40_000 / TICK {
             self.tick();
         }

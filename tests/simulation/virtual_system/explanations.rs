@@ -6,7 +6,8 @@ use metawatch::event::AlertEvent;
 
 use super::system::{Ms, Process, System};
 
-/// For each condition below, the last time at which it was true of a server.
+/// The last time at which a server was in each of these conditions. An alert's reported cause is checked
+/// against these times.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Past {
     stopped: Ms,

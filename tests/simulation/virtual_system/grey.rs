@@ -1,5 +1,5 @@
-//! Grey (partial) failures in systems of random sizes, versions and intervals. The judge's usual rules apply
-//! too.
+//! Grey (partial) failures in systems of random sizes, versions and intervals. Each trial must also pass all
+//! checks in the `judge` module.
 
 use super::outages::first;
 use super::run;

@@ -19,7 +19,8 @@ use super::watcher::{EpochEvents, LATE_MAX};
 const RETURNS_AFTER: Ms = 1_100;
 /// How stale an epoch's data may be. The offline flag remains for up to 0.8 s after a peer returns.
 const OUTDATED_MAX: Ms = 1_500;
-/// A fault counts as a single fault if no other has been active for this long.
+/// The stricter alert deadline for a single fault only applies if no other fault has been active for this
+/// long.
 const CALM_MIN: Ms = 60_000;
 /// How long before an alert its reported cause may have happened. A leader keeps listing a silent peer as
 /// current for 10 s.
@@ -28,7 +29,7 @@ const CAUSE_AGE_MAX: Ms = 10_000;
 /// as offline.
 const LEADERLESS_SUFFICES: Ms = 9_000;
 
-/// The guarantees that the judge checks.
+/// The guarantees about alerts that every trial must meet.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Rule {
     NoFalseCritical,
@@ -54,7 +55,8 @@ impl fmt::Display for Violation {
     }
 }
 
-/// A period in which a condition held. Short interruptions do not count.
+/// A period in which a condition held, such as a server being absent. A short interruption doesn't start a
+/// new period.
 #[derive(Clone, Copy, Default, Debug)]
 struct Period {
     began: Ms,
@@ -83,15 +85,16 @@ impl Period {
 #[derive(Clone, Copy, Default)]
 struct Truth {
     away: Period,
-    /// How long the current absence must last before it may be critical. With several causes, the shortest
-    /// limit applies.
+    /// How long the server must be absent before a critical alert is justified. If the absence has several
+    /// causes, the shortest of their limits applies.
     least: Ms,
     /// The period in which the server has not responded as a working peer.
     silent: Period,
     /// Whether the watcher missed the server's latest response although the server was healthy, for example
     /// because the response was lost.
     unheard: bool,
-    /// How long the server has been absent while the watcher could see the same leader.
+    /// How long the server has been absent while the watcher could continuously reach one leader. An alert
+    /// must fire before this exceeds `critical_within`.
     due: Ms,
     /// Like `due`, for a server that responds but has stopped its Raft node or is partitioned from the
     /// leader.
@@ -106,7 +109,7 @@ struct Truth {
     alerted_after: Option<Ms>,
 }
 
-/// The last published state of one peer or group.
+/// The last published state of the alert about one peer or group.
 struct Alert {
     incident: String,
     state: State,
@@ -115,7 +118,8 @@ struct Alert {
 pub(super) struct Judge {
     interval: Ms,
     slowest: Ms,
-    /// Whether no response is lost or slow, and no epoch is late.
+    /// Whether the trial has no lost or slow responses and no late polls, which the stricter alert deadline
+    /// requires.
     is_prompt: bool,
     /// When the last epoch opened.
     polled_at: Ms,
@@ -124,7 +128,7 @@ pub(super) struct Judge {
     leaderless: Period,
     /// The last time at which the group had a leader that the watcher could know about.
     led_at: Ms,
-    /// The last real leader, and until when it led.
+    /// The last server that led a majority, and the last time at which it did.
     last_leader: (usize, Ms),
     /// The last time at which the group had no quorum but seemed to work, because the reachable peers still
     /// followed a leader that the watcher could not reach.
@@ -190,7 +194,8 @@ impl Judge {
         self.servers[who].unheard = !arrives;
     }
 
-    /// Observes the system. `from` is the server that the watcher is connected to.
+    /// Records the system's true state, and checks that no critical alert is overdue. `from` is the server
+    /// that the watcher is connected to.
     pub(super) fn tick(&mut self, system: &System, from: Option<usize>) {
         let now = system.now;
         let leader = system.leader();
@@ -254,7 +259,8 @@ impl Judge {
     ) {
         let (server, slack) = (&system.servers[who], self.critical_within(system.now) - LIMITS.single_fault);
         let votes = system.takes_part(who) && leader.is_some_and(|leader| system.is_open(leader, who));
-        // Before 2.10.26, nothing shows the write error of a leader.
+        // Before 2.10.26, no endpoint shows a leader's write error. The simulated versions are all 2.x.1, so
+        // expect the error from 2.11 on.
         let reports_error = server.write_failed && server.minor >= 11;
         let is_peer = system.committed_peers() & (1 << who) != 0;
         let is_watched = from.is_some_and(|from| {
@@ -281,7 +287,8 @@ impl Judge {
         self.broken.get_or_insert(Violation { rule, at: system.now, what });
     }
 
-    /// Returns how long a fault may last now before it must be critical.
+    /// Returns the deadline for a critical alert, measured from the start of a fault. It is longer if faults
+    /// overlap or responses are slow.
     fn critical_within(&self, now: Ms) -> Ms {
         let is_recent = |one: &&Fault| one.at <= now && now <= one.at + one.lasts + CALM_MIN;
         if self.is_prompt && self.faults.iter().filter(is_recent).count() == 1 {
@@ -293,13 +300,14 @@ impl Judge {
     fn tick_quorum(&mut self, system: &System, leader: Option<usize>, from: Option<usize>) {
         let now = system.now;
         let reaches = |who| from.is_some_and(|from| system.runs(from) && system.is_open(from, who));
-        // If the watcher can reach the most recent leader, that server's peer list shows how recently it had
-        // a majority, even if the watcher could not reach it then.
+        // A former leader's peer list shows when it last had a majority. So once the watcher reaches that
+        // server, it can learn of a quorum that it did not see at the time.
         self.last_leader = leader.map_or(self.last_leader, |leader| (leader, now));
         if reaches(self.last_leader.0) {
             self.led_at = self.last_leader.1;
         }
-        // If no peer is reachable, none can report the lost leader, so META_101 applies instead of META_006.
+        // If no peer is reachable, none can report the lost leader, so the group counts as unreachable
+        // (META_101), and no lost-quorum alert (META_006) is due.
         let is_reachable_peer = |who: &usize| {
             system.committed_peers() & (1 << who) != 0 && system.takes_part(*who) && reaches(*who)
         };
@@ -403,10 +411,10 @@ impl Judge {
         match (event.check.as_str(), who) {
             ("META_001", Some(who)) if begins => {
                 let truth = &self.servers[who];
-                // If the leader itself flags the peer offline, no minimum duration applies.
+                // If the leader itself flags the peer offline, the alert may fire immediately.
                 let least = if event.reason == Reason::Reported { 0 } else { truth.least };
-                // The watcher also misses slow responses that were in flight when the server failed, so the
-                // outage looks longer than it is.
+                // Allow an earlier alert if responses are slow, because to the watcher their delay looks like
+                // part of the outage.
                 let least = least.saturating_sub(slow);
                 let healthy = !duration(truth.away, least);
                 healthy.then_some((Rule::NoFalseCritical, "it takes part"))
@@ -414,7 +422,8 @@ impl Judge {
             ("META_006", _) if begins => {
                 // A group of one cannot recover through an election, so the alert need not wait for one.
                 let least = if system.committed_peers().count_ones() == 1 { 0 } else { LIMITS.no_quorum };
-                // The response of a peer that has just returned may still be in flight.
+                // Allow an earlier alert if responses are slow, because a peer that has returned looks absent
+                // until its response arrives.
                 let least = least.saturating_sub(slow);
                 let led = !duration(self.leaderless, least);
                 led.then_some((Rule::NoFalseCritical, "somebody leads a majority"))

@@ -1,4 +1,4 @@
-//! The time limits that the manual promises, read from its tables.
+//! The limits on how soon and how late an alert may fire, read from the tables in `docs/internals/timing.md`.
 
 use std::sync::LazyLock;
 

@@ -1,12 +1,13 @@
 //! Runs the real core against a NATS system in virtual time, whose servers crash, freeze, stop, get
-//! partitioned and return.
+//! partitioned and return. One simulation, with its servers and faults, is a *trial*.
 //!
 //! In every trial, no working server may be reported offline, every lasting fault must be critical within its
 //! time limit, and no peer may be out of the group for a minute without a page. Alerts must resolve after a
 //! recovery and never without evidence, events must be in order, causes must be true, and advice must be
 //! safe.
 //!
-//! A failing trial is shrunk as far as possible, and printed as a scenario of what the watcher received.
+//! A failing trial is reduced to the fewest faults that still fail, and printed as a scenario script of what
+//! the watcher received.
 //!
 //! `SEEDS=100000 cargo test --release --lib virtual_system::` runs this many trials. `FIRST_SEED=17` sets the
 //! first seed. `WHOLE=1` prints failing trials without shrinking them.
@@ -52,13 +53,13 @@ struct Outcome {
     broken: Option<Violation>,
     /// The published events with their times.
     reported: String,
-    /// What the watcher received, as a scenario.
+    /// The watcher's inputs, as a scenario script that can be replayed.
     scenario: String,
-    /// All servers that existed at some time.
+    /// The names of all servers in the trial, including those that were added or renamed.
     servers: Vec<String>,
 }
 
-/// Runs a trial. The scenario is written only if `written` is set.
+/// Runs a trial. If `written` is set, the watcher's inputs are also exported as a scenario script.
 fn run(trial: &Trial, written: bool) -> Outcome {
     let mut timeline = Timeline::new(trial);
     while timeline.system.now < WATCHED_FROM {
@@ -141,7 +142,7 @@ impl Sum {
 }
 
 #[test]
-fn trial_exports_as_scenario() {
+fn exported_scenario_reproduces_simulated_crash() {
     let crash = Fault { at: 15_000, lasts: 20_000, what: FaultKind::Crashes(1) };
     let calm = Trial { versions: vec![15; 3], interval: 1_000, lossy: 0, late: 0, delay: 2, ..Trial::new(0) };
     let trial = Trial { watched_from: 2, statsz: true, events: true, faults: vec![crash], ..calm };
@@ -160,7 +161,7 @@ fn assert_no_violation(trial: &Trial) {
     }
 }
 
-/// The removal must not be reported as a lost quorum.
+/// With this seed, a peer is removed while the watcher is suspended.
 #[test]
 fn peer_removal_during_watcher_pause_is_not_lost_quorum() {
     assert_no_violation(&Trial::new(35_696));
@@ -172,7 +173,7 @@ fn freeze_that_ends_unobserved_is_not_critical() {
 }
 
 #[test]
-fn removal_needs_majority_of_remaining_peers() {
+fn peer_removal_needs_majority_of_remaining_peers() {
     let cases = [(10, 4, 2, true), (14, 4, 2, true), (15, 4, 3, false), (15, 5, 3, false)];
     for (minor, size, dead, is_removed) in crate::support::one_in(2, cases) {
         let crashes =
@@ -191,7 +192,8 @@ fn removal_needs_majority_of_remaining_peers() {
         let Outcome { reported, broken, .. } = run(&trial, false);
         assert!(broken.is_none(), "{broken:?}{trial}{reported}");
         assert_eq!(reported.contains("META_001 s2 resolved removed"), is_removed, "{trial}{reported}");
-        // The crashed servers return after 75 s.
+        // The crashed servers return at 75 s, so an earlier resolution means that the removal restored the
+        // quorum.
         let is_back =
             outages::first(&reported, "META_006 the group resolved").expect("a lost quorum") < 75_000;
         assert_eq!(is_back, is_removed, "{trial}{reported}");

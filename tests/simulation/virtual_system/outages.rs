@@ -1,5 +1,5 @@
-//! Checks how soon the worst outages become critical at the default interval, and that their causes stay
-//! stable.
+//! Checks how soon the worst outages become critical at the default interval, and that the reported cause
+//! doesn't change during an outage.
 
 use super::limits::LIMITS;
 use super::run;
@@ -53,7 +53,7 @@ fn lost_quorum_critical_within_5s() {
 }
 
 #[test]
-fn lost_quorum_diagnosed_by_last_peer() {
+fn lost_quorum_is_diagnosed_from_sole_surviving_peer() {
     for (own, other) in [(0, 1), (1, 0)] {
         let events = events(3, own, BEGINS, 30_000, vec![FaultKind::Crashes(other), FaultKind::Crashes(2)]);
         let diagnosed = first(&events, "META_006 the group firing diagnosed");
@@ -81,7 +81,7 @@ fn one_way_partition_not_reported_as_crash() {
 }
 
 #[test]
-fn route_timeout_keeps_original_cause() {
+fn route_timeout_is_not_reported_as_crash() {
     for what in [
         FaultKind::Freezes(0),
         FaultKind::Freezes(2),

@@ -23,7 +23,7 @@ pub(super) struct Raft {
     pub(super) peers: u32,
     /// The number of committed membership changes.
     config: u64,
-    /// Removals that are stored, but not committed.
+    /// The peers whose removal is in this server's log but not yet committed.
     proposed: u32,
     /// When this server last heard from each peer, in any term.
     contact: [Option<Ms>; SERVERS_MAX],
@@ -157,7 +157,7 @@ impl System {
         }
     }
 
-    /// Sends a heartbeat and handles the response.
+    /// Sends a Raft heartbeat from `leader` to `other`, and handles the response.
     fn beat(&mut self, leader: usize, other: usize) {
         let (timeout, responds) = (self.election_timeout(), self.hears(leader, other));
         self.servers[other].received[leader] += 1;
@@ -220,7 +220,8 @@ impl System {
         }
     }
 
-    /// A server that is removed while it runs reports that its JetStream is off (measured).
+    /// Disables JetStream on a running server that was removed from the group, as real servers were observed
+    /// to do.
     fn switch_off_removed(&mut self, who: usize) {
         self.servers[who].jetstream = false;
         self.servers[who].raft.lose_leader();

@@ -9,14 +9,14 @@ use crate::simulation::model::{Group, PeerRow, ReplyMode, server};
 /// After this long without contact, the leader reports a peer as not current.
 const CURRENT_FOR: Ms = 10_000;
 
-/// The lag of a peer that the leader does not hear from.
+/// The lag, in log entries, that the leader reports for a peer that it does not hear from.
 const LAG_WITHOUT_CONTACT: i64 = 4;
 
-/// A reply that is being written.
+/// The JSON text of a server's reply while it is being built.
 struct Text(Vec<u8>);
 
 impl Text {
-    /// Begins a reply with the envelope of its server.
+    /// Begins a reply with the `server` object that identifies its sender.
     fn of(system: &System, who: usize) -> Self {
         let server = &system.servers[who];
         let mut text = Self(Vec::with_capacity(768));
@@ -42,7 +42,8 @@ impl Text {
         self
     }
 
-    /// Adds a field with a list. Servers leave out an empty one.
+    /// Adds a JSON array with one entry for each peer. Like nats-server, it omits the field if the array is
+    /// empty.
     fn list(&mut self, field: &str, peers: impl Iterator<Item = usize>, write: impl Fn(&mut Self, usize)) {
         let before = self.0.len();
         for peer in peers {
@@ -76,7 +77,7 @@ impl Text {
         self.add(r#","peer":""#).add(id).add(r#""}"#);
     }
 
-    /// Asserts that the scenario model produces the same reply.
+    /// Asserts that this reply is the same JSON as `of_model`, which `simulation::model` built.
     fn assert_same(&self, of_model: Option<String>) {
         let value = |bytes: &[u8]| serde_json::from_slice::<Value>(bytes).expect("JSON");
         assert_eq!(value(&self.0), value(of_model.expect("a server that runs answers").as_bytes()));
@@ -85,9 +86,10 @@ impl Text {
 
 #[derive(Default)]
 pub(crate) struct Replies {
-    /// Each server's state at its last response. This is only tracked while a scenario is being written.
+    /// Each server's state at its last response. This is only tracked while the trial is being exported as a
+    /// scenario script.
     pub(super) group: Option<Group>,
-    /// The servers in the order of their names, as in a list of peers.
+    /// The server indexes sorted by name, which is the order of a JSZ peer list.
     by_name: Vec<usize>,
 }
 

@@ -13,20 +13,21 @@ use crate::simulation::player::{Script, played};
 /// The last contact to a healthy peer is at most this old.
 const FRESH: i64 = 1_500;
 
-/// When a contact is older than this, its exact age no longer matters.
+/// Once the last contact with a peer is older than this many milliseconds, the exported script stops updating
+/// its age.
 const LONG_OVER: i64 = 12_000;
 
-/// What one epoch received.
+/// The replies and system events that the watcher received in one epoch.
 #[derive(Default)]
 pub(super) struct EpochInputs {
     pub(super) opened: Ms,
-    /// The server that the requests went through, and whether there still was a connection at the end.
+    /// The server that the watcher polled through, and whether it was still connected when the epoch ended.
     pub(super) connected_to: Option<usize>,
     pub(super) connected: bool,
     /// The servers that responded in time to JSZ and to STATSZ.
     pub(super) jsz: BTreeSet<usize>,
     pub(super) statsz: BTreeSet<usize>,
-    /// The servers' announcements, as scenario clauses.
+    /// The servers' system events, as script clauses such as `s1 announces SHUTDOWN`.
     pub(super) reported: Vec<String>,
 }
 
@@ -37,7 +38,7 @@ pub(super) struct Writer {
     text: String,
     /// For each epoch, the time since the previous epoch, and the script clauses that describe what changed.
     epochs: Vec<(Ms, String)>,
-    /// All servers that exist at some time, in order. A script names them all in its header.
+    /// The names of all servers in the trial. The script's header must list even those that join later.
     servers: Vec<String>,
     opened: Option<Ms>,
 }
@@ -53,7 +54,7 @@ impl Writer {
         }
     }
 
-    /// Returns the script after playing it, with the events next to its lines.
+    /// Plays the finished script, and returns its text with each line followed by the events that it caused.
     pub(super) fn finish(mut self) -> String {
         let quiet = |(step, clauses): &(Ms, String), with: Ms| *step == with && clauses.is_empty();
         let mut rest = self.epochs.as_slice();
@@ -106,7 +107,7 @@ impl Writer {
         clauses.push(clause);
     }
 
-    /// Writes the leader that most of the responding servers report.
+    /// Adds a script clause for the leader that most responding servers report, if that leader has changed.
     fn leader(&mut self, inputs: &EpochInputs, group: &Group, clauses: &mut Vec<String>) {
         let named = |who: &usize| group.servers[*who].follows.clone().flatten();
         let all: Vec<Option<String>> = inputs.jsz.iter().map(named).collect();
@@ -184,7 +185,7 @@ impl Writer {
             listing
         };
         let before = self.script.world.groups[0].listing.get(&key).copied();
-        // The exact age of a very old contact doesn't matter, so it is not updated in every epoch.
+        // Don't add a clause if the only change is that a long-lost contact with the peer has become older.
         let as_before = before.is_some_and(|before| {
             let old = before.active_ms > LONG_OVER && wanted.active_ms >= before.active_ms;
             old && PeerRow { active_ms: before.active_ms, ..wanted } == before

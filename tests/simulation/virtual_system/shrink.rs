@@ -8,7 +8,7 @@ use super::trial::{BEGINS, Trial};
 /// How many seeds to try for each simplified trial. Removing a fault shifts all later random choices, so the
 /// original seed may no longer fail.
 const CHANCES: u64 = 6;
-/// The shrunk trial must fail at most this much later than the previous one.
+/// A simplified trial is stopped this long after the time at which the previous trial failed.
 const LATER_MAX: Ms = 5_000;
 
 /// Returns the shortest failing trial found, and its violation.
@@ -32,7 +32,8 @@ fn breaks(trial: &Trial, rule: Rule) -> Option<(Trial, Violation)> {
     })
 }
 
-/// Returns trials that are simpler in one respect, with the largest difference first.
+/// Returns copies of the trial that each have one simplification, starting with those that omit a whole
+/// fault.
 fn simpler(trial: &Trial) -> Vec<Trial> {
     let mut simpler = Vec::new();
     for left_out in 0..trial.faults.len() {

@@ -15,12 +15,12 @@ use crate::support::Random;
 /// Milliseconds since the beginning of a trial.
 pub(super) type Ms = u64;
 
-/// The highest number of servers. Renamed servers count twice.
+/// The maximum number of servers in a trial. Renamed servers count twice.
 pub(super) const SERVERS_MAX: usize = 10;
 /// The time between two steps of the servers.
 pub(crate) const TICK: Ms = 100;
 
-/// A sweep flags a server offline if no STATSZ has arrived from it for this long.
+/// A server's periodic sweep flags another server offline after receiving no STATSZ from it for this long.
 const SWEPT_AFTER: Ms = 150_000;
 /// The time between two sweeps for silent servers.
 const SWEEP_EVERY: Ms = 90_000;
@@ -28,7 +28,7 @@ const SWEEP_EVERY: Ms = 90_000;
 const ROUTE_PINGS_FAIL: Ms = 60_000;
 /// The minimum time from a server's start until it responds.
 const STARTS_WITHIN: Ms = 300;
-/// A removed peer cannot take part again for this long.
+/// A removed peer cannot rejoin the meta group for this long.
 const SHUT_OUT: Ms = 300_000;
 
 /// The state of a server's process.
@@ -91,7 +91,7 @@ struct Link {
 #[derive(Clone, Copy)]
 struct Blocked {
     how: Block,
-    /// The server that receives nothing, if only one of the two is affected.
+    /// In a one-way partition, the server that receives nothing.
     blocked_receiver: usize,
     since: Ms,
 }
@@ -111,18 +111,19 @@ struct Reach {
     hears: [u32; SERVERS_MAX],
     open: [u32; SERVERS_MAX],
     routes: [u32; SERVERS_MAX],
-    /// When the cache expires, because a server finishes starting or a route opens or times out.
+    /// When these bit sets must be recomputed, because a server finishes starting or a route opens or times
+    /// out.
     until: Ms,
-    /// Whether a tick has run since the last change, so that the servers have reacted to it.
+    /// Whether a tick has run since reachability last changed, so that the servers have reacted to it.
     noticed: bool,
 }
 
-/// An announcement of a server to all others.
+/// A system event or advisory that a server has published, such as `SHUTDOWN`.
 pub(crate) struct Announced {
     pub(crate) from: usize,
     pub(crate) subject: String,
     pub(crate) payload: String,
-    /// The announcement as a scenario clause.
+    /// The event as a clause of a scenario script, such as `s1 announces SHUTDOWN`.
     pub(super) clause: String,
 }
 
@@ -266,7 +267,7 @@ impl System {
                 self.servers[who].knows[other].registered = false;
             }
         }
-        // Schedule the next STATSZ one tick late, so that every server has received this one.
+        // Schedule the next STATSZ one tick late, so that every server receives the current one first.
         if self.now >= self.servers[who].statsz_at + TICK {
             self.servers[who].statsz_at += 10_000;
         }
@@ -300,7 +301,7 @@ impl System {
             FaultKind::DiskFull(who) if begins => {
                 self.announce(who, "OUT_OF_STORAGE FILL");
                 self.servers[who].announced = true;
-                // From 2.15 on, JetStream continues (measured, 2.15.1).
+                // From 2.15 on, JetStream keeps running when the disk is full (measured on 2.15.1).
                 if self.servers[who].minor < 15 {
                     self.switch_off(who);
                 }
@@ -393,7 +394,8 @@ impl System {
         }
     }
 
-    /// Starts the stopped server under another name. For the group it is a different server.
+    /// Starts the stopped server under another name. The group treats it as a new peer, because the peer ID
+    /// is derived from the name.
     fn start_renamed(&mut self, who: usize) {
         if self.servers.len() >= SERVERS_MAX || self.servers[who].process != Process::Gone {
             return self.start(who);
@@ -472,7 +474,7 @@ impl System {
         }
     }
 
-    /// An operator removes a peer.
+    /// Simulates an operator's `peer-remove`, after which the server can't rejoin for `SHUT_OUT`.
     fn remove(&mut self, who: usize) {
         self.propose_removal(who);
         self.servers[who].shut_out_until = self.now + SHUT_OUT;

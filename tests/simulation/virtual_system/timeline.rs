@@ -1,4 +1,4 @@
-//! Runs a trial step by step, while the judge observes it.
+//! Injects and repairs a trial's faults on schedule, and shows each step to the test oracle (`Judge`).
 
 use super::judge::Judge;
 use super::system::{Ms, System};
@@ -17,8 +17,8 @@ pub(super) struct Timeline {
     pub(super) watcher_blind: bool,
     pub(super) watcher_paused: bool,
     pub(super) watcher_restarts: bool,
-    /// The next time at which the simulated operator tries to remove dead peers. The removal needs a working
-    /// leader.
+    /// The next time at which the simulated operator tries to remove dead peers. It is retried, because a
+    /// removal fails without a leader.
     cleanup_at: Ms,
 }
 

@@ -6,7 +6,7 @@ use std::fmt;
 use super::system::Ms;
 use crate::support::Random;
 
-/// Nothing happens before this time, so that the watcher learns all servers.
+/// No fault begins before this time, so that the watcher can first discover all servers.
 pub(super) const BEGINS: Ms = 15_000;
 
 /// How a link between servers is blocked.
@@ -16,7 +16,7 @@ pub(crate) enum Block {
     Closed,
     /// The connections exist, but transmit nothing.
     Stalled,
-    /// The connections exist, but only messages of the first server get through.
+    /// The connections stay open, but the first server named in the fault can only send and not receive.
     OneWay,
 }
 
@@ -73,19 +73,19 @@ pub(super) struct Trial {
     pub(super) interval: Ms,
     /// The server that the watcher connects to first.
     pub(super) watched_from: usize,
-    /// Responses take up to this long.
+    /// The maximum delay of a healthy server's response.
     pub(super) delay: Ms,
     /// One in this many responses is lost, duplicated or late; 0 for none.
     pub(super) lossy: usize,
-    /// Whether the meta layer is busy.
+    /// Whether the meta layer has frequent writes, so that healthy peers sometimes lag.
     pub(super) busy: bool,
     /// Whether the watcher has permission to request STATSZ, which lists the routes.
     pub(super) statsz: bool,
-    /// Whether the watcher has the permission to receive announcements.
+    /// Whether the watcher has permission to receive system events, such as `SHUTDOWN`.
     pub(super) events: bool,
     /// The maximum random delay before the watcher opens an epoch.
     pub(super) late: Ms,
-    /// Ends the trial early, at this time. Only shrinking sets it.
+    /// The time at which to end the trial early. It is only set while a failing trial is being simplified.
     pub(super) stops: Option<Ms>,
     pub(super) faults: Vec<Fault>,
 }
@@ -118,7 +118,8 @@ impl Trial {
             let what = what(count, random);
             let lasts = lasts(&what, random);
             trial.faults.push(Fault { at, lasts, what });
-            // Difficult situations often arise from faults that are close together.
+            // Often start the next fault soon after this one, because overlapping faults are the hardest to
+            // diagnose.
             at += match random.below(4) {
                 0 => random.below(3_000) as Ms,
                 1 => random.below(15_000) as Ms,

@@ -1,4 +1,5 @@
-//! A watcher in virtual time: the real core, driven in the same way as by the shell.
+//! A watcher in virtual time. It runs the real decision logic, with a simulation in place of the I/O in
+//! `shell`.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
@@ -18,7 +19,7 @@ use crate::simulation::model::Group;
 use crate::simulation::player::BEGIN_NS;
 use crate::support::{Random, pipeline};
 
-/// The longest time that an epoch waits.
+/// The longest time that an epoch waits for replies.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// If an epoch overruns its timeout by this much, the process was suspended, so the daemon does not count
 /// missing replies as silence.
@@ -43,13 +44,13 @@ struct Response {
     payload: Vec<u8>,
 }
 
-/// An announcement of a server, with its time of arrival.
+/// A server's system event, with its time of arrival.
 struct Event {
     at: Ms,
     announced: Announced,
 }
 
-/// The result of one epoch.
+/// The alert events of one epoch, and the times at which it opened and closed.
 pub(super) struct EpochEvents {
     pub(super) opened: Ms,
     pub(super) closed: Ms,
@@ -77,7 +78,8 @@ pub(super) struct Watcher {
     waiting: [VecDeque<(u64, Request)>; SERVERS_MAX],
     responses: BinaryHeap<Reverse<Response>>,
     events: Vec<Event>,
-    /// Whether an event has arrived since the last epoch. If so, the next epoch opens immediately.
+    /// Whether a system event has arrived or the watcher has reconnected since the last epoch. If so, the
+    /// next epoch opens immediately.
     urgent: bool,
     random: Random,
     heard: scenario::EpochInputs,
@@ -122,13 +124,14 @@ impl Watcher {
         }
     }
 
-    /// Starts writing a scenario. `servers` must include the servers that only join later.
+    /// Starts recording the watcher's inputs as a scenario script. `servers` must include the servers that
+    /// only join later.
     pub(super) fn write(&mut self, servers: Vec<String>) {
         self.writer = Some(Writer::new(self.interval, servers));
         self.replies.group = Some(Group::default());
     }
 
-    /// Waits for the next epoch and processes it with the core.
+    /// Waits until the next poll is due, runs it, and returns the resulting alert events.
     pub(super) fn next(&mut self, timeline: &mut Timeline) -> EpochEvents {
         let late = self.random.below(self.late as usize + 1) as Ms;
         let opens = |last: &Step| millis(last.view.epoch.opened.plus(last.next_in)) + late;
@@ -158,7 +161,8 @@ impl Watcher {
         EpochEvents { opened, closed: self.now, events }
     }
 
-    /// Sends the follow-up requests for open alerts. The responses can change the next epoch's result.
+    /// Sends the `HEALTHZ` and `RAFTZ` requests that diagnose open alerts, and returns the resulting events.
+    /// The responses can also change the next epoch's verdicts.
     fn follow_up(&mut self, timeline: &mut Timeline, step: &Step) -> Vec<Outgoing> {
         let Some(follow_up) = self.pipeline.next_requests(step) else { return Vec::new() };
         let mut replies = diagnosis::Replies::default();
@@ -172,8 +176,8 @@ impl Watcher {
                     diagnosis::Question::Raft if is_routed => self.replies.raftz(system, who),
                     diagnosis::Question::Raft => None,
                     diagnosis::Question::Health(id) => {
-                        // Faults only affect routes here, so a running server is always reachable at its own
-                        // address.
+                        // A request by server ID needs a route. A request by peer ID goes directly to the
+                        // server's address, which the simulated partitions never block.
                         let is_asked =
                             is_routed && id.as_str() == format!("N{}c1{}", server.name, server.run);
                         (is_asked || id.as_str() == server.id).then(|| Replies::healthz(system, who))

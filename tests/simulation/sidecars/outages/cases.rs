@@ -31,8 +31,8 @@ impl Trial {
     }
 }
 
-/// Runs a scenario twice. It must pass unchanged, and must fail the check named `promise` when `harm` is
-/// applied.
+/// Runs a scenario twice. It must pass unchanged, and must fail the check named `promise` when `harm`
+/// sabotages the watchers.
 #[track_caller]
 fn assert_only_harm_breaks(promise: &str, harm: fn(&mut Trial), story: impl Fn(fn(&mut Trial)) -> Trial) {
     story(|_| ()).assert_promises_kept();
@@ -123,7 +123,7 @@ fn restarted_standby_syncs_outdated_history() {
 }
 
 #[test]
-fn outdated_state_file_does_not_erase_crash() {
+fn outdated_state_file_does_not_lower_crash_count() {
     let mut trial = Trial::new(4, 2);
     trial.story.nodes[1].running = false;
     trial.pass(4_000);
@@ -165,7 +165,8 @@ fn watcher_crashing_with_server_detects_crash_loop() {
     );
 }
 
-/// A watcher that is killed with its server misses the shutdown event, so it would count the stop as a crash.
+/// In the sabotaged run the watcher is killed instead of stopped. It misses the server's shutdown event, and
+/// so counts the stop as a crash.
 #[test]
 fn watcher_stopping_with_server_reports_no_crash_loop() {
     let kill = |trial: &mut Trial| trial.kill_active();
@@ -198,7 +199,7 @@ fn stops_seen_by_other_watchers_are_not_crashes() {
 }
 
 #[test]
-fn failed_aux_state_write_is_retried() {
+fn failed_write_of_incident_history_is_retried() {
     for is_stopped in [false, true] {
         let mut trial = Trial::new(7, 1);
         trial.story.nodes[0].files.full_until = trial.story.now + 12_000;
@@ -217,7 +218,7 @@ fn failed_aux_state_write_is_retried() {
 }
 
 #[test]
-fn lost_files_are_restored_from_other_watcher() {
+fn lost_state_files_are_restored_from_other_watcher() {
     for who in 0..2 {
         let mut trial = Trial::new(9, 2);
         trial.outage("s2", true, 4_000);
@@ -256,15 +257,15 @@ fn late_report_of_planned_stop_does_not_count_as_crash() {
     }
 }
 
-/// In this seed, the watcher that hands over has missed the shutdown event, and its record of each server's
-/// last response is a few seconds old.
+/// With seed 11, the outgoing active watcher has missed a server's shutdown event, and hands over
+/// last-response times that are a few seconds old. Its successor must not infer an extra restart.
 #[test]
 fn takeover_does_not_invent_server_restart() {
     super::random_trial(11).assert_promises_kept();
 }
 
-/// All watchers die just as the last crashed server returns. If all outages hit the same server, that crash
-/// completes a crash loop.
+/// With seed 34, all watchers die just as a crashed server returns. That crash must still be counted: in the
+/// second run, it is the server's third and completes a crash loop.
 #[test]
 #[ignore = "slow: tests/run runs it"]
 fn server_crash_count_survives_restart_of_all_watchers() {

@@ -36,8 +36,9 @@ fn dead_host_pages_despite_closed_receiver_connection() {
     );
 }
 
-/// The server may become the leader between the two partitions. During the second one, it then reports itself
-/// as healthy, which misleads the watcher on its host.
+/// The same host is partitioned twice, and its server may become the meta leader in between. During the
+/// second partition, that server then reports itself as healthy to its local watcher, which must not resolve
+/// the page.
 #[test]
 fn repeated_partition_keeps_page_open() {
     for again in crate::support::one_in(4, [23_000, 22_000, 24_000, 25_000]) {
@@ -46,9 +47,10 @@ fn repeated_partition_keeps_page_open() {
 }
 
 #[test]
-fn catch_up_during_second_partition_keeps_page_open() {
+fn partition_during_replica_catch_up_keeps_page_open() {
     assert_promises_kept(5, 3, partition_host(2, 0, 20_000).chain(partition_host(2, 26_000, 54_000)));
-    // After a longer outage, the replicas are still catching up when the second partition pages.
+    // After a longer first partition, the host's stream replicas are still catching up when the second
+    // partition pages.
     assert_promises_kept(3, 3, partition_host(0, 0, 40_000).chain(partition_host(0, 48_000, 90_000)));
 }
 
@@ -84,8 +86,9 @@ fn restarted_alertmanager_gets_open_alerts() {
     );
 }
 
-/// The third watcher resolves the lost quorum, adopts the first watcher's older state, and resolves it again
-/// with the same event ID.
+/// The watcher on the third host resolves the lost-quorum alert. It then adopts older state from the first
+/// host, and resolves the alert again with the same event ID. The deduplicating webhook must not be left with
+/// an open page.
 #[test]
 #[ignore = "slow: tests/run runs it"]
 fn duplicate_quorum_resolution_reaches_webhook() {

@@ -20,8 +20,8 @@ impl Complications {
         Self { random, setup }
     }
 
-    /// Adds complications to one outage. Only the last outage may leave a host broken, because each begins
-    /// with healthy hosts.
+    /// Adds random extra faults to one outage. Only a simulation's last outage may leave a host broken,
+    /// because every outage must begin with healthy hosts.
     pub(super) fn add_to(&mut self, faults: &mut Vec<TimedFault>, is_last: bool) {
         let (first, hosts) = (faults[0], 0..self.setup.hosts);
         let from = if self.random.one_in(2) { 0 } else { self.below(first.to) };
@@ -66,7 +66,8 @@ impl Complications {
     }
 }
 
-/// All servers and watchers are down for 25 s, and then the servers run without JetStream until `to`.
+/// Returns the faults of an outage in which all servers and watchers are down for 25 s, and then the servers
+/// run without JetStream until `to`.
 pub(super) fn return_without_jetstream(hosts: usize, from: i64, to: i64) -> impl Iterator<Item = TimedFault> {
     let back = from + 25_000;
     (0..hosts).flat_map(move |host| {

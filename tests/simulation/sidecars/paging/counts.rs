@@ -8,8 +8,8 @@ pub(super) struct Counts {
     pub(super) with_a_page: u64,
     pub(super) with_a_lost_page: u64,
     pub(super) with_an_endless_page: u64,
-    /// Outages that left a page open at the webhook, because every forwarder that knew its key had stopped or
-    /// lost its state.
+    /// Outages that left a page open at the webhook, because every forwarder that had posted the page had
+    /// stopped or lost its state.
     pub(super) with_an_orphan: u64,
     pub(super) with_a_surplus_page: u64,
     /// Outages in which an in-flight resolution from an earlier fault closed the page, so that it had to be

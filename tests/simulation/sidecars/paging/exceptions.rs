@@ -53,12 +53,12 @@ fn partitioned_leader_crash_counts_toward_crash_loop() {
     assert_breaks(site, [third], "are in a crash loop");
 }
 
-/// The two hosts that knew of the page lose their state. The third host sends an earlier resolution of the
-/// same incident. PagerDuty closes the page, but Alertmanager does not, because the resolution has a
-/// different `flaps` label.
+/// The two hosts that knew of a page lose their state files, so the third host can only resolve an earlier
+/// occurrence of the same incident. That closes the page at PagerDuty. Alertmanager treats it as another
+/// alert, because its `flaps` label (the number of recurrences) differs.
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn lost_flap_count_leaves_alertmanager_alert_open() {
+fn alertmanager_page_stays_open_after_state_file_loss() {
     let report = super::play(super::plain_story(2805), &mut Counts::default()).unwrap_err();
     let broken = report.lines().next().unwrap();
     assert!(

@@ -8,14 +8,14 @@ use crate::support::Random;
 /// The end time of a fault that never heals.
 pub(super) const NEVER: i64 = i64::MAX;
 
-/// Whether a program finds its state file when it starts again.
+/// Whether a watcher or forwarder finds its state file when it starts again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StateFile {
     Kept,
     Lost,
 }
 
-/// Hosts are numbered from 0, so host 0 has the server s1.
+/// A fault to inject. Hosts are numbered from 0, so host 0 has the server s1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
     ServerCrashes(usize),
@@ -46,7 +46,7 @@ pub(super) enum Fault {
     WatcherDenied(usize),
     /// No server of this leaf cluster responds.
     LeafIsUnreachable(usize),
-    /// PagerDuty accepts triggers, and opens no page for them.
+    /// PagerDuty is in a maintenance window, so it accepts trigger events but opens no page for them.
     MaintenanceWindow,
     /// A person, or the forwarder of another system with the same name, resolves all open pages.
     PagerDutyResolvesAll,
@@ -121,7 +121,8 @@ enum Program {
 /// numbers, so add new kinds of faults to [`super::complications`] instead.
 pub(super) struct Plan {
     random: Random,
-    /// How often each server has restarted. A third time would be a crash loop, which pages for minutes.
+    /// How often each server has restarted. The limit is two, because a third restart would raise a crash
+    /// loop alert that stays open for minutes.
     restarts: Vec<u32>,
     /// The processes that already have a fault in this outage, by host. Each gets only one, because repairing
     /// a second fault would also repair the first.
@@ -133,7 +134,8 @@ impl Plan {
         Self { random, restarts: vec![0; hosts], reserved: BTreeSet::new() }
     }
 
-    /// The first fault hits a server or its network, and the others begin while it lasts.
+    /// Generates the faults of the next outage. The first fault hits a server or its network, and the others
+    /// begin while it lasts.
     pub(super) fn next_outage(&mut self) -> Vec<TimedFault> {
         self.reserved.clear();
         let (mut faults, lasts) = (Vec::new(), self.between(8_000, 50_000));

@@ -32,7 +32,7 @@ pub(super) struct ForwarderProcess {
     pub(super) connection: Connection,
     last_heartbeat_at: i64,
     wake_at: Option<Stamp>,
-    /// The revision in the state file, and when it was written.
+    /// The revision of the forwarder's state that was last saved, and the time of that write.
     saved: (u64, i64),
     posts: Vec<OpenPost>,
 }
@@ -97,7 +97,7 @@ impl Site {
         self.forwarders[host].process = Some(process);
     }
 
-    /// Advances the in-flight posts. Returns whether any of them has completed.
+    /// Advances a forwarder's in-flight HTTP posts. Returns whether any of them has completed.
     fn send_posts(&mut self, host: usize, process: &mut ForwarderProcess) -> bool {
         let (now, before) = (self.stamp(host), process.posts.len());
         process.posts.retain(|open| {
@@ -105,7 +105,7 @@ impl Site {
             let number = open.request.post.receiver;
             process.forward.handle_response(number, &answer, now);
             if let Answer::Status { .. } = answer {
-                // The `Date` header has a resolution of one second.
+                // Give the forwarder the receiver's clock in whole seconds, as an HTTP `Date` header would.
                 let clock_ns = stamp(self.story.now, 0).wall_ns();
                 process.forward.set_clock(number, clock_ns - clock_ns % 1_000_000_000, now);
             }
@@ -128,8 +128,8 @@ impl Site {
             self.judge.record_failed_post(host, receiver);
             status.map_or_else(|| failed("closed"), |code| Answer::Status { code, retry_after: None })
         } else if receiver == Receiver::PagerDuty && !self.receivers.is_within_rate_limit(self.story.now) {
-            // Exceeding the rate limit is the forwarders' own fault, so the deadline for paging is not
-            // extended.
+            // Unlike other failed posts, a 429 doesn't extend the deadline for paging, because the forwarders
+            // caused it by posting too often.
             Answer::Status { code: 429, retry_after: None }
         } else {
             self.judge.record_accepted_post(receiver, began - TICK);
@@ -180,7 +180,7 @@ impl Site {
         change.is_some() || !envelopes.is_empty()
     }
 
-    /// Whether a message passes between a server and a watcher.
+    /// Whether a message published on `server` currently reaches this watcher.
     fn reaches_watcher(&self, server: usize, watcher: usize) -> bool {
         self.story.nodes[watcher].is_responsive()
             && self.server_of_watcher(watcher).is_some_and(|own| self.servers.responds(server, own))
@@ -193,7 +193,8 @@ impl Site {
         view.reachable().find(has_some).filter(|_| !connection.working(view).as_ref().is_some_and(has_some))
     }
 
-    /// Sends a history query to one of the reachable watchers that serve requests, and handles its reply.
+    /// Requests the incident history from a reachable watcher, so that the forwarder can catch up on events
+    /// that it missed.
     fn query_history(&self, host: usize, process: &mut ForwarderProcess) {
         let (query, now) = (process.forward.query(self.stamp(host)), self.stamp(host));
         let Some(own) = process.connection.working(&self.view(host)) else { return };
@@ -201,7 +202,8 @@ impl Site {
             self.reaches_watcher(own, *watcher)
                 && self.story.nodes[*watcher].daemon.answers_requests(self.stamp(*watcher))
         };
-        // A server prefers a member of a queue group that is connected to itself.
+        // Pick a watcher on the forwarder's own server if there is one, because NATS prefers local queue
+        // subscribers.
         let nearest =
             self.servers.all().filter(responds).min_by_key(|it| self.server_of_watcher(*it) != Some(own));
         let history =

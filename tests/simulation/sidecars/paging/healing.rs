@@ -1,5 +1,5 @@
-//! Outages in which the forwarder must correct a page without help: the receiver discarded the page, the
-//! event that it waits for never comes, or it is outdated.
+//! Outages in which forwarding each event once is not enough. The forwarder must reopen a page that the
+//! receiver discarded, act when an expected event never arrives, or drop an outdated page.
 
 use super::cases::assert_promises_kept_in;
 use super::complications::return_without_jetstream;
@@ -31,7 +31,8 @@ fn leaf_lost_during_watcher_downtime_opens_page() {
     );
 }
 
-/// PagerDuty discards the first trigger, so only a repetition can open the page.
+/// PagerDuty discards the first trigger during its maintenance window, so the page only opens if the
+/// forwarder sends the trigger again.
 #[test]
 #[ignore = "slow: tests/run runs it"]
 fn lost_leaf_opens_page_after_maintenance_window() {
@@ -39,8 +40,8 @@ fn lost_leaf_opens_page_after_maintenance_window() {
     assert_promises_kept_in(Setup { leaves: 1, ..SITE }, faults);
 }
 
-/// The watchers lose sight of the hub, which must page even though a page about the leaf cluster is already
-/// open.
+/// The watchers lose permission to poll the servers, which must page even though a page about the leaf
+/// cluster is already open.
 #[test]
 #[ignore = "slow: tests/run runs it"]
 fn lost_leaf_does_not_hide_revoked_permissions() {
@@ -52,7 +53,7 @@ fn lost_leaf_does_not_hide_revoked_permissions() {
 
 /// If `MetawatchQuiet` stayed open, the next loss of heartbeats would page nobody.
 #[test]
-fn quiet_alert_resolves_despite_unreachable_leaf() {
+fn no_heartbeat_page_resolves_despite_lost_leaf() {
     let stops = on_all_hosts(|host| Fault::WatcherDies(host, StateFile::Kept), 40_000, 60_000);
     assert_promises_kept_in(
         Setup { leaves: 1, ..SITE },
@@ -73,7 +74,7 @@ fn page_from_replaced_host_resolves_despite_lost_leaf() {
     );
 }
 
-/// The page must open about a minute after the window ends, at the latest.
+/// The page must open about a minute after PagerDuty's maintenance window ends, at the latest.
 #[test]
 #[ignore = "slow: tests/run runs it"]
 fn lost_quorum_opens_page_after_maintenance_window() {
@@ -83,7 +84,7 @@ fn lost_quorum_opens_page_after_maintenance_window() {
     );
 }
 
-/// The page must open about a minute after the window ends, at the latest.
+/// The page must open about a minute after PagerDuty's maintenance window ends, at the latest.
 #[test]
 fn server_crash_opens_page_after_maintenance_window() {
     let faults = [Fault::ServerCrashes(2).during(0, NEVER), Fault::MaintenanceWindow.during(0, 20_000)];
@@ -91,7 +92,7 @@ fn server_crash_opens_page_after_maintenance_window() {
 }
 
 #[test]
-fn quiet_alert_reopens_after_manual_resolution() {
+fn no_heartbeat_page_reopens_after_manual_resolution() {
     let stops = on_all_hosts(|host| Fault::WatcherDies(host, StateFile::Kept), 0, NEVER);
     assert_promises_kept_in(SITE, stops.chain([Fault::PagerDutyResolvesAll.at(30_000)]));
 }
@@ -101,7 +102,8 @@ fn restart_without_jetstream_keeps_page_open() {
     assert_promises_kept_in(SITE, return_without_jetstream(SITE.hosts, 0, 110_000));
 }
 
-/// The watchers see the leaf's group, so they are not blind.
+/// The hub's loss of JetStream must page, even though the watchers still see a healthy meta group in the leaf
+/// cluster.
 #[test]
 #[ignore = "slow: tests/run runs it"]
 fn healthy_leaf_does_not_hide_disabled_jetstream() {
@@ -140,7 +142,7 @@ fn pages_of_old_system_id_expire() {
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn starting_forwarder_ignores_recovered_quorum() {
+fn starting_forwarder_does_not_page_for_past_outage() {
     let faults = [
         Fault::ServerCrashes(2).during(0, 40_000),
         Fault::HostDies(0, StateFile::Kept).during(10_000, 70_000),
@@ -151,7 +153,8 @@ fn starting_forwarder_ignores_recovered_quorum() {
 #[test]
 fn starting_forwarder_does_not_reopen_resolved_page() {
     for lasts in crate::support::one_in(4, [14_000, 14_500, 15_000, 15_500]) {
-        // Delay the restarted forwarder's first post by a few seconds.
+        // Delay the restarted forwarder's first post, so that it could arrive after the other forwarders have
+        // resolved the page.
         let slow = Fault::PartitionFromReceivers(2).during(lasts, lasts + 4_500);
         assert_promises_kept_in(SITE, [Fault::HostDies(2, StateFile::Kept).during(0, lasts), slow]);
     }

@@ -1,5 +1,5 @@
-//! The test oracle, which compares the open pages with the faults that really exist. It checks three
-//! promises:
+//! The test oracle, which compares the open pages with the faults that really exist. A watcher that sees no
+//! servers is *blind*, and so are its heartbeats. The oracle checks three promises:
 //!
 //! 1. While a server is offline, the quorum is lost, a leaf cluster is lost or no watcher sees the servers, a
 //!    page about that is open at every receiver that a running forwarder reaches. The deadline is 15 s after
@@ -46,7 +46,8 @@ const RESOLVED_WITHIN: i64 = 10_000;
 const LEAF_LOST_AFTER: i64 = 30_000;
 /// A heartbeat counts as fresh for two poll intervals.
 const HEARTBEAT_CURRENT_FOR: i64 = 4_000;
-/// The forwarder pages after receiving only blind heartbeats for this long.
+/// The forwarder pages after receiving heartbeats only from blind watchers (which see no servers) for this
+/// long.
 const BLIND_FOR: i64 = 60_000;
 /// How often an open page is re-triggered at PagerDuty.
 const REPEATED_EVERY: i64 = 60_000;
@@ -69,8 +70,8 @@ enum Subject {
 impl Subject {
     fn is_named_by(&self, check: &str, peer: &str) -> bool {
         match self {
-            // After a restart, neither the servers nor a watcher without its state know the name of an absent
-            // peer.
+            // Match the peer ID too. After the servers and watchers restart, none of them may know the name
+            // of an absent peer.
             Self::Server(name) => name == peer || PeerId::of_server(name).as_str() == peer,
             Self::Quorum => check == code::META_006,
             Self::Leaf => check == code::META_101,
@@ -91,7 +92,7 @@ fn covers_all_faults(page: &Page) -> bool {
 struct Listener {
     /// When the forwarder started, or resumed after a freeze.
     started: i64,
-    /// The check and the name of each critical alert in the last heartbeat.
+    /// The check code and peer name of each critical alert in the last heartbeat.
     listed: Vec<(String, String)>,
     last_heartbeat_at: Option<i64>,
     /// The start and end of the latest period in which all heartbeats came from blind watchers. The end is
@@ -124,20 +125,21 @@ struct OngoingFault {
     since: i64,
     /// For each host, the earliest time at which its forwarder could have known of the fault.
     known: BTreeMap<usize, i64>,
-    /// The receivers at which a page has named this fault. There, a page must stay open without interruption.
+    /// The receivers that have opened a page specifically about this fault. They must keep a page open until
+    /// the fault is over.
     paged: BTreeSet<Receiver>,
 }
 
 #[derive(Default)]
 pub(super) struct Judge {
     faults: BTreeMap<Subject, OngoingFault>,
-    /// When a page about each subject was last justified, from either side of a partition.
+    /// The last time at which each possible fault existed, or appeared to exist from one side of a partition.
     true_at: BTreeMap<Subject, i64>,
     /// The time from which the watchers could have seen that the leaf cluster is unreachable.
     leaf_unreachable_since: Option<i64>,
     /// The time at which a partition separated a running server from the leaf cluster.
     leaf_hidden_since: Option<i64>,
-    /// When a page about each subject was last resolved at each receiver.
+    /// When a page about each possible fault was last resolved at each receiver.
     resolved_at: BTreeMap<(Subject, Receiver), i64>,
     /// When each forwarder's process started. Resuming after a freeze doesn't count.
     pub(super) started_at: BTreeMap<usize, i64>,
@@ -147,15 +149,15 @@ pub(super) struct Judge {
     reaches: BTreeMap<(usize, Receiver), i64>,
     /// How many pages the faults so far justify at each receiver.
     pub(super) justified: usize,
-    /// The posts that were accepted in this tick, as the receiver and the time of sending.
+    /// The HTTP posts that receivers accepted in this tick, as the receiver and the time of sending.
     accepted: Vec<(Receiver, i64)>,
     /// Whether a fault's page was closed by a resolution that had been sent before the fault was known.
     pub(super) has_racing_resolution: bool,
 }
 
 impl Judge {
-    /// Records a message that has just been published, and that this host's forwarder can receive without
-    /// delay.
+    /// Records an event or heartbeat that reaches this host's forwarder. If it reports a fault as critical,
+    /// the forwarder's deadline for paging starts.
     pub(super) fn record_message(&mut self, host: usize, message: &Message, is_blind: bool, now: i64) {
         let Some(listener) = self.listeners.get_mut(&host) else { return };
         let pages =
@@ -275,7 +277,8 @@ impl Judge {
         }
     }
 
-    /// Allows a page about a leaf cluster from the side of a partition that cannot reach it.
+    /// Raises the number of justified pages by one once a partition has hidden a healthy leaf cluster from
+    /// some server for `LEAF_LOST_AFTER`.
     pub(super) fn observe_leaf_partition(&mut self, is_hidden: bool, now: i64) {
         self.leaf_hidden_since = self.leaf_hidden_since.or(Some(now)).filter(|_| is_hidden);
         self.justified += usize::from(self.leaf_hidden_since == Some(now - LEAF_LOST_AFTER));
@@ -336,8 +339,8 @@ impl Judge {
         })
     }
 
-    /// Returns the last time at which this page was justified. Any page is justified while the quorum is lost
-    /// or no watcher sees the servers, because no recovery can be observed then.
+    /// Returns the last time at which a real fault justified keeping this page open. Any page is justified
+    /// while the quorum is lost or no watcher sees the servers, because no recovery can be observed then.
     pub(super) fn last_true(&self, page: &Page) -> i64 {
         let reasons = self.true_at.iter().filter(|(subject, _)| match subject {
             Subject::Server(_) | Subject::Leaf => subject.is_named_by(&page.check, &page.peer),

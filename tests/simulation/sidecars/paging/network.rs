@@ -20,7 +20,7 @@ const PINGS_FAIL: i64 = 5_000;
 const DIALS_AFTER: i64 = 200;
 
 pub(super) enum Message {
-    /// An event, with its payload.
+    /// An alert event, both parsed and as JSON.
     Event(Box<AlertEvent>, String),
     Heartbeat(Box<Heartbeat>, ListDetails),
     Peer(Box<PeerMessage>),
@@ -38,11 +38,12 @@ pub(super) struct Envelope {
 #[derive(Default)]
 pub(super) struct Connection {
     pub(super) server: Option<usize>,
-    /// The server's run number when the connection was made. A restart changes it.
+    /// The server's restart counter when the connection was made. If it has changed since, the connection is
+    /// dead.
     run: u32,
     /// When the server last responded, or when the connection was lost.
     responded_at: i64,
-    /// The server to try first.
+    /// The server to try first when reconnecting.
     preferred: Option<usize>,
     inbox: Vec<Envelope>,
 }
@@ -112,7 +113,7 @@ impl Connection {
         Some(ConnectionChange::Lost)
     }
 
-    /// Returns the messages that arrive now.
+    /// Returns the messages that reach this client now, and drops those whose route has closed.
     pub(super) fn receive(&mut self, view: &HostView<'_>) -> Vec<Envelope> {
         let (Some(own), system) = (self.working(view), &view.servers.system) else { return Vec::new() };
         let arrived =
@@ -129,8 +130,8 @@ impl Connection {
 }
 
 impl Site {
-    /// Returns the leaf servers that respond to a request through `via`. They are connected to the first
-    /// server that runs.
+    /// Returns the leaf servers that respond to a request through `via`. All leaf clusters connect to the
+    /// first running hub server.
     pub(super) fn leaf_servers(&self, via: usize) -> impl Iterator<Item = &LeafServer> {
         let hub = self.servers.all().find(|who| self.servers.system.runs(*who));
         let is_linked = hub.is_some_and(|hub| self.servers.responds(via, hub));

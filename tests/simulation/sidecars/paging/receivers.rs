@@ -1,5 +1,5 @@
-//! Models of the receivers. Each reads the bodies that the real one would get, and knows which pages are
-//! open.
+//! Models of the receivers. Each reads the HTTP request bodies that the real one would get, and knows which
+//! pages are open.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -11,7 +11,7 @@ use crate::tools::forward::message::Message;
 use crate::tools::forward::{Post, ReceiverAudience, ReceiverKind};
 
 pub(super) const QUIET: &str = "MetawatchQuiet";
-/// How many events PagerDuty accepts for one key in a minute.
+/// How many events PagerDuty accepts for one routing key in a minute.
 const EVENTS_IN_A_MINUTE: usize = 120;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,7 +40,7 @@ impl Receiver {
     }
 }
 
-/// A post of the forwarder on one host.
+/// An HTTP post from the forwarder on one host to a receiver.
 pub(super) struct Request {
     pub(super) host: usize,
     pub(super) post: Post,
@@ -61,7 +61,8 @@ pub(super) struct Page {
     pub(super) summary: String,
     /// When Alertmanager expires the alert (`endsAt`), in nanoseconds since 1970.
     ends_ns: i64,
-    /// The hosts that have posted this page, and have not lost their state since.
+    /// The hosts whose forwarders have posted this page and still have it in their state, and so can resolve
+    /// it.
     pub(super) known_to: BTreeSet<usize>,
 }
 
@@ -81,7 +82,7 @@ pub(super) struct Receivers {
     /// The pages that were opened or resolved in this tick.
     pub(super) changes: Vec<PageChange>,
     /// The pages that PagerDuty accepted but then discarded, through a maintenance window or a manual
-    /// resolution, by key.
+    /// resolution, by deduplication key.
     pub(super) forgotten: BTreeMap<String, Page>,
     pub(super) is_in_maintenance: bool,
     pub(super) was_over_rate_limit: bool,
@@ -91,7 +92,7 @@ pub(super) struct Receivers {
 }
 
 pub(super) struct PageChange {
-    /// The host whose forwarder posted the change.
+    /// The host whose forwarder opened or resolved the page.
     pub(super) host: usize,
     pub(super) receiver: Receiver,
     pub(super) page: Page,
@@ -161,7 +162,8 @@ impl Receivers {
         }
     }
 
-    /// An alert pages only if it matches the route in `examples/deploy/alertmanager.yml`.
+    /// Handles one alert as Alertmanager would. It pages only if it matches the route in
+    /// `examples/deploy/alertmanager.yml`.
     fn handle_at_alertmanager(&mut self, request: &Request, alert: &Value, now: i64) -> Option<String> {
         let labels = &alert["labels"];
         let name = text(&labels["alertname"]);
@@ -177,8 +179,8 @@ impl Receivers {
         self.fire(request, &key, Page { ends_ns, ..page })
     }
 
-    /// Models a webhook that follows the manual: it ignores duplicates, events that are already over, and
-    /// alerts that are part of a lost quorum.
+    /// Models a webhook that follows the manual: it ignores repeated idempotency keys, events about faults
+    /// that are already over, and peer alerts that a lost-quorum page covers.
     fn handle_at_webhook(&mut self, request: &Request, body: &Value) -> Option<String> {
         let is_quiet = body["type"] == "io.metawatch.forward.v1.quiet";
         let key = if is_quiet {
@@ -231,7 +233,7 @@ impl Receivers {
         Some(format!("ENDS {key}"))
     }
 
-    /// Resolves the alerts whose `endsAt` has passed, and returns their labels.
+    /// Resolves Alertmanager's alerts whose `endsAt` has passed, and returns their labels.
     pub(super) fn expire(&mut self, now: i64) -> Vec<String> {
         let now_ns = stamp(now, 0).wall_ns();
         let mut expired = Vec::new();

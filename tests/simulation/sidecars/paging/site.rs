@@ -49,8 +49,8 @@ impl Setup {
         Self { seed, hosts, minor, leaves: 0, remind: 900_000, keep: 3_600_000 }
     }
 
-    /// Makes the watchers send reminders every two minutes. The forwarder must re-trigger its pages every
-    /// minute, so reminders at this rate cannot hide a failure to do so.
+    /// Makes the watchers republish open alerts every two minutes. That is too slow to hide a forwarder's
+    /// failure to re-trigger its pages every minute.
     pub(super) fn with_quick_reminders(self) -> Self {
         Self { remind: 120_000, ..self }
     }
@@ -112,7 +112,7 @@ impl Site {
         site
     }
 
-    /// Returns the time by the clock of a host.
+    /// Returns the current time on a host's clock, including its skew.
     pub(super) fn stamp(&self, host: usize) -> Stamp {
         stamp(self.story.now, self.story.nodes[host].skew)
     }
@@ -204,8 +204,8 @@ impl Site {
         self.story.now > self.judge.last_true(page).max(unhealthy_at + lasts) + PAGE_CLOSES_WITHIN
     }
 
-    /// Checks promise 2: every page is eventually resolved. If no running forwarder knows the key of a
-    /// webhook page, the test counts the page as an orphan and closes it instead of failing.
+    /// Checks promise 2: every page is eventually resolved. A webhook page that no running forwarder
+    /// remembers can't be resolved, so the test counts it as an orphan and closes it instead of failing.
     fn judge_open_pages(&mut self, unhealthy_at: i64, counts: &mut Counts) -> Result<(), String> {
         let overdue = self.receivers.open.iter().filter(|(_, page)| self.is_overdue(page, unhealthy_at));
         let (orphans, endless): (Vec<_>, Vec<_>) = overdue.partition(|((receiver, _), page)| {
@@ -277,7 +277,7 @@ impl Site {
                 self.story.nodes[host].frozen = begins;
             }
             Fault::HostDies(host, state_file) => {
-                // To the others, a host without power looks frozen until it has started again.
+                // To the other servers, a host without power looks frozen until it has started again.
                 system.apply(
                     &if begins { FaultKind::Freezes(host) } else { FaultKind::Crashes(host) },
                     Change::Begins,

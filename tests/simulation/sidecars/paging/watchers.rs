@@ -1,5 +1,5 @@
-//! Carries out those effects of the watchers that need a server. [`super::super::story::Story`] does the
-//! rest.
+//! Simulates the watchers' NATS traffic, such as polls and publishes. [`super::super::story::Story`]
+//! simulates the rest of their I/O.
 
 use metawatch::daemon::{AlertLink, DeliveryReport, EpochEnd, LinkNews, Wake};
 use metawatch::diagnosis::{self, Question};
@@ -19,8 +19,8 @@ use crate::publish::event::heartbeat::ListDetails;
 use crate::simulation::virtual_system::replies::Replies;
 use crate::watcher::daemon::Input;
 
-/// The time that a watcher needs to fail over: one epoch to notice the problem, and a search for a better
-/// server.
+/// The time that a watcher needs to fail over: one epoch to notice the problem, and a search for a server
+/// that reaches more peers.
 const FAILOVER_AFTER: i64 = 3_000;
 const MAX_PAYLOAD: usize = 1 << 20;
 
@@ -30,7 +30,7 @@ pub(super) struct Watcher {
     pub(super) connection: Connection,
     /// Whether the watcher has started, and is waiting for its first connection.
     pub(super) is_starting: bool,
-    /// The time at which a better server became available for failover.
+    /// Since when `better_server` has suggested another server for this watcher to fail over to.
     misplaced_since: Option<i64>,
     epoch: Option<OpenEpoch>,
     last_replies: LastReplies,
@@ -45,7 +45,8 @@ struct OpenEpoch {
     number: u64,
     /// The servers that have not responded yet. The flag is true if `STATSZ` was requested too.
     asked: Vec<(usize, bool)>,
-    /// Whether `STATSZ` was requested from the leaf servers; `None` once they have responded.
+    /// Whether `STATSZ` was requested from the leaf servers in addition to `JSZ`, or `None` once they have
+    /// responded.
     asked_leaves: Option<bool>,
 }
 
