@@ -1,5 +1,8 @@
 //! Combines an epoch with the open alerts into verdicts, a status, counts and a display order.
 //!
+//! An *epoch* is one poll of all servers. A *finding* is the result of one check for one peer or meta group,
+//! and its *verdict* says whether there is a fault. The *status* is OK, WARNING, CRITICAL or UNKNOWN.
+//!
 //! If each output did this itself, `check` could print OK for a peer that the status page still shows as
 //! offline because its alert is open.
 //!
@@ -36,7 +39,7 @@ pub(crate) struct Assessment<'a> {
     /// The overall status. OK requires at least one group, and positive evidence for every part of every
     /// group. If the poll yielded no information, the status is unknown even while alerts are open.
     pub(crate) status: Status,
-    /// The groups, ordered by key.
+    /// The assessment of each meta group, sorted by the group's key for binary search.
     pub(super) groups: Vec<GroupAssessment<'a>>,
     /// The open alerts, the worst first.
     pub(super) incidents: Vec<&'a Alert>,
@@ -51,7 +54,7 @@ pub(super) struct GroupAssessment<'a> {
     pub(super) found: &'a [Finding],
     /// The worst status among the group's findings, open alerts and warnings.
     pub(super) status: Status,
-    /// `None` if no alert about the group is open.
+    /// The table of all alerts; `None` if no alert about this group is open, which saves the lookups.
     alerts: Option<&'a AlertTable>,
 }
 
@@ -70,7 +73,7 @@ pub(super) struct AssessedFinding<'a> {
     pub(super) status: Status,
 }
 
-/// The total counts of a system.
+/// The total numbers of meta groups, peers, servers and open incidents in a system.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Counts {
     /// Meta groups.
@@ -108,7 +111,8 @@ impl<'a> Assessment<'a> {
     ) -> Self {
         let Step { view, findings, heartbeat, .. } = step;
         let mut incidents = worst_first(alerts);
-        // `--group` filters the view and the heartbeat but not the alert table, so filter the alerts here.
+        // `--group` has already removed the other meta groups from the view and the heartbeat, but not from
+        // the alert table, so drop their alerts here.
         incidents.retain(|Alert { identity: Identity { group, .. }, .. }| {
             view.group(group).is_some() || heartbeat.active.iter().any(|open| open.group == group.as_str())
         });
@@ -164,7 +168,7 @@ impl<'a> Assessment<'a> {
         Self { assets, ..self }
     }
 
-    /// Returns the keys of the groups that have a problem or are not fully known.
+    /// Returns the keys of the meta groups whose status is WARNING, CRITICAL or UNKNOWN.
     pub(crate) fn not_ok(&self) -> impl Iterator<Item = &'a Name> {
         self.groups.iter().filter(|group| group.status != Status::Ok).map(|group| &group.view.key)
     }
@@ -204,7 +208,8 @@ impl<'a> Assessment<'a> {
         })
     }
 
-    /// Returns the headline of a group-wide problem, without its reasons.
+    /// Returns a one-line description of a group-wide problem, such as a lost quorum, without the evidence
+    /// for it.
     pub(super) fn group_headline(
         &self,
         group: &GroupAssessment<'_>,

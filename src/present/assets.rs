@@ -1,4 +1,7 @@
 //! Describes, for all outputs, which streams and consumers are affected and which peers are catching up.
+//!
+//! An *asset* is a stream or a consumer. A meta group's *inventory* lists its assets and the servers that
+//! hold their replicas.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -13,7 +16,8 @@ use crate::pipeline::EpochResult;
 /// The maximum number of lines about streams and consumers in a report.
 const LINES_MAX: usize = 20;
 
-/// The state of the streams and consumers in each group that has an inventory, most affected group first.
+/// The state of the streams and consumers of each meta group, most affected group first. Groups whose streams
+/// haven't been listed are omitted.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct AssetOverview {
     assets: Vec<GroupAssets>,
@@ -43,7 +47,7 @@ struct Progress {
 }
 
 impl AssetOverview {
-    /// An empty overview, for when there is no inventory.
+    /// An empty overview, for when nothing is known about streams and consumers.
     pub(crate) const NONE: &Self = &Self { assets: Vec::new(), of_several_groups: false };
 
     /// Builds the overview from the result of a watcher's epoch.
@@ -79,8 +83,8 @@ impl AssetOverview {
         self.assets.iter().find(|one| one.group.as_str() == group).map(|one| &one.report)
     }
 
-    /// Returns the label, group and text of each line. The names of unavailable assets are omitted for the
-    /// group `except`.
+    /// Returns the label (such as `down`), meta group and text of each line of the overview. The unavailable
+    /// assets of the group `except` aren't named, because the caller has already printed them.
     fn sentences(&self, except: Option<&str>) -> impl Iterator<Item = (&'static str, &Name, String)> {
         let sentences = self.assets.iter().flat_map(move |one| {
             let named = |availability| {
@@ -108,7 +112,8 @@ impl AssetOverview {
         if self.of_several_groups { format!("{group}: {text}") } else { text }
     }
 
-    /// Returns the first line about the most affected group.
+    /// Returns the overview's first line, such as `1 stream unavailable`, which is about the most affected
+    /// meta group.
     pub(super) fn headline(&self) -> Option<String> {
         self.sentences(None).next().map(|(_, group, text)| self.with_group(group, text))
     }
@@ -126,8 +131,8 @@ impl AssetOverview {
         lines
     }
 
-    /// Returns the impact lines as notes for the screen. The names of unavailable assets are omitted for the
-    /// group `except`.
+    /// Returns the overview's lines as notes for `view --watch`. The unavailable assets of the group `except`
+    /// aren't named, because the screen's title already names them.
     pub(crate) fn notes(&self, except: Option<&str>) -> impl Iterator<Item = String> {
         self.sentences(except)
             .map(move |(label, group, text)| format!("{label}: {}", self.with_group(group, text)))

@@ -1,4 +1,4 @@
-//! The status page: a single file, and the data for its script.
+//! The status page that a watcher serves: a self-contained HTML file, and the JSON data for its script.
 //!
 //! The script inserts all data as text, never as markup. Without scripts, the page shows the text of the
 //! terminal view, and reloads itself.

@@ -11,7 +11,7 @@ use crate::present::text::line::{Line, Span, hard_wrapped};
 
 /// The space between two columns.
 const GAP: usize = 2;
-/// The maximum width of a plain cell. Longer text is truncated.
+/// The maximum width of a cell, except in the PEER and STATUS columns. Longer text is truncated.
 const CELL_MAX: usize = 34;
 /// The minimum width of a shortened peer name. If there is still too little room, the status is truncated
 /// instead.
@@ -63,8 +63,8 @@ fn verdict(peer: &PeerStatus) -> String {
     format!("{}{cause}", display_text(&VERDICT_LABELS, &peer.verdict.to_string()))
 }
 
-/// Returns the `listed` peers of a group. Their names are shortened so that the status column fits on the
-/// screen.
+/// Returns copies of the `listed` peers, with names that are short enough for the STATUS column to fit on the
+/// screen. `group` holds all peers of their meta group, so that the shortened names stay distinct.
 pub(super) fn with_fitted_names(
     listed: &[&PeerStatus],
     group: &[PeerStatus],
@@ -137,7 +137,7 @@ pub(super) fn table(peers: &[PeerStatus], screen: Option<usize>, with_evidence: 
     lines
 }
 
-/// Describes the evidence against a peer, and what the other servers report if they disagree.
+/// Describes the evidence that a peer is offline, and how the other servers see it.
 fn evidence(peer: &PeerStatus) -> String {
     let witnesses = peer.witnesses.iter().map(|witness| display_text(&EVIDENCE_LABELS, witness));
     witnesses.chain([peer.says.as_str()]).filter(|part| !part.is_empty()).collect::<Vec<_>>().join("; ")

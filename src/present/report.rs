@@ -43,9 +43,9 @@ pub(crate) struct Report<'a> {
 /// The overall verdict, with its findings and statistics.
 #[derive(Clone, Debug, Serialize)]
 pub struct CheckReport {
-    /// The verdict.
+    /// The overall status, such as OK or CRITICAL.
     pub status: Status,
-    /// The exit code for the verdict.
+    /// The exit code of `metawatch check` for this status.
     pub code: u8,
     /// A human-readable one-line summary.
     pub summary: String,
@@ -59,9 +59,9 @@ pub struct CheckReport {
     pub warnings: Vec<String>,
     /// Informational remarks, which don't affect the status.
     pub notes: Vec<String>,
-    /// The last epoch; `null` if there was none.
+    /// The statistics of the last poll of the servers; `null` if there was none.
     pub epoch: Option<EventEpoch>,
-    /// How many epochs were evaluated.
+    /// How many times the servers were polled.
     pub epochs: u64,
     /// The results of each check for each group.
     #[serde(skip)]
@@ -82,8 +82,8 @@ impl CheckReport {
         Self { checks: checks.collect(), ..Self::from_status(Status::Ok, assessment, epochs) }
     }
 
-    /// Creates a report without healthy findings and [`Self::checks`], which make up most of the report for a
-    /// large system.
+    /// Creates a report that omits both the healthy findings and [`Self::checks`]. For a large system, those
+    /// two make up most of a full report.
     pub(crate) fn brief(assessment: &Assessment<'_>, epochs: u64) -> Self {
         Self::from_status(Status::Unknown, assessment, epochs)
     }

@@ -43,7 +43,7 @@ impl RunbookEntry {
         self.body.split('`').skip(1).step_by(2).filter(|quoted| quoted.starts_with("Metawatch"))
     }
 
-    /// Returns the heading and the text of each section about causes.
+    /// Returns the heading and the text of each `###` section, which covers particular causes of the alert.
     fn sections(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
         self.body.split("\n### ").skip(1).filter_map(|section| section.split_once('\n'))
     }
@@ -53,8 +53,8 @@ impl RunbookEntry {
         self.sections().flat_map(|(heading, _)| causes_in(heading))
     }
 
-    /// Whether `cause` is a valid argument for this entry. An entry without sections accepts any cause that
-    /// events can carry.
+    /// Whether `metawatch explain CODE CAUSE` accepts `cause` for this entry. An entry without per-cause
+    /// sections accepts any cause that events can carry.
     pub(crate) fn covers(&self, cause: &str) -> bool {
         if self.sections().next().is_some() {
             return self.causes().any(|own| own == cause);
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn every_check_has_entry_and_table_row() {
+    fn runbook_lists_and_documents_every_check() {
         for code in CHECKS.iter().map(|check| check.code).chain(["MetawatchQuiet"]) {
             assert_eq!(entries().filter(|entry| entry.code == code).count(), 1, "{code}");
         }
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_mark_optional_checks() {
+    fn runbook_says_which_checks_are_optional() {
         for check in CHECKS {
             let entry = entries().find(|entry| entry.code == check.code).unwrap();
             assert_eq!(entry.body.contains(" is optional"), !check.usual, "{}", check.code);

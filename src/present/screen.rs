@@ -69,7 +69,8 @@ impl Viewer {
         self.trouble = trouble;
     }
 
-    /// Stores whether the servers reject the credentials. A paused screen keeps what it shows.
+    /// Stores whether the servers reject our credentials. Ignored while the screen is paused, so that the
+    /// display doesn't change.
     pub(crate) fn set_rejection(&mut self, rejection: Option<Rejection>) {
         if !self.controls.paused {
             self.rejection = rejection;

@@ -36,7 +36,7 @@ pub use recent::{RECENT_MAX, RecentEvent, RecentEvents, Totals};
 /// before they are shown.
 #[derive(Clone, Debug, Serialize)]
 pub struct SystemStatus {
-    /// The version of this document.
+    /// The format version of this JSON document.
     pub v: u32,
     /// When the epoch ended. RFC 3339, UTC.
     pub timestamp: String,
@@ -46,7 +46,7 @@ pub struct SystemStatus {
     pub summary: String,
     /// The id of the system, once known.
     pub system: Option<String>,
-    /// The selected groups, if the document does not cover all of them.
+    /// The names given with `--group`; empty if the status covers all meta groups.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub only: Vec<String>,
     /// The approximate maximum time until the next status, in milliseconds. A status is stale once it is
@@ -54,7 +54,8 @@ pub struct SystemStatus {
     pub interval_ms: u64,
     /// The statistics of the last epoch.
     pub epoch: EpochStatus,
-    /// The total counts, including what is not shown here.
+    /// The total numbers of groups, peers, servers and incidents, including those omitted from the lists
+    /// below.
     pub counts: Counts,
     /// The meta groups, the worst first.
     pub groups: Vec<GroupStatus>,
@@ -62,7 +63,7 @@ pub struct SystemStatus {
     pub incidents: Vec<IncidentStatus>,
     /// The most recent events, newest first.
     pub recent: Vec<RecentEvent>,
-    /// Contradictions between the replies, and other remarks.
+    /// Contradictions between the servers' replies, and other remarks.
     pub notes: Vec<String>,
     /// The number of entries omitted from each list, such as `{"groups":960}`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -106,7 +107,7 @@ pub struct GroupStatus {
     pub leaderless: Option<String>,
     /// The peers that claim to be the leader. A long list is truncated.
     pub claimants: Vec<String>,
-    /// Whether the leader's list has every peer.
+    /// Whether the leader's peer list includes every peer of the group.
     pub complete: bool,
     /// The number of peers in the group, including offline ones.
     pub size: Option<u64>,
@@ -139,7 +140,7 @@ pub struct PeerStatus {
     pub leader: bool,
     /// The META_001 verdict on whether the peer is offline.
     pub verdict: Verdict,
-    /// The probable cause.
+    /// The probable cause, if the peer is offline or suspected.
     pub cause: Option<CauseKind>,
     /// How the leader lists the peer and whether the peer responded, such as `offline, no reply`.
     pub state: String,
@@ -191,7 +192,7 @@ pub struct IncidentStatus {
     pub cause: Option<Cause>,
     /// What the servers report about the peer; `null` if the incident is about a whole group.
     pub evidence: Option<Evidence>,
-    /// The results of follow-up requests about the fault.
+    /// The results of the follow-up requests, such as `HEALTHZ`, that were sent to diagnose the fault.
     pub diagnosis: Vec<Diagnosis>,
     /// What to do next. The suggested commands include this process's connection flags.
     pub advice: Vec<Advice>,
@@ -207,7 +208,7 @@ pub struct WatcherStatus {
     pub monitor: Monitor,
     /// When the watcher started. RFC 3339, UTC.
     pub since: String,
-    /// The totals over all epochs.
+    /// The counts of polls and replies since the watcher started.
     #[serde(flatten)]
     pub totals: Totals,
     /// The watcher's role and delivery statistics; `null` for `view --watch`, which publishes nothing.
@@ -222,7 +223,7 @@ pub struct PublishingStatus {
     pub role: &'static str,
     /// The number of watchers, including this one.
     pub watchers: u64,
-    /// The prefix of all subjects.
+    /// The prefix of the subjects that the watcher publishes on (`--prefix`).
     pub prefix: String,
     /// Whether the connection for publishing alerts is up.
     pub connected: bool,
@@ -234,7 +235,7 @@ pub struct PublishingStatus {
     pub lost: u64,
     /// Counts of other dropped data by kind, as in the heartbeat's `lost` field.
     pub losses: BTreeMap<String, u64>,
-    /// How often the state was too large to be sent to the other watchers.
+    /// How often the watcher's alert state was too large to be replicated to the other watchers.
     pub unreplicated: u64,
     /// Whether the state file cannot be written. Then open incidents would not survive a restart.
     pub unsaved: bool,
@@ -254,9 +255,10 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// For the status page, which is sent to every reader after every epoch.
+    /// The limits for the status page. They are low, because the status is sent to every open browser after
+    /// every poll.
     pub const PAGE: Self = Self { groups: 40, peers: 200, incidents: 16, reporters: 8 };
-    /// For a terminal, where the user can scroll.
+    /// The limits for `view --watch`. They are high, because the user can scroll.
     pub const SCREEN: Self = Self { groups: 2_000, peers: 20_000, incidents: 200, reporters: 16 };
 }
 

@@ -31,20 +31,20 @@ pub(crate) struct StatusDocument {
     pub(crate) critical: BTreeSet<(String, String)>,
 }
 
-/// The fields that the document has beyond those of [`SystemStatus`].
+/// The fields of `/status.json` that the public [`SystemStatus`] type doesn't have.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct ExtraStatusFields {
     #[serde(flatten)]
     pub(crate) assets: AssetOverview,
     pub(crate) history: Option<HistoryReply>,
     pub(crate) watchers: Vec<ListedWatcher>,
-    /// Set while the servers reject the credentials, even if there is no status yet and the document is
-    /// `null`.
+    /// Set while the servers reject the watcher's credentials. The status page also needs this before the
+    /// first poll, when `/status.json` is still `null`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) credentials_rejected: Option<Rejection>,
 }
 
-/// A watcher of this system, as described by its latest message.
+/// An entry in the status page's list of watchers, built from that watcher's latest election message.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct ListedWatcher {
     pub(crate) instance: String,
@@ -58,15 +58,16 @@ pub(crate) struct ListedWatcher {
     pub(crate) heard: String,
 }
 
-/// The content of the active watcher's status page, as sent to a reserve.
+/// The content of the active watcher's status page. It is sent to reserve watchers, which don't poll and so
+/// have no status of their own.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct RelayedStatus {
     document: Map<String, Value>,
     text: String,
 }
 
-/// Computes [`StatusDocument::critical`]. It uses only the alerts and not the findings, so that a standby
-/// never reports a planned stop as critical before the active watcher does.
+/// Returns the peers that have a critical META_001 alert. The latest poll's findings are ignored, so that a
+/// standby never reports a planned stop as critical before the active watcher does.
 pub(crate) fn critical_peers(alerts: &AlertTable) -> BTreeSet<(String, String)> {
     let critical =
         alerts.active().filter(|alert| alert.severity() == Severity::Critical).map(|alert| &alert.identity);
@@ -116,13 +117,14 @@ impl StatusDocument {
         page::render_html(&self.document(), &self.text(now_ns), rejection, env!("CARGO_PKG_VERSION"))
     }
 
-    /// Returns this watcher's status for relaying to reserves, or `None` if it has no status.
+    /// Returns this watcher's status in the form that is sent to reserve watchers, or `None` if it has no
+    /// status.
     pub(crate) fn to_relay(&self, now_ns: i64) -> Option<RelayedStatus> {
         let Ok(Value::Object(document)) = serde_json::to_value(self.own()) else { return None };
         Some(RelayedStatus { document, text: self.text(now_ns) })
     }
 
-    /// Returns the metrics that do not depend on the time of the scrape.
+    /// Returns the text for `/metrics`, except `metawatch_ready`, which is appended for each scrape.
     pub(crate) fn metrics(&self, format: Format) -> String {
         let numbers = self.numbers.as_ref();
         let mut page = Exposition::new(format);

@@ -17,7 +17,7 @@ use crate::observe::view::{ClusterView, GroupView, Part};
 use crate::publish::event::snapshot::part;
 use crate::publish::event::{self, Snapshot};
 
-/// The largest number of servers, opinions or problems in a list.
+/// The maximum number of servers, findings or unreadable replies that `view` prints in one list.
 const LISTED_MAX: usize = 200;
 
 /// Which parts of a view are shown.
@@ -39,7 +39,8 @@ impl Shown {
     }
 }
 
-/// The view as JSON, with the verdict and the problems as `check` gives them.
+/// The JSON output of `metawatch view`: the meta groups and their peers, plus the same status and problems as
+/// in `metawatch check`.
 #[derive(Serialize)]
 pub(crate) struct ViewDocument {
     #[serde(flatten)]

@@ -21,7 +21,8 @@ use crate::publish::event::Monitor;
 
 const IMPACT: &str = "1 stream unavailable";
 
-/// Returns the state after `s3` has been dead for this long. It held the only replica of a stream.
+/// Returns the pipeline and its last poll result after `s3`, which holds the only replica of a stream, has
+/// been dead for `lasts`.
 fn outage(lasts: Duration) -> (Pipeline, EpochResult) {
     let monitor = Monitor { name: "m".into(), version: "0".into(), instance: "i".into() };
     let settings =
@@ -51,7 +52,7 @@ fn status(pipeline: &Pipeline, assessment: &Assessment<'_>, chosen: &ChosenGroup
 }
 
 #[test]
-fn every_format_includes_impact() {
+fn every_output_format_shows_unavailable_streams() {
     let (pipeline, result) = outage(Duration::from_secs(10));
     let (assets, plain) = (&AssetOverview::of(&result), Style::new(false));
     let assessment = Assessment::new(&result, pipeline.alert_table()).with_assets(assets);
@@ -74,7 +75,7 @@ fn every_format_includes_impact() {
 }
 
 #[test]
-fn remarks_filtered_by_group_not_text() {
+fn group_flag_keeps_own_and_system_wide_notes() {
     let (pipeline, mut result) = outage(Duration::ZERO);
     for (group, says) in [("default", "meta group other"), ("other", "s1 of meta group default")] {
         result.remarks.add(RemarkKind::Note, RemarkScope::Group(Name::new(group)), says.to_owned());
@@ -88,6 +89,7 @@ fn remarks_filtered_by_group_not_text() {
 
 #[test]
 fn recovery_texts_do_not_contain_the_word_again() {
-    // The resolution event adds "again" to this text, so the word would appear twice.
+    // A resolution's summary adds "again" to the check's recovery text (`well`), so the word would appear
+    // twice.
     assert!(crate::decide::check::CHECKS.iter().all(|check| !check.well.contains("again")));
 }

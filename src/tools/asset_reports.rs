@@ -89,8 +89,8 @@ impl ImpactList {
         self.catch_up.extend(report.catch_up.values().cloned());
     }
 
-    /// Adds the groups that a watcher knows but this command couldn't reach. Their streams come from the
-    /// watcher's inventory.
+    /// Adds the meta groups that this command couldn't reach, but that a running watcher knows. Their streams
+    /// come from the list that the watcher collected earlier.
     pub(crate) fn with_missing_groups(
         mut self,
         watcher: &WatcherReport,
@@ -112,7 +112,7 @@ impl ImpactList {
         self
     }
 
-    /// Keeps the selected assets, and counts only them.
+    /// Keeps only the streams and consumers that match `filter`, and recomputes the totals.
     pub(crate) fn only(mut self, filter: &AssetFilter) -> Self {
         let count = |list: &mut Vec<ImpactRow>| {
             list.retain(|ImpactRow { asset, .. }| {

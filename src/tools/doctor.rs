@@ -83,7 +83,7 @@ pub enum Connection {
 }
 
 impl Connection {
-    /// Returns the prefix for the text of an item about this connection.
+    /// Returns the prefix that tells the user which connection a line of the report is about.
     fn label(self) -> &'static str {
         match self {
             Self::Watching => "",
@@ -109,7 +109,7 @@ pub struct Item {
     /// The topic: `connection`, `account`, `right`, `versions`, `group`, `clocks`, `watchers`, `alerts`,
     /// `forward`, `stream`, `state`, `layout`, `test`. Text shows `right` as `permission`.
     pub topic: &'static str,
-    /// The result.
+    /// Whether the check passed, and if not, how serious the problem is.
     pub outcome: Outcome,
     /// A human-readable sentence that is safe to print.
     pub text: String,
@@ -122,7 +122,7 @@ pub struct Item {
 }
 
 impl Item {
-    /// Creates an item.
+    /// Creates a report item without advice or a missing permission.
     pub fn new(topic: &'static str, outcome: Outcome, text: impl Into<String>) -> Self {
         Self { topic, outcome, text: text.into(), add: None, next: None }
     }
@@ -148,7 +148,7 @@ impl Item {
 /// All results. Serialized as JSON, it is the output of `doctor --format json`.
 #[derive(Clone, Debug, Serialize)]
 pub struct DoctorReport {
-    /// The version of this document.
+    /// The format version of this JSON document.
     pub v: u32,
     /// The exit code: 0 if nothing has to be done, otherwise 1.
     pub code: u8,
@@ -166,7 +166,8 @@ impl DoctorReport {
     }
 }
 
-/// Counts the problems, and adds caveats such as that alert delivery wasn't tested.
+/// Returns the report's summary: the number of problems, followed by reminders such as "alert delivery was
+/// not tested".
 fn summary(items: &[Item]) -> String {
     let count = |outcome: Outcome| items.iter().filter(|item| item.outcome == outcome).count();
     let has = |topic, outcome| items.iter().any(|item| item.topic == topic && item.outcome == outcome);

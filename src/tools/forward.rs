@@ -9,6 +9,10 @@
 //! symptom of a lost quorum, in which case it doesn't page by itself. The *quiet alert* is `MetawatchQuiet`,
 //! which the forwarder raises when the heartbeats stop.
 //!
+//! A *resolution* is the notification that an alert is over. A message is *late* if it was delayed on its way
+//! to us, for example by a stalled connection, and so may be outdated. A watcher is *blind* if it sends
+//! heartbeats but sees no peer of any meta group.
+//!
 //! An event becomes a `Notification`, which passes through these stages in order. A notification that is
 //! derived from heartbeats starts at the second stage, and the quiet alert at the third.
 //!
@@ -138,7 +142,8 @@ struct AlertmanagerAlert {
     identity: AlertIdentity,
     annotations: Annotations,
     since: Stamp,
-    /// A version number: the value of `Forward::changes` when this alert last changed.
+    /// The alert's version, which is compared with the version that each Alertmanager has accepted. It is the
+    /// value of `Forward::changes` when the alert last changed.
     state: u64,
     resolved_at: Option<Stamp>,
     /// The IDs of the open incidents that share this alert's labels.
@@ -149,8 +154,8 @@ struct AlertmanagerAlert {
     /// For an open alert that was restored from the state file, the time before which it isn't posted. The
     /// alert may have resolved during the restart.
     held_until: Option<Stamp>,
-    /// Re-sending is paused until this time, because the alert has resolved and we are deferring the
-    /// resolution.
+    /// The alert isn't re-sent before this time. Set while we defer its resolution, because another forwarder
+    /// may have delivered that resolution, and re-sending would page again.
     paused_until: Option<Stamp>,
 }
 
@@ -164,8 +169,8 @@ struct OpenIncident {
     is_listed_as_page: bool,
     /// When the incident was opened, or last re-triggered at PagerDuty.
     posted_at: Stamp,
-    /// The JSON body of the page's latest notification. It is used for re-triggers, because a heartbeat has
-    /// neither the impact nor the advice.
+    /// The JSON body of the page's latest notification. It is kept for re-triggering the page at PagerDuty,
+    /// because a body built from a heartbeat would lack the impact and the advice.
     page_body: Option<Arc<str>>,
 }
 
@@ -199,9 +204,11 @@ pub struct Forward {
     connection_changed_at: Stamp,
     /// How many watchers the last heartbeat counted.
     watchers: u64,
-    /// Notifications that arrived late and are being held, by incident ID.
+    /// Notifications that arrived late, by incident ID. They are held briefly in case their resolution
+    /// follows.
     held: BTreeMap<String, HeldNotifications>,
-    /// Resolutions that wait until other pages cover the remaining critical alerts, keyed by incident ID.
+    /// Resolutions of a lost quorum or of `MetawatchQuiet`, by incident ID. They wait until every remaining
+    /// critical alert has its own page.
     deferred_resolutions: BTreeMap<String, DeferredResolution>,
     changes: u64,
     /// Incremented by every change that should be written to the state file.
@@ -255,8 +262,9 @@ impl Forward {
 
     /// Handles a received alert event. `raw` is its original payload.
     pub(crate) fn handle_event(&mut self, event: &AlertEvent, raw: &str, now: Stamp) -> Vec<Line> {
-        // An event that reports caught-up replicas must not resolve an open incident. A watcher that is
-        // partitioned again may publish such an event while the peer is offline for everyone else.
+        // After an incident resolves, a second resolved event reports that the replicas have caught up.
+        // Ignore it if the incident is open: a watcher that is partitioned again may publish it while the
+        // peer is offline for everyone else.
         let is_open = self.incidents.state_of(&event.incident).is_some_and(|state| state != State::Resolved);
         if is_open && Details::of_payload(raw.as_bytes()).recovered_at.is_some() {
             return Vec::new();
@@ -327,7 +335,8 @@ impl Forward {
         lines
     }
 
-    /// Handles the heartbeat of a watcher that is not blind.
+    /// Updates the open alerts from a heartbeat. Heartbeats from a watcher that has lost sight of all peers
+    /// go to `handle_if_blind` instead.
     fn apply_heartbeat(&mut self, heartbeat: &Heartbeat, details: &ListDetails, now: Stamp) -> Vec<Line> {
         let learned = self.incidents.heartbeat(heartbeat, now.since(self.started));
         let mut answering = heartbeat.groups.iter().filter_map(|group| group.answering.zip(group.size));
@@ -341,12 +350,14 @@ impl Forward {
             }
         }
         let mut lines = self.record_system_watched(heartbeat, &learned, now);
-        // If the system's ID has changed, the last heartbeat under the old ID must not block resolutions.
+        // Resolutions wait for a fresh heartbeat from their system. If the system's ID has changed, none will
+        // arrive under the old ID, so stop waiting for it.
         self.forget_evidence(now);
         for Missed { incident, before } in learned.missed {
             let notification = Notification::of_incident(&incident, heartbeat, details, now);
-            // An incident can resolve and reopen several times with the same `seq`, so receivers may already
-            // have seen this ID.
+            // The notification's ID is built from the incident's `seq`. Heartbeats can resolve and reopen an
+            // incident without changing `seq`, so make the ID unique, or receivers may drop the post as a
+            // duplicate.
             let may_be_known = before == Some(State::Resolved) || incident.state == State::Resolved;
             let notification = if may_be_known { notification.with_unique_id(now) } else { notification };
             lines.extend(self.hold_if_late(notification, before, Arrival::AfterGap, now));
@@ -360,7 +371,8 @@ impl Forward {
         lines
     }
 
-    /// Runs the timers that are due. The caller must first pass in all messages that have already arrived.
+    /// Runs the timers that are due. The caller must first pass in all messages that have already arrived, or
+    /// an unread heartbeat could be reported as missing.
     pub(crate) fn handle_timeout(&mut self, now: Stamp) -> Vec<Line> {
         let expected = self.incidents.expected();
         let mut lines = self.report_missing_heartbeats(now);
@@ -408,7 +420,7 @@ impl Forward {
         }
     }
 
-    /// Returns a counter that increases whenever the state needs to be saved again.
+    /// Returns a counter that increases whenever the state file needs to be written again.
     pub fn revision(&self) -> u64 {
         self.revision
     }
@@ -487,12 +499,13 @@ impl Forward {
     fn relevance(&self, notification: &Notification, before: Option<State>) -> Relevance {
         let (is_resolution, open) =
             (notification.state == State::Resolved, self.open_incidents.get(&notification.incident));
-        // An alert that is open here counts as having fired, even if we missed its resolution and it has
-        // returned as suspected. An event about caught-up replicas also implies that the alert fired.
+        // `--only-firing` forwards a resolution only if its alert has fired. That includes an alert that is
+        // still open here because we missed its resolution, even if it has returned as suspected. An event
+        // about caught-up replicas also implies that the alert fired.
         let has_fired = before == Some(State::Firing) || open.is_some() || notification.is_catch_up;
         let is_confirmed = notification.state == State::Firing || (is_resolution && has_fired);
-        // A resolution that is inferred from heartbeats has no `quorum_incident`, so check the open alert
-        // too.
+        // Check whether the alert is only a symptom of a lost quorum. A resolution that is inferred from
+        // heartbeats doesn't say, so look at the open alert too.
         let is_part = notification.identity.is_folded()
             || (is_resolution && open.is_some_and(|open| open.identity.is_folded()));
         let is_second_resolution =

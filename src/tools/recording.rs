@@ -1,7 +1,9 @@
-//! Recorded epochs: newline-delimited JSON, one epoch per line, with the original replies of the servers.
+//! The recording format: newline-delimited JSON, with one *epoch* (a poll of all servers) per line, which
+//! contains the servers' original replies.
 //!
 //! A [`RecordedEpoch`] is played into an [`Epoch`] on the recording's own clock, so it goes through the same
-//! pipeline as a live system. Bare replies form one epoch for each request.
+//! pipeline as a live system. A file can also hold *bare replies*, which were saved without an enclosing
+//! epoch, for example from the `nats` CLI. The replies to each request then form one epoch.
 //!
 //! ```
 //! use metawatch::alert::AlertRules;
@@ -48,7 +50,7 @@ pub use player::{BadLines, Player, RecordedEpochs, SAMPLED_EPOCHS, interval, med
 
 /// The version of the format.
 pub(crate) const VERSION: u32 = 1;
-/// The maximum number of replies or events in one list.
+/// The maximum number of replies or events in each list of a recorded epoch.
 pub(crate) const ENTRIES_MAX: usize = 200_000;
 /// The longest duration of an epoch, and the longest interval between two, in milliseconds.
 const MILLIS_MAX: u64 = 24 * 60 * 60 * 1_000;
@@ -90,12 +92,13 @@ pub struct RecordedEpoch<'a> {
     #[serde(default, borrow, skip_serializing_if = "Vec::is_empty", deserialize_with = "bounded")]
     pub own_statsz: Vec<&'a RawValue>,
     /// The server events that arrived before the epoch ended. [`items()`] also appends the line's `answers`
-    /// field, which holds the replies to follow-up requests, each with the subject of its request.
+    /// field, which holds the replies to diagnostic requests such as `HEALTHZ`, each with the subject of its
+    /// request.
     #[serde(default, borrow, skip_serializing_if = "Vec::is_empty", deserialize_with = "bounded")]
     pub events: Vec<RecordedEvent<'a>>,
 }
 
-/// An event in a recording.
+/// A recorded server event, such as a shutdown, or a reply to a diagnostic request.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct RecordedEvent<'a> {
     /// The subject of the event.
@@ -146,7 +149,8 @@ impl RecordedEpoch<'_> {
         parse_wall_ns(&self.opened)
     }
 
-    /// Rejects values that no recorder writes, because they would distort the clock for later epochs.
+    /// Rejects out-of-range times, durations and epoch numbers. No recorder writes them, and they would
+    /// distort the playback of later epochs.
     fn check(&self) -> Result<(), String> {
         let millis = [("elapsed_ms", Some(self.elapsed_ms)), ("interval_ms", self.interval_ms)];
         for (field, millis) in millis {

@@ -10,7 +10,7 @@ use crate::decide::stop_gate::{
 };
 use crate::present::report::style::{width, wrapped};
 
-/// The maximum number of assets that the text output names in each list.
+/// The maximum number of streams and consumers that the text output names in each list.
 const NAMED_MAX: usize = 20;
 /// How many streams the one-line note about differing replicas names.
 const DIFFERING_MAX: usize = 5;

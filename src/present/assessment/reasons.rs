@@ -127,7 +127,8 @@ pub(crate) fn group_reason(group: &GroupView, check: &str) -> Option<String> {
     })
 }
 
-/// Whether no response was expected from this peer, as with a file that contains only the leader's reply.
+/// Whether the peer's silence means nothing, because it was never polled. For example, the input may be a
+/// file that contains only the leader's reply.
 pub(crate) fn was_not_polled(epoch: &EpochFacts, peer: &PeerView) -> bool {
     let never_responded = peer.answer == Answer::None && peer.last_heard.is_none();
     never_responded && epoch.informative && epoch.heard == epoch.expected && peer.id.is_valid()
@@ -163,7 +164,8 @@ pub(crate) fn missing_list_reason(group: &GroupView) -> String {
     format!("{} (meta group {})", event::without_a_list(group), group.key)
 }
 
-/// Returns the summary for an alert whose peer or group is missing from this epoch.
+/// Describes an open alert by its last known state, for when no server in the latest poll reports its peer or
+/// meta group.
 pub(crate) fn last_known_state(alert: &Alert) -> String {
     let subject = match alert.identity.peer {
         Some(id) => label(Some(&alert.subject_name), id),

@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn same_samples_in_both_formats() {
+    fn prometheus_and_openmetrics_have_same_samples() {
         let page = |format| {
             let mut page = Exposition::new(format);
             page.gauge("m_wait_seconds", "How \"long\".").single(number(Some(0.5)));

@@ -40,7 +40,7 @@ pub struct FindingReport {
     pub basis: Option<Grounds>,
     /// The probable cause.
     pub cause: Option<Cause>,
-    /// The results of follow-up requests about the fault.
+    /// The results of the follow-up requests, such as `HEALTHZ`, that were sent to diagnose the fault.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub diagnosis: Vec<Diagnosis>,
     /// What to do next.
@@ -76,7 +76,7 @@ impl FindingReport {
         let losses = assets.zip(peer).map(|(assets, peer)| assets.losses(peer.id));
         let (view, losses) = (&assessment.step.view, losses.as_deref());
         let context = AdviceContext { view, group, findings: found, impact, diagnosis: &diagnosis, losses };
-        // Most findings are healthy, so look up the check result only for problems.
+        // Only a problem needs the check's detailed result, so skip the lookup for the many healthy findings.
         let check_result = finding.verdict.is_bad().then(|| assessment.check_results.of(finding));
         let explained =
             check_result.and_then(|check_result| event::explain_check_result(&check_result, context));

@@ -119,7 +119,8 @@ pub fn of_system(system: Option<&str>) -> String {
     system.map_or_else(String::new, |system| format!(" (system {})", printable(system)))
 }
 
-/// Returns the message about missing heartbeats.
+/// Returns the warning that no heartbeat has arrived for `lasted`. `since` is the time of the last heartbeat,
+/// if any.
 pub fn quiet(system: Option<&str>, since: Option<Stamp>, lasted: Duration) -> String {
     let (of, lasted) = (of_system(system), lasted.as_secs());
     match since {

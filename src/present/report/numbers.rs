@@ -11,7 +11,7 @@ use crate::publish::event::{self, EventGroup};
 /// The statistics of a meta group: the values in its events, plus counts of its unhealthy peers.
 #[derive(Clone, Debug, Serialize)]
 pub struct GroupNumbers {
-    /// The group as it appears in events.
+    /// The group's name, leader, size and quorum, in the same form as in alert events.
     #[serde(flatten)]
     pub numbers: EventGroup,
     /// How many peers are offline.
@@ -87,7 +87,7 @@ pub struct CheckNumbers {
     pub group: String,
     /// The group's domain; empty for none.
     pub domain: String,
-    /// The verdict; [`Verdict::Unknown`] if there is none.
+    /// The check's verdict; [`Verdict::Unknown`] if the check has no finding for this group.
     pub verdict: Verdict,
 }
 

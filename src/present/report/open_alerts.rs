@@ -12,7 +12,8 @@ use crate::decide::open_alert::{AlertExplanation, OpenAlert};
 use crate::present::assessment::{AssessedFinding, Assessment, reasons};
 use crate::publish::event::heartbeat::ActiveIncident;
 
-/// Returns an alert's current summary, cause and advice. They are empty if this epoch has no finding for it.
+/// Returns an alert's current summary, cause and advice. They are empty if the latest poll has no finding for
+/// the alert.
 pub(crate) fn explain(assessment: &Assessment<'_>, alert: &Alert) -> AlertExplanation {
     let Some((group, assessed)) = assessment.of_alert(alert) else { return AlertExplanation::default() };
     let FindingReport { summary, cause, advice, .. } =
@@ -32,7 +33,7 @@ pub(crate) fn explain(assessment: &Assessment<'_>, alert: &Alert) -> AlertExplan
     }
 }
 
-/// Returns the open alerts in the form that is sent to commands, worst first.
+/// Returns the open alerts, worst first, in the form that a watcher sends to commands such as `check`.
 pub(crate) fn all(assessment: &Assessment<'_>) -> impl Iterator<Item = OpenAlert> {
     assessment.incidents.iter().map(|alert| {
         let ActiveIncident { check, group, peer, name, state, severity, since, incident, seq } =
@@ -102,8 +103,8 @@ pub(in crate::present) fn finding(
         own.status() >= Status::of_incident(alert.state, alert.severity)
             || (own.measure.is_some() && rules.limits != Limits::default())
     };
-    // A single poll can prove that a peer or group has recovered. It cannot disprove a fault that takes time
-    // to detect, such as a crash loop.
+    // Ignore the watcher's warning if our own poll shows that the peer or group is back. Other warnings are
+    // kept, because a single poll cannot disprove a fault that takes time to detect, such as a crash loop.
     let is_outdated = |own: &FindingReport| {
         !alert.is_critical() && check.about == Subject::Membership && own.verdict.is_well()
     };
@@ -159,7 +160,7 @@ mod tests {
     use crate::present::report::selection::ChosenGroups;
     use crate::publish::event::Monitor;
 
-    /// Returns the report on a cluster that looks healthy, while a watcher has the given alert open.
+    /// Returns the `check` report for a cluster that looks healthy, while a watcher has the given alert open.
     fn report(rules: Rules, check: &str, peer: Option<&str>, severity: &str) -> CheckReport {
         report_of("default", rules, check, peer, severity)
     }
@@ -184,7 +185,7 @@ mod tests {
         let result = pipeline.run_epoch(&gathered);
         let result = chosen.selected(&result);
         let assessment = Assessment::new(&result, pipeline.alert_table());
-        // The alert is in the format of a 0.2.0 watcher, which has no explanation.
+        // The alert is in the format of a 0.2.0 watcher, which sends no summary, cause or advice.
         let alerts = serde_json::from_value::<Vec<OpenAlert>>(json!([{
             "check": check, "group": group, "peer": peer.map(PeerId::of_server), "name": peer.unwrap_or("_"),
             "state": "firing", "severity": severity, "incident": "a", "seq": 1, "since": "2026-01-31T22:00:00Z",
@@ -193,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn critical_alert_from_watcher_sets_report_status() {
+    fn critical_watcher_alert_makes_check_critical() {
         let looping = report(Rules::default(), "META_103", None, "critical");
         assert_eq!((looping.status, looping.code, looping.bad().count()), (Status::Critical, 2, 1));
         assert!(looping.summary.starts_with("meta group default: NATS Crash Loop"), "{}", looping.summary);
@@ -206,7 +207,7 @@ mod tests {
     /// A watcher's warning sets the status, unless the command's own poll shows that the group is reachable
     /// again.
     #[test]
-    fn watcher_warnings_included_unless_outdated() {
+    fn check_shows_watcher_warning_unless_recovered() {
         for (check, group, status) in [
             ("META_101", "edge", Status::Warning),
             ("META_101", "default", Status::Ok),
@@ -235,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn command_flags_filter_watcher_alerts() {
+    fn checks_and_basis_flags_filter_watcher_alerts() {
         let only = Rules { checks: Some(["META_001"].into()), ..Rules::default() };
         let reported = Rules { basis: Basis::Reported, ..Rules::default() };
         for report in

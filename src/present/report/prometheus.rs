@@ -1,5 +1,5 @@
-//! Writes the report as metrics for the node exporter's textfile collector. The `/metrics` endpoint
-//! ([`crate::status::metrics`]) reuses the series about meta groups.
+//! Writes the result of `metawatch check` as metrics for the node exporter's textfile collector. The
+//! `/metrics` endpoint ([`crate::status::metrics`]) reuses the series about meta groups.
 //!
 //! Every series always exists and always has the same labels; an unknown number is `NaN`. Names can change,
 //! so they are in separate `_info` series.
@@ -61,7 +61,7 @@ pub(crate) struct EpochNumbers {
     pub(crate) closed_ns: Option<i64>,
 }
 
-/// Writes the overall verdict.
+/// Writes the `metawatch_status` gauge. `code` is the exit code of the overall status.
 pub(crate) fn status(page: &mut Exposition, code: u8) {
     page.gauge("metawatch_status", "The overall status: 0 OK, 1 WARNING, 2 CRITICAL, 3 UNKNOWN.")
         .single(code);
@@ -200,7 +200,8 @@ fn of_row<T>(peer: &PeerNumbers, of_leader: T, value: impl Fn(&Row) -> Option<T>
     if peer.leader { Some(of_leader) } else { peer.row.as_ref().and_then(value) }
 }
 
-/// Writes each group's stream and consumer metrics. They are `NaN` if the group has no inventory.
+/// Writes each group's stream and consumer metrics. They are `NaN` if the group's streams haven't been
+/// listed.
 pub(crate) fn of_assets<'a>(
     page: &mut Exposition,
     assets: &AssetOverview,

@@ -14,15 +14,15 @@ use crate::pipeline::{EpochResult, Step};
 const SUGGESTIONS_MAX: usize = 5;
 /// The minimum Jaro-Winkler similarity, from 0 to 1, for a group name to count as similar.
 const SIMILARITY_MIN: f64 = 0.6;
-/// The maximum number of selected group keys to remember. Real systems have far fewer groups with the same
-/// name.
+/// The maximum number of meta groups to remember as matches for `--group`. One domain name can match several
+/// groups, but far fewer than this in a real system.
 const KEYS_MAX: usize = 1_000;
 
 /// The error for a requested group that no server has reported.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("meta group {name} was not found")]
 pub struct UnknownGroup {
-    /// The requested name.
+    /// The name that was given with `--group`.
     pub name: String,
     /// A hint that lists the existing groups, most similar name first.
     pub there_are: String,

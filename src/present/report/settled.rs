@@ -14,7 +14,7 @@ use crate::pipeline::Step;
 
 /// How long to keep polling while a verdict is undecided. A silent peer is suspected within this time.
 pub const SETTLED: Duration = Duration::from_millis(2_500);
-/// The minimum number of epochs before an undecided verdict is accepted.
+/// The minimum number of polls before the command gives up and reports a verdict as unknown or suspected.
 pub const EPOCHS_MIN: u32 = 3;
 /// How long to wait for a leader: slightly longer than an election can take.
 pub const ELECTION: Duration = LEADERLESS_MIN.saturating_add(Duration::from_secs(1));
@@ -36,8 +36,8 @@ pub enum More {
 #[derive(Debug, Default)]
 pub struct Settled {
     began: Option<Stamp>,
-    /// The time since which every group has had a leader. The timeout for evidence from the leaders' peer
-    /// lists counts from then.
+    /// The time since which every group has had a leader. The wait for verdicts on peers counts from then,
+    /// because those verdicts depend on the leader's peer list.
     led_since: Option<Stamp>,
 }
 
@@ -86,8 +86,8 @@ pub(crate) fn certain_within(step: &Step) -> Duration {
     }
 }
 
-/// Whether the peer responds to us, but the leader hasn't heard from it recently. Only a leader with a
-/// majority counts.
+/// Whether the peer responds to us, but the leader hasn't heard from it recently. A leader without a majority
+/// is ignored, because it may be the one that is partitioned.
 fn responds_without_leader_contact(step: &Step, finding: &Finding) -> bool {
     let group = step.view.group(&finding.group).filter(|group| group.has_majority());
     finding.peer.and_then(|id| group?.peer(id)).is_some_and(|peer| {
@@ -100,7 +100,8 @@ fn responds_without_leader_contact(step: &Step, finding: &Finding) -> bool {
 /// contact with the leader, or missing from the leader's list, for long enough. Waiting also usually clears
 /// an `offline` flag that refers to another server with the same name.
 fn may_be_confirmed(step: &Step, finding: &Finding) -> bool {
-    // A missing route becomes a fault only after several seconds.
+    // Keep polling while the route check (META_104) is undecided, because a missing route becomes a fault
+    // only after several seconds.
     if finding.check == code::META_104 {
         return finding.verdict == Verdict::Unknown;
     }

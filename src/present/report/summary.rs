@@ -47,7 +47,8 @@ fn problem(assessment: &Assessment<'_>, findings: &[FindingReport]) -> Option<St
         }
         (Some(first), _) => headline(assessment, first).unwrap_or_else(|| first.summary.clone()),
         (None, Status::Ok) => return None,
-        // With a single group, the peer counts already show that the leader's list is missing or incomplete.
+        // Skip a reason that only says that the leader's peer list is missing or incomplete. With a single
+        // group, the peer counts on the same line already say so.
         (None, Status::Unknown) => {
             let is_redundant = |why: &String| {
                 groups.len() == 1
@@ -74,8 +75,8 @@ fn problem(assessment: &Assessment<'_>, findings: &[FindingReport]) -> Option<St
     Some(shortened(&text, room) + &more)
 }
 
-/// Returns the short headline for a group-wide problem, because the finding's own summary also lists the
-/// reasons.
+/// Returns a short headline if `report` is about a group-wide problem, such as a lost quorum. The finding's
+/// own summary is too long for the first line, because it also lists the evidence.
 fn headline(assessment: &Assessment<'_>, report: &FindingReport) -> Option<String> {
     let group = assessment.groups.iter().find(|group| group.view.key.as_str() == report.group)?;
     let is_reported = |assessed: &AssessedFinding<'_>| {

@@ -12,7 +12,8 @@ pub(crate) fn render(report: Report<'_>, style: Style) -> String {
     render_with_names(report, style, &ShortNames::default())
 }
 
-/// Returns the report with shortened peer names. Commands keep the full names.
+/// Renders the `check` report with shortened peer names. Suggested commands keep the full names, so that they
+/// still work.
 pub(crate) fn render_with_names(
     Report { check: report, assets }: Report<'_>,
     style: Style,
@@ -80,7 +81,7 @@ fn reasons(finding: &FindingReport, parts: &[&FindingReport], names: &ShortNames
     if finding.is_lost_quorum() {
         let mut own =
             parts.iter().filter(|part| part.group == finding.group).map(|part| part.summary.clone());
-        // This is enough to list every missing peer of a supercluster with nine servers.
+        // The limit is high enough to list every missing peer of a supercluster with nine servers.
         let mut listed: Vec<String> = own.by_ref().take(2 * NAMES_LISTED_MAX).collect();
         if let more @ 1.. = own.count() {
             listed.push(format!("and {more} more"));

@@ -21,7 +21,7 @@ pub(crate) const VERDICT_LABELS: [(Verdict, &str); 5] = [
     (Verdict::Fault, "offline"),
 ];
 
-/// Display text for each kind of evidence against a peer.
+/// Display text for each kind of evidence that a peer or a meta group has failed.
 pub(crate) const EVIDENCE_LABELS: [(Witness, &str); 14] = [
     (Witness::Flag, "the leader marked it offline"),
     (Witness::Contact, "the leader has lost contact with it"),
@@ -140,7 +140,7 @@ pub fn opinions(peer: &PeerView) -> String {
             .map(|(name, _)| name.to_string())
             .collect();
         match held.as_slice() {
-            // The peer's evidence already includes "no server is connected to it".
+            // Add nothing, because the evidence on the same line already says "no server is connected to it".
             [] if peer.symptoms.disconnected_epochs > 0 => {}
             [] => parts.push("no server has a route to it".to_owned()),
             [one] => parts.push(format!("{one} has a route to it")),
@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unresponsive_servers_without_names_are_counted() {
+    fn truncated_server_list_ends_with_number_omitted() {
         let named = ["s1".to_owned(), "s2".to_owned()];
         assert_eq!(no_answer(&named, 5, 3), "no response from s1, s2");
         assert_eq!(no_answer(&named, 10_008, 8_968), "no response from s1, s2 and 1,038 more");

@@ -1,5 +1,5 @@
-//! Renders the open incidents. The title already describes the worst incident, so its entry starts with the
-//! advice.
+//! Renders the open incidents in `view --watch`. The screen's title already describes the worst incident, so
+//! that incident's entry omits the summary.
 
 use super::{Size, since};
 use crate::base::name::{ShortNames, printable};
@@ -64,8 +64,8 @@ fn head(incident: &IncidentStatus, is_in_title: bool, now_ns: i64, names: &Short
     head
 }
 
-/// Returns as many advice steps as fit into `room` lines, but at least one. The reasons are added only if
-/// everything fits.
+/// Returns an incident's advice: as many steps as fit into `room` lines, but at least one. The `because` and
+/// `detail` lines are added only if everything fits.
 fn body(incident: &IncidentStatus, room: usize, columns: usize, names: &ShortNames) -> Vec<Line> {
     let short = |text: &str| in_explanation(text, incident.cause.as_ref(), names);
     let because = incident.cause.iter().flat_map(|cause| &cause.because);

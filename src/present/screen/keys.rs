@@ -87,7 +87,7 @@ impl Controls {
     pub fn press(&mut self, key: Key, room: usize, extent: usize) -> Reaction {
         let before = *self;
         let last = extent.saturating_sub(room);
-        // The body may have become shorter since the last key.
+        // Clamp the scroll position, because the content may have become shorter since the last key press.
         self.scroll = self.scroll.min(last);
         match key {
             Key::Interrupt | Key::Char('q' | 'Q') => return Reaction::Quit,

@@ -122,7 +122,8 @@ fn group_lines(
     lines.push(numbers(group));
     let peers =
         crate::present::peers::with_fitted_names(&peers(group, controls), &group.peers, names, Some(columns));
-    // When too few peers respond for a quorum, the evidence against each silent peer adds nothing.
+    // When too few peers respond for a quorum, omit the evidence line below each silent peer, because the
+    // incident about the lost quorum already explains the outage.
     let with_evidence = controls.details || group.quorum.is_none_or(|quorum| group.answering >= quorum);
     lines.extend(crate::present::peers::table(&peers, Some(columns), with_evidence));
     let hidden = group.peers.len() - peers.len();
@@ -230,7 +231,7 @@ pub(super) fn help(columns: usize) -> Vec<Line> {
     lines
 }
 
-/// Returns the last line: the keys, and which part of the body is shown.
+/// Returns the footer: the key bindings and the scroll position.
 pub(super) fn footer(controls: &Controls, (from, to, of): (usize, usize, usize), columns: usize) -> Line {
     let place = if from == 0 && to == of { String::new() } else { format!(" {}-{to} of {of}", from + 1) };
     let pause = if controls.paused { "p resume" } else { "p pause" };

@@ -32,7 +32,7 @@ pub struct StatusContext<'a> {
     pub alerts: &'a AlertTable,
     /// The most recent events.
     pub recent: &'a RecentEvents,
-    /// The totals over all epochs.
+    /// The counts of polls and replies since this watcher started.
     pub totals: &'a Totals,
     /// The identity of this watcher.
     pub monitor: &'a Monitor,
@@ -59,7 +59,7 @@ impl SystemStatus {
         Self { only: chosen.names().to_vec(), ..Self::of(assessment, None, &context) }
     }
 
-    /// Removes the groups that are known to be healthy. They are still counted.
+    /// Returns a copy without the meta groups that are known to be healthy. `counts` still includes them.
     #[must_use]
     pub fn only_problems(&self) -> Self {
         let mut status = self.clone();
@@ -93,8 +93,8 @@ impl SystemStatus {
         self.notes.extend(notes);
     }
 
-    /// Reports that the credentials are rejected, instead of blaming servers that were never polled. Open
-    /// incidents are kept.
+    /// Rewrites the status to say that the servers reject our credentials. Otherwise, they would appear
+    /// unresponsive although they were never polled. Open incidents are kept.
     pub(crate) fn show_rejection(&mut self, rejection: Rejection) {
         self.summary = rejection.headline("metawatch");
         if let Some(worst) = self.incidents.first() {

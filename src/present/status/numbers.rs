@@ -37,15 +37,15 @@ pub struct Numbers {
     pub interval: Duration,
     /// The watcher's role, which is one of [`ROLES`].
     pub role: &'static str,
-    /// The totals over all epochs.
+    /// The counts of polls and replies since the watcher started.
     pub totals: Totals,
     /// The total duration of all epochs.
     pub epochs_took: Duration,
     /// The end time of the last poll that finished normally with usable data.
     pub complete: Option<Stamp>,
-    /// How often the connection was re-established after a loss.
+    /// How often the NATS connection that polls the servers has reconnected.
     pub reconnects: u64,
-    /// The delivery statistics.
+    /// The statistics about publishing alert events.
     pub publishing: PublishingStatus,
     /// Counts of dropped data other than alert events, by kind. Kinds with a count of zero are included.
     pub losses: Vec<(&'static str, u64)>,
@@ -81,7 +81,8 @@ pub struct Seen {
     pub peers: Vec<PeerNumbers>,
     /// The number of groups omitted because of [`GROUPS_MAX`].
     pub groups_left_out: u64,
-    /// How many peers are left out, including those of groups that are left out.
+    /// The number of peers without their own series, because of [`PEERS_MAX`] or because their group was
+    /// omitted.
     pub peers_left_out: u64,
 }
 

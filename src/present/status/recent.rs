@@ -75,7 +75,7 @@ impl RecentEvents {
     }
 }
 
-/// The totals over all epochs since the start.
+/// The counts of epochs (polls) and server replies since the watcher started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Totals {
     /// The total number of epochs.
@@ -86,7 +86,7 @@ pub struct Totals {
     pub complete_epochs: u64,
     /// Replies that were used.
     pub replies: u64,
-    /// Replies that arrived after their epoch.
+    /// Replies that arrived after their poll had ended.
     pub late: u64,
     /// Replies that could not be read.
     pub rejected: u64,

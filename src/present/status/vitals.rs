@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn stuck_watcher_fails_both_probes() {
+    fn stuck_watcher_fails_liveness_and_readiness() {
         let vitals =
             Vitals { interval: seconds(3_600), complete: Some(seconds(0)), follows: true, stuck: false };
         let stuck = Vitals { stuck: true, ..vitals };

@@ -13,7 +13,8 @@ use crate::present::report::{FindingReport, open_alerts};
 use crate::publish::event::heartbeat::ActiveIncident;
 
 impl SystemStatus {
-    /// Adds a watcher's open alerts, by the same rules as `check`. `alerts` must be sorted worst first.
+    /// Adds the running watcher's alerts about faults that our own polls didn't find, as `metawatch check`
+    /// does. `alerts` must be sorted worst first.
     pub(crate) fn add_alerts(
         &mut self,
         alerts: &[OpenAlert],

@@ -15,7 +15,7 @@ const PODS: [&str; 3] = [
     "nats-2.nats.prod.svc.cluster.local",
 ];
 
-/// Returns `check`, `view` and `view --watch` after the last peer has crashed.
+/// Returns the output of `check`, `view` and `view --watch` after the third peer has crashed.
 fn outputs([leader, follower, crashed]: [&str; 3], columns: usize) -> [String; 3] {
     let header = format!("group {leader} {follower} {crashed} leader {leader} version 2.14");
     let fault = format!("{crashed} crashed; {leader} says {crashed} lost 11s");
@@ -34,7 +34,7 @@ fn outputs([leader, follower, crashed]: [&str; 3], columns: usize) -> [String; 3
 }
 
 #[test]
-fn shared_suffix_dropped_at_80_columns() {
+fn peer_names_lose_shared_dns_suffix_at_80_columns() {
     let [check, view, screen] = outputs(PODS, 80);
     for output in [&check, &view, &screen] {
         assert!(output.contains("nats-2 ") && !output.contains(".nats.prod"), "{output}");
@@ -50,7 +50,7 @@ fn full_names_on_wide_terminal() {
 }
 
 #[test]
-fn elided_names_stay_distinct() {
+fn truncated_peer_names_stay_distinct() {
     let peers = [0, 1, 2].map(|index| format!("production-europe-west-jetstream-server-{index}"));
     let [_, view, screen] = outputs(peers.each_ref().map(String::as_str), 50);
     for output in [view, screen] {
@@ -63,7 +63,7 @@ fn elided_names_stay_distinct() {
 }
 
 #[test]
-fn advice_after_rename_keeps_full_names() {
+fn advice_about_renamed_server_keeps_full_names() {
     let short = names::for_width(vec![PODS.to_vec()], 80);
     for (kind, expected) in [(CauseKind::Renamed, PODS[0]), (CauseKind::Crashed, "nats-0")] {
         let cause = Cause { kind, because: Vec::new() };

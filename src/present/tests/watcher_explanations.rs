@@ -204,7 +204,7 @@ fn lowering_quorum_is_advised_only_from_nats_2_15() {
 }
 
 #[test]
-fn command_learns_of_planned_stop_from_watcher() {
+fn check_learns_of_planned_stop_from_watcher() {
     let mut system = System::after(FROZEN);
     let mut command = system.command(false);
     let mut alerts = system.alerts();
@@ -219,9 +219,10 @@ fn command_learns_of_planned_stop_from_watcher() {
     );
 }
 
-/// A command uses whichever parts of the explanation an older watcher sends.
+/// An older watcher sends its alerts with no summary, cause or advice, or with only some of these texts.
+/// `check` uses whichever it gets.
 #[test]
-fn partial_explanation_from_older_watcher_is_used() {
+fn check_accepts_less_detailed_alerts_of_old_watcher() {
     let mut system = System::after(FROZEN);
     let mut command = system.command(false);
     let (alone, mut alerts) = (command.explanation_json(), system.alerts());
@@ -237,7 +238,7 @@ fn partial_explanation_from_older_watcher_is_used() {
 
 /// The watcher's older cause must not replace a fault that the server reports itself, or hide a recovery.
 #[test]
-fn direct_evidence_overrides_watcher_cause() {
+fn server_reply_overrides_cause_in_watcher_alert() {
     let alerts = System::after(&[(9, "s3 crashed; s1 says s3 lost 11s")]).alerts();
     for clauses in ["s3 disabled; s1 says s3 lost 11s", "s3 replies RAFTZ with a write error"] {
         let mut command = System::after(&[(1, clauses)]).command(false);

@@ -21,7 +21,8 @@ pub(crate) fn of_view(view: &ClusterView, columns: Option<usize>) -> ShortNames 
     with_lost_sites(view, &WatcherReport::default(), columns)
 }
 
-/// Like [`of_view`], but includes the peers of unreachable groups, which only a watcher knows.
+/// Like [`of_view`], but also shortens the peer names of unreachable meta groups. Those peers don't appear in
+/// our own poll, so their names come from the running watcher.
 pub(crate) fn with_lost_sites(
     view: &ClusterView,
     watcher: &WatcherReport,

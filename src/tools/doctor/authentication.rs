@@ -20,7 +20,8 @@ pub(crate) enum AuthResult {
     },
 }
 
-/// Reports the problems among the results for all addresses of one configured server.
+/// Reports the authentication problems of one configured server. `results` has an entry for each address that
+/// its host name resolves to.
 pub(crate) fn judge(connection: Connection, results: &[AuthResult]) -> Vec<Item> {
     let item = |outcome, text: &str| Item::new("connection", outcome, connection.label().to_owned() + text);
     let (mut items, mut unreachable) = (Vec::new(), Vec::new());
@@ -38,8 +39,8 @@ pub(crate) fn judge(connection: Connection, results: &[AuthResult]) -> Vec<Item>
             AuthResult::Unreachable { reason } => unreachable.push(reason.as_str()),
         }
     }
-    // Report this only if every address is unreachable, because a host name often has an unused IPv6 address.
-    // It is only a note, because a server that is down isn't a configuration error.
+    // Report the server as unreachable only if all its addresses are, because a host name often has an unused
+    // IPv6 address. The item is only a note, because a server that is down isn't a configuration error.
     if unreachable.len() == results.len() {
         let text = format!("the credentials could not be tested on every server: {}", unreachable.join("; "));
         items.push(

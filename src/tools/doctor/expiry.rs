@@ -38,7 +38,8 @@ fn date(second: u64) -> String {
 pub(crate) fn judge(connection: Connection, expiry: JwtExpiry, now: Stamp) -> Item {
     let item = |outcome, text: &str| Item::new("connection", outcome, connection.label().to_owned() + text);
     let JwtExpiry::At(second) = expiry else { return item(Outcome::Ok, "the user JWT does not expire") };
-    // The clock of this host may be ahead of the server's.
+    // The server accepted the JWT, but it can still look expired if our clock is ahead. Treat that as no time
+    // left.
     let left = time_left(second, now).unwrap_or_default();
     let span = match left.as_secs() / DAY {
         days @ 2.. => format!("{days} days"),

@@ -32,7 +32,8 @@ pub(crate) fn request(subject: &str) -> String {
 pub(crate) struct Subscribers(BTreeMap<String, BTreeSet<String>>);
 
 impl Subscribers {
-    /// Reads the replies to [`request`]. Subscriptions with wildcards do not count.
+    /// Parses the servers' `SUBSZ` replies. Wildcard subscriptions are ignored, because they match `subject`
+    /// without identifying a particular kind of client.
     pub(crate) fn of<'a>(subject: &str, replies: impl Iterator<Item = &'a [u8]>) -> Self {
         #[derive(Deserialize)]
         struct Reply {
@@ -59,8 +60,9 @@ impl Subscribers {
     }
 }
 
-/// Warns about forwarders that run outside the system account. A leaf node's system account can have a
-/// different name, so the name is read from each server's own subscription to [`PING_SUBSZ`].
+/// Warns about forwarders that run outside the system account. That account can have a different name on a
+/// leaf node, so `system` gives its name for each server: it is the account in which the server subscribes to
+/// [`PING_SUBSZ`].
 pub(crate) fn judge(forwarders: &Subscribers, system: &Subscribers) -> Option<Item> {
     if forwarders.0.is_empty() || system.0.is_empty() {
         let text = "the forwarder's account is unknown, because no server listed its subscriptions";

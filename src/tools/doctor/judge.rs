@@ -35,8 +35,8 @@ pub struct AccountFacts<'a> {
     pub heard: usize,
     /// Whether the `JSZ` request got "no responders".
     pub nobody_answers: bool,
-    /// Whether the account imports the requests, in which case `PING` requests work but requests to a single
-    /// server don't.
+    /// Whether the account imports the `$SYS` requests from the system account. In that case, `PING` requests
+    /// work but requests to a single server don't.
     pub imported: bool,
 }
 
@@ -56,7 +56,7 @@ pub(crate) const FIRST_SYSTEM_USER_HINT: &str = "connect as a user of the system
     \"Permissions\" in the manual covers the other cases, and how to reload and check the server. A wrong \
     edit can lock your clients out, or keep the server from starting";
 
-/// Reports whether this is the system account.
+/// Reports whether the polling connection's user is in the system account.
 pub fn account(facts: &AccountFacts<'_>) -> Item {
     let named =
         |fallback: &str| facts.name.map_or_else(|| fallback.to_owned(), |name| printable(name).into_owned());
@@ -169,7 +169,7 @@ fn server_count_text(count: usize) -> String {
     if count == 1 { "1 server".to_owned() } else { format!("{count} servers") }
 }
 
-/// Reports the meta groups.
+/// Reports each meta group's leader and online peers, or only totals if there are many groups.
 pub fn groups(step: &Step) -> Vec<Item> {
     let groups = &step.view.groups;
     if groups.is_empty() {
@@ -354,7 +354,8 @@ pub fn arrival(reach: &Reach, prefix: &str, account: Option<&str>) -> Item {
                  there, or publish to that account with --alert-creds",
             )
         }
-        // This is only a note, because no change to the configuration would reveal the subscribers.
+        // A server without message tracing can't reveal the subscribers. The user can't fix that in the
+        // configuration, so it is only a note.
         Reach::TooOld => {
             let why = "listing them requires nats-server 2.11 or later";
             Item::new("alerts", Outcome::Note, format!("subscribers of {subject} are unknown, because {why}"))
@@ -378,7 +379,8 @@ pub fn stream(response: Option<&[u8]>, denied: bool, reach: &Reach, grant: Grant
         #[serde(default)]
         description: String,
     }
-    // The example stream configuration uses the default prefix.
+    // The example file `stream-history.json` uses the default subject prefix, so a user with another prefix
+    // must edit it.
     let subjects = if prefix == event::PREFIX {
         String::new()
     } else {

@@ -82,7 +82,8 @@ impl PermissionFix<'_> {
         format!("\n{}\n\n{change}", wrapped(&instructions, 80).join("\n"))
     }
 
-    /// Returns the allow list after the change; an empty one if the user needs none.
+    /// Returns the user's allow list for `operation`, with the missing subjects added. It is empty if the
+    /// user has no allow list, because creating one would forbid all other subjects.
     fn allowed(&self, operation: Operation) -> BTreeSet<String> {
         let mut list: BTreeSet<String> = match self.info {
             Some(info) if !info.allowed(operation).is_empty() => {

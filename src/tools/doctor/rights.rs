@@ -221,7 +221,8 @@ pub fn of_alerts(
 /// directly, so it is read from the user info.
 pub fn replies(info: &UserInfo) -> Option<Item> {
     let text = "no permission to reply to requests, so the watchers' NATS service cannot respond";
-    // Without an allow list, allow_responses would forbid the user to publish anything else.
+    // Don't advise `allow_responses` for a user without an allow list. The server would create an empty list,
+    // so the user could publish nothing but replies.
     let next = if info.allowed(Operation::Publish).is_empty() {
         "narrow the deny list of this user, so that it may publish to _INBOX.>"
     } else {
@@ -230,7 +231,8 @@ pub fn replies(info: &UserInfo) -> Option<Item> {
     (!info.may_respond()).then(|| Item::new("right", Outcome::Note, text).next(next))
 }
 
-/// Returns a subject like that of an alert. It matches the usual subscriptions to alerts.
+/// Returns a sample alert subject, for testing the publish permission and for finding out who subscribes to
+/// alerts.
 pub fn sample_alert(prefix: &str) -> String {
     format!("{prefix}.alert.META_001.default.doctor.firing")
 }

@@ -16,18 +16,19 @@ const CODE: &str = "METAWATCH_000";
 
 pub(crate) struct TestAlert<'a> {
     pub(crate) settings: &'a Settings,
-    /// The system ID, if known. It lets the system's heartbeats resolve the alert if the resolution is lost.
+    /// The system ID, if known. If the test alert's resolution is lost, a forwarder can then resolve it,
+    /// because that system's heartbeats don't list it.
     pub(crate) system: Option<String>,
     pub(crate) since: Stamp,
 }
 
 impl TestAlert<'_> {
-    /// Returns the alert, and its copy for the critical subject.
+    /// Returns the firing event twice: for `PREFIX.alert.>` and for `PREFIX.critical.>`.
     pub(crate) fn firing(&self) -> Vec<Outgoing> {
         self.with_copy(self.event())
     }
 
-    /// Returns the resolution, and its copy for the critical subject.
+    /// Returns the resolved event twice: for `PREFIX.alert.>` and for `PREFIX.critical.>`.
     pub(crate) fn resolved(&self, now: Stamp) -> Vec<Outgoing> {
         let firing = self.event();
         self.with_copy(AlertEvent {

@@ -268,7 +268,7 @@ fn reports_watcher_count_and_problems() {
 }
 
 #[test]
-fn permission_items_fit_80_columns() {
+fn missing_permission_messages_fit_80_columns() {
     for connection in [Connection::Watching, Connection::Alerts] {
         let mut all = rights::of_watching("_METAWATCH", "metawatch", "NABC");
         all.extend(rights::of_alerts(connection, "_METAWATCH", "metawatch", true));
@@ -292,7 +292,7 @@ fn permission_items_fit_80_columns() {
 }
 
 #[test]
-fn names_shortened_only_in_long_items() {
+fn peer_names_are_shortened_only_if_line_overflows() {
     let names = crate::base::name::ShortNames::of(["s1.example.com", "s2.example.com"]);
     let shown =
         |text: &str| super::text::with_short_names(Item::new("group", Outcome::Ok, text), &names).text;
@@ -304,7 +304,7 @@ fn names_shortened_only_in_long_items() {
 }
 
 #[test]
-fn summary_lists_result_and_caveats() {
+fn summary_states_outcome_and_what_was_not_tested() {
     let (in_order, untested) =
         ("the configuration is valid", "alert delivery was not tested: add --test-alert");
     let unseen = "doctor cannot see your receivers: check that the test alert arrived";

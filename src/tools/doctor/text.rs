@@ -1,4 +1,4 @@
-//! Formats items as lines for a terminal with 80 columns.
+//! Formats the results of `metawatch doctor` for a terminal with 80 columns.
 
 use std::collections::BTreeSet;
 
@@ -14,11 +14,11 @@ const OUTCOME_WIDTH: usize = 9;
 const TOPIC_WIDTH: usize = 12;
 const TEXT_WIDTH: usize = 80 - OUTCOME_WIDTH - TOPIC_WIDTH;
 
-/// Returns the lines of one item.
+/// Formats one check result, followed by its missing permission and advice, if any.
 pub fn lines(item: &Item, style: Style) -> String {
     let outcome = style.paint(tone(item.outcome), item.outcome.as_str());
     let pad = " ".repeat(OUTCOME_WIDTH - item.outcome.as_str().len());
-    // JSON keeps the topic `right` for compatibility.
+    // Display the topic `right` as `permission`. The JSON output keeps the old name for compatibility.
     let topic = if item.topic == "right" { "permission" } else { item.topic };
     let mut text = format!("{outcome}{pad}{}", block(topic, &item.text));
     let indent = " ".repeat(OUTCOME_WIDTH);

@@ -51,7 +51,7 @@ struct Responses {
     ttl: i64,
 }
 
-/// If there are no permissions, everything is allowed.
+/// A user's permissions, as the server reports them. An operation without an entry is unrestricted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 struct Permissions {
     publish: Option<Subjects>,

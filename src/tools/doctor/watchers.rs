@@ -1,4 +1,5 @@
-//! The other watchers, as known from their messages and heartbeats.
+//! Checks the running watchers for `doctor`, by listening to their heartbeats and to the messages with which
+//! they elect the active watcher.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,7 +37,7 @@ enum WatcherProblem {
 }
 
 impl Watchers {
-    /// Handles a message from one watcher to others.
+    /// Records a watcher's name, role and problems from one of its election messages.
     pub fn message(&mut self, payload: &[u8]) {
         #[derive(Deserialize)]
         struct MessageHeader {
@@ -54,10 +55,12 @@ impl Watchers {
                     self.roles.remove(&message.instance);
                     self.problems.remove(&message.instance);
                 } else if self.roles.len() < WATCHERS_MAX {
-                    // Sidecars all have the same name, so add the server to distinguish them.
+                    // Watchers that run as sidecars all have the same name, so add the name of each one's
+                    // NATS server.
                     let PeerMessage { name, server, .. } = &message;
                     let name = if server.is_empty() { name.clone() } else { format!("{name} on {server}") };
-                    // A watcher that is still joining hasn't polled the servers yet.
+                    // A watcher that is still joining hasn't polled yet, so it isn't expected to see any
+                    // servers.
                     if !message.sees_servers && message.role != Role::Joining {
                         let trouble =
                             if message.unfit { WatcherProblem::Unfit } else { WatcherProblem::Blind };

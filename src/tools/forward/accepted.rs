@@ -22,14 +22,15 @@ use crate::base::stamp::Stamp;
 pub(super) struct AcceptedPost {
     pub(super) is_end: bool,
     pub(super) summary: String,
-    /// When it was accepted, in nanoseconds since 1970.
+    /// When the receiver accepted the post, in nanoseconds since 1970.
     at_ns: i64,
     /// Whether any post since the last resolution, including this post, had a unique idempotency key instead
     /// of the plain event ID.
     has_own_key: bool,
     /// The highest event `seq` accepted since the last resolution.
     seq: u64,
-    /// The highest event `seq` accepted before the last resolution. Reset when the incident pages again.
+    /// The highest event `seq` accepted before the last resolution, for detecting a new page that reuses an
+    /// event ID. Reset when the incident pages again.
     earlier_seq: u64,
     /// The instance ID of the watcher that published the first event since the last resolution.
     writer: String,
@@ -39,13 +40,14 @@ pub(super) struct AcceptedPost {
     /// Whether this process has delivered a critical event since the last resolution.
     #[serde(skip)]
     was_critical: bool,
-    /// The document that was posted; `None` after a restart.
+    /// The JSON body of the post; `None` after a restart, because it isn't saved.
     #[serde(skip)]
     pub(super) body: Option<Arc<str>>,
 }
 
-/// The last accepted post of each incident. A resolution removes the entry, unless it had a unique
-/// idempotency key.
+/// The last post that a receiver accepted for each incident. A resolution removes the entry, unless it had a
+/// unique idempotency key. Such a resolution can't be deduplicated, so it may have closed a newer page, which
+/// must then be posted again.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct AcceptedPosts(BTreeMap<String, AcceptedPost>);
 
@@ -63,7 +65,8 @@ impl AcceptedPosts {
         self.0.keys()
     }
 
-    /// Returns what to log for an accepted post, if anything. Call this before [`Self::record`].
+    /// Returns a log entry if this accepted post opened or resolved a critical alert. Call this before
+    /// [`Self::record`], which overwrites the previous post.
     pub(super) fn delivered(&self, delivery: &Delivery) -> Option<Delivered> {
         let open = self.0.get(&delivery.lane).filter(|last| !last.is_end);
         let was_critical = open.is_some_and(|open| open.was_critical);
@@ -75,7 +78,8 @@ impl AcceptedPosts {
         is_change.then(|| Delivered { is_resolution: delivery.is_end, summary: delivery.summary.clone() })
     }
 
-    /// Records an accepted post. Outdated posts go to [`Self::record_already_over`] instead.
+    /// Records a post that the receiver accepted. If its incident had already resolved or fired again when it
+    /// was sent, use [`Self::record_already_over`] instead.
     pub(super) fn record(&mut self, delivery: &Delivery, now: Stamp) {
         let last = self.0.remove(&delivery.lane);
         let earlier_seq = match &last {
@@ -111,9 +115,9 @@ impl AcceptedPosts {
         self.0.insert(delivery.lane.clone(), post);
     }
 
-    /// Records an accepted post that was marked as outdated. An outdated resolution closes no page, but the
-    /// webhook has now seen its idempotency key. If a watcher reverts to an older state, the real resolution
-    /// will have the same key.
+    /// Records an accepted post whose incident had already resolved or fired again. Such a resolution closes
+    /// no page, but the webhook has now seen its idempotency key. Its `seq` is remembered, because a watcher
+    /// that reverts to an older state will use the same key for the real resolution.
     pub(super) fn record_already_over(&mut self, delivery: &Delivery) {
         if delivery.is_end {
             let last = self.0.entry(delivery.lane.clone()).or_default();
@@ -127,10 +131,11 @@ impl AcceptedPosts {
     pub(super) fn needs_own_key(&self, delivery: &Delivery) -> bool {
         let Some(last) = self.0.get(&delivery.lane) else { return false };
         let came_later = last.at_ns > delivery.written_ns;
-        // A different watcher process may reuse the IDs of events that this forwarder missed.
+        // If we missed events, we don't know which event IDs the receiver has seen, and a different watcher
+        // process may use one of them again.
         let may_be_outdated = !last.is_complete && last.writer != delivery.writer;
-        // Check whether the receiver may have seen this event ID before. If the alert needed a unique key,
-        // assume that its resolution does too.
+        // Check whether the receiver may have seen this event ID before. If the alert needed a unique
+        // idempotency key, assume that its resolution does too.
         let may_be_used = last.has_own_key || (1..=last.seq).contains(&delivery.seq) || may_be_outdated;
         // After a partition, a different watcher may page with event IDs that the previous watcher had
         // already used.

@@ -30,8 +30,8 @@ pub const AHEAD: Duration = Duration::from_secs(300);
 /// How long a resolution is repeated, because an Alertmanager that has just started may have missed it. Each
 /// repetition keeps the alert's group alive in Alertmanager, which delays the next page in that group.
 pub const ENDS_TOLD: Duration = Duration::from_secs(60);
-/// The delay before a resolution is first repeated. Alertmanager ignores a resolution that is dated ahead of
-/// its own clock.
+/// The delay before a resolution is first repeated. It is short, because Alertmanager ignores the first post
+/// if the resolution is dated ahead of its own clock.
 const RESOLUTION_RESEND_MIN: Duration = Duration::from_secs(1);
 /// How far a resolution is backdated until a response has revealed Alertmanager's clock. If that clock is
 /// behind ours, Alertmanager would treat the resolution as an alert that still fires, and page.
@@ -58,14 +58,14 @@ pub(super) struct PostedStates {
     accepted: BTreeMap<AlertIdentity, (u64, Stamp)>,
     /// The alerts in the in-flight post, with their versions.
     in_flight: Vec<(AlertIdentity, u64)>,
-    /// What to log if the current post is accepted.
+    /// The deliveries of critical alerts and resolutions to log if Alertmanager accepts the in-flight post.
     to_log: BTreeMap<AlertIdentity, Delivered>,
-    /// For each alert whose delivery was logged, whether the last line was about its resolution.
+    /// Whether each alert was last logged as resolved or as firing, so that repeated posts aren't logged.
     logged_as_resolved: BTreeMap<AlertIdentity, bool>,
     /// The alerts of a rejected batch. Any of them may have caused the rejection, so they are retried one at
     /// a time.
     posted_singly: BTreeSet<AlertIdentity>,
-    /// The alerts whose individual rejection has been logged.
+    /// The alerts that Alertmanager rejected even when posted alone. Each is logged only once.
     logged_rejections: BTreeSet<AlertIdentity>,
     /// The time at which each undelivered critical alert became due. If the alert resolves before delivery,
     /// its entry stays until the resolution is accepted.
@@ -74,14 +74,14 @@ pub(super) struct PostedStates {
     is_failing: bool,
     /// A lower bound on how far Alertmanager's clock is ahead of ours; `None` before its first response.
     skew_ns: Option<i64>,
-    /// When the last heartbeat arrived, not counting late heartbeats.
+    /// When the last heartbeat arrived on time. A resolution is only repeated after a new heartbeat.
     pub(super) last_heartbeat_at: Option<Stamp>,
 }
 
 impl PostedStates {
     pub(super) fn set_skew(&mut self, skew_ns: i64) {
-        // With a clock this far ahead, Alertmanager may have treated our open alerts as expired, so re-send
-        // them.
+        // If the first response shows that Alertmanager's clock is over a minute ahead, it may have treated
+        // our open alerts as expired, so re-send them with a corrected `endsAt`.
         if self.skew_ns.replace(skew_ns).is_none()
             && skew_ns > 0
             && Duration::from_nanos(skew_ns.unsigned_abs()) > AGAIN
@@ -129,9 +129,9 @@ impl PostedStates {
         };
         let since_resolution = at.since(resolved_at);
         if since_resolution < ENDS_TOLD && !alert.is_foreign {
-            // Each repetition keeps Alertmanager's notification group alive, so stop before the flap window
-            // ends. An alert that fires after the window has no `flaps` label, and would be delayed by
-            // joining the old group.
+            // Stop repeating after `ENDS_TOLD`, because each repetition keeps Alertmanager's notification
+            // group alive. If the fault returns too late to count as flapping, its alert has the same labels
+            // as before, and would be delayed by joining the old group.
             let again = at.plus(since_resolution.max(RESOLUTION_RESEND_MIN));
             return Some(again.clamp(resolved_at, resolved_at.plus(ENDS_TOLD)));
         }
@@ -226,20 +226,21 @@ impl PostedStates {
         serde_json::to_string(&alerts.collect::<Vec<_>>()).ok()
     }
 
-    /// Returns what to log once this state of an alert is accepted, if anything.
+    /// Returns the log entry for delivering this alert; `None` unless the post opens or resolves one of our
+    /// own pages.
     fn delivered(&self, alert: &AlertmanagerAlert) -> Option<Delivered> {
         let is_resolution = alert.resolved_at.is_some();
         let is_repetition = self.logged_as_resolved.get(&alert.identity) == Some(&is_resolution);
         if is_repetition || alert.is_foreign || !alert.identity.is_page() {
             return None;
         }
-        // A resolved alert keeps the summary that it had while it was firing.
+        // A resolved alert still has the summary from when it was firing, so quote it in the past tense.
         let summary = alert.annotations.get("summary").cloned().unwrap_or_default();
         let summary = if is_resolution { format!("the alert was \"{summary}\"") } else { summary };
         Some(Delivered { is_resolution, summary })
     }
 
-    /// Returns what to log for the post that has just been accepted.
+    /// Returns the log entries for the pages that the accepted post opened or resolved.
     pub(super) fn take_delivered(&mut self) -> Vec<Delivered> {
         let delivered = std::mem::take(&mut self.to_log);
         let states = delivered.iter().map(|(identity, post)| (identity.clone(), post.is_resolution));

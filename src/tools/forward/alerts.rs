@@ -24,8 +24,8 @@ impl Forward {
         if !begins_page {
             keep(&mut identity.peer, &known.identity.peer);
         }
-        // Adding `quorum_incident` or changing `flaps` would change the labels, which would resolve the open
-        // page.
+        // Keep an open page's `quorum_incident` and `flaps` labels as they are. Changing either would resolve
+        // the page at Alertmanager and open a different alert.
         if known.is_page() {
             identity.quorum_incident = None;
             identity.flaps.clone_from(&known.identity.flaps);
@@ -84,7 +84,8 @@ impl Forward {
         alert.incidents.insert(notification.incident.clone());
         let page_body = identity.is_page().then_some(notification.body);
         let open = OpenIncident { page_body, ..OpenIncident::new(identity, notification.system, now) };
-        // PagerDuty does not get every update, so an update must not postpone the next re-trigger.
+        // Keep `posted_at`, which schedules the page's periodic re-trigger at PagerDuty. PagerDuty doesn't
+        // get every update, so an update must not postpone the re-trigger.
         let posted_at = self.open_incidents.get(&notification.incident).map_or(now, |known| known.posted_at);
         self.open_incidents.insert(notification.incident, OpenIncident { posted_at, ..open });
         lines

@@ -60,7 +60,8 @@ impl Answer {
         let backoff = pause(failures, self.meaning());
         match (self, self.meaning()) {
             (_, Meaning::Later(Some(asked))) => backoff.min(RETRY_MAX).max(asked),
-            // PagerDuty signals its rate limit with a 429 that has no `Retry-After`.
+            // Allow the full backoff for a 429, because PagerDuty signals its rate limit without a
+            // `Retry-After` header.
             (Self::Status { code: 429, .. }, _) => backoff,
             (Self::Status { .. } | Self::None(_), _) => backoff.min(RETRY_MAX),
         }

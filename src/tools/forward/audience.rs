@@ -132,8 +132,9 @@ impl Receiver {
             priority,
             lane,
         };
-        // PagerDuty only needs the latest state. At any receiver that pages, delivering a queued resolution
-        // after the alert has fired again would close the page.
+        // Replace the incident's queued events in two cases. PagerDuty only needs the latest event. And at
+        // any receiver that gets only pages, a queued resolution would close the page of an alert that has
+        // fired again.
         let supersedes_resolution = !is_end && queue.last(&delivery.lane).is_some_and(|last| last.is_end);
         if self.audience == ReceiverAudience::Pager || (wants_only_pages && supersedes_resolution) {
             queue.replace(delivery, now);

@@ -16,8 +16,8 @@ use crate::publish::event::heartbeat::BLIND_MAX;
 
 impl Forward {
     /// Handles a heartbeat from a blind watcher, which sees no meta group peer. Returns false for any other
-    /// heartbeat. A watcher doesn't count as blind if servers respond and their system has never had a meta
-    /// group.
+    /// heartbeat. If servers respond and their system has never had a meta group, there are no peers to see,
+    /// so the watcher doesn't count as blind.
     pub(super) fn handle_if_blind(
         &mut self,
         heartbeat: &Heartbeat,
@@ -40,8 +40,8 @@ impl Forward {
             let blindness = system.blindness.get_or_insert(first);
             blindness.until = now.plus(BLIND_MAX.saturating_add(interval));
             // Once `MetawatchQuiet` is open, don't change its cause, because every change sends another
-            // notification. The exception is a change to or from rejected credentials, which must not hide a
-            // later outage.
+            // notification. The exception is a change to or from rejected credentials. Otherwise, the alert
+            // could still blame the credentials after the servers have gone down.
             if cause.rejection() != blindness.cause.rejection() {
                 (blindness.cause, blindness.since) = (cause, now);
             }
@@ -54,8 +54,9 @@ impl Forward {
         !unseen.is_empty()
     }
 
-    /// Returns the systems with a known meta group that this heartbeat's watcher should see. A watcher that
-    /// has lost its state has no system ID until it reaches the servers, so it may belong to any of them.
+    /// Returns the systems that this heartbeat's watcher may be monitoring, among those known to have a meta
+    /// group. A watcher that has lost its state file sends no system ID until it reaches the servers, so it
+    /// may belong to any system.
     fn systems_watched_by(&self, heartbeat: &Heartbeat) -> Vec<SystemId> {
         let is_new = !self.incidents.follows(&heartbeat.system);
         let is_other_id = |id: &SystemId| {

@@ -14,8 +14,8 @@ use crate::publish::event::AlertEvent;
 /// resolution is already queued behind `delivery`.
 pub(super) fn is_redundant(delivery: &Delivery, is_over: bool, accepted: &AcceptedPosts) -> bool {
     let Ok(event) = serde_json::from_str::<AlertEvent>(&delivery.body) else { return false };
-    // Only planned stops and suspected alerts are omitted once they are over. Any other alert may be the only
-    // record of an outage or of lost messages.
+    // If the incident has already resolved, omit the alert only for a planned stop or a suspected fault. Any
+    // other alert may be the chat's only record of an outage or of lost messages.
     let is_stop = event.cause.as_ref().is_some_and(|cause| cause.kind == CauseKind::Stopping);
     if is_over && delivery.is_warning && (is_stop || event.state == State::Suspected) {
         return true;

@@ -38,8 +38,9 @@ impl Forward {
         lines
     }
 
-    /// Lets a system's resolutions be sent without a confirming heartbeat when none can be expected: the
-    /// system was renamed or has expired, or the heartbeat subscription is denied.
+    /// Stops waiting for heartbeats that will never arrive, because the system was renamed or has expired, or
+    /// the subscription is denied. A resolution normally waits for a heartbeat to confirm it, and would
+    /// otherwise never be sent.
     pub(super) fn forget_evidence(&mut self, now: Stamp) {
         for (id, system) in self.systems.iter_mut() {
             let is_awaited = match system.silence {

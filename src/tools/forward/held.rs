@@ -28,7 +28,8 @@ pub(super) enum Arrival {
     Late,
     /// The event that opened the incident was missed.
     AfterGap,
-    /// The event comes from the watchers' history, in which its incident is already resolved.
+    /// The event was fetched from the watchers' incident history, which shows that its incident has since
+    /// resolved.
     AlreadyOver,
 }
 
@@ -48,7 +49,8 @@ impl HeldNotifications {
 }
 
 impl Forward {
-    /// Holds a notification if it may be outdated, and otherwise passes it to `defer_resolution`.
+    /// Holds a notification for up to `LATE_WAIT` if its alert may already have resolved. Otherwise, passes
+    /// it to the next stage, `defer_resolution`.
     pub(super) fn hold_if_late(
         &mut self,
         mut notification: Notification,
@@ -61,8 +63,9 @@ impl Forward {
         notification.is_already_over = arrival == Arrival::AlreadyOver;
         notification.has_gap = arrival == Arrival::AfterGap || notification.is_already_over;
         let uptime = now.since(self.started);
-        // The watcher replicates an event to its standbys before publishing it, so a heartbeat that lists the
-        // incident can arrive first.
+        // Drop a held notification that was inferred from heartbeats, now that the real event has arrived on
+        // time. Heartbeats can arrive first, because the watcher replicates an event to its standbys before
+        // publishing it.
         if arrival == Arrival::InTime
             && self.held.get(&incident).is_some_and(|held| held.is_placeholder_for(&notification))
         {
@@ -74,9 +77,10 @@ impl Forward {
             // reopen it at once.
             Arrival::AfterGap if before == Some(State::Resolved) && notification.has_own_key => false,
             Arrival::Late | Arrival::AlreadyOver => true,
-            // A recent incident is not held: we merely missed its events while failing over to another
-            // server. An older incident began on the other side of a partition, or before we started. Hold
-            // that one, because it may concern our own host and be about to resolve.
+            // If the incident is recent, we merely missed its events while failing over to another server, so
+            // send it at once. An older incident began on the other side of a partition, or before we
+            // started. Hold its notification, because it may describe the outage from which our own host has
+            // just recovered.
             Arrival::AfterGap => now.since(notification.since) > LATE_WAIT.min(uptime),
         };
         // Updates to an open page aren't held, except right after startup. At that point the page comes from
@@ -119,9 +123,10 @@ impl Forward {
     fn release(&mut self, incident: &str, now: Stamp) -> Vec<Line> {
         let mut notifications = self.held.remove(incident).map(|held| held.notifications).unwrap_or_default();
         let Some((last, before)) = notifications.pop() else { return Vec::new() };
-        // Shortly after startup, the receiver may have seen this resolution's ID already: the page may
-        // predate our start, and a watcher with an outdated state file reuses IDs. The `accepted` module
-        // can't detect the reuse, because it doesn't record alerts that were posted after they had resolved.
+        // Shortly after startup, give the resolution a unique ID, because the receiver may have seen its
+        // event ID already: the page may predate our start, and a watcher with an outdated state file reuses
+        // IDs. The `accepted` module can't detect the reuse, because it doesn't record alerts that were
+        // posted after they had resolved.
         let may_be_used = now.since(self.started) <= 2 * LATE_WAIT
             && notifications
                 .iter()

@@ -11,7 +11,8 @@ use crate::decide::check::Severity;
 use crate::publish::event::Heartbeat;
 use crate::publish::event::heartbeat::ActiveIncident;
 
-/// The largest size of a label, in bytes. An Alertmanager keeps them all in memory.
+/// The maximum size of a label value, in bytes. It is limited because Alertmanager keeps all labels in
+/// memory.
 pub(super) const NAME_MAX: usize = 1 << 10;
 
 /// The check that raised an alert. Only checks that the forwarder treats specially have their own variant.
@@ -53,7 +54,7 @@ impl AlertCheck {
     }
 }
 
-/// Two incidents with the same identity are one alert at an Alertmanager.
+/// The labels of an alert. Alertmanager treats two incidents with the same labels as one alert.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub(super) struct AlertIdentity {
     #[serde(rename = "alertname")]
@@ -123,8 +124,8 @@ impl AlertIdentity {
         self.is_critical() && !self.is_folded()
     }
 
-    /// Returns a sort key. `MetawatchQuiet` ranks above any fault, because without a watcher all further
-    /// faults go unnoticed.
+    /// Returns a sort key that is higher for more urgent alerts. `MetawatchQuiet` ranks above any fault,
+    /// because without a watcher all further faults go unnoticed.
     pub(super) fn urgency(&self) -> (bool, bool) {
         (self.is_quiet(), self.is_critical())
     }

@@ -1,7 +1,8 @@
-//! Renders a queued JSON document as readable text, and as request bodies for Slack and PagerDuty.
+//! Renders a notification as readable text, and as request bodies for Slack and PagerDuty.
 //!
-//! Queues hold the documents that a plain webhook would get. Other bodies are rendered from them for each
-//! post, so the state file contains no routing key, and a corrected template also applies to queued events.
+//! A notification is queued as a *document*: the JSON body that a plain webhook would get. Other bodies are
+//! rendered from it for each post, so the state file contains no PagerDuty routing key, and a corrected
+//! template also applies to queued events.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -19,7 +20,8 @@ use crate::publish::event::summary_parts::{HEADLINE_MAX, clipped};
 pub(super) const QUIET: &str = "MetawatchQuiet";
 pub(super) const QUIET_ADVICE: &str = "check that the NATS servers and the watchers are running, and that the \
     forwarder can reach NATS. Also look for rejected credentials in the watchers' logs";
-/// The types of the documents that a webhook gets besides alert events.
+/// The `type` values of the webhook bodies that the forwarder creates itself, as opposed to the watchers'
+/// alert events.
 pub(super) const INCIDENT_TYPE: &str = "io.metawatch.forward.v1.incident";
 pub(super) const QUIET_TYPE: &str = "io.metawatch.forward.v1.quiet";
 pub(super) const TEST_TYPE: &str = "io.metawatch.forward.v1.test";
@@ -33,8 +35,8 @@ const SECTION_MAX: usize = 3_000;
 /// The maximum number of entries in `because` and in `advice`.
 const SENTENCES_MAX: usize = 8;
 
-/// The fields that all document types have in common, which are also the template variables. Each text is
-/// printable, and empty if unknown.
+/// The fields that all kinds of notification have in common, which are also the variables of a webhook
+/// template. Each text is printable, and empty if unknown.
 #[derive(Debug, Serialize)]
 pub(crate) struct Message {
     id: String,
@@ -64,11 +66,11 @@ pub(crate) struct Message {
     advice: Vec<String>,
     /// The `metawatch explain` command for an open alert.
     pub(super) explain: String,
-    /// The status and the summary.
+    /// The first line of a chat message, such as `CRITICAL: prod: s3 crashed.`
     headline: String,
     /// The lines of text below the headline.
     details: Vec<String>,
-    /// The original JSON document.
+    /// The notification's JSON body, as a plain webhook would get it.
     event: Value,
 }
 
@@ -77,7 +79,8 @@ impl Message {
         Self::new(document, false)
     }
 
-    /// `is_over` means that the incident has resolved since the document was written.
+    /// Parses a notification's JSON body. `is_over` means that its incident has resolved since the
+    /// notification was created.
     pub(crate) fn new(document: &str, is_over: bool) -> Self {
         let event: Value = serde_json::from_str(document).unwrap_or_default();
         let sentence = |text: &str| shortened(&printable(text), SENTENCE_MAX);
@@ -91,13 +94,15 @@ impl Message {
         let state = if is_over { "resolved".to_owned() } else { first(&["/state"], "firing") };
         let severity = first(&["/severity"], "critical");
         let status = if state == "firing" { severity.clone() } else { state.clone() };
-        // Watchers up to 0.2.0 send a long summary and no description.
+        // Watchers up to 0.2.0 send a long summary and no description, so a summary that must be truncated
+        // also serves as the description.
         let whole = sentence(event["summary"].as_str().unwrap_or_default());
         let summary = if is_over { already_over_summary(&whole) } else { clipped(&whole, HEADLINE_MAX) };
         let headline = format!("{}: {summary}", status.to_uppercase());
         let is_truncated = headline.chars().count() > HEADLINE_MAX;
         let description = event["description"].as_str().map(sentence).or(is_truncated.then_some(whole));
-        // Watchers of 0.4.0 omit `impact` when they send `local_impact`.
+        // Prefer `local_impact`, the impact as seen from one side of a partition. Watchers of 0.4.0 omit
+        // `impact` when they send it.
         let is_local = !event["local_impact"].is_null();
         let [down, degraded] = affected(&event, is_local).map(|assets| sentence(&assets));
         let advice: Vec<Advice> = list("/advice")
@@ -258,7 +263,8 @@ pub(super) fn advice_text(advice: &Advice) -> String {
 /// Describes the unavailable assets and the degraded assets, as in `3 streams (APP/LOGS, APP/JOBS, …)`. A
 /// description is empty if there are no such assets.
 fn affected(event: &Value, is_local: bool) -> [String; 2] {
-    // Right after a recovery, healthy streams look down because they are still electing a leader.
+    // Omit the impact from a resolution. Right after a recovery, healthy streams look down because they are
+    // still electing a leader.
     if event["state"] == "resolved" {
         return Default::default();
     }

@@ -1,4 +1,5 @@
-//! Fetches missed events from the watchers' history.
+//! Fetches missed events from the *history*: the log of recent incidents that the watchers keep and serve on
+//! request.
 //!
 //! Core NATS stores nothing for a disconnected subscriber, so an outage that begins and ends while the
 //! forwarder is restarting would otherwise never be reported.
@@ -18,12 +19,13 @@ use crate::publish::event::{AlertEvent, Heartbeat};
 use crate::publish::history::{EVENTS_KEPT_FOR, HistoryQuery, HistoryReply, IncidentRecord, ago_ns};
 use crate::watcher::daemon::Line;
 
-/// How often to query the history even if no event seems to be missing. A whole incident can fall between two
-/// received heartbeats.
+/// How often to query the watchers' incident history even if no event seems to be missing. An incident that
+/// opens and resolves between two received heartbeats leaves no other trace.
 const QUERY_INTERVAL: Duration = Duration::from_secs(60);
 /// How soon to repeat a history query that got no reply.
 const QUERY_RETRY: Duration = Duration::from_secs(5);
-/// How far the history, or the clock, of one watcher may be behind that of another.
+/// How far each history query overlaps the previous one. A different watcher may respond, whose incident
+/// history or clock is behind.
 const OVERLAP: Duration = Duration::from_secs(60);
 /// How long to fire a warning at Alertmanager for an incident that we learned of only after it had resolved.
 /// Alertmanager doesn't notify for an alert that arrives resolved, so the warning must outlast the default
@@ -40,7 +42,8 @@ pub(super) struct HistoryCursor {
 }
 
 impl Forward {
-    /// Whether to query the watchers' history now. Call this before [`Self::heartbeat`].
+    /// Whether to query the watchers' incident history for missed events now. Call this before passing the
+    /// same heartbeat to [`Self::heartbeat`].
     pub(crate) fn is_behind(&mut self, heartbeat: &Heartbeat, now: Stamp) -> bool {
         let gaps = self.incidents.gaps(heartbeat);
         let has_new_gaps = !gaps.is_subset(&self.history_cursor.gaps);
@@ -95,8 +98,8 @@ impl Forward {
             event.filter(|event| event.state == State::Resolved && event.severity == Severity::Critical);
         if let Some(resolution) = resolution {
             let mut resolution = Notification::of_event(&resolution, raw.get(), now);
-            // A forwarder may have paged for this alert separately, even if the history shows the alert only
-            // as a symptom of a lost quorum.
+            // Resolve the alert as a page of its own. Another forwarder may have paged for it, even if the
+            // watchers' history shows it only as a symptom of a lost quorum.
             resolution.identity.quorum_incident = None;
             self.systems.entry(&resolution.system).orphans.record_resolution(resolution);
         }
@@ -107,8 +110,9 @@ impl Forward {
         for raw in record.events.values() {
             let event = serde_json::from_str::<AlertEvent>(raw.get()).ok();
             let Some(event) = event.filter(|event| !self.incidents.is_past(event)) else { continue };
-            // The history can contain an event that is so new that it hasn't been published yet. We can
-            // recognize such an event only after receiving a heartbeat to compare timestamps with.
+            // The history can contain an event that is so new that it hasn't been published yet, and that
+            // shouldn't be held as late. We can recognize such an event only after receiving a heartbeat to
+            // compare timestamps with.
             let is_new =
                 self.systems.get(&event.system).is_some_and(|system| system.last_heartbeat_ms.is_some())
                     && now.since(self.started) > LATE_WAIT
@@ -139,7 +143,7 @@ impl Forward {
         if is_full || self.alerts.get(&alert.identity).is_some_and(|other| other.resolved_at.is_none()) {
             return;
         }
-        // This annotation holds the advice, which no longer applies.
+        // The `description` annotation holds the advice, which no longer applies because the fault is over.
         alert.annotations.remove("description");
         let summary = alert.annotations.entry("summary".into()).or_default();
         *summary = already_over_summary(summary);

@@ -49,7 +49,7 @@ pub(super) struct Notification {
     /// Whether earlier events of its incident may have been missed.
     pub(super) has_gap: bool,
     /// The earliest time at which another forwarder may have posted this notification, in nanoseconds since
-    /// 1970.
+    /// 1970. It is used to detect that our posts and theirs may have arrived out of order.
     pub(super) written_ns: i64,
     /// Whether `id` was made unique, so that a receiver can't drop the post as a duplicate.
     pub(super) has_own_key: bool,
@@ -59,7 +59,8 @@ pub(super) struct Notification {
     pub(super) is_reminder: bool,
     /// Whether the event was fetched from the history after its incident had resolved.
     pub(super) is_already_over: bool,
-    /// Whether the server is known to have crashed or stopped, which rules out a partition as the cause.
+    /// Whether the alert's peer is known to have crashed or stopped, which rules out a partition as the
+    /// cause.
     pub(super) is_known_down: bool,
 }
 
@@ -296,7 +297,8 @@ impl Notification {
         }
     }
 
-    /// Creates a resolution that matches any lost quorum of a group, for PagerDuty and Alertmanager.
+    /// Creates a resolution for a meta group's lost quorum without knowing its incident ID. PagerDuty matches
+    /// it by the deduplication key that all forwarders share, and Alertmanager by its labels.
     pub(super) fn of_quorum_resolution(system: Option<String>, group: &str, now: Stamp) -> Self {
         let identity = AlertIdentity::new(code::META_006, Severity::Critical, group, None, system.as_deref());
         let incident = identity.quorum_key();

@@ -1,10 +1,10 @@
-//! Resolves pages that another forwarder opened and may have left behind.
+//! Resolves *orphans*: pages that another forwarder opened and may have left behind.
 //!
 //! Suppose that a partitioned forwarder pages about a lost quorum or missing heartbeats, and its host is then
 //! replaced. Nobody would resolve that page. Such a forwarder may also keep a page open that our side has
-//! resolved. We never see these pages, but we can derive their keys. So once a group is healthy after an
-//! outage, we send their resolutions to PagerDuty and Alertmanager, which both ignore the resolution of an
-//! alert that isn't open.
+//! resolved. We never see these pages, but we can derive their deduplication keys and labels. So once a group
+//! is healthy after an outage, we send their resolutions to PagerDuty and Alertmanager, which both ignore the
+//! resolution of an alert that isn't open.
 
 use super::notification::Notification;
 use super::systems::{Orphans, SystemId};
@@ -14,13 +14,15 @@ use crate::publish::event::incidents::SYSTEMS_MAX;
 use crate::publish::event::{EventGroup, Heartbeat};
 
 impl Orphans {
-    /// Records an outage of a meta group, or of the whole system if `group` is `None`.
+    /// Records an outage of a meta group, or of the whole system if `group` is `None`, so that other
+    /// forwarders' pages are resolved after the recovery.
     pub(super) fn record_outage(&mut self, group: Option<&str>) {
         self.had_outage = true;
         self.swept.retain(|swept| group.is_some_and(|group| group != swept));
     }
 
-    /// Remembers a page's resolution, to be posted once its meta group is healthy.
+    /// Remembers the resolution of a page that another forwarder may have open. It is posted once the page's
+    /// meta group is healthy.
     pub(super) fn record_resolution(&mut self, resolution: Notification) {
         self.record_outage(resolution.identity.group.as_deref());
         self.possible_partition = true;
@@ -32,8 +34,9 @@ impl Orphans {
 }
 
 impl Forward {
-    /// Resolves possibly orphaned pages in the groups that this heartbeat shows to be healthy again. The
-    /// heartbeat must not be late.
+    /// Resolves pages that other forwarders may have left open, in the groups that this heartbeat shows to be
+    /// healthy again. The heartbeat must have arrived on time, because a delayed one may predate a new
+    /// outage.
     pub(super) fn resolve_orphans(&mut self, heartbeat: &Heartbeat, now: Stamp) {
         let aliases = heartbeat.system_aliases.iter().take(SYSTEMS_MAX).cloned().map(Some);
         let ids: Vec<SystemId> = [heartbeat.system.clone()].into_iter().chain(aliases).collect();
@@ -48,7 +51,8 @@ impl Forward {
                 .into_iter()
                 .for_each(|resolution| orphans.record_resolution(resolution));
         }
-        // Forwarders at an unreachable site may open pages that we never learn of.
+        // Count an unreachable site as an outage, because its forwarders may open pages that we never learn
+        // of.
         for group in heartbeat.groups.iter().filter(|group| group.is_unreachable()) {
             orphans.possible_partition |= orphans.swept.contains(&group.name);
             orphans.record_outage(Some(&group.name));
@@ -100,7 +104,8 @@ impl Forward {
 
     /// Whether the heartbeat shows a group as healthy (`calm`), or at least with all its peers online.
     fn is_healthy(&self, group: &EventGroup, heartbeat: &Heartbeat, ids: &[SystemId]) -> bool {
-        // An event can overtake an older heartbeat, so don't trust a heartbeat that omits an open page.
+        // If the heartbeat omits a page that is open here, it may predate the event that opened the page, so
+        // it doesn't prove that the group is healthy.
         let is_listed = |incident: &String| heartbeat.active.iter().any(|it| it.incident == *incident);
         let mut pages = self.open_incidents.iter().filter(|(_, open)| {
             open.is_page()

@@ -1,4 +1,5 @@
-//! Keeps three forwarders within PagerDuty's limit of 120 events a minute for each key.
+//! Rate-limits posts, so that three forwarders together stay within PagerDuty's limit of 120 events a minute
+//! for each routing key.
 //!
 //! New pages are never rate-limited. Each forwarder posts at most 30 other events a minute, so three
 //! forwarders use 90, which leaves 30 for new pages.
@@ -22,7 +23,7 @@ pub(super) enum Priority {
     Immediate,
     /// An update, a re-trigger or the resolution of a page.
     FollowUp,
-    /// A precautionary resolution of a page that is probably not open (see `orphans`).
+    /// A resolution that is sent just in case another forwarder left the page open (see `orphans`).
     Precaution,
 }
 
@@ -34,8 +35,8 @@ pub(super) struct Pacer {
 }
 
 impl Pacer {
-    /// When a post of this priority may be sent. Precautionary resolutions use at most half of the burst,
-    /// which leaves the rest for follow-ups.
+    /// Returns the earliest time at which a post of this priority may be sent. `Precaution` posts use at most
+    /// half of the burst, which leaves the rest for updates and resolutions of our own pages.
     pub(super) fn ready_at(self, priority: Priority, now: Stamp) -> Stamp {
         let burst = match priority {
             Priority::Immediate => return now,

@@ -13,7 +13,7 @@ use crate::base::stamp::Stamp;
 use crate::watcher::daemon::Line;
 
 const INTERVAL: Duration = Duration::from_secs(60);
-/// How long a critical notification may wait before the pings stop.
+/// How long a critical notification may stay undelivered before the pings to the dead man's switch stop.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 /// The delay of the first ping. A new forwarder needs about 15 s to report an open incident or missing
 /// heartbeats. A forwarder in a faster crash loop can't page anyone, so it must never ping.
@@ -44,7 +44,7 @@ impl PingSchedule {
     }
 
     /// Returns whether to ping now, and a line to log if the pings stop or resume. Call this after every
-    /// change of `forward`, once its posts have been polled: a withheld ping is sent as soon as the receiver
+    /// change to `forward`, following `poll_post`, so that the pings resume as soon as a failed receiver
     /// recovers.
     pub(crate) fn poll(&mut self, forward: &Forward, now: Stamp) -> (bool, Option<Line>) {
         if !now.has_reached(self.due_at) {
@@ -91,7 +91,8 @@ impl PingSchedule {
         }
     }
 
-    /// When the next ping is due; `None` while it is withheld.
+    /// Returns the time of the next ping. Returns `None` if that time has passed because the pings are
+    /// paused, so that the caller doesn't busy-loop.
     pub(crate) fn next_wake(&self, now: Stamp) -> Option<Stamp> {
         Some(self.due_at).filter(|at| !now.has_reached(*at))
     }
@@ -100,7 +101,7 @@ impl PingSchedule {
 /// Checks the response to a ping. The error quotes nothing from the body, which may contain the secret URL.
 pub(crate) fn outcome(status: u16, body: &[u8]) -> Result<(), String> {
     match status {
-        // healthchecks.io responds like this to a UUID that it does not know.
+        // healthchecks.io responds with status 200 and this body if it doesn't know the UUID in the URL.
         200 if body.trim_ascii() == b"OK (not found)" => Err("no check exists for this URL".to_owned()),
         200..=299 => Ok(()),
         300..=399 => Err(format!("HTTP {status} (redirects are not followed)")),

@@ -46,7 +46,8 @@ impl ReceiverBacklog {
 #[derive(Clone, Debug)]
 pub(super) struct Receiver {
     pub(super) name: String,
-    /// A hash of the receiver's full URL and routing key; empty if unknown.
+    /// A hash of the receiver's full URL and routing key, which identifies its saved queue after a restart;
+    /// empty if unknown.
     pub(super) fingerprint: String,
     pub(super) audience: ReceiverAudience,
     /// Whether `--only-critical` is set, so that the receiver gets only pages and their resolutions.
@@ -128,7 +129,8 @@ impl Receiver {
                     next = queue.next(systems, now);
                 }
                 let post = next.map(|delivery| (Some(delivery.id), delivery.body));
-                // A chat shows an outdated resolution like any other, because it has no page that could be
+                // If an alert has fired again, mark its queued resolution as outdated only for a plain
+                // webhook. A chat can show the resolution as usual, because it has no page that could be
                 // closed by mistake.
                 self.is_already_over = queue.is_over()
                     || (self.audience == ReceiverAudience::Program && queue.has_fired_again());
@@ -148,7 +150,8 @@ impl Receiver {
                 self.accepted.record_already_over(delivery);
                 return false;
             }
-            // Only a plain webhook deduplicates by idempotency key.
+            // Only a plain webhook deduplicates by idempotency key, so no other receiver needs the event
+            // repeated with a unique key.
             let is_repeated =
                 self.audience == ReceiverAudience::Program && self.accepted.needs_own_key(delivery);
             delivered = self.accepted.delivered(delivery);

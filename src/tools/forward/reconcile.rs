@@ -33,8 +33,9 @@ impl Forward {
                 lines.extend(self.upsert_alert(notification(), now));
             }
             if self.has_outlasted_quorum(listed, lost_quorum(listed, heartbeat, details).is_some()) {
-                // Use a unique ID, because a webhook may have received the original ID while the alert was
-                // still a symptom of the lost quorum.
+                // The alert now pages by itself. Give it a unique ID, because a webhook may have received the
+                // original ID while the alert was only a symptom of a lost quorum, and would drop the page as
+                // a duplicate.
                 lines.extend(self.defer_resolution(
                     notification().with_unique_id(now),
                     Some(State::Firing),
@@ -51,7 +52,7 @@ impl Forward {
         lines
     }
 
-    /// Whether the heartbeat lists an alert that we expired while no heartbeats arrived.
+    /// Whether the heartbeat lists an alert that we closed because no heartbeats arrived for `--keep`.
     fn has_expired(&self, listed: &ActiveIncident) -> bool {
         let id = &listed.incident;
         let is_known = self.open_incidents.contains_key(id) || self.held.contains_key(id);
@@ -59,8 +60,9 @@ impl Forward {
         !is_known && !is_unwanted && self.incidents.state_of(id) == Some(listed.state)
     }
 
-    /// Whether two heartbeats in a row show that an alert is no longer part of a lost quorum. Waiting for the
-    /// second heartbeat leaves time for the corresponding event, which usually arrives after the first.
+    /// Whether two heartbeats in a row show that an alert is no longer just a symptom of a lost quorum, and
+    /// so needs its own page. Waiting for the second heartbeat leaves time for the watcher's event about this
+    /// change, which usually arrives after the first.
     fn has_outlasted_quorum(&mut self, listed: &ActiveIncident, is_listed_as_part: bool) -> bool {
         let Some(open) = self.open_incidents.get_mut(&listed.incident) else { return false };
         let differs = open.identity.is_folded() && listed.state == State::Firing && !is_listed_as_part;

@@ -23,12 +23,14 @@ use crate::publish::event::heartbeat::Status;
 use crate::publish::event::{EventGroup, Heartbeat};
 use crate::watcher::daemon::Line;
 
-/// A resolution that waits until every remaining fault has its own page.
+/// The resolution of a lost quorum or of `MetawatchQuiet`, which waits until every remaining fault has its
+/// own page.
 #[derive(Clone, Debug)]
 pub(super) struct DeferredResolution {
     pub(super) resolution: Notification,
-    /// The incident's held notifications, each with the previous state. They are released together with the
-    /// resolution, because they would page if they were sent alone.
+    /// The incident's earlier notifications that were held because they arrived late, each with the
+    /// incident's previous state. They are released together with the resolution, because they would page if
+    /// they were sent alone.
     earlier: Vec<(Notification, Option<State>)>,
     /// How long the resolution has waited, counting only time in which fresh heartbeats confirmed it.
     waited: Duration,
@@ -52,7 +54,8 @@ impl Forward {
         self.defer_resolution_after(Vec::new(), notification, before, now)
     }
 
-    /// Like `defer_resolution`, but keeps the incident's `earlier` held notifications in front of this one.
+    /// Like `defer_resolution`, for a notification that follows `earlier` ones of the same incident, which
+    /// were held because they arrived late. All are sent or deferred together, in order.
     pub(super) fn defer_resolution_after(
         &mut self,
         earlier: Vec<(Notification, Option<State>)>,
@@ -61,7 +64,8 @@ impl Forward {
         now: Stamp,
     ) -> Vec<Line> {
         let mut lines = self.send_deferred_resolution(&notification.incident, now);
-        // Another forwarder may have opened the page.
+        // Defer a critical alert's resolution even if we never paged for it, because another forwarder may
+        // have.
         let may_be_open = self.is_page(&notification.incident) || notification.identity.is_critical();
         if notification.state == State::Resolved
             && notification.identity.check.covers_other_faults()
@@ -114,8 +118,8 @@ impl Forward {
         }
     }
 
-    /// Releases the deferred resolutions whose pages are no longer needed. `heartbeat`, if given, has just
-    /// arrived and is not late.
+    /// Sends each deferred resolution once the remaining faults have their own pages. `heartbeat`, if given,
+    /// has just arrived on time.
     pub(super) fn send_due_resolutions(&mut self, heartbeat: Option<&Heartbeat>, now: Stamp) -> Vec<Line> {
         let lines =
             self.send_resolutions_if(|forward, deferred| forward.is_due(deferred, heartbeat, now), now);
@@ -123,8 +127,9 @@ impl Forward {
         lines
     }
 
-    /// While a resolution waits for a held notification, stops re-sending the resolved alert to Alertmanager.
-    /// Another forwarder may already have delivered the resolution, so re-sending the alert would page again.
+    /// Stops re-sending a resolved alert to Alertmanager while its resolution is deferred for another
+    /// critical alert, which arrived late and is being held. Another forwarder may already have delivered the
+    /// resolution, so re-sending the alert would page again.
     fn pause_repetitions(&mut self, now: Stamp) {
         for (incident, deferred) in &self.deferred_resolutions {
             if self
@@ -175,7 +180,8 @@ impl Forward {
         let awaits_a_verdict = match heartbeat {
             _ if resolution.identity.is_quorum() => self.systems.expects_a_peer_alert(&subject),
             Some(heartbeat) => self.awaits_a_verdict(heartbeat),
-            // Only a heartbeat shows that the watchers are back.
+            // This is the resolution of `MetawatchQuiet`, and only a heartbeat shows that the watchers are
+            // back.
             None => return false,
         };
         self.systems.allows_resolution(&subject, now)
@@ -183,8 +189,8 @@ impl Forward {
             && (!awaits_a_verdict || *waited >= VERDICT_WAIT)
     }
 
-    /// Whether `deferred` must keep waiting, because a critical alert that it stands in for hasn't paged
-    /// separately yet.
+    /// Whether `deferred` must keep waiting, because another critical alert has no page of its own yet. For
+    /// example, a peer is still offline after the quorum has returned.
     fn awaits_a_page(&self, deferred: &DeferredResolution, heartbeat: Option<&Heartbeat>) -> bool {
         let Some(heartbeat) = heartbeat else {
             let open = self
@@ -231,7 +237,7 @@ impl Forward {
         self.lasting_pages().any(|page| page.identity.is_quorum() && page.identity.quorum_key() == key)
     }
 
-    /// Returns the open pages, except those with a deferred resolution.
+    /// Returns the open pages, except those whose fault is over and whose resolution is only being deferred.
     pub(super) fn lasting_pages(&self) -> impl Iterator<Item = &OpenIncident> {
         let lasting = self
             .open_incidents

@@ -2,8 +2,8 @@
 //! webhook.
 //!
 //! Deliveries to Alertmanager are not saved, so it gets all alerts again. A webhook is matched to its saved
-//! queue by its fingerprint, or else by its name. The name contains no URL path, so rotating a secret in the
-//! path doesn't lose the queue.
+//! queue by its *fingerprint* (a hash of its URL and routing key), or else by its name. The name contains no
+//! URL path, so rotating a secret in the path doesn't lose the queue.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +29,7 @@ pub struct SavedForward {
     alerts: Vec<SavedAlertmanagerAlert>,
     /// The queued events of each webhook, with the webhook's name.
     waiting: Vec<(String, Vec<Delivery>)>,
-    /// The fingerprints of the webhooks in `waiting`, in the same order.
+    /// A hash of the URL and routing key of each webhook in `waiting`, in the same order.
     #[serde(default)]
     fingerprints: Vec<String>,
     /// The names of all receivers.
@@ -82,8 +82,9 @@ impl SavedForward {
         known.flatten().map(|id| id == system).max()
     }
 
-    /// Returns every list of receivers that could have produced this state file. Older files name only the
-    /// webhooks, so each contiguous slice of `alertmanagers` is tried in front of them.
+    /// Returns every list of receiver names that the forwarder may have had when it wrote this state file.
+    /// Older files name only the webhooks, so each contiguous slice of the current `alertmanagers` is tried
+    /// in front of them.
     pub(crate) fn possible_receivers<'a>(&'a self, alertmanagers: &[&'a str]) -> Vec<Vec<&'a str>> {
         if !self.receivers.is_empty() {
             return vec![self.receivers.iter().map(String::as_str).collect()];
@@ -95,18 +96,20 @@ impl SavedForward {
 }
 
 impl Forward {
-    /// Sets the fingerprint that distinguishes a receiver from others with the same name. Call this before
-    /// [`Self::restore`].
+    /// Sets the hash of a receiver's URL and routing key, which distinguishes it from other receivers with
+    /// the same name. Call this before [`Self::restore`], which uses the hash to find the receiver's saved
+    /// queue.
     pub(crate) fn set_fingerprint(&mut self, receiver: usize, fingerprint: &str) {
         if let Some(receiver) = self.receivers.get_mut(receiver) {
             fingerprint.clone_into(&mut receiver.fingerprint);
         }
     }
 
-    /// Returns the state to save.
+    /// Returns the content for the state file: the open alerts, the undelivered events and what each webhook
+    /// has accepted.
     pub fn save(&self) -> SavedForward {
-        // Save held notifications as if they had been released, because all pages are held again after a
-        // restart.
+        // The state file has no place for late notifications that are being held, so save them as queued.
+        // They still won't page at once, because all restored pages are delayed after a restart.
         if let Some(until) = self.held_until() {
             let mut released = self.clone();
             released.release_overdue(until);
@@ -123,8 +126,8 @@ impl Forward {
         let system = |incident: &String| {
             self.open_incidents.get(incident).and_then(|open_incident| open_incident.system.clone())
         };
-        // Omit accepted resolutions. By the time we restart, another forwarder may have reopened the alert,
-        // and our old resolution would close it.
+        // Don't save resolutions that every Alertmanager has accepted. By the time we restart, another
+        // forwarder may have reopened the alert, and repeating our old resolution would close it.
         let alerts = self.alerts.values().filter(|alert| !self.is_resolution_accepted(alert)).map(|alert| {
             SavedAlertmanagerAlert {
                 identity: alert.identity.clone(),

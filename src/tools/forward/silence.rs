@@ -18,8 +18,9 @@ use crate::publish::event::Heartbeat;
 use crate::publish::event::incidents::{Learned, Quiet};
 use crate::watcher::daemon::Line;
 
-/// How long a new cause must last before the summary of an open `MetawatchQuiet` alert changes. Watchers that
-/// have also lost their connections need this long to elect an active watcher.
+/// How long a new cause must last before the summary of an open `MetawatchQuiet` alert changes. After we
+/// reconnect, the watchers may need this long to elect an active watcher, and shouldn't be reported as
+/// missing meanwhile.
 const REWORD_AFTER: Duration = Duration::from_secs(5);
 
 impl Forward {
@@ -31,7 +32,7 @@ impl Forward {
         self.allow_for_takeover();
     }
 
-    /// Records a heartbeat from a watcher that isn't blind, and resolves `MetawatchQuiet` for its system.
+    /// Records that a heartbeat's system is being monitored, and resolves its `MetawatchQuiet` alert.
     pub(super) fn record_system_watched(
         &mut self,
         heartbeat: &Heartbeat,
@@ -42,7 +43,8 @@ impl Forward {
         self.allow_for_takeover();
         self.learn_name(heartbeat);
         let mut lines = Vec::new();
-        // An alert from before a restart may have been opened under another ID of the same system.
+        // Look under the system's former IDs too, because a `MetawatchQuiet` alert from before our restart
+        // may have been opened under one of them.
         let aliases = heartbeat.system_aliases.iter().cloned().map(Some);
         let ids = aliases.chain([heartbeat.system.clone(), None]);
         let mut back: Vec<_> = ids
@@ -79,7 +81,8 @@ impl Forward {
     pub(super) fn learn_name(&mut self, heartbeat: &Heartbeat) {
         let name = &mut self.systems.entry(&heartbeat.system).name;
         let is_first = name.is_none() && !heartbeat.groups.is_empty();
-        // A group in which no peer responds lists no clusters, so it must not overwrite a known name.
+        // The system's display name can come from its cluster names. A group in which no peer responds lists
+        // no clusters, so it must not overwrite a known name.
         if is_first || heartbeat.groups.iter().any(|group| !group.clusters.is_empty()) {
             *name = Some(notification::system_name(heartbeat));
         }
@@ -175,8 +178,8 @@ impl Forward {
         }
         self.stop_repeating_resolutions();
         for Quiet { system, since, .. } in self.incidents.quiet(now.since(self.started)) {
-            // The missing heartbeats were reported before a restart, and no heartbeat has been received
-            // since.
+            // Don't fire `MetawatchQuiet` again if it was restored from the state file, and no heartbeat has
+            // arrived since the restart.
             if since.is_none() && self.systems.silences().any(|silence| silence.is_restored) {
                 continue;
             }

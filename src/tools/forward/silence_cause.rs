@@ -1,5 +1,5 @@
-//! The causes of `MetawatchQuiet`: the forwarder has no connection, no watcher is running, or the watcher is
-//! blind.
+//! The causes of `MetawatchQuiet`: the forwarder has no connection, no watcher is running, or the watcher
+//! sees no meta group peer (it is *blind*).
 
 use crate::base::name::elided;
 use crate::base::rejection::Rejection;

@@ -17,11 +17,11 @@ pub(super) type SystemId = Option<String>;
 pub(super) struct SystemState {
     /// The system's display name; `None` until a heartbeat has shown a meta group.
     pub(super) name: Option<String>,
-    /// The timestamp of the last heartbeat, in milliseconds since 1970. It is part of the ID of
-    /// `MetawatchQuiet`, so that all forwarders use the same ID.
+    /// The timestamp of the last heartbeat, in milliseconds since 1970. It is part of the idempotency key of
+    /// `MetawatchQuiet`, so that all forwarders use the same key and a webhook pages only once.
     pub(super) last_heartbeat_ms: Option<i64>,
-    /// The heartbeat that resolutions are checked against. `None` if no heartbeat is expected, in which case
-    /// they are sent unchecked.
+    /// The system's latest heartbeat, which must confirm a resolution before it is sent. `None` if no
+    /// heartbeat is expected, in which case resolutions are sent unchecked.
     pub(super) evidence: Option<LastHeartbeat>,
     /// Set while `MetawatchQuiet` is open for this system.
     pub(super) silence: Option<Silence>,
@@ -48,7 +48,7 @@ impl SystemState {
 pub(super) struct Silence {
     /// When the last heartbeat arrived.
     pub(super) since: Stamp,
-    /// Whether the page was opened before our restart.
+    /// Whether the alert was restored from the state file, rather than opened by this process.
     pub(super) is_restored: bool,
     /// The cause that the alert's summary currently gives.
     pub(super) cause: SilenceCause,
@@ -85,7 +85,7 @@ pub(super) struct Orphans {
     pub(super) had_outage: bool,
     /// Whether the last outage may have been a partition, and not just a crashed or stopped server.
     pub(super) possible_partition: bool,
-    /// The groups whose orphaned pages have been resolved since their last outage.
+    /// The groups for which we have already resolved other forwarders' pages since their last outage.
     pub(super) swept: BTreeSet<String>,
     /// The resolutions that another forwarder may have missed.
     pub(super) resolutions: Vec<Notification>,

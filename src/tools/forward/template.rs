@@ -24,8 +24,8 @@ pub(crate) struct BodyTemplate {
 }
 
 impl BodyTemplate {
-    /// Compiles a template and renders the samples. An error gives the location but doesn't quote the
-    /// template, which may contain a secret.
+    /// Compiles a template, and validates it by rendering sample notifications. An error gives the location
+    /// but doesn't quote the template, which may contain a secret.
     pub(crate) fn new(source: &str, is_json: bool) -> Result<Self, String> {
         let source = source.trim_start_matches('\u{feff}').replace("\r\n", "\n");
         let mut environment = Environment::new();
@@ -106,7 +106,8 @@ fn describe_error(error: &Error) -> String {
     format!("line {}: {}{detail}", error.line().unwrap_or(1), error.kind())
 }
 
-/// Returns sample documents for validating a template, with every status and with names that need escaping.
+/// Returns sample notifications for validating a template, with every status and with names that need
+/// escaping.
 fn samples() -> [(&'static str, String); 6] {
     let now = Stamp::new(0, 0);
     let quiet = Notification::of_quiet(

@@ -77,7 +77,8 @@ struct Harness {
     forward: Forward,
     now: u64,
     posts: Vec<(u64, Post)>,
-    /// The idempotency keys of the posts that were marked as already over.
+    /// The idempotency keys of the posts that were marked as outdated, because their incident had since
+    /// resolved or fired again.
     over: Vec<String>,
     /// The log lines, except those about successful deliveries, which are in `deliveries`.
     lines: Vec<String>,
@@ -270,7 +271,7 @@ fn receivers_get_short_summary_and_impact() {
 }
 
 #[test]
-fn local_impact_is_labelled_and_listed_once() {
+fn streams_behind_partition_are_down_from_here() {
     let counts = |unavailable| json!({"unavailable": unavailable, "no_margin": 0});
     let impact = json!({"streams": counts(2), "consumers": counts(0), "complete": true, "age_ms": 0});
     for event in [json!({"impact": impact, "local_impact": impact}), json!({"local_impact": impact})] {
@@ -340,7 +341,7 @@ fn suspected_alert_escalates_to_critical() {
 }
 
 #[test]
-fn only_firing_flag_forwards_next_resolution_after_missed_one() {
+fn only_firing_flag_closes_alert_despite_lost_event() {
     let rules = ForwardRules { only_firing: true, keep: Duration::from_secs(MINUTE) };
     let mut harness = Harness::with(&[ReceiverKind::Alertmanager, ReceiverKind::Webhook], rules);
     harness.event("a", 1, State::Firing);
@@ -551,7 +552,7 @@ fn open_incidents_are_learned_from_heartbeats() {
 proptest::proptest! {
     #![proptest_config(proptest::prelude::ProptestConfig::with_cases(crate::support::tries(4, 24) as u32))]
     #[test]
-    fn events_stay_ordered_under_random_responses(
+    fn events_stay_ordered_despite_receiver_failures(
         steps in proptest::collection::vec((0_u8..4, 0_usize..6, 0_u64..90), 1..200),
     ) {
         let mut harness = Harness::new(&[ReceiverKind::Webhook, ReceiverKind::Alertmanager]);
@@ -569,14 +570,16 @@ proptest::proptest! {
             if answer == 0 {
                 for key in harness.keys() {
                     let (incident, seq) = key.split_once('.').unwrap_or_default();
-                    // A key with a timestamp suffix may only repeat the most recent event.
+                    // An idempotency key with a timestamp suffix marks a repeated post, which must be of the
+                    // incident's most recent event.
                     if let Some((seq, _)) = seq.split_once('.').filter(|_| incident.starts_with('i')) {
                         let last = accepted.get(incident).map(u64::to_string);
                         proptest::prop_assert_eq!(last.as_deref(), Some(seq), "{}", key);
                         continue;
                     }
                     let seq: u64 = seq.parse().unwrap_or(0);
-                    // Reports about missing heartbeats have another kind of key.
+                    // Skip the posts about missing heartbeats, whose idempotency keys have no sequence
+                    // number.
                     if incident.starts_with('i') {
                         let before = accepted.insert(incident.to_owned(), seq);
                         proptest::prop_assert!(before.is_none_or(|before| before < seq), "{incident} \

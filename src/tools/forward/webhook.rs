@@ -50,7 +50,8 @@ pub(super) struct Delivery {
     pub(super) seq: u64,
     #[serde(default)]
     pub(super) summary: String,
-    /// The earliest time at which another forwarder may have posted this event, in nanoseconds since 1970.
+    /// The earliest time at which another forwarder may have posted this event, in nanoseconds since 1970. It
+    /// is used to detect that our posts and theirs may have arrived out of order.
     #[serde(default)]
     pub(super) written_ns: i64,
     /// Whether `id` was made unique, so that the receiver can't drop the post as a duplicate.
@@ -121,7 +122,8 @@ impl IncidentQueue {
         self.waiting.back().is_some_and(Delivery::is_critical_alert)
     }
 
-    /// Updates `critical_since`. Call this when the front event has been accepted, before it is removed.
+    /// Updates the time since which a critical alert has been waiting in this queue. Call this when the
+    /// receiver has accepted the front event, before the event is removed.
     fn update_wait_after_delivery(&mut self, now: Stamp) {
         if !self.waiting.iter().skip(1).any(Delivery::is_critical_alert) {
             self.critical_since = None;
@@ -130,8 +132,8 @@ impl IncidentQueue {
         }
     }
 
-    /// Whether the newest event is a resolution that heartbeats don't confirm yet. The incident's earlier
-    /// events wait too, because they describe a fault that has ended.
+    /// Whether the newest queued event is a resolution that heartbeats don't confirm yet. The incident's
+    /// earlier events wait too, because on their own they would report a fault that has ended.
     fn waits_for_evidence(&self, systems: &Systems, now: Stamp) -> bool {
         let subject = self.waiting.back().and_then(|last| last.ends_page_about.as_ref());
         subject.is_some_and(|subject| !systems.allows_resolution(subject, now))
@@ -281,8 +283,8 @@ impl WebhookQueue {
         })
     }
 
-    /// Records that the in-flight event was accepted. If `is_repeated` returns true, the event stays queued
-    /// to be posted again with a unique ID.
+    /// Records that the in-flight event was accepted. `is_repeated` returns true if the receiver may have
+    /// dropped it as a duplicate, in which case it stays queued to be posted again with a unique ID.
     pub(super) fn record_accepted(&mut self, is_repeated: impl FnOnce(&Delivery) -> bool, now: Stamp) {
         let Some(name) = self.in_flight.take() else { return };
         self.pacer.record(now);
@@ -298,7 +300,7 @@ impl WebhookQueue {
         self.bytes += first.body.len();
     }
 
-    /// Removes the current event without posting it.
+    /// Removes the event that `next` has just returned, without posting it.
     pub(super) fn skip(&mut self, now: Stamp) {
         let Some(name) = self.in_flight.take() else { return };
         if let Some(queue) = self.queues.get_mut(&name)
@@ -382,8 +384,8 @@ impl WebhookQueue {
         }
     }
 
-    /// Whether the forwarder can shut down without waiting for this queue, which is the case if it holds at
-    /// most precautionary resolutions.
+    /// Whether the forwarder can shut down without waiting for this queue. Resolutions that are queued only
+    /// in case another forwarder left a page open aren't worth waiting for.
     pub(super) fn is_idle(&self) -> bool {
         self.queues.values().all(|queue| queue.priority() == Priority::Precaution)
     }

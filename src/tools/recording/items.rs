@@ -12,9 +12,9 @@ use crate::base::name::parser_error;
 pub enum Item<'a> {
     /// Any object with a `replies` field, such as a recorded epoch.
     Epoch(Box<RecordedEpoch<'a>>),
-    /// A bare reply to `JSZ`.
+    /// A server's reply to `JSZ`, saved without an enclosing epoch.
     Jsz(&'a RawValue),
-    /// A bare reply to `STATSZ`.
+    /// A server's reply to `STATSZ`, saved without an enclosing epoch.
     Statsz(&'a RawValue),
 }
 
@@ -44,7 +44,8 @@ pub(crate) enum InvalidItem {
     Other(String),
 }
 
-/// The fields that distinguish the kinds of values.
+/// The JSON fields whose presence shows whether an object is a recorded epoch, a server reply or output from
+/// the monitoring port.
 #[derive(Deserialize)]
 struct Kind<'a> {
     #[serde(borrow)]
@@ -219,8 +220,8 @@ pub(crate) fn item_of(value: &RawValue, line: u64) -> Result<Item<'_>, InvalidIt
             let mut epoch: Box<RecordedEpoch<'_>> = serde_json::from_str(value.get())
                 .map_err(|error| InvalidItem::Other(describe_error(&error, line)))?;
             epoch.check().map_err(InvalidItem::Other)?;
-            // Ignore corrupt follow-up replies instead of rejecting the epoch, because only a diagnosis is
-            // lost.
+            // `answers` holds the replies to diagnostic requests. If it is corrupt, ignore it instead of
+            // rejecting the epoch, because only a diagnosis is lost.
             let answers: Vec<RecordedEvent<'_>> =
                 answers.and_then(|list| bounded(list).ok()).unwrap_or_default();
             epoch.events.extend(answers.into_iter().filter(RecordedEvent::is_follow_up_reply));

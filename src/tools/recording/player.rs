@@ -1,4 +1,7 @@
 //! Plays recorded epochs into a pipeline, and reports unreadable lines.
+//!
+//! A *bare reply* is a server reply that was saved without an enclosing epoch. A *follow-up* is a set of
+//! requests, such as `HEALTHZ`, that a watcher sends to diagnose a fault.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -20,8 +23,8 @@ const REPORTED_PER_REASON: u32 = 5;
 const REASONS_MAX: usize = 8;
 /// How many epochs are sampled to estimate the poll interval.
 pub const SAMPLED_EPOCHS: usize = 200;
-/// The minimum time between two manual requests, in nanoseconds. Replies that are closer together belong to
-/// the same request.
+/// The assumed minimum time between two requests that a user sends by hand, for example with the `nats` CLI,
+/// in nanoseconds. Saved replies that are closer together belong to the same request.
 const REQUESTS_APART_NS: u64 = 500_000_000;
 /// The assumed response timeout. It affects only which servers count as missing.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -35,7 +38,8 @@ pub struct BadLines {
     /// The total number of unreadable lines.
     pub count: u64,
     reported: u64,
-    /// How often each reason occurred. Reasons that differ only in digits are the same.
+    /// How often each error message was reported. Digits are removed from the key, so that line numbers don't
+    /// make messages differ.
     reasons: BTreeMap<String, u32>,
 }
 
@@ -66,11 +70,13 @@ impl BadLines {
 /// When each server responded, by its own clock. The key is `(is_statsz, server name)`.
 type ReplyTimes<'a> = BTreeMap<(bool, Cow<'a, str>), i64>;
 
-/// The epochs of a file, in order. Bare replies are grouped into one epoch per request.
+/// The epochs of a file, in order. Server replies that were saved without an epoch are grouped into one epoch
+/// per request.
 #[derive(Debug, Default)]
 pub struct RecordedEpochs<'a> {
     epochs: Vec<RecordedEpoch<'a>>,
-    /// The senders and times of the last epoch's replies, if that epoch was built from bare replies.
+    /// The senders and times of the last epoch's replies; `None` unless that epoch was assembled from
+    /// individually saved replies.
     reply_times: Option<ReplyTimes<'a>>,
 }
 
@@ -133,7 +139,7 @@ impl<'a> RecordedEpochs<'a> {
 }
 
 impl RecordedEpoch<'_> {
-    /// Returns an empty epoch to hold bare replies.
+    /// Returns an empty epoch, to hold server replies that were saved without one.
     pub(crate) fn of_replies() -> Self {
         Self {
             v: 1,
@@ -185,7 +191,8 @@ pub struct Player {
     pending_follow_ups: Option<PendingFollowUps>,
 }
 
-/// Follow-up requests whose replies may be recorded with a later epoch.
+/// The diagnostic requests that a live watcher would have sent. Their replies may be recorded with a later
+/// epoch.
 #[derive(Debug)]
 struct PendingFollowUps {
     follow_up: FollowUp,
@@ -214,7 +221,8 @@ impl Player {
         self
     }
 
-    /// Configures the checks for input in which only the leaders were queried.
+    /// Tells the checks that the input has replies only from meta leaders, because the other peers weren't
+    /// queried.
     #[cfg(feature = "shell")]
     pub(crate) fn asking_only_leaders(mut self) -> Self {
         self.pipeline.asks_only_leaders = true;
@@ -231,12 +239,12 @@ impl Player {
         self.epochs
     }
 
-    /// Plays the follow-up replies that were recorded with `epoch`, and then the epoch itself.
+    /// Plays the replies to diagnostic requests that were recorded with `epoch`, and then the epoch itself.
     pub fn play(&mut self, epoch: &RecordedEpoch<'_>) -> Step {
         self.run_epoch(epoch).step
     }
 
-    /// Does the same as [`Self::play`], and returns the whole result.
+    /// Like [`Self::play`], but returns the full `EpochResult` instead of only its `Step`.
     pub(crate) fn run_epoch(&mut self, epoch: &RecordedEpoch<'_>) -> EpochResult {
         let diagnosed = self.play_follow_up_replies(epoch).unwrap_or_default();
         self.epochs += 1;
@@ -254,7 +262,8 @@ impl Player {
         result
     }
 
-    /// Keeps one follow-up open at a time, as a watcher does.
+    /// Tracks the diagnostic requests that a live watcher would send after this epoch. Like a watcher, it
+    /// starts no new ones while earlier ones await their replies.
     fn track_follow_up(&mut self, step: &Step) {
         let now = step.view.epoch.closed;
         let open =
@@ -273,8 +282,8 @@ impl Player {
             replies.receive(&question, reply.payload.get().as_bytes());
             questions.insert(question);
         }
-        // The recording watcher also sent health requests on its own schedule, so apply those replies even if
-        // no follow-up is pending.
+        // The watcher that made the recording also sent periodic health requests, so apply their replies even
+        // if we aren't waiting for a diagnosis.
         self.pipeline.record_meta_health(&replies);
         let PendingFollowUps { follow_up, last, .. } = self
             .pending_follow_ups
@@ -333,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn bare_replies_grouped_by_request() {
+    fn saved_server_replies_are_grouped_into_polls() {
         // The first reply is duplicated. Only `a` responds to the second request, and `b` responds first to
         // the third.
         let sent = [("a", 0), ("a", 0), ("b", 0), ("a", 5), ("b", 10), ("a", 10)];
@@ -348,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn interval_is_median_with_1s_minimum() {
+    fn poll_interval_is_median_spacing_of_at_least_1s() {
         let seconds = |times: &[i64]| {
             let opened: Vec<i64> = times.iter().map(|time| time * 1_000_000_000).collect();
             median_spacing(&opened).map(|spacing| spacing.as_secs())

@@ -12,7 +12,7 @@ fn read(text: &[u8]) -> Vec<String> {
 }
 
 #[test]
-fn classifies_values_and_reports_bad_lines() {
+fn parser_tells_polls_from_replies_and_bad_lines() {
     let text = b"{\"replies\":[]}\n\n{\"server\":{}}{\"server\":{},\"statsz\":{}}\nnonsense {\n[1]\n{\"a\":1}\n{\"v\":1,\"replies\":[{\"server\":1}]}";
     let expected = ["epoch of 0", "jsz", "statsz", "bad line 4", "bad line 5", "bad line 6", "epoch of 1"];
     assert_eq!(read(text), expected);
@@ -53,7 +53,7 @@ fn parse_errors_include_position() {
 }
 
 #[test]
-fn clock_stays_monotonic_after_jump() {
+fn playback_time_advances_if_wall_clock_jumps_back() {
     let mut clock = RecordingClock::default();
     let start = Stamp::new(0, 0);
     let second = Duration::from_secs(1);

@@ -23,10 +23,11 @@ use crate::publish::event::incidents::SYSTEMS_MAX;
 use crate::publish::event::{EventGroup, Heartbeat};
 use crate::tools::forward::identity::AlertIdentity;
 
-/// A heartbeat counts as fresh for this many heartbeat intervals. That is too short for a forwarder on the
-/// other side of a new partition to have paged.
+/// A heartbeat can confirm resolutions for this many heartbeat intervals. If a partition begins right after
+/// the heartbeat, a forwarder on the other side can't have reopened a page within that time.
 const CURRENT_FOR_INTERVALS: u32 = 2;
-/// How long a resolution waits for a verdict on a possible fault, counting only time with fresh heartbeats.
+/// How long a resolution waits for the watcher to confirm or clear another possible fault. Only time with
+/// fresh heartbeats counts, because no verdict can arrive without them.
 pub(in crate::tools::forward) const VERDICT_WAIT: Duration = Duration::from_secs(30);
 
 /// What an alert is about, whatever its severity.
@@ -50,18 +51,20 @@ impl AlertSubject {
     }
 }
 
-/// The evidence from a system's latest heartbeat, not counting late heartbeats.
+/// What a system's latest heartbeat says about which resolutions are safe to send. Delayed heartbeats are
+/// ignored, because they may be outdated.
 #[derive(Clone, Debug, Default)]
 pub(in crate::tools::forward) struct LastHeartbeat {
     /// The arrival time of the latest heartbeat or resolved event, ignoring late ones. `None` if no heartbeat
     /// has arrived since startup or `invalidate`, or if no peer responds to the watcher.
     received_at: Option<Stamp>,
     current_for: Duration,
-    /// The system's other IDs. They are needed because a page keeps the ID under which it was opened.
+    /// The system's other IDs, for example from before a rename. A page keeps the system ID under which it
+    /// was opened, so its resolution may carry one of these.
     aliases: BTreeSet<Option<String>>,
     groups_awaiting_a_verdict: BTreeSet<String>,
-    /// The reasons to delay resolutions. Each maps to how long it has applied without being confirmed by a
-    /// critical alert.
+    /// The heartbeat's reasons to delay resolutions, each with how long it has applied. A reason lapses after
+    /// `VERDICT_WAIT`, but its time stays at zero while a critical alert confirms it.
     objections: BTreeMap<Objection, Duration>,
 }
 
@@ -133,8 +136,8 @@ impl Systems {
         watched
     }
 
-    /// Records a resolved event that arrived on time, and is therefore newer evidence than the last
-    /// heartbeat.
+    /// Records a resolved event that arrived on time. It is newer than the last heartbeat, so that heartbeat
+    /// no longer delays the resolution by listing the alert as open.
     pub(in crate::tools::forward) fn record_resolution(&mut self, subject: &AlertSubject, now: Stamp) {
         let last = self.get_mut(&subject.system).and_then(|system| system.evidence.as_mut());
         if let Some(last) = last.filter(|last| last.received_at.is_some()) {
@@ -182,8 +185,8 @@ impl Systems {
 
 /// Whether a peer is suspected, or is silent and has no alert yet.
 pub(in crate::tools::forward) fn has_peer_without_verdict(heartbeat: &Heartbeat, group: &EventGroup) -> bool {
-    // A recovered peer's alert stays open for a while. Don't mistake that alert for a verdict on a different
-    // peer that isn't responding.
+    // Count only the alerts about peers that aren't responding. A recovered peer's alert stays open for a
+    // while, and must not be mistaken for an alert about a different peer.
     let is_silent = |it: &&ActiveIncident| {
         heartbeat.epoch.missing.is_empty() || heartbeat.epoch.missing.contains(&it.name)
     };

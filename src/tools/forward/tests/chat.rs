@@ -24,7 +24,7 @@ fn two_streams_down() -> Value {
 }
 
 #[test]
-fn diagnosis_with_same_headline_is_posted_once() {
+fn chat_omits_diagnosis_that_repeats_the_alert() {
     for (check, is_queued) in [("META_001", true), ("META_001", false), ("META_006", false)] {
         let mut harness = webhook_and_chat();
         for (seq, reason) in [(1, "observed"), (2, "diagnosed"), (3, "reminder"), (4, "diagnosed")] {
@@ -89,7 +89,7 @@ fn finished_planned_stop_posts_only_resolution() {
 }
 
 #[test]
-fn resolution_omits_impact() {
+fn resolved_message_omits_affected_streams() {
     for (state, is_shown) in [("firing", true), ("resolved", false)] {
         let event = event_with(1, &json!({"state": state, "impact": two_streams_down()}));
         let text = Message::of(&event.to_string()).for_slack();
@@ -98,7 +98,7 @@ fn resolution_omits_impact() {
 }
 
 #[test]
-fn reason_is_shown_once() {
+fn slack_message_states_cause_of_alert_once() {
     for description in ["s1 is offline", "s1 is offline. Its routes closed"] {
         let event = json!({"description": description, "cause": {"because": ["its routes closed"]}});
         let text = Message::of(&event.to_string()).for_slack();

@@ -96,7 +96,7 @@ fn undelivered_alert_does_not_page_once_resolved() {
 }
 
 #[test]
-fn restored_page_waits_at_most_ten_seconds() {
+fn undelivered_page_is_sent_10s_after_restart() {
     let mut harness = Harness::new(&BOTH);
     harness.event("a", 1, State::Firing);
     harness.restart(&BOTH, 10);
@@ -108,7 +108,7 @@ fn restored_page_waits_at_most_ten_seconds() {
 }
 
 #[test]
-fn history_does_not_repeat_known_incident() {
+fn history_query_does_not_repost_delivered_incident() {
     let mut harness = Harness::new(&BOTH);
     harness.query_history(&[]);
     harness.run(4, &[&event("a", 1, State::Firing)], |_| OK);
@@ -118,7 +118,7 @@ fn history_does_not_repeat_known_incident() {
 }
 
 #[test]
-fn each_event_gap_triggers_one_history_query() {
+fn each_missed_event_triggers_one_history_query() {
     let mut harness = Harness::new(&BOTH);
     harness.query_history(&[("a", None)]);
     let asks = [Some(1), Some(2), Some(2), None, None].map(|seq| {
@@ -129,7 +129,7 @@ fn each_event_gap_triggers_one_history_query() {
 }
 
 #[test]
-fn update_of_missed_incident_waits_for_resolution() {
+fn missed_alert_does_not_page_if_it_resolves_soon() {
     let update = AlertEvent { timestamp: wall(33), ..event("a", 3, State::Firing) };
     for way in ["published", "after heartbeats", "from the history"] {
         let mut harness = Harness::new(&BOTH);

@@ -101,7 +101,7 @@ fn lost_quorum_and_missing_heartbeats_retrigger_every_minute() {
 }
 
 #[test]
-fn peer_alert_retriggers_only_with_quorum() {
+fn offline_peer_retriggers_pagerduty_only_with_quorum() {
     let (mut harness, offline) = (watching(), event("a", 1, State::Firing));
     harness.publish(&offline);
     harness.pass(130, Some(&heartbeat_with_groups(&[2], &[&offline])));
@@ -150,7 +150,7 @@ fn unreachable_leaf_does_not_delay_resolution() {
 }
 
 #[test]
-fn resolution_waits_at_most_30s_for_verdict() {
+fn silent_peer_delays_alert_resolution_at_most_30s() {
     let peer = |seq, state| event("a", seq, state);
     for (key, page, answering) in
         [(QUORUM, quorum("q", 1, State::Firing), [2, 3]), ("metawatch.a", peer(1, State::Firing), [0, 3])]
@@ -166,9 +166,10 @@ fn resolution_waits_at_most_30s_for_verdict() {
     }
 }
 
-/// The other side of the partition has already resolved the lost quorum, so re-sending it would page again.
+/// A forwarder on the other side of the partition has already resolved the lost quorum, so re-sending the
+/// alert to Alertmanager would page again.
 #[test]
-fn deferred_resolution_pauses_alertmanager_resends() {
+fn lost_quorum_is_not_resent_after_partition_heals() {
     let (mut harness, lost, ours) = (watching(), quorum("q", 1, State::Firing), event("a", 2, State::Firing));
     harness.publish(&lost);
     harness.pass(20, Some(&heartbeat_with_groups(&[1], &[&lost])));
@@ -182,7 +183,7 @@ fn deferred_resolution_pauses_alertmanager_resends() {
 }
 
 #[test]
-fn second_quorum_loss_resumes_alertmanager_resends() {
+fn alert_is_resent_if_quorum_is_lost_again() {
     let (mut harness, lost, ours) = (watching(), quorum("q", 1, State::Firing), event("a", 2, State::Firing));
     harness.publish(&lost);
     harness.pass(20, Some(&heartbeat_with_groups(&[1], &[&lost])));
@@ -239,7 +240,7 @@ fn denied_heartbeat_subscription_does_not_delay_resolution() {
 }
 
 #[test]
-fn one_heartbeat_gap_does_not_extend_timeout() {
+fn brief_silence_does_not_extend_heartbeat_timeout() {
     let mut harness = watching();
     harness.pass(6, None);
     harness.pass(4, Some(&heartbeat_with_groups(&[3], &[])));
@@ -371,7 +372,7 @@ fn incident_open_at_startup_pages_after_ten_seconds() {
 }
 
 #[test]
-fn first_heartbeat_timeout_uses_announced_interval() {
+fn wait_for_first_heartbeat_scales_with_poll_interval() {
     let mut harness = with_audiences();
     let mut history = harness.history_of(&[]);
     history.interval_ms = Some(30_000);

@@ -65,7 +65,7 @@ fn posts_only_critical_alerts_and_resolutions() {
         ("warning restart calm_end", ""),
         // The second critical event has the same summary, so it is omitted.
         ("suspected critical critical end", "2 4"),
-        // A planned stop that takes too long.
+        // A planned stop starts as a warning, and becomes critical if it takes too long.
         ("warning critical end", "2 3"),
         ("warning critical restart end", "2 3"),
         ("critical end warning calm_end critical end", "1 2 5 6"),
@@ -74,7 +74,7 @@ fn posts_only_critical_alerts_and_resolutions() {
         ("critical missed restart suspected restart calm_end warning calm_end", "1 4"),
         ("folded restart end", ""),
         ("folded critical end", "2 3"),
-        // The flag is added or removed while an alert is open.
+        // `--only-critical` is added or removed while an alert is open.
         ("plain warning restart warning restart calm_end warning calm_end", "1 3"),
         ("critical plain end", "1 2"),
     ] {
@@ -91,7 +91,7 @@ fn alertmanager_still_gets_warnings() {
 /// `--only-critical` lets through a resolution that is inferred from heartbeats, and the alert about missing
 /// heartbeats.
 #[test]
-fn heartbeat_based_notifications_are_posted() {
+fn missed_resolution_and_watcher_outage_are_posted() {
     let mut harness = Harness::play("critical restart");
     harness.run(20, &[], |_| OK);
     for second in 21..60 {

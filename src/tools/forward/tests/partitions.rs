@@ -89,7 +89,7 @@ fn peer_alert_pages_after_quorum_returns() {
 }
 
 #[test]
-fn late_event_waits_ten_seconds_for_resolution() {
+fn delayed_alert_pages_unless_resolved_within_10s() {
     let open = event("a", 1, State::Firing);
     for (end, is_listed, pages_at) in
         [(Some(24), true, None), (None, true, Some(30)), (None, false, Some(30))]
@@ -156,7 +156,7 @@ fn resolution_is_not_repeated_without_heartbeat() {
 }
 
 #[test]
-fn heartbeat_timeout_allows_for_takeover() {
+fn heartbeat_timeout_grows_with_number_of_watchers() {
     for (watchers, pages_at) in [(1, 10), (3, 15), (5, 20)] {
         let mut harness = Harness::new(&[ReceiverKind::Webhook]);
         harness.forward.heartbeat(&Heartbeat { watchers, ..heartbeat(0, "ok", &[]) }, at(0));
@@ -179,7 +179,7 @@ fn event_is_not_delayed_if_heartbeat_reported_it_first() {
 }
 
 #[test]
-fn held_event_survives_restart() {
+fn late_alert_is_delivered_after_forwarder_restart() {
     let mut harness = Harness::new(&[ReceiverKind::Webhook]);
     harness.run(20, &[], |_| OK);
     harness.raw(&unreachable_peer_event("a", 1, State::Firing, 8));

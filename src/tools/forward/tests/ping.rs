@@ -133,7 +133,7 @@ fn no_pings_while_heartbeats_are_denied() {
 }
 
 #[test]
-fn alertmanagers_count_as_one_receiver() {
+fn pings_continue_while_one_alertmanager_works() {
     let [alertmanager, webhook, ..] = RECEIVERS;
     for (failing, pings) in [([0].as_slice(), 5), (&[1], 5), (&[0, 1], 2), (&[2], 2)] {
         let mut it = Pinging::new(&[alertmanager, alertmanager, webhook]);
@@ -155,7 +155,7 @@ fn single_rejected_alert_pauses_pings() {
 }
 
 #[test]
-fn rejected_resend_pauses_pings() {
+fn pings_pause_if_receiver_rejects_resent_alert() {
     let [alertmanager, .., pagerduty] = RECEIVERS;
     for receiver in [alertmanager, pagerduty] {
         let mut it = Pinging::new(&[receiver]);
@@ -199,7 +199,7 @@ fn restart_with_undelivered_alert_does_not_ping() {
 }
 
 #[test]
-fn held_notification_does_not_pause_pings() {
+fn pings_continue_while_resolution_awaits_heartbeat() {
     for receiver in RECEIVERS {
         let mut it = Pinging::new(&[receiver]);
         it.outage(50, |_| down());

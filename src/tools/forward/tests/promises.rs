@@ -80,7 +80,7 @@ fn recovered_receiver_is_paged_within_ten_seconds() {
 }
 
 #[test]
-fn catch_up_event_does_not_resolve_open_alert() {
+fn replicas_caught_up_event_leaves_alert_open() {
     let caught_up = |seq| {
         let mut event = json!(event("a", seq, State::Resolved));
         event["recovered_at"] = event["timestamp"].clone();
@@ -158,14 +158,15 @@ fn recovery_resolves_pages_of_other_forwarders() {
 }
 
 #[test]
-fn start_without_state_resolves_earlier_pages() {
+fn start_without_state_file_resolves_leftover_pages() {
     let mut harness = with_audiences();
     harness.now = 100;
     harness.query_history(&[("a", Some(50))]);
     harness.beat("ok", &[], &[]);
     let ends = ["a", "quorum.sys.default", "quiet.sys"].map(|key| (format!("metawatch.{key}"), false));
     assert_eq!(harness.pagerduty_posts(), ends);
-    // The Alertmanager's clock is not known yet, and may be behind.
+    // The resolution is backdated by 10 s, because Alertmanager's clock isn't known yet and may be behind
+    // ours.
     assert!(harness.alerts().contains(&(102, "META_001/critical".to_owned(), wall(92))));
 }
 
@@ -216,7 +217,7 @@ fn missed_resolution_is_sent_despite_new_warning() {
 }
 
 #[test]
-fn pagerduty_gets_only_latest_changed_state() {
+fn pagerduty_gets_no_outdated_or_unchanged_events() {
     let mut harness = with_audiences();
     for (seq, state) in [(1, State::Firing), (2, State::Resolved), (3, State::Firing)] {
         harness.event("a", seq, state);
@@ -228,10 +229,10 @@ fn pagerduty_gets_only_latest_changed_state() {
     assert_eq!(harness.keys_at(1).len(), 5, "a chat gets every event");
 }
 
-/// A resolution is repeated with a unique key only if our alert may have arrived after another forwarder's
-/// resolution.
+/// Our delayed alert may have reopened the page after another forwarder resolved it, and the webhook would
+/// drop our resolution as a duplicate. Only then is the resolution repeated with a unique idempotency key.
 #[test]
-fn resolution_gets_new_key_after_late_delivery() {
+fn resolution_is_posted_twice_if_alert_was_delayed() {
     for (first_seq, ended_at, repeats) in [(1, 30, 0), (5, 30, 0), (1, 10, 1)] {
         let mut harness = Harness::new(&[ReceiverKind::Webhook]);
         harness.run(2, &[], |_| OK);
@@ -263,7 +264,8 @@ fn resolution_gets_new_key_after_late_delivery() {
 fn resolution_waits_for_confirming_heartbeat() {
     let (open, other) = (event("a", 1, State::Firing), event("b", 1, State::Firing));
     let again = AlertEvent { peer: open.peer.clone(), ..other.clone() };
-    // The three cases: no heartbeat, no quorum, and the same peer offline again.
+    // The resolution must wait if there is no heartbeat, if there is no quorum, or if the same peer is
+    // offline again.
     for (answering, listed) in [(None, &other), (Some(1), &other), (Some(2), &again)] {
         let mut harness = with_audiences();
         harness.beat("ok", &[], &[]);
@@ -290,7 +292,7 @@ fn resolution_waits_for_confirming_heartbeat() {
 }
 
 #[test]
-fn superseded_resolution_keeps_page_open() {
+fn queued_resolution_does_not_close_refired_alert() {
     for (only_critical, keys, over) in
         [(false, &["a.1", "a.2", "a.3"][..], &["a.2"][..]), (true, &["a.1", "a.3"], &[])]
     {
@@ -308,8 +310,8 @@ fn superseded_resolution_keeps_page_open() {
 }
 
 #[test]
-fn resolution_with_reused_id_gets_new_key() {
-    // If we haven't posted the alert, assume that another forwarder opened the page.
+fn reused_event_id_gets_new_idempotency_key() {
+    // In the second case, we never post the first alert, as if another forwarder had opened the page.
     for has_posted_beginning in [true, false] {
         let mut harness = Harness::new(&[ReceiverKind::Webhook]);
         let open = event("a", 1, State::Firing);
@@ -364,7 +366,7 @@ fn lost_quorum_resolution_is_deferred_even_if_alert_was_missed() {
 
 /// After a restart, a resolution waits for a heartbeat with a quorum, even if the system has been renamed.
 #[test]
-fn heartbeat_from_renamed_system_confirms_restored_resolution() {
+fn saved_resolution_is_sent_after_system_rename() {
     for (answering, is_resolved) in [(1, false), (2, true)] {
         let (mut harness, open) = (Harness::new(&[ReceiverKind::Webhook]), event("a", 1, State::Firing));
         harness.beat("ok", &[], &[]);

@@ -106,7 +106,7 @@ fn rejected_alertmanager_batch_is_split() {
 }
 
 #[test]
-fn invalid_start_time_is_corrected() {
+fn alertmanager_alert_never_starts_after_it_ends() {
     for since in ["2027-01-01T00:00:00Z", "yesterday", ""] {
         let mut harness = Harness::new(&[ReceiverKind::Alertmanager]);
         for (seq, state) in [(1, State::Firing), (2, State::Resolved)] {

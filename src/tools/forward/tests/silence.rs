@@ -211,7 +211,7 @@ fn restarted_forwarder_pages_if_watcher_stopped_meanwhile() {
 }
 
 #[test]
-fn forwarders_use_same_key_for_missing_heartbeat_alert() {
+fn forwarders_share_id_of_missing_heartbeat_alert() {
     let keys = [0, 3].map(|delay| {
         let mut harness = Harness::new(&[ReceiverKind::Webhook]);
         for sent in [1, 30] {
@@ -288,13 +288,13 @@ fn alert_summary_is_updated_when_connection_status_changes() {
                 .all(|(summaries, expected_text)| summaries.contains(expected_text)),
         "{summaries:?}"
     );
-    // The resolution is repeated with a new key, because another forwarder may have posted it before our
-    // updated alert.
+    // The resolution is repeated with a new idempotency key, because another forwarder may have posted it
+    // before our updated alert.
     assert!(keys[0] != keys[1] && keys[2] != keys[3], "{keys:?}");
 }
 
 #[test]
-fn rejected_credentials_do_not_hide_outage() {
+fn rejected_credentials_alert_updates_if_servers_fail() {
     let mut harness = Harness::new(&[ReceiverKind::Webhook]);
     harness.run(10, &[], |_| OK);
     harness.run_without_heartbeats(ConnectionStatus::Lost, 11);
