@@ -1,4 +1,5 @@
-//! The documents that metawatch publishes and prints as JSON: the alert event, the heartbeat and the view.
+//! The documents that metawatch publishes and prints as JSON: the alert event, the heartbeat and the view
+//! (every meta group and peer, as seen in one poll).
 //!
 //! The alert event is a contract (version 1): fields are only ever added. Unknown values are absent.
 
@@ -264,7 +265,8 @@ pub(crate) fn explain_command(code: &str, cause: Option<&str>) -> String {
     words.fold("metawatch explain".to_owned(), |command, word| format!("{command} {}", shell_quoted(word)))
 }
 
-/// Returns the `metawatch explain` command for a finding, unless `advice` already includes such a command.
+/// Returns the `metawatch explain` command for a check and its cause, unless `advice` already includes such a
+/// command.
 pub(crate) fn runbook_command(code: &str, cause: Option<&Cause>, advice: &[Advice]) -> Option<String> {
     let cause = cause.map(|cause| cause.kind.to_string());
     (!advice.iter().any(Advice::is_runbook)).then(|| explain_command(code, cause.as_deref()))
@@ -287,7 +289,7 @@ impl AlertEvent {
     }
 
     /// Returns the headers to publish with. `Nats-Msg-Id` identifies duplicates, and `nats sub` shows the
-    /// severity and the summary. The `ce-` headers are the binary mode of CloudEvents.
+    /// severity and the summary. The `ce-` headers make the message a valid CloudEvent (binary content mode).
     pub fn headers(&self, subject: &str) -> Vec<(&'static str, String)> {
         vec![
             ("Nats-Msg-Id", self.id.clone()),
@@ -307,7 +309,7 @@ impl AlertEvent {
 /// An event that is ready to be published.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outgoing {
-    /// The subject.
+    /// The NATS subject to publish the event on.
     pub subject: String,
     /// The headers. `Metawatch-Details` holds the fields that [`Self::document`] adds to the event.
     pub headers: Vec<(&'static str, String)>,
@@ -320,14 +322,15 @@ impl Outgoing {
     /// or `None` if the event is not critical. The copy has its own message ID, so that a stream that
     /// captures both does not drop it as a duplicate.
     ///
-    /// The second `resolved` event, which reports that a peer has caught up, is not copied. The first has
-    /// already resolved the page, so a copy could only resolve a later page by mistake.
+    /// An alert gets a second `resolved` event if the peer's replicas catch up later. That event is not
+    /// copied: the first has already resolved the page, so a copy could only resolve a later page by mistake.
     #[must_use]
     pub fn critical_copy(&self) -> Option<Self> {
         if self.event.severity != Severity::Critical || self.details().recovered_at.is_some() {
             return None;
         }
-        // Skip the state, peer, group and check. `alert` and the prefix remain.
+        // Read the subject from the right, skipping the state, peer, group and check tokens. That leaves
+        // `alert` and the prefix, which may itself contain dots.
         let mut tokens = self.subject.rsplitn(6, '.').skip(4);
         let (Some("alert"), Some(prefix)) = (tokens.next(), tokens.next()) else { return None };
         let rest = self.subject.get(prefix.len() + ".alert".len()..)?;

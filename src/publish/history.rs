@@ -1,7 +1,8 @@
 //! The history of incidents, which watchers save, share and serve on request.
 //!
-//! Copies can be merged in any order and any number of times, and still list each incident once. The events
-//! of open and recent incidents are kept in full, for subscribers that have missed them.
+//! Different watchers' copies of the history can be merged in any order and any number of times, and still
+//! list each incident once. The events of open and recent incidents are kept in full, for subscribers that
+//! have missed them.
 
 mod record;
 
@@ -25,7 +26,7 @@ const KEPT_FOR: Duration = Duration::from_secs(30 * 24 * 3_600);
 const WITH_EVENTS_MAX: usize = 64;
 /// How long the full events of a resolved incident are kept.
 pub(crate) const EVENTS_KEPT_FOR: Duration = Duration::from_secs(7 * 24 * 3_600);
-/// The number of bytes reserved for the fields of a reply other than its incidents.
+/// The number of bytes reserved for the fields of a [`HistoryReply`] other than its incidents.
 const ENVELOPE_BYTES: usize = 256;
 
 /// The open and closed incidents, by their IDs.
@@ -34,7 +35,7 @@ pub(crate) struct IncidentLog {
     incidents: BTreeMap<String, IncidentRecord>,
 }
 
-/// A request for the history.
+/// A request to a watcher for its incident history.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct HistoryQuery {
@@ -130,12 +131,14 @@ impl IncidentLog {
         changed
     }
 
-    /// Drops incidents that were merged into another one, and everything beyond the limits.
+    /// Drops incidents that were merged into another one, and the incidents and events that exceed the
+    /// history's age or size limits.
     pub(crate) fn prune(&mut self, now: Stamp) {
         let parents = self.worst_first().into_iter().filter(|record| !record.merged.is_empty());
         let mut parts = BTreeSet::new();
         for parent in parents {
-            // Two incidents may each list the other as merged. Keep the more important one.
+            // Two incidents may each list the other as merged. Drop only the less important one, rather than
+            // both.
             if !parts.contains(&parent.incident) {
                 parts.extend(parent.merged.iter().filter(|part| **part != parent.incident).cloned());
             }
@@ -197,7 +200,7 @@ impl IncidentLog {
     }
 }
 
-/// Ranks incidents for eviction and truncation, which drop the lowest first.
+/// Ranks incidents by importance. The lowest are dropped first when the history or a history reply is full.
 fn importance(record: &IncidentRecord) -> (Severity, bool, bool, Option<i64>) {
     (record.worst.severity, record.is_open(), record.worst.fired, parse_wall_ns(&record.updated))
 }

@@ -1,7 +1,9 @@
 //! The outbox, which holds events until their delivery is confirmed.
 //!
 //! An alert is often published just as the watcher's own server fails, so the event must survive a lost
-//! connection and be sent again. Each event has a [`Stage`], and a sequence number called its *place*.
+//! connection and be sent again. Each event has a [`Stage`], and a sequence number called its *place*. The
+//! *client* is the NATS client, which buffers the events that it accepts. A connection's *generation*
+//! increases with every reconnect.
 //!
 //! **Invariants:** an event leaves the outbox only when it is delivered, when another watcher is active and
 //! delivers it instead ([`Outbox::replace`]), or when it is dropped, which is counted and reported
@@ -20,7 +22,7 @@ mod stages;
 pub use stages::Stage;
 use stages::Stages;
 
-/// How many dropped events are remembered for the log. All of them are counted.
+/// The maximum number of dropped events whose IDs are kept for logging. Any further ones are only counted.
 const LOSSES_MAX: usize = 16;
 
 /// Why an event was dropped.
@@ -91,7 +93,7 @@ pub struct Outbox {
     /// The outbox positions of all events, in eviction order.
     by_drop_priority: BTreeSet<(DropPriority, u64)>,
     stages: Stages,
-    /// The queued events that are first in line for their incident.
+    /// The outbox positions of the queued events that have no older event of the same incident ahead of them.
     ready: BTreeSet<u64>,
     limit: usize,
     dropped: u64,
@@ -119,12 +121,14 @@ impl Outbox {
     }
 
     /// Adds a new event, which is held until [`Self::release`]. If `repeat_at` is set, the event is published
-    /// again at that time, unless its incident has a newer event by then.
+    /// again at that time for subscribers that were reconnecting, unless its incident has a newer event by
+    /// then.
     pub fn enqueue(&mut self, outgoing: Outgoing, repeat_at: Option<Stamp>) {
         self.insert(outgoing, Stage::Held, repeat_at);
     }
 
-    /// Replaces the contents with the active watcher's events, so that we can deliver them if we take over.
+    /// Replaces this standby's or reserve's outbox with the active watcher's events, so that we can deliver
+    /// them if we take over.
     pub fn replace(&mut self, events: Vec<Outgoing>) {
         for place in self.entries.keys().copied().collect::<Vec<_>>() {
             self.remove(place);
@@ -165,9 +169,9 @@ impl Outbox {
         }
     }
 
-    /// Holds back the unsent events, because this watcher is no longer active. Events in flight can still be
-    /// confirmed. Otherwise, a watcher that loses its lease during every slow poll would resend the same
-    /// events forever.
+    /// Holds back the unsent events, because this watcher is no longer active. Events that were already sent
+    /// stay in flight, so that their delivery can still be confirmed. If they were held too, a watcher that
+    /// loses the active role during every slow poll would resend them forever.
     pub fn hold(&mut self) {
         let unsent = self.entries.keys().filter(|place| !self.stages.in_flight.contains(place));
         for place in unsent.copied().collect::<Vec<_>>() {
@@ -175,8 +179,8 @@ impl Outbox {
         }
     }
 
-    /// Returns up to `room` events to publish over this connection, in order, and marks them as in flight.
-    /// With `one_each`, at most one event of each incident is in flight.
+    /// Returns up to `room` events to publish over the connection `generation`, in order, and marks them as
+    /// in flight. With `one_each`, at most one event of each incident is in flight.
     pub fn dispatch(&mut self, room: usize, generation: u64, one_each: bool) -> Vec<Dispatched> {
         let from = if one_each { &self.ready } else { &self.stages.queued };
         let places: Vec<u64> = from.iter().take(room).copied().collect();
@@ -199,22 +203,24 @@ impl Outbox {
         Some(Dispatched { place, outgoing })
     }
 
-    /// Records that the client has accepted an event for this connection.
+    /// Records that the NATS client has accepted the event at `place` for sending on the connection
+    /// `generation`.
     pub fn accepted(&mut self, place: u64, generation: u64, at: Stamp) {
         if self.is_in_flight(place, generation) {
             self.set_stage(place, Stage::InFlight { generation, accepted: Some(at) });
         }
     }
 
-    /// Records that the client did not accept an event for this connection. It will be published again.
+    /// Requeues the event at `place`, because the NATS client did not accept it for sending on the connection
+    /// `generation`.
     pub fn not_accepted(&mut self, place: u64, generation: u64) {
         if self.is_in_flight(place, generation) {
             self.set_stage(place, Stage::Queued);
         }
     }
 
-    /// Marks events as delivered if the client accepted them on this connection no later than `before`.
-    /// Returns how many were marked.
+    /// Marks events as delivered if the NATS client accepted them on the connection `generation` no later
+    /// than `before`. Returns how many were marked.
     pub fn confirm(&mut self, generation: u64, before: Stamp) -> usize {
         let arrived = |place: &u64| {
             matches!(self.entries[place].stage, Stage::InFlight { generation: of, accepted: Some(at) }
@@ -227,7 +233,7 @@ impl Outbox {
         places.len()
     }
 
-    /// Records that an event sent over this connection has arrived.
+    /// Marks the event at `place` as delivered, if it is in flight on the connection `generation`.
     pub fn arrived(&mut self, place: u64, generation: u64) {
         if self.is_in_flight(place, generation) {
             self.arrive(place);
@@ -278,7 +284,7 @@ impl Outbox {
         }
     }
 
-    /// Returns how many attempts to store an event have failed.
+    /// Returns how many attempts to store the event at `place` in a JetStream stream have failed.
     pub fn failures(&self, place: u64) -> u32 {
         self.entries.get(&place).map_or(0, |entry| entry.failures)
     }
@@ -290,13 +296,13 @@ impl Outbox {
         }
     }
 
-    /// Whether an event is in flight on this connection.
+    /// Whether the event at `place` was sent on the connection `generation` and is still unconfirmed.
     pub fn is_in_flight(&self, place: u64, generation: u64) -> bool {
         let stage = self.entries.get(&place).map(|entry| entry.stage);
         matches!(stage, Some(Stage::InFlight { generation: of, .. }) if of == generation)
     }
 
-    /// Queues the events whose retry or repeat is due.
+    /// Queues the events that are due to be published again, after a failure or for reconnecting subscribers.
     pub fn wake(&mut self, now: Stamp) {
         while let Some((due, place)) = self.stages.timers.first().copied()
             && due <= now.steady_ns()
@@ -305,7 +311,7 @@ impl Outbox {
         }
     }
 
-    /// Returns the time of the next retry or repeat, if any.
+    /// Returns the next time at which an event is due to be published again, if any.
     pub fn next_due(&self, now: Stamp) -> Option<Stamp> {
         let (due, _) = self.stages.timers.first()?;
         let nanos = u64::try_from(due.saturating_sub(now.steady_ns())).unwrap_or(0);
@@ -332,7 +338,7 @@ impl Outbox {
         self.stages.in_flight.len()
     }
 
-    /// Returns how many events in flight have failed before.
+    /// Returns how many of the events in flight are retries of a failed JetStream publish.
     pub fn in_flight_again(&self) -> usize {
         self.stages.in_flight.iter().filter(|place| self.entries[place].failures > 0).count()
     }
@@ -357,7 +363,7 @@ impl Outbox {
         self.dropped
     }
 
-    /// Returns the IDs of the first events dropped since the last call, with the reasons.
+    /// Returns the IDs of up to 16 events that were dropped since the last call, each with the reason.
     pub fn take_losses(&mut self) -> Vec<(String, Loss)> {
         std::mem::take(&mut self.losses)
     }
@@ -373,7 +379,8 @@ impl Outbox {
         if let Some(before) = before {
             self.supersede(before);
         }
-        // Dropping the previous event may have removed the incident, so look it up again.
+        // Look up the incident again, because `supersede` may have removed its only event, and its index
+        // entry with it.
         self.incidents.entry(outgoing.event.incident.clone()).or_default().insert(place);
         self.by_drop_priority.insert((DropPriority::of(&outgoing, true), place));
         self.by_id.insert(outgoing.event.id.clone(), place);
@@ -395,7 +402,8 @@ impl Outbox {
     fn supersede(&mut self, place: u64) {
         let entry = &self.entries[&place];
         match entry.stage {
-            // The event was already delivered, and a repeat would arrive after the newer event.
+            // Cancel the second publication of this delivered event, which would reach subscribers after the
+            // newer event.
             Stage::Repeat { .. } => {
                 self.remove(place);
             }

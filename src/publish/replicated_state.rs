@@ -15,23 +15,24 @@ use crate::decide::alert::{Alert, AlertTable, SavedAlert};
 use crate::observe::view::{SavedHistory, read_leniently};
 use crate::publish::event::{AlertEvent, Details, Extended, Outgoing, SEQ_MAX};
 
-/// The maximum number of events in a state. The newest ones are kept.
+/// The maximum number of undelivered events in a [`ReplicatedState`]. The newest ones are kept.
 const WAITING_MAX: usize = 10_000;
 /// The maximum length of a saved event's subject, in bytes.
 const SUBJECT_MAX: usize = 1_024;
-/// The limit for terms and revisions. Normal operation never reaches it, so a higher value is invalid.
+/// The upper limit for the term and the revision in a [`StateVersion`]. Normal operation never reaches it, so
+/// a higher value is invalid.
 pub const COUNT_MAX: u64 = 1 << 48;
-/// The maximum length of an instance ID or name, in bytes.
+/// The maximum length of a watcher's instance ID or name, in bytes.
 pub const NAME_MAX: usize = 128;
 /// The maximum length of [`ReplicatedState::merged_versions`].
 pub const MERGED_VERSIONS_MAX: usize = 32;
 
-/// The version of a state, written while one watcher was active.
+/// Identifies one version of the [`ReplicatedState`], and the active watcher that wrote it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct StateVersion {
     /// The term of the active watcher. Each new active watcher starts a higher one, as in Raft.
     pub term: u64,
-    /// The number of changes in that term.
+    /// How many times the active watcher has changed the replicated state during `term`.
     pub revision: u64,
     /// The instance ID of the active watcher that wrote this version.
     pub writer: String,
@@ -70,13 +71,13 @@ pub struct ReplicatedState {
     /// For each earlier active watcher, the latest version that has been merged into this state.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub merged_versions: Vec<StateVersion>,
-    /// What the active watcher remembers of the servers. It is sent to other watchers but not saved, because
-    /// after a restart the servers report it again.
+    /// The server history: which servers the active watcher knows, and when each last responded. It is sent
+    /// to other watchers but not saved to disk, because a restarted watcher rebuilds it by polling.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "read_leniently")]
     pub history: Option<SavedHistory>,
 }
 
-/// A waiting event, as it is saved.
+/// An undelivered event, in the form in which it is saved and replicated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedEvent {
     /// The event's subject, without the prefix.
@@ -84,12 +85,12 @@ pub struct SavedEvent {
     event: Extended<AlertEvent, Details>,
 }
 
-/// The valid parts of a state.
+/// The alerts and events of a [`ReplicatedState`] that passed validation.
 #[derive(Clone, Debug, Default)]
 pub struct Restored {
-    /// The alerts.
+    /// The open and recently resolved alerts.
     pub alerts: Vec<Alert>,
-    /// The waiting events.
+    /// The events that are waiting for delivery.
     pub waiting: Vec<Outgoing>,
     /// How many alerts and events were not valid.
     pub refused: usize,
@@ -166,8 +167,8 @@ impl SavedEvent {
         Some(Self { subject: subject.to_owned(), event })
     }
 
-    /// Validates a saved event. Its subject must match the alert, so that a forged state can't make us
-    /// publish on other subjects.
+    /// Validates a saved event. Its subject must match the alert, so that a forged state file or watcher
+    /// message can't make us publish on other subjects.
     fn restore(self, prefix: &str) -> Option<Outgoing> {
         let Extended { base: event, extra_fields: details } = self.event;
         let tokens: Vec<&str> = self.subject.split('.').collect();

@@ -66,7 +66,7 @@ pub struct ActiveAlert {
     /// What the alert is about, and how severe it is.
     #[serde(flatten)]
     pub base: ActiveIncident,
-    /// The text for its notification, and whether it is part of a quorum loss.
+    /// The alert's notification text, and whether the alert is part of a quorum loss.
     #[serde(flatten)]
     pub details: EntryDetails,
 }
@@ -75,7 +75,7 @@ impl Event {
     /// Returns the streams and consumers that the event lists as unavailable. The list can be incomplete:
     /// [`AssetImpact`] has the counts, and says whether they are complete.
     pub fn unavailable(&self) -> impl Iterator<Item = &AffectedAsset> {
-        // Version 0.4.0 omits `impact` when it sends `local_impact`.
+        // Fall back to `local_impact`, because metawatch 0.4.0 omits `impact` when it sends `local_impact`.
         let impact = self.details.impact.as_ref().or(self.details.local_impact.as_ref());
         impact.into_iter().flat_map(|impact| &impact.worst).filter(|asset| asset.is_unavailable())
     }

@@ -23,16 +23,17 @@ use crate::base::name::{Name, base62};
 use crate::base::stamp::Stamp;
 use crate::observe::view::ClusterView;
 
-/// The longest ID, in bytes.
+/// The maximum length of a system ID, in bytes.
 pub const SYSTEM_MAX: usize = 64;
 const GENERATED_ID_LEN: usize = 16;
-/// An unnamed system announces aliases derived from this many server IDs. If all state files are lost,
-/// subscribers can still recognize the system as long as one of those servers keeps running.
+/// Without `--system`, heartbeats list alternative system IDs, each derived from one server's ID, for up to
+/// this many servers. If all state files are lost and the system ID changes, subscribers can still recognize
+/// the system as long as one of those servers keeps running.
 const RUN_ALIASES_MAX: usize = 3;
-/// The maximum number of former IDs that are kept.
+/// The maximum number of former system IDs that are kept.
 const FORMER_MAX: usize = 4;
-/// How long heartbeats list a former ID. By then every subscriber has seen the change, and another system may
-/// reuse the ID.
+/// How long heartbeats list a former system ID as an alias. By then every subscriber has seen the change, and
+/// another system may reuse the ID.
 const FORMER_FOR: Duration = Duration::from_secs(3_600);
 
 /// The ID of a system: up to [`SYSTEM_MAX`] letters, digits, dots, hyphens and underscores.
@@ -45,7 +46,7 @@ pub struct SystemId(String);
 pub struct NoSystemId;
 
 impl SystemId {
-    /// Parses an ID that was given by the user or another watcher.
+    /// Parses a system ID that was given by the user or another watcher.
     pub fn parse(text: &str) -> Result<Self, NoSystemId> {
         let fits = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
         let valid = (1..=SYSTEM_MAX).contains(&text.len()) && text.bytes().all(fits);
@@ -54,7 +55,7 @@ impl SystemId {
 
     /// Generates an ID for the system of this view; `None` if no meta group was seen.
     ///
-    /// It depends only on the server with the lowest ID. So all watchers that see the same servers generate
+    /// The system ID is a hash of the lowest server ID. So all watchers that see the same servers generate
     /// the same ID, and a watcher that restarts without saved state generates it again.
     pub fn of_view(view: &ClusterView) -> Option<Self> {
         if !view.epoch.informative || view.groups.is_empty() {
@@ -83,7 +84,8 @@ impl fmt::Display for SystemId {
     }
 }
 
-/// Whether an ID looks generated, and is therefore not worth showing to users.
+/// Whether a system ID looks generated rather than chosen with `--system`. A generated ID is not worth
+/// showing to users.
 pub(crate) fn looks_generated(id: &str) -> bool {
     id.len() == GENERATED_ID_LEN
         && id.bytes().all(|byte| byte.is_ascii_alphanumeric())
@@ -95,7 +97,7 @@ pub(crate) fn looks_generated(id: &str) -> bool {
 pub struct KnownSystem {
     id: Option<SystemId>,
     given: bool,
-    /// An ID from another watcher or the state file that conflicts with this watcher's `--system`.
+    /// A system ID from another watcher or the state file that conflicts with this watcher's `--system`.
     other: Option<SystemId>,
     unreported: bool,
     /// The system's former IDs, and when each was last used.
@@ -103,17 +105,19 @@ pub struct KnownSystem {
 }
 
 impl KnownSystem {
-    /// Uses an ID from the user (`--system`). It takes precedence over every learned ID.
+    /// Uses the system ID from `--system`, which takes precedence over any ID from the state file or another
+    /// watcher.
     pub fn given(id: SystemId) -> Self {
         Self { id: Some(id), given: true, ..Self::default() }
     }
 
-    /// Returns the ID, once it is known.
+    /// Returns the system ID, once it is known.
     pub fn id(&self) -> Option<&str> {
         self.id.as_ref().map(SystemId::as_str)
     }
 
-    /// Returns the ID if it is a name given with `--system` on any watcher, rather than a generated ID.
+    /// Returns the system ID if it is a name given with `--system` on any watcher, rather than a generated
+    /// ID.
     pub(crate) fn name(&self) -> Option<&str> {
         self.id().filter(|id| self.given || !looks_generated(id))
     }
@@ -170,13 +174,14 @@ impl KnownSystem {
         aliases.iter().filter(|id| self.id.as_ref() != Some(id)).map(ToString::to_string).collect()
     }
 
-    /// Returns a learned ID that conflicts with `--system`. Each conflict is returned only once.
+    /// Returns a system ID from the state file or another watcher that conflicts with `--system`. Each
+    /// conflict is returned only once.
     pub fn take_other(&mut self) -> Option<SystemId> {
         self.other.clone().filter(|_| std::mem::take(&mut self.unreported))
     }
 
-    /// Generates the ID from an epoch if none is known. Only the active watcher may do this; the others wait
-    /// for its ID.
+    /// Generates the system ID from the servers in `view`, if no ID is known yet. Only the active watcher may
+    /// do this; the others receive the ID from it.
     pub fn see(&mut self, view: &ClusterView) {
         if self.id.is_none() {
             self.id = SystemId::of_view(view);

@@ -1,5 +1,7 @@
 //! A watcher's state machine: `Daemon::process` takes an input and returns what to do next. No other method
-//! changes the daemon; the status, the metrics and the history are read from it.
+//! changes the daemon; the status, the metrics and the history are read from it. An *epoch* is one poll of
+//! all servers, and the *lease* is the time for which this watcher may stay active without proof that it is
+//! still connected.
 //!
 //! It is a pure function of its state, the input and the time, and never waits. The shell (`shell::daemon`)
 //! carries out each output in a task of its own and reports the result with another input. So no disk,
@@ -53,17 +55,20 @@ use runs::KeptRuns;
 use status::StatusHistory;
 pub use supervision::{Progress, Supervision};
 
-/// The minimum time between two epochs when a server's announcement triggers an early one.
+/// The minimum time between two polls, when a server's shutdown or leader announcement triggers an early
+/// poll.
 pub(crate) const EPOCHS_APART_MIN: Duration = Duration::from_millis(100);
-/// Epochs opened on request are at least this far apart, so a flood of requests cannot flood the servers.
+/// Polls that clients trigger through the watcher's NATS service are at least this far apart, so that a flood
+/// of service requests cannot flood the servers.
 const CHECKS_APART_MIN: Duration = Duration::from_millis(250);
 /// If an epoch overruns its timeout by this much, this process was suspended (the host slept, or the process
 /// was stopped). Replies may have been lost, so a server's silence in that epoch proves nothing.
 const SUSPENSION_MIN: Duration = Duration::from_secs(1);
 /// An epoch that is still running this long after its timeout is considered stuck.
 const STUCK_AFTER: Duration = Duration::from_secs(2);
-/// The longest wait before a newly active watcher polls again. Subscribers adopt a longer interval only after
-/// two heartbeats, so the second heartbeat must arrive within their old timeout.
+/// The longest wait between a newly active watcher's first two polls, each of which produces a heartbeat. If
+/// its poll interval is longer than its predecessor's, subscribers keep their old, shorter timeout until they
+/// have received two heartbeats.
 const SECOND_HEARTBEAT_WITHIN: Duration = Duration::from_secs(2);
 /// The time limit for a shutdown, including publishing the last events and saving the state.
 const SHUTDOWN_MAX: Duration = Duration::from_millis(1_500);
@@ -79,7 +84,8 @@ pub struct Options {
     pub system: Option<SystemId>,
     /// The delivery mode: core NATS or JetStream.
     pub mode: Mode,
-    /// Whether alerts are published on the polling connection.
+    /// Whether alerts are published on the NATS connection that polls the servers, rather than on a separate
+    /// one.
     pub shared: bool,
     /// How long an epoch may take.
     pub timeout: Duration,
@@ -134,8 +140,8 @@ pub struct Daemon {
     changed: bool,
     /// The polling connection's `max_payload`, in bytes, which limits messages to other watchers.
     peer_limit: usize,
-    /// Whether this watcher subscribes to the subjects of all other watchers, or only to the common one and
-    /// its own.
+    /// Whether this watcher subscribes to the subjects of all other watchers, or only to the broadcast
+    /// subject and its own.
     subscribes_to_all: bool,
     /// Whether this watcher has announced its shutdown to the other watchers.
     farewell_sent: bool,
@@ -310,7 +316,8 @@ impl Daemon {
         let times = [self.persistence.next_due(), self.dispatcher.next_due(now)].into_iter().flatten();
         let earlier = |one: Stamp, other: Stamp| if other.has_reached(one) { one } else { other };
         let next = times.chain([phase]).filter(|time| !now.has_reached(*time)).fold(tick, earlier);
-        // `next` ignores deadlines that have passed. Their work is either done or waiting for an input.
+        // `next` ignores deadlines that have passed, because their work is either done or waiting for an
+        // input. The exception is an overdue poll, which must start now.
         if self.is_due(now) { now } else { next }
     }
 
@@ -397,7 +404,7 @@ impl Daemon {
         }
         self.coordinator.epoch_ended(answered);
         self.tick(now);
-        // Frees the last view before the next one is built.
+        // Free the previous poll's result before building the next, so that both aren't in memory at once.
         self.last = None;
         let mut result = self.pipeline.run_epoch(&gathered);
         let step = &mut result.step;
@@ -419,7 +426,8 @@ impl Daemon {
             self.follow_up_pending = true;
             effects.push(Effect::Ask(follow_up));
         }
-        // If the next epoch is already overdue, it starts now, and later epochs are scheduled from that time.
+        // Schedule the next poll relative to the start of this one. If that time has passed, poll now,
+        // without making up for the missed polls.
         let longest = if is_active && !was_active { SECOND_HEARTBEAT_WITHIN } else { step.next_in };
         let due = self.opened.plus(step.next_in.min(longest));
         self.last = Some(Box::new(result));
@@ -476,13 +484,14 @@ impl Daemon {
         let outbox = &mut self.dispatcher.outbox;
         if self.coordinator.tick(&mut self.pipeline, outbox, now, &mut self.lines) {
             self.changed = true;
-            // Becoming active makes a new version of the state, even with the same content.
+            // Write the state file, because becoming active gives the replicated state a new version even if
+            // its content is unchanged.
             self.persistence.begin();
             self.bring_forward(now, now);
         }
     }
 
-    /// Whether to open an epoch now. A reserve opens none.
+    /// Whether to start a poll (epoch) now. A reserve watcher never polls.
     fn is_due(&self, now: Stamp) -> bool {
         matches!(self.phase, Phase::Idle(due) if now.has_reached(due)) && self.coordinator.collects(now)
     }
@@ -513,9 +522,9 @@ impl Daemon {
             self.send_to_peers(now, effects);
         }
         if self.is_active(now) {
-            // An event may be published once any state that contains it has been saved and replicated. Don't
-            // wait for the latest state, because in a mass failure the state changes faster than it can be
-            // written.
+            // An event may be published once any version of the replicated state that contains it has been
+            // saved and replicated. Don't wait for the latest state, because in a mass failure the state
+            // changes faster than it can be written.
             let end = self.dispatcher.outbox.next_place();
             let known = self.persistence.safe_until(end).min(self.coordinator.replicated_until(end, now));
             self.dispatcher.outbox.release(known);

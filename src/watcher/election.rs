@@ -22,21 +22,22 @@
 //!
 //! # What is replicated
 //!
-//! The alerts, the undelivered events, and the *server history*: which servers exist, when each last
-//! responded, and which are silent. Standbys build their own history by polling, whereas a reserve keeps the
-//! active watcher's until it starts to poll. Times are sent as ages, because clocks differ. The history stays
-//! valid while the active watcher announces the same state version. A history change alone creates a new
-//! version at most once in three intervals, and never if only the ages have changed.
+//! The *state* consists of the alerts, the undelivered events, and the *server history*: which servers exist,
+//! when each last responded, and which are silent. Standbys build their own history by polling, whereas a
+//! reserve keeps the active watcher's until it starts to poll. Times are sent as ages, because clocks differ.
+//! The history stays valid while the active watcher announces the same state version. A history change alone
+//! creates a new version at most once in three intervals, and never if only the ages have changed.
 //!
 //! # Guarantees
 //!
-//! **Invariants:** a watcher is active only while its own messages come back to it. So one that was frozen or
-//! disconnected stops before another takes over. Before the active watcher publishes an event, the standbys
-//! have it (and all others, where that costs little). On a slow network, no event waits for that longer than
-//! two seconds. If two watchers are active, the one with the higher term stays active, as in Raft, and merges
-//! what the other announced. There is no vote: it would need a majority, and the few watchers on the small
-//! side of a partition would be silent. Here, duplicate alerts are better than none. JetStream is not used.
-//! `election::competing` covers watchers that can reach only some of the others.
+//! **Invariants:** a watcher is active only while its own messages come back to it from the server: each such
+//! *echo* renews its *lease*. So one that was frozen or disconnected stops before another takes over. Before
+//! the active watcher publishes an event, the standbys have it (and all others, where that costs little). On
+//! a slow network, no event waits for that longer than two seconds. If two watchers are active, the one with
+//! the higher term stays active, as in Raft, and merges what the other announced. There is no vote: it would
+//! need a majority, and the few watchers on the small side of a partition would be silent. Here, duplicate
+//! alerts are better than none. JetStream is not used. `election::competing` covers watchers that can reach
+//! only some of the others.
 //!
 //! The membership protocol SWIM was considered. It finds the members at a constant cost per member, but not
 //! the leader. So terms, leases and states would still be needed, and every member would have to send, while
@@ -77,15 +78,18 @@ use other_watchers::OtherWatchers;
 use replication::Replication;
 use timing::{ISOLATED_UNITS, SeededRng, Timing};
 
-/// How many standbys an active watcher names.
+/// How many other watchers the active watcher chooses as standbys.
 pub const STANDBYS: usize = 2;
 /// The maximum number of other candidates that are tracked.
 const CANDIDATES_MAX: usize = 16;
-/// After this many lease units without an active watcher, a candidate no longer waits for other candidates.
+/// After this many lease units (0.5 to 2 s each) without an active watcher, a candidate stops yielding to
+/// other candidates, so that the election always ends.
 const LEADERLESS_UNITS_MAX: u32 = 8;
-/// How often a reserve reports that it is missing the state or holds an unmerged one, in lease units.
+/// The time between a reserve watcher's messages, in lease units, while it is missing the replicated state or
+/// holds alerts that the active watcher hasn't merged yet.
 const UNMERGED_UNITS: u32 = 2;
-/// Changes to the server history alone create a new state version at most once in this many intervals.
+/// If only the server history (which servers exist and respond) has changed, it is replicated at most once in
+/// this many poll intervals.
 const HISTORY_INTERVALS: u32 = 3;
 
 /// The role of a watcher among the others.
@@ -104,7 +108,7 @@ pub enum Role {
     Active,
 }
 
-/// What to do after a message from another watcher.
+/// What to do with our alerts and undelivered events after a message from another watcher.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StateUpdate {
     /// Leave our state unchanged.
@@ -119,7 +123,8 @@ pub enum StateUpdate {
 /// An election event that should be logged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notice {
-    /// The watcher with this name claims to be active but sends no heartbeats. It is not followed any more.
+    /// The watcher with this name claims to be active but sends no heartbeats. We no longer accept it as the
+    /// active watcher.
     WithoutHeartbeats(String),
     /// This watcher sees no servers, cannot send alerts or cannot save its state, and lets a standby take
     /// over.
@@ -140,7 +145,7 @@ pub struct WatcherIdentity {
 }
 
 impl WatcherIdentity {
-    /// Creates an identity. The seed comes from the instance, so it is the same in every replay.
+    /// Creates an identity. The random seed is a hash of the instance ID, which makes elections reproducible.
     pub fn new(instance: String, name: String, started_ns: i64) -> Self {
         let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
         let seed = instance.bytes().fold(0xcbf2_9ce4_8422_2325, mix);
@@ -168,7 +173,8 @@ pub struct Election {
     server: String,
     /// When the server first echoed one of our messages on this connection.
     joined: Option<Stamp>,
-    /// The send time of our latest echoed message, from which the lease runs.
+    /// The send time of our latest message that the server echoed back. Our lease on the active role runs
+    /// from this time.
     echoed: Option<Stamp>,
     /// When to become a candidate, unless a message from an active watcher arrives first.
     takeover_due: Option<Stamp>,
@@ -179,7 +185,8 @@ pub struct Election {
     fresh: bool,
     /// The role of this candidate before its candidacy.
     role_before: Role,
-    /// When the next periodic message is due. State messages have their own schedule.
+    /// When our next periodic election message is due. Messages that carry the replicated state have their
+    /// own schedule.
     next_message: Option<Stamp>,
     /// The instance ID of the active watcher that we last followed.
     followed: Option<String>,
@@ -193,7 +200,8 @@ pub struct Election {
     others: OtherWatchers,
     standbys: Vec<String>,
     replication: Replication,
-    /// The states to merge now that this watcher is active.
+    /// Replicated states from earlier active watchers, whose alerts we must merge into ours now that we are
+    /// active.
     to_merge: Vec<ReplicatedState>,
     resigned: bool,
     ticked: Option<Stamp>,
@@ -242,7 +250,7 @@ impl Election {
         }
     }
 
-    /// How often an active watcher sends a message.
+    /// How often the active watcher sends an election message to the others.
     pub fn pace(&self) -> Duration {
         self.timing.pace()
     }
@@ -267,8 +275,9 @@ impl Election {
     /// Handles a reconnect, during which messages may have been missed.
     pub fn reconnected(&mut self, now: Stamp) {
         if matches!(self.role, Role::Standby | Role::Reserve) {
-            // Restart the isolation timer (`seeing_since`) too. If the new connection fails at once, the
-            // polls need time to detect the failure, or we would take the missing echoes for isolation.
+            // Reset `seeing_since` too, so that the polls have time to notice if the new connection fails at
+            // once. Otherwise we would seem connected but unable to reach other watchers (`is_isolated`), and
+            // would start publishing on our own.
             (self.joined, self.echoed, self.seeing_since) = (None, None, None);
             self.restart_takeover_timer(now);
         }
@@ -278,7 +287,8 @@ impl Election {
     /// subjects, or its messages aren't echoed although it sees the servers and follows no active watcher. An
     /// isolated watcher publishes anyway, because duplicate alerts are better than none.
     pub fn is_isolated(&self, now: Stamp) -> bool {
-        // Wait for at least two epochs, which is how long it takes to rule out a lost connection.
+        // A lost connection also stops the echoes of our messages, so wait for the two polls that it takes to
+        // detect one.
         let limit = (self.timing.unit * ISOLATED_UNITS).max(self.interval * 2 + self.timing.unit);
         let waited = self.seeing_since.is_some_and(|since| now.since(since) > limit);
         let follows = matches!(self.role, Role::Standby | Role::Reserve);
@@ -309,7 +319,8 @@ impl Election {
         }
     }
 
-    /// Whether this watcher subscribes to the subjects of all others, or only to the common one and its own.
+    /// Whether this watcher subscribes to the subjects of all others, or only to the broadcast subject and
+    /// its own.
     pub fn subscribes_to_all(&self) -> bool {
         matches!(self.role, Role::Standby | Role::Candidate | Role::Active)
     }
@@ -335,40 +346,42 @@ impl Election {
         claim.is_some_and(|claim| claim.message.sees_servers && now.since(claim.at) <= self.pace())
     }
 
-    /// The approximate number of watchers, including this one. A lost reserve still counts for some time.
+    /// The approximate number of watchers, including this one. A reserve that has died is still counted for a
+    /// while, because reserves rarely send messages.
     pub fn watchers(&self) -> u64 {
         if self.subscribes_to_all() { self.others.len() as u64 + 1 } else { self.watchers }
     }
 
-    /// How many messages were rejected because they were invalid or exceeded a limit.
+    /// How many messages from watchers were rejected because they were invalid or exceeded a limit.
     pub fn refused(&self) -> u64 {
         self.refused
     }
 
-    /// Returns and clears the events that should be logged.
+    /// Returns and clears the election events that should be logged.
     pub fn take_notices(&mut self) -> Vec<Notice> {
         std::mem::take(&mut self.notices)
     }
 
-    /// Takes the diverged states that no active watcher has merged yet. The caller must merge them on
-    /// becoming active.
+    /// Takes the replicated states that diverged from ours, for example in a partition, and that no active
+    /// watcher has merged yet. The caller must merge their alerts on becoming active.
     pub fn take_unmerged(&mut self) -> Vec<ReplicatedState> {
         std::mem::take(&mut self.to_merge)
     }
 
-    /// The version of the state that this watcher holds.
+    /// The version of the replicated state that this watcher holds.
     pub fn version(&self) -> Option<&StateVersion> {
         self.replication.version()
     }
 
-    /// Stores the current state. Returns true if it has changed; then it must be saved and replicated before
-    /// anything is published.
+    /// Stores the current alerts and undelivered events. Returns true if they have changed; then they must be
+    /// saved and replicated before anything is published.
     pub fn keep(&mut self, state: ReplicatedState, now: Stamp) -> bool {
         let cooldown = self.interval * HISTORY_INTERVALS;
         self.replication.keep(state, self.role == Role::Active, cooldown, now)
     }
 
-    /// Stores an auxiliary state, and has it sent to the others if this watcher is active.
+    /// Stores a new inventory, incident history or set of restart records, and has it sent to the other
+    /// watchers if this one is active.
     pub(crate) fn keep_aux_state(&mut self, aux_state: AuxState, content: Arc<RawValue>) {
         if self.replication.aux_states.keep(aux_state, content) && self.role == Role::Active {
             self.replication.renew();
@@ -379,7 +392,8 @@ impl Election {
         &mut self.replication.aux_states
     }
 
-    /// Takes the server history received from the active watcher, for use when this watcher starts polling.
+    /// Takes the server history (which servers exist, and when each last responded) received from the active
+    /// watcher, for use when this watcher starts polling.
     pub fn take_inherited(&mut self, now: Stamp) -> Option<(SavedHistory, HistoryTimes)> {
         self.replication.take_inherited(now)
     }
@@ -475,8 +489,9 @@ impl Election {
         self.standbys.iter().position(|name| *name == self.me.instance)
     }
 
-    /// Restarts the takeover timer. Called when a message from the active watcher arrives, or after a period
-    /// in which we couldn't receive messages.
+    /// Restarts the countdown after which we assume that the active watcher is gone, and try to take over.
+    /// Called when a message from the active watcher arrives, or after a period in which we couldn't receive
+    /// messages.
     fn restart_takeover_timer(&mut self, now: Stamp) {
         let timing = self.claims.timing(self.timing);
         let wait = match self.standby_index() {

@@ -1,5 +1,5 @@
-//! Evaluates single-epoch captures of real clusters, and compares the result with human-readable golden
-//! files.
+//! Evaluates *captures*, each of which holds a real cluster's replies to one poll (epoch), and compares the
+//! result with human-readable golden files.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -145,7 +145,7 @@ fn check_against_the_truth(file: &str, capture: &Capture, step: &Step) {
 }
 
 #[test]
-fn captures_match_golden_views() {
+fn real_server_replies_give_expected_peer_status() {
     for file in files("wire", ".json") {
         let text = std::fs::read(&file).expect("a capture");
         let name = file.display().to_string();

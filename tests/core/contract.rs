@@ -126,7 +126,7 @@ fn released_schema_rejects_invalid_events() {
     }
 }
 
-/// Events of the first version must stay readable, and must not change when they are written again.
+/// Stored events in version 1 of the format must still parse, and must serialize back to the same JSON.
 #[test]
 fn v1_events_round_trip() {
     for file in files("events/v1", ".json") {

@@ -1,4 +1,4 @@
-//! Tests of a single watcher's `Daemon`, mainly for when a disk, a connection or an epoch hangs.
+//! Tests of a single watcher's `Daemon`, mainly for when a disk, a connection or a poll (epoch) hangs.
 
 use std::time::Duration;
 
@@ -32,9 +32,10 @@ struct Harness {
     disk_responds: bool,
     /// Whether sending the state to other watchers completes.
     replicates: bool,
-    /// How many events the daemon had created at the start of the most recent state write or send that hangs.
+    /// How many events the daemon had created when the most recent hanging disk write or replication started.
+    /// That write contains exactly those events.
     decided_at_pending_write: usize,
-    /// Whether epochs complete. If not, they stay in `open_epoch`.
+    /// Whether polls (epochs) complete. If false, each poll hangs, and is stored in `open_epoch`.
     epochs: bool,
     /// The last epoch that was not ended, and when it was opened.
     open_epoch: Option<(Plan, i64)>,
@@ -44,7 +45,7 @@ struct Harness {
     announced: Vec<AlertEvent>,
     lines: Vec<(Level, String)>,
     stopped: Option<i64>,
-    /// All effects with their times, except log lines.
+    /// A log of every `Effect` that the daemon has returned, with its time. `Effect::Log` is omitted.
     trace: String,
     /// The largest number of events that one call of `Daemon::handle` has produced.
     most_at_once: usize,
@@ -254,9 +255,10 @@ impl Harness {
     }
 }
 
-/// The expected trace was written by release 0.2.0, so `UPDATE=1` does not rewrite it.
+/// The daemon must request the same I/O, at the same times, as release 0.2.0 did. That release wrote the
+/// expected trace, so `UPDATE=1` does not rewrite it.
 #[test]
-fn effects_match_released_trace() {
+fn daemon_requests_same_io_as_earlier_release() {
     let mut harness = Harness::new(5);
     let standby = PeerMessage {
         instance: "other".into(),
@@ -273,7 +275,8 @@ fn effects_match_released_trace() {
     assert_eq!(harness.trace, include_str!("../data/releases/7cbc2ad/effects.txt"));
 }
 
-/// The first alert waits one second for the disk. Later events don't wait until the disk has recovered.
+/// The first alert waits one second for the state file to be written. While the disk stays hung, later events
+/// are published without waiting.
 #[test]
 fn hung_disk_delays_only_first_alert() {
     let mut harness = Harness::new(3);
@@ -327,10 +330,10 @@ fn alerts_are_delivered_when_lease_expires_between_polls() {
     );
 }
 
-/// In a mass failure, the state changes faster than it can be saved or replicated. An alert must therefore
-/// wait for one write only, and not for the state to settle.
+/// In a mass failure, the watcher's state changes faster than it can be saved or replicated. An alert must
+/// therefore wait for one write only, and not for the state to settle.
 #[test]
-fn alert_waits_only_for_first_state_write() {
+fn alert_is_published_while_later_alerts_are_unsaved() {
     for disk_responds in [true, false] {
         let mut harness = Harness::new(9);
         let own = harness.last_message.clone().expect("a message");
@@ -373,11 +376,12 @@ fn slow_replication_delays_alert_one_second() {
     assert_eq!(harness.arrived_about(State::Firing), 0, "the standby may still get the state");
     harness.pass(200);
     assert_eq!(harness.arrived_about(State::Firing), 1);
-    // The first send is still pending, so the second alert does not wait.
+    // Replication of the first alert has timed out and is still hanging, so the second alert does not wait
+    // for it.
     fail(&mut harness, 2);
     harness.pass(2 * STEP);
     assert_eq!(harness.arrived_about(State::Firing), 2, "at once");
-    // That send fails, and so does the next one.
+    // The hanging replication fails, and so does its retry. The third alert must not wait either.
     for _ in 0..2 {
         harness.wake(Wake::SentToPeers(false));
         harness.pass(600);
@@ -385,7 +389,7 @@ fn slow_replication_delays_alert_one_second() {
     fail(&mut harness, 3);
     harness.pass(2 * STEP);
     assert_eq!(harness.arrived_about(State::Firing), 3, "at once");
-    // Once a send succeeds, alerts wait for replication again.
+    // Once the state has been sent to the standby, alerts wait for replication again.
     harness.replicates = true;
     harness.wake(Wake::SentToPeers(true));
     harness.replicates = false;
@@ -411,9 +415,10 @@ fn shutdown_is_prompt_despite_hung_io() {
     }
 }
 
-/// The watcher reports that it cannot see the servers, so that another watcher can take over.
+/// A watcher whose poll never ends tells the others that it cannot see the servers, so that one of them can
+/// take over.
 #[test]
-fn stuck_epoch_marks_watcher_blind() {
+fn watcher_with_hung_poll_lets_others_take_over() {
     let mut harness = Harness::new(3);
     harness.epochs = false;
     harness.pass(10_000);
@@ -423,7 +428,7 @@ fn stuck_epoch_marks_watcher_blind() {
 
 /// A watcher that has never been able to publish alerts lets another watcher take over.
 #[test]
-fn missing_alert_connection_marks_watcher_blind() {
+fn watcher_that_cannot_publish_lets_others_take_over() {
     let mut harness = Harness::without_alert_connection(3);
     harness.pass(2_900);
     assert!(harness.last_message.as_ref().is_some_and(|message| message.sees_servers), "it may still come");
@@ -440,7 +445,7 @@ fn host_suspend_raises_no_alert() {
     let mut harness = Harness::new(3);
     harness.epochs = false;
     harness.pass(1_100);
-    // An epoch is open. It ends an hour later, and no server has responded.
+    // The host sleeps during a poll, which therefore ends an hour later without any replies.
     let plan =
         harness.daemon.pipeline().plan(harness.daemon.epochs(), stamp(harness.now), Duration::from_secs(5));
     let epoch = Epoch::open(plan, stamp(harness.now));
@@ -462,7 +467,7 @@ fn host_suspend_raises_no_alert() {
 fn thousands_of_offline_peers_all_reported() {
     let mut harness = Harness::new(3_000);
     harness.fail(2_999);
-    // Each epoch publishes a part of the alerts.
+    // The number of events per poll is limited, so publishing all alerts takes several polls.
     harness.pass_until(60_000, |harness| harness.arrived_about(State::Firing) == 2_999);
     assert!(harness.longest_heartbeat_gap() <= 1_000);
     let last = &harness.heartbeats.last().expect("a heartbeat").1;
@@ -519,7 +524,7 @@ fn incompatible_watcher_logged_once() {
 }
 
 #[test]
-fn reserve_serves_no_stale_status() {
+fn reserve_watcher_serves_no_stale_status() {
     let mut harness = Harness::new(3);
     harness.pass(2_000);
     let shows = |harness: &Harness| {

@@ -169,7 +169,7 @@ fn random_bytes_do_not_panic() {
         epoch.receive(now, EpochInput::Event { at: now, subject: "$SYS.SERVER.N.SHUTDOWN", payload: &bytes });
         let ended = epoch.ended(now.plus(Duration::from_secs(60))).expect("an end");
         pipeline.step(&epoch.close(now, ended));
-        // Reading these bytes as a file must terminate.
+        // The recording parser must also terminate on these bytes.
         assert!(items(&bytes, 1).count() <= bytes.len());
     }
 }
@@ -225,7 +225,7 @@ fn evil_leader(rows: usize, random: &mut Random) -> String {
     json!({"server": {"name": "evil", "id": "NEVIL"}, "data": {"meta_cluster": meta}}).to_string()
 }
 
-/// Returns how many peers and clusters a step still remembers.
+/// Returns how many peers and clusters the pipeline remembers after a poll.
 fn known(step: &Step) -> (usize, usize) {
     let peers = step.view.groups.iter().map(|group| group.peers.len()).sum();
     (peers, step.view.groups.iter().map(|group| group.clusters.len()).sum())
@@ -265,7 +265,7 @@ fn fake_peer_lists_have_bounded_memory() {
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn crash_reported_during_flood() {
+fn crash_is_reported_during_flood_of_fake_servers() {
     let mut random = Random::new(5);
     let mut pipeline = pipeline(Duration::from_secs(1));
     let mut script = crate::core::scenarios::Script::default();

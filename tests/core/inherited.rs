@@ -1,5 +1,6 @@
-//! The server history that a watcher inherits when it takes over from another. The serialized history
-//! contains ages instead of timestamps, so the two hosts' clocks need not agree.
+//! The server history (which servers exist, and when each last responded) that a watcher inherits when it
+//! takes over from another. The serialized history contains ages instead of timestamps, so the two hosts'
+//! clocks need not agree.
 
 use std::time::Duration;
 
@@ -20,8 +21,8 @@ fn at(millis: i64) -> Stamp {
     Stamp::new(millis * 1_000_000, 1_795_380_222_000_000_000 + millis * 1_000_000)
 }
 
-/// Returns the same moment on a host whose wall clock is an hour ahead and whose monotonic clock has a
-/// different zero.
+/// Returns the same moment as `at(millis)`, but on a host whose wall clock is an hour ahead and whose
+/// monotonic clock has a different zero.
 fn on_other_host(millis: i64) -> Stamp {
     Stamp::new((millis + 77_000) * 1_000_000, 1_795_383_822_000_000_000 + millis * 1_000_000)
 }
@@ -79,7 +80,7 @@ fn successor(world: &World, gap: i64) -> (Pipeline, i64) {
 }
 
 #[test]
-fn successor_expects_same_servers() {
+fn new_active_watcher_expects_same_servers() {
     let world = fleet(3);
     let mut first = pipeline(INTERVAL);
     for number in 0..3 {
@@ -129,7 +130,8 @@ fn takeover_pause_raises_no_alert() {
     }
 }
 
-/// The history counts as changed when a peer goes silent, but not when the silence only grows longer.
+/// The server history counts as changed, and so needs replicating, when a peer goes silent, but not when the
+/// silence only grows longer.
 #[test]
 fn saved_history_records_silent_peer() {
     let mut world = fleet(1);
@@ -149,9 +151,9 @@ fn saved_history_records_silent_peer() {
     assert!(text.contains(r#""silent_ms":[1000,2]"#), "{text}");
 }
 
-/// The rest of the replicated state is still accepted.
+/// An invalid server history is dropped, but the replicated state that contains it is still accepted.
 #[test]
-fn invalid_history_is_ignored() {
+fn invalid_server_history_is_ignored() {
     let mut first = pipeline(INTERVAL);
     epoch(&mut first, &fleet(1), 1, at(0));
     let good = sent(first.saved_history(at(0)));
@@ -168,7 +170,7 @@ fn invalid_history_is_ignored() {
         assert_ne!(bad, good, "{from}");
         assert!(received(&bad).is_none(), "{to}");
     }
-    // An absurdly large age is treated as a time long ago, and must not overflow.
+    // An absurdly long silence in the server history is treated as a time long ago, and must not overflow.
     let aged =
         good.replacen(r#""peers":[{"#, r#""peers":[{"silent_ms":[18446744073709551615,4294967295],"#, 1);
     let mut second = pipeline(INTERVAL);
@@ -177,9 +179,10 @@ fn invalid_history_is_ignored() {
     epoch(&mut second, &fleet(1), 1, at(1_000));
 }
 
-/// On nats-server 2.10, a group of one has a quorum of two, which must not invalidate the saved history.
+/// On nats-server 2.10, a meta group with one peer has a quorum of two. A server history with those numbers
+/// must still pass validation.
 #[test]
-fn single_peer_group_round_trips() {
+fn server_history_with_single_peer_group_is_valid() {
     let mut world = fleet(2);
     let (servers, peers) = (vec![server("old", "c9", "old", 10)], ["old".to_owned()].into());
     world.groups.push(Group { servers, peers, leader: Some("old".to_owned()), ..Group::default() });

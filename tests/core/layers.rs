@@ -15,7 +15,7 @@ type Module = Vec<String>;
 /// The modules of the library, without their tests.
 #[derive(Default)]
 struct Sources {
-    /// The paths that each module uses, as written. Re-exports don't count.
+    /// The paths that each module uses, as written in its source, excluding `pub use` re-exports.
     uses: BTreeMap<Module, Vec<Module>>,
     /// The full path of each name that a module imports or re-exports.
     names: BTreeMap<(Module, String), Module>,

@@ -56,7 +56,7 @@ impl Watch {
         step.events.into_iter().map(|outgoing| outgoing.event).collect()
     }
 
-    /// Plays an epoch in which each reply arrives the given number of milliseconds after the opening.
+    /// Plays an epoch in which each reply arrives the given number of milliseconds after the poll starts.
     fn epoch<'a>(&mut self, replies: impl Iterator<Item = (&'a String, u64)>) -> EpochResult {
         self.number += 1;
         let opened = self.now;
@@ -103,7 +103,7 @@ fn unknown_servers(names: impl Iterator<Item = String>, reply_mode: ReplyMode) -
 }
 
 #[test]
-fn transient_server_awaited_at_most_once() {
+fn polls_wait_at_most_once_for_transient_server() {
     let own = three().jsz();
     let once = unknown_servers(["once".to_owned()].into_iter(), ReplyMode::Standalone);
     let mut watch = Watch::new();
@@ -111,15 +111,15 @@ fn transient_server_awaited_at_most_once() {
         let guests = once.iter().filter(|_| number == 10 || number == 1);
         let epoch = watch.epoch(guests.chain(&own).map(|reply| (reply, 3)));
         let waited = epoch.took > Duration::from_millis(20);
-        // The first epoch learns which servers exist, and the second waits for all that responded to the
-        // first.
+        // Only the first two polls may be slow: the first discovers which servers exist, and the second waits
+        // for all that responded to the first.
         assert!(!waited || number <= 2, "epoch {number} took {:?}", epoch.took);
     }
 }
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn fake_servers_do_not_prolong_epochs() {
+fn fake_servers_do_not_prolong_polls() {
     let own = three().jsz();
     for (many, reply_mode, millis) in
         [(20_000, ReplyMode::Standalone, 3), (300, ReplyMode::Peer, 3), (300, ReplyMode::Standalone, 400)]
@@ -129,7 +129,8 @@ fn fake_servers_do_not_prolong_epochs() {
         for number in 0..8 {
             let names = (0..many).map(|stranger| format!("x{number}-{stranger}"));
             let invented = if number < 2 { Vec::new() } else { unknown_servers(names, reply_mode) };
-            // Replies that arrive before the last known server's reply are recorded.
+            // Put the fake replies ahead of equally fast real ones, because the poll ends as soon as all
+            // known servers have replied.
             let guests = invented.iter().map(|reply| (reply, millis));
             let mut replies: Vec<_> = guests.chain(own.iter().map(|reply| (reply, 3))).collect();
             replies.sort_by_key(|(_, millis)| *millis);
@@ -149,7 +150,7 @@ fn fake_servers_do_not_prolong_epochs() {
 }
 
 #[test]
-fn persistent_new_server_is_awaited() {
+fn polls_wait_for_new_server_that_keeps_responding() {
     let own = three().jsz();
     let newcomer = unknown_servers(["new".to_owned()].into_iter(), ReplyMode::Standalone);
     let mut watch = Watch::new();
@@ -165,7 +166,7 @@ fn persistent_new_server_is_awaited() {
 }
 
 #[test]
-fn truncated_heartbeat_lists_quorum_first() {
+fn truncated_heartbeat_lists_quorum_loss_first() {
     let names: Vec<String> = (1..=40).map(|number| format!("s{number:02}")).collect();
     let servers = names.iter().map(|name| server(name, "c1", "", 14)).collect();
     let peers = names.iter().cloned().collect();
@@ -266,7 +267,8 @@ fn fleet(groups: usize) -> World {
     World { groups: (0..groups).map(group).collect(), ..World::default() }
 }
 
-/// Returns the last step after two good epochs and six in which these servers are silent.
+/// Runs two healthy polls and then six in which the servers in `dead` are silent. Returns the last poll's
+/// result.
 fn fleet_without(groups: usize, dead: &[&str]) -> Step {
     let mut world = fleet(groups);
     let mut watch = Watch::new();

@@ -35,7 +35,7 @@ fn offline(samples: &Samples, name: &str) -> String {
 const DEFAULT: (&str, &str) = ("group", "default");
 
 #[test]
-fn outage_keeps_same_series() {
+fn outage_neither_adds_nor_removes_series() {
     let mut test_watcher = TestWatcher::new(Limits::PAGE);
     let mut world = healthy();
     test_watcher.watch(&world, 3);
@@ -118,7 +118,7 @@ fn removed_peer_loses_its_series() {
 }
 
 #[test]
-fn reserve_exports_only_own_metrics() {
+fn reserve_watcher_exports_no_cluster_metrics() {
     let mut test_watcher = TestWatcher::new(Limits::PAGE);
     test_watcher.watch(&healthy(), 3);
     let numbers = Numbers { role: "reserve", seen: None, ..test_watcher.numbers() };
@@ -182,7 +182,7 @@ fn series_capped_for_10000_servers() {
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn peer_series_have_own_cap() {
+fn peer_series_are_capped_even_if_all_groups_fit() {
     let names: Vec<String> = (0..GROUPS_MAX * 11).map(|number| format!("n{number:05}")).collect();
     let mut groups = Vec::new();
     for (number, of_group) in names.chunks(11).enumerate() {

@@ -1,5 +1,5 @@
-//! Recordings of real clusters, played through the whole core: the published events, and the rules that they
-//! must follow.
+//! Plays *recordings*, which hold a real cluster's replies to a series of polls (epochs), through the
+//! pipeline. Checks the resulting events against golden files, and against the outages listed in `truth.txt`.
 
 mod play;
 mod supercluster;
@@ -40,7 +40,7 @@ pub(crate) fn all() -> &'static [Recording] {
     &ALL
 }
 
-/// A real outage.
+/// A period in which a server was really down during a recording, according to `truth.txt`.
 pub(crate) struct Outage {
     pub(crate) server: String,
     how: String,
@@ -165,7 +165,8 @@ fn check_no_resolution_without_leader(what: &str, played: &[Played]) {
     }
 }
 
-/// Checks that every outage is published soon enough, as far as the recording covers it.
+/// Checks that every outage raises an alert within its time limit. Skips outages that end sooner, or for
+/// which the recording has gaps.
 #[track_caller]
 fn check_soon_enough(recording: &str, played: &[Played], outages: &[Outage]) {
     for outage in outages {
@@ -179,7 +180,8 @@ fn check_soon_enough(recording: &str, played: &[Played], outages: &[Outage]) {
             !gap && outage.to.is_none_or(|to| until <= to) && within.iter().any(|at| *at > until)
         };
         let reported_by = |until: i64, states: &[State]| {
-            // The alert may still be firing from an outage shortly before.
+            // Use the server's latest event even if it precedes this outage, because the alert may still be
+            // firing from the previous one.
             let reported = states_of(played, &outage.server).into_iter().rfind(|(at, _)| *at <= until);
             let (server, how, from) = (&outage.server, &outage.how, clock(outage.from));
             assert!(
@@ -206,7 +208,8 @@ fn check_soon_enough(recording: &str, played: &[Played], outages: &[Outage]) {
                 reported_by(outage.from + 5 * SECOND, &[State::Suspected, State::Firing]);
                 reported_by(outage.from + 7 * SECOND, &[State::Firing]);
             }
-            // If the leader or two servers fail, a new leader must first be elected and lead for a while.
+            // Allow more time if the leader or two servers fail, because the alert can't fire until a new
+            // leader has been elected and has led for a while.
             "crash" | "disabled" => {
                 reported_by(outage.from + 5 * SECOND, &[State::Suspected, State::Firing]);
                 let limit = if majority_left { 10 * SECOND } else { 16 * SECOND };

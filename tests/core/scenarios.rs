@@ -40,7 +40,7 @@ fn scenarios_produce_expected_events() {
 }
 
 #[test]
-fn server_advisories_become_notes() {
+fn server_advisories_are_noted_without_alerting() {
     let mut script = Script::default();
     assert!(script.header("group s1 s2 s3 leader s1 version 2.15"));
     for clause in
@@ -65,7 +65,7 @@ fn server_advisories_become_notes() {
 }
 
 #[test]
-fn silent_model_server_sends_no_reply() {
+fn simulated_silent_server_sends_no_reply() {
     let mut script = Script::default();
     assert!(script.header("group s1 s2 s3 leader s1 version 2.14"));
     script.apply("s3 silent").expect("a clause");
@@ -74,7 +74,7 @@ fn silent_model_server_sends_no_reply() {
 }
 
 /// Plays one second of an idle system, in which s2 and s3 send each other a message every 10 s, 5 s apart.
-/// Returns the step, and whether the epoch requested STATSZ.
+/// Returns the poll's result, and whether the poll requested STATSZ.
 fn play_idle(script: &mut Script, pipeline: &mut Pipeline, second: u64) -> (Step, bool) {
     script.apply(&format!("s2 received {} from s3", second / 10)).expect("a clause");
     script.apply(&format!("s3 received {} from s2", (second + 5) / 10)).expect("a clause");
@@ -83,9 +83,10 @@ fn play_idle(script: &mut Script, pipeline: &mut Pipeline, second: u64) -> (Step
     (play(script, pipeline, second, now).0, asks)
 }
 
-/// After a rolling restart into a domain, the group gets that domain, and STATSZ requests become rare again.
+/// After a rolling restart that adds a JetStream domain, the meta group is shown with that domain, and the
+/// watcher stops requesting the routes (STATSZ) in most polls.
 #[test]
-fn idle_group_adopts_new_domain() {
+fn new_jetstream_domain_is_detected_on_idle_cluster() {
     let mut script = Script::default();
     assert!(script.header("group s1 s2 s3 leader s1 version 2.15"));
     let (rules, life) = settings(&script);

@@ -118,7 +118,7 @@ fn leaderless_group_never_shown_ok() {
 }
 
 #[test]
-fn lost_quorum_fits_first_screen() {
+fn quorum_loss_and_advice_fit_80x24_terminal() {
     let mut test_watcher = outage();
     let mut world = healthy();
     crash(&mut world, "s3");
@@ -164,7 +164,7 @@ fn group_filter_shows_only_that_group() {
     assert_eq!((problems.groups.len(), problems.counts.groups), (1, 2), "the well one is counted");
     let unknown = choose(&test_watcher, "edgy").expect_err("no such group");
     assert!(unknown.there_are.contains("edge"), "{unknown:?}");
-    // None of the selected group's servers responds any more, but the selection must still refer to it.
+    // None of the servers in `edge` responds any more, but the group filter must still select that group.
     test_watcher.watch(&World { groups: vec![group(&["s1", "s2", "s3"], "c1", "")], ..World::default() }, 20);
     edge.learn(test_watcher.last()).ok();
     let status = test_watcher.status_of(&edge);

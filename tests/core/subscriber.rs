@@ -50,7 +50,7 @@ fn published_by(release: &str, subject: &str) -> Value {
 }
 
 #[test]
-fn parses_all_released_fields() {
+fn parses_events_and_heartbeats_of_every_release() {
     for release in path("releases").read_dir().unwrap().flatten().filter(|it| it.path().is_dir()) {
         let release = release.file_name().into_string().unwrap();
         assert_round_trip::<Heartbeat>(&published_by(&release, "metawatch.heartbeat"));
@@ -64,7 +64,7 @@ fn parses_all_released_fields() {
 fn event_with_every_detail() -> Value {
     let mut event = published_by("61dccd4", "metawatch.alert.META_001.default.PEER.firing");
     let counts = json!({"unavailable": 1, "no_margin": 1});
-    // Releases up to 0.2.0 give an asset no `state`.
+    // Omit `state` from the affected streams, as releases up to 0.2.0 do.
     let worst = [("LOGS", 1), ("ORDERS", 3)].map(|(stream, replicas)| json!({"account": "APP", "stream": stream, "replicas": replicas, "online": replicas - 1}));
     let impact =
         json!({"streams": counts, "consumers": counts, "complete": true, "age_ms": 1, "worst": worst});
@@ -107,8 +107,8 @@ fn enum_display_matches_json() {
     }
 }
 
-/// A doc test can use all of the library's dependencies, but a reader only has the crates that the
-/// documentation lists.
+/// The crate documentation must list every dependency that its example needs. The doc test can't check that,
+/// because it can use all of the library's dependencies.
 #[test]
 fn crate_docs_list_example_dependencies() {
     let read = |file| read_to_string(format!("{}/{file}", env!("CARGO_MANIFEST_DIR"))).unwrap();
@@ -126,7 +126,8 @@ fn crate_docs_list_example_dependencies() {
     }
 }
 
-/// Builds a heartbeat from a description such as `quorum s2:folded s3:suspected`.
+/// Builds a heartbeat from a description such as `quorum s2:folded s3:suspected`. `folded` marks an alert
+/// that is part of the quorum loss.
 fn heartbeat(words: &str) -> Heartbeat {
     let mut beat = published_by("61dccd4", "metawatch.heartbeat");
     (beat["system"], beat["system_aliases"], beat["calm"]) = (json!("prod"), json!([]), json!(false));
@@ -182,7 +183,7 @@ fn pages(story: &[(&str, u64)]) -> String {
 }
 
 #[test]
-fn pager_waits_for_startup_grace() {
+fn missing_first_heartbeat_pages_after_startup_grace() {
     let mut pager = Pager::with_startup_grace(Duration::from_secs(20));
     assert_eq!(pager.poll_change(Duration::from_secs(20)), None);
     assert!(matches!(pager.poll_change(Duration::from_secs(21)), Some(PageChange::Opened { .. })));

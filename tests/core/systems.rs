@@ -61,7 +61,7 @@ fn state(pipeline: &Pipeline) -> ReplicatedState {
 }
 
 #[test]
-fn id_survives_takeover_and_restarts() {
+fn system_id_survives_takeover_and_restarts() {
     let mut first = pipeline(Duration::from_secs(1));
     let id = published_system_id(&mut first, &world(1), 0).expect("an id");
     let mut stopped = world(1);
@@ -81,19 +81,20 @@ fn id_survives_takeover_and_restarts() {
     assert_eq!(next.adopt(state(&first), at(3)).1, 0);
     next.set_active(true);
     assert_eq!(published_system_id(&mut next, &world(2), 4), Some(id.clone()));
-    // A watcher without saved state, started while one of the servers still runs, generates the same id.
+    // A watcher without saved state, started while one of the servers still runs, generates the same system
+    // ID.
     let mut anew = pipeline(Duration::from_secs(1));
     assert_eq!(published_system_id(&mut anew, &world(1), 5), Some(id));
 }
 
 #[test]
-fn same_server_names_get_distinct_ids() {
+fn systems_with_same_server_names_get_distinct_ids() {
     let ids = [1, 2].map(|run| published_system_id(&mut pipeline(Duration::from_secs(1)), &world(run), 0));
     assert!(ids[0].is_some() && ids[0] != ids[1], "{ids:?}");
 }
 
 #[test]
-fn no_id_until_server_responds() {
+fn no_system_id_until_server_responds() {
     let mut pipeline = pipeline(Duration::from_secs(1));
     assert_eq!(published_system_id(&mut pipeline, &World::default(), 0), None);
     assert!(published_system_id(&mut pipeline, &world(1), 1).is_some());
@@ -107,7 +108,8 @@ fn configured_name_overrides_generated_id() {
     let made_up = published_system_id(&mut other, &world(1), 0);
     assert_eq!(named.adopt(state(&other), at(1)).1, 0);
     assert_eq!(published_system_id(&mut named, &world(1), 1).as_deref(), Some("prod"));
-    // An active watcher keeps its own id. A standby takes the id of the active one.
+    // An active watcher keeps its own system ID when it merges another watcher's state. A standby adopts the
+    // active watcher's ID.
     assert_eq!(other.merge(state(&named), at(2)), (Vec::new(), 0));
     assert_eq!(published_system_id(&mut other, &world(1), 2), made_up);
     other.adopt(state(&named), at(3));
@@ -115,16 +117,17 @@ fn configured_name_overrides_generated_id() {
 }
 
 #[test]
-fn heartbeat_lists_system_aliases() {
+fn heartbeat_lists_former_and_alternative_system_ids() {
     let aliases =
         |pipeline: &mut Pipeline, run, second| step(pipeline, &world(run), second).heartbeat.system_aliases;
     let new = || pipeline(Duration::from_secs(1));
     let mut first = new();
     let id = published_system_id(&mut first, &world(1), 0).expect("an id");
-    // The two aliases are the IDs that would be generated from the other two servers.
+    // The system ID is generated from one server's ID. Its two aliases are the system IDs that the other two
+    // servers would give.
     let before = aliases(&mut first, 1, 1);
     assert!(before.len() == 2 && !before.contains(&id), "{before:?}");
-    // All servers have been restarted, so a watcher without saved state would generate another id.
+    // All servers have been restarted, so a watcher without saved state would generate another system ID.
     let next = published_system_id(&mut new(), &world(2), 2).expect("an id");
     let after = aliases(&mut first, 2, 2);
     assert!(after.len() == 3 && after.contains(&next), "{after:?}");
@@ -134,18 +137,19 @@ fn heartbeat_lists_system_aliases() {
     named.adopt(state(&first), at(3));
     let both = BTreeSet::from([id.clone(), next.clone()]).into_iter().collect::<Vec<_>>();
     assert_eq!(aliases(&mut named, 2, 3), both);
-    // A watcher that takes over inherits the aliases.
+    // A watcher that takes over inherits the system ID's aliases.
     let mut other = new();
     other.adopt(state(&named), at(4));
     assert_eq!(aliases(&mut other, 2, 4), both);
     assert_eq!(aliases(&mut other, 2, 4_000), [next], "after an hour, everybody knows");
-    // A watcher without saved state still lists the old ID as an alias, as long as the same servers run.
+    // A watcher that gets `--system` and has no saved state still lists the generated system ID as an alias,
+    // because it can generate that ID again while the same servers run.
     let mut anew = new().of_system(SystemId::parse("prod").expect("a name"));
     assert_eq!(aliases(&mut anew, 1, 5), [id]);
 }
 
 #[test]
-fn invalid_saved_id_is_rejected() {
+fn invalid_saved_system_id_is_rejected() {
     let mut pipeline = pipeline(Duration::from_secs(1));
     let id = published_system_id(&mut pipeline, &world(1), 0);
     let bad = ReplicatedState { system: Some("\u{1b}[2J".to_owned()), ..ReplicatedState::default() };

@@ -1,5 +1,5 @@
-//! Replies that have not changed since the last epoch are not parsed again. These tests check that this cache
-//! never changes the result.
+//! Replies that have not changed since the last epoch are not parsed again. These tests check that this
+//! *reply cache* never changes the view, the check results or the events.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -26,7 +26,7 @@ struct PipelinePair {
     last_replies: LastReplies,
     last: Option<Step>,
     number: u64,
-    /// The number of cache hits.
+    /// How many replies were found unchanged in the reply cache.
     unchanged: usize,
 }
 
@@ -52,7 +52,8 @@ impl PipelinePair {
         }
     }
 
-    /// Plays one epoch with both watchers. The results must be equal.
+    /// Plays one poll through both pipelines, and asserts that the results with and without the reply cache
+    /// are equal.
     #[track_caller]
     fn epoch(&mut self, what: &str, opened: Stamp, closed: Stamp, statsz: bool, receive: Feed<'_>) {
         self.number += 1;
@@ -75,7 +76,7 @@ impl PipelinePair {
         self.last = Some(again);
     }
 
-    /// Both watchers restart from what they would have saved.
+    /// Simulates a restart of both pipelines from the state that they would have saved.
     fn restart(&mut self, now: Stamp) {
         let saved = self.uncached.replicated_state(std::iter::empty());
         self.uncached.adopt(saved.clone(), now);
@@ -97,7 +98,8 @@ fn gather(
     epoch.close_with_replies(closed, ended)
 }
 
-/// Returns an epoch's data without the flags that compare it with the previous epoch.
+/// Returns a poll's data without the flags that the reply cache sets, so that cached and uncached polls can
+/// be compared.
 fn without_cache_flags(gathered: &EpochData) -> EpochData {
     let mut gathered = gathered.clone();
     gathered.respondents.iter_mut().for_each(|respondent| respondent.unchanged = false);
@@ -136,11 +138,11 @@ fn play(both: &mut PipelinePair, what: &str, line: &Line) {
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn cache_does_not_change_recording_results() {
+fn reply_cache_changes_no_alert_in_recorded_outages() {
     let mut unchanged = 0;
     for Recording { name, lines, .. } in recordings::all() {
-        // Play the recording as it is, and again without STATSZ, so that healthy periods have no changing
-        // input.
+        // Play the recording as it is, and again without STATSZ, whose replies keep changing even while the
+        // cluster is healthy.
         for asks in [true, false] {
             let mut both = PipelinePair::new(Duration::from_secs(1));
             for line in lines {
@@ -174,7 +176,8 @@ fn world(random: &mut Random) -> World {
     world
 }
 
-/// Makes one random change. If it is an announcement, returns the subject and payload.
+/// Makes one random change to the simulated servers. If it is a shutdown or election announcement, returns
+/// the subject and payload.
 fn change(world: &mut World, random: &mut Random) -> Option<(String, String)> {
     let count = world.groups.len();
     let other = random.below(count);
@@ -303,7 +306,7 @@ fn check_history(seed: u64) -> usize {
         let elapsed = Duration::from_millis(5 + random.next() % 20);
         let (closed, dropped) = (opened.plus(elapsed), random.one_in(50));
         let statsz = random.one_in(10);
-        // The request for routes goes to all servers, or to one domain.
+        // The STATSZ request goes to all servers, or to one domain.
         let asked = ["", "\"d1\"", "\"d2\""][random.below(3)];
         let what = format!("seed {seed}, step {number}");
         both.epoch(&what, opened, closed, statsz, &|epoch, number| {
@@ -321,7 +324,7 @@ fn check_history(seed: u64) -> usize {
             }
         });
         match random.below(60) {
-            // An epoch is lost, or the watcher sleeps.
+            // Occasionally skip a poll number, suspend the watcher for 20 s, or restart it.
             0 => both.number += 1,
             1 => opened = opened.plus(Duration::from_secs(20)),
             2 => both.restart(closed),
@@ -332,10 +335,11 @@ fn check_history(seed: u64) -> usize {
     both.unchanged
 }
 
-/// `SEEDS=2000` tests more histories.
+/// Plays random sequences of faults with and without the reply cache, and compares every poll's result. Set
+/// `SEEDS=2000` to test more sequences.
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn cache_does_not_change_random_results() {
+fn reply_cache_changes_no_alert_under_random_faults() {
     let seeds = std::env::var("SEEDS").ok().and_then(|seeds| seeds.parse().ok());
     let seeds = seeds.unwrap_or(crate::support::tries(2, 8));
     let mut unchanged = 0;
@@ -345,7 +349,7 @@ fn cache_does_not_change_random_results() {
     assert!(unchanged as u64 > 125 * seeds.min(8), "hardly anything was unchanged: {unchanged}");
 }
 
-/// Returns 25 healthy groups, each in its own domain and all with the same names.
+/// Returns 25 healthy groups, each in its own domain and all with the same server names.
 fn many_domains(random: &mut Random) -> World {
     let names = ["s0", "s1", "s2"];
     let group = |number| {
@@ -372,10 +376,11 @@ fn damage(group: &mut Group, kind: u64) {
     }
 }
 
-/// The expected result comes from the model, which knows each leader and which group was damaged.
+/// `healthy_group` must return every simulated meta group except the damaged one, and
+/// `CheckReport::of_healthy` must return a report only if none is damaged.
 #[test]
 #[expect(deprecated, reason = "it must keep working")]
-fn healthy_fast_path_excludes_faulty_groups() {
+fn fast_path_never_reports_faulty_group_as_healthy() {
     let now = Stamp::new(0, 0);
     for seed in 0..16 {
         let mut random = Random::new(seed);

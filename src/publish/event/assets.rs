@@ -1,4 +1,5 @@
-//! Adds the impact and the catch-up progress from the inventory to an event.
+//! Adds two details to an event, from the inventory of streams and consumers: which of them the fault affects
+//! (the impact), and how far a recovered peer's replicas have caught up.
 
 use super::Details;
 use crate::decide::alert::{Reason, Transition};

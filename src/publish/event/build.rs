@@ -1,4 +1,5 @@
-//! Builds the event for a transition, from the view that caused it.
+//! Builds the event for a *transition*, which is a change to one alert. The event's fields come from the
+//! *view*: the servers' merged replies to one poll (epoch).
 
 use std::collections::BTreeMap;
 
@@ -20,11 +21,11 @@ use crate::decide::check::{self, Check, CheckResult, Finding, Impact};
 use crate::decide::impact::{AssetImpact, AssetReports, carries_impact};
 use crate::observe::view::{self, Answer, ClusterView, EpochFacts, GroupView, Opinion, PeerView, Route};
 
-/// What all events of one epoch have in common.
+/// The inputs that are shared by all events built from one poll (epoch).
 pub struct EventContext<'a> {
     /// The merged view of all meta groups.
     pub view: &'a ClusterView,
-    /// The check results for that view.
+    /// The check results for `view`.
     pub findings: &'a [Finding],
     /// The number of online peers and tolerable failures in each group that has an event, by group key.
     pub impacts: BTreeMap<Name, Impact>,
@@ -38,8 +39,9 @@ pub struct EventContext<'a> {
     pub now: Stamp,
 }
 
-/// Builds the event for an alert transition. Returns `None` if the transition does not belong to this epoch.
-/// `result` is the check result behind the transition, and `system_name` is the user's name for the system.
+/// Builds the event for an alert transition. Returns `None` if its check is unknown, or if its finding is
+/// about a group that is not in the view. `result` is the check result behind the transition, and
+/// `system_name` is the user's name for the system.
 pub(crate) fn build(
     transition: &Transition,
     result: Option<&CheckResult>,
@@ -204,7 +206,8 @@ fn summarize(
     .line()
 }
 
-/// The names that a summary may contain, which are shortened if it is too long.
+/// The system, server and cluster names that a summary may contain. They are shortened if the summary is too
+/// long.
 struct Labels {
     system: String,
     server: Option<String>,
@@ -236,7 +239,7 @@ impl Labels {
     }
 }
 
-/// Whether the unavailable assets may still work for clients on the other side of a partition.
+/// Whether the unavailable streams and consumers may still work for clients on the other side of a partition.
 fn is_impact_local(group: &GroupView, result: Option<&CheckResult>) -> bool {
     may_work_elsewhere(group) || result.is_some_and(|result| result.is_impact_local)
 }
@@ -266,7 +269,8 @@ fn event_peer(id: PeerId, subject_name: &Name, peer: Option<&PeerView>) -> Event
     EventPeer {
         id: id.as_str().to_owned(),
         name: match peer {
-            // Servers forget the name of an absent peer when they restart.
+            // Fall back to the name stored in the alert, because servers forget the name of an absent peer
+            // when they restart.
             Some(peer) => {
                 peer.name.as_ref().or(Some(subject_name).filter(|it| it.as_str() != id.as_str())).map(text)
             }

@@ -1,4 +1,4 @@
-//! The extra fields in an event's JSON, which [`AlertEvent`] doesn't have.
+//! The *details* of an event: the extra fields in its JSON, which [`AlertEvent`] doesn't have.
 //!
 //! Other programs build [`AlertEvent`] and [`Outgoing`] with struct literals, so neither can get a field. The
 //! list of headers is the one part of an [`Outgoing`] that can grow. The details travel there as one entry,
@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 use super::{AlertEvent, Outgoing};
 use crate::decide::impact::{AssetImpact, CatchUp};
 
-/// The entry of [`Outgoing::headers`] that holds the details, as JSON.
+/// The entry of [`Outgoing::headers`] that holds the event's [`Details`], as JSON. It is never sent as a NATS
+/// header.
 pub(super) const DETAILS_HEADER: &str = "Metawatch-Details";
 
 /// The optional fields of an event that are not part of `AlertEvent`.

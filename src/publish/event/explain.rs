@@ -5,7 +5,7 @@ use crate::base::code;
 use crate::decide::advice::{self, Advice, AdviceContext};
 use crate::decide::check::{self, CheckResult, Verdict};
 
-/// The headline and advice for a finding, for reports that have no alert.
+/// The headline and advice for a check result, for status reports that have no alert event to take them from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Explained {
     /// What is wrong, without the group's peer counts: `s3 is offline (stopped)`.
@@ -14,7 +14,7 @@ pub struct Explained {
     pub advice: Vec<Advice>,
 }
 
-/// Explains a fault or a suspicion. Returns `None` for any other verdict.
+/// Returns the headline and advice for a confirmed or suspected fault, or `None` for any other verdict.
 pub(crate) fn explain_check_result(result: &CheckResult, context: AdviceContext<'_>) -> Option<Explained> {
     let AdviceContext { group, diagnosis, .. } = context;
     let name = result.peer.map(|id| group.label_of(id));

@@ -80,7 +80,8 @@ pub struct Heartbeat {
     pub notes: Vec<String>,
     /// How many entries were omitted, as in `{"active":3}`; absent if none were. The keys `active`,
     /// `missing`, `groups` and `notes` refer to those lists, and `summaries` to the summaries in `active`.
-    /// `announcements` counts the announcements from unknown servers that exceeded the poll's limit.
+    /// `announcements` counts the system events, such as shutdowns, from unknown servers that exceeded the
+    /// poll's limit.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub left_out: BTreeMap<String, u64>,
     /// The ID of the system, the same for all its watchers. Absent until it is known, and in heartbeats of
@@ -110,7 +111,8 @@ pub struct Heartbeat {
     /// How many alerts are not tracked because too many are open.
     #[serde(default)]
     pub overflow: u64,
-    /// How often the state was too large to be sent to the other watchers.
+    /// How often the open alerts and undelivered events were too large to be replicated to the other
+    /// watchers.
     #[serde(default)]
     pub unreplicated: u64,
     /// How many messages and other items this watcher has dropped since it started, by kind, as in
@@ -153,7 +155,7 @@ pub struct ActiveIncident {
 }
 
 impl ActiveIncident {
-    /// Creates the entry for an alert.
+    /// Creates the entry that lists an open alert in a heartbeat.
     pub fn of(alert: &Alert) -> Self {
         Self {
             check: alert.identity.check.to_owned(),
@@ -168,7 +170,7 @@ impl ActiveIncident {
         }
     }
 
-    /// Creates the entry from an event, with the peer's current name.
+    /// Describes the incident that `event` belongs to, using the peer's name in that event.
     pub fn reported_by(event: &AlertEvent) -> Self {
         let peer = event.peer.as_ref();
         Self {
@@ -219,7 +221,7 @@ impl Heartbeat {
         monitor: &Monitor,
     ) -> Self {
         let status = status(view, findings, table);
-        // Ranking the groups is necessary only if there are too many to name them all.
+        // Ranking the groups is necessary only if there are too many for the heartbeat to name them all.
         let unhealthy = if view.groups.len() > GROUPS_NAMED_MAX.min(LIST_MAX) {
             check::unhealthy_groups(view, findings)
         } else {
@@ -285,8 +287,8 @@ fn left_out(view: &ClusterView, table: &AlertTable) -> BTreeMap<String, u64> {
         .collect()
 }
 
-/// Returns the unhealthy groups first if the list will be truncated, so that healthy groups are omitted
-/// first.
+/// Orders the groups for the heartbeat's `groups` list. If there are too many to list, the unhealthy groups
+/// come first, so that truncation omits the healthy ones.
 fn worst_groups_first<'a>(view: &'a ClusterView, unhealthy: &[&'a GroupView]) -> Vec<&'a GroupView> {
     if view.groups.len() <= LIST_MAX {
         return view.groups.iter().collect();

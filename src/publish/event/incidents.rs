@@ -43,11 +43,12 @@ pub(crate) const SYSTEMS_MAX: usize = 64;
 /// For this long after an event, heartbeats that were written before it may still arrive.
 const REORDER_WINDOW: Duration = Duration::from_secs(5);
 /// A watcher that takes over may have missed the last events, so its heartbeats can show a lower `seq` than
-/// we have received. We keep trusting our `seq` for this long, if it is at most `SEQ_LEAD_MAX` ahead.
+/// we have received. For this long, we keep trusting the higher `seq`, provided that it is at most
+/// `SEQ_LEAD_MAX` ahead.
 const SEQ_LEAD_TIMEOUT: Duration = Duration::from_secs(3);
 const SEQ_LEAD_MAX: u64 = 64;
 
-/// The known incidents and systems.
+/// A subscriber's record of the incidents and systems that it has received events or heartbeats about.
 ///
 /// Every `now` is the time since the subscriber started, on its own monotonic clock.
 ///
@@ -82,13 +83,15 @@ pub struct Incidents {
     initial_silence_reported: bool,
     /// Tracks the heartbeats of a watcher that has seen no servers, and so has no system ID yet.
     unidentified: Option<System>,
-    /// No heartbeat is reported as missing before this time.
+    /// No heartbeat is reported as missing before this time, so that a subscriber that was suspended can
+    /// first read its backlog.
     caught_up_at: Duration,
     /// How many heartbeats were ignored because `SYSTEMS_MAX` was reached.
     unfollowed: u64,
-    /// How much longer than usual to wait for a heartbeat.
+    /// How much longer than usual to wait for a heartbeat, to allow for a takeover by another watcher.
     pub(crate) extra_wait: Duration,
-    /// The poll interval from a watcher's history reply, which extends the wait for the first heartbeat.
+    /// The poll interval that a watcher gave in its reply to a history request. A long interval extends the
+    /// wait for the first heartbeat.
     pub(crate) announced_interval: Duration,
 }
 
@@ -100,7 +103,7 @@ struct KnownIncident {
     system: Option<String>,
     /// The instance ID of the watcher that last reported the incident.
     by: String,
-    /// The epoch number and timestamp of the last report.
+    /// The epoch number and timestamp of the last event or heartbeat that reported the incident.
     order: MessageOrder,
     /// Whether the incident was merged into another incident, which has since resolved.
     #[serde(default)]
@@ -109,13 +112,14 @@ struct KnownIncident {
     /// time when it first opened.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     reopened_at: Option<String>,
-    /// When the last report was received.
+    /// When the last event or heartbeat that reported the incident was received.
     #[serde(skip)]
     at: Duration,
 }
 
 impl KnownIncident {
-    /// Whether the last report is at least as new as `heartbeat`, which has therefore arrived out of order.
+    /// Whether `heartbeat` has arrived out of order: the same watcher has just reported this incident in a
+    /// message that is at least as new.
     fn is_newer_than(&self, heartbeat: &Heartbeat, shown: &ActiveIncident, now: Duration) -> bool {
         self.by == heartbeat.monitor.instance
             && self.order >= MessageOrder::of(&heartbeat.epoch, &heartbeat.timestamp)
@@ -127,14 +131,16 @@ impl KnownIncident {
         self.incident.seq.saturating_sub(shown.seq) > SEQ_LEAD_MAX
     }
 
-    /// Whether a heartbeat shows another state or check, or a higher severity.
+    /// Whether the heartbeat's entry `shown` has a different state or check than our record, or a higher
+    /// severity.
     fn differs_from(&self, shown: &ActiveIncident) -> bool {
         let own = &self.incident;
         shown.state != own.state || shown.severity > own.severity || shown.check != own.check
     }
 
-    /// Returns the `seq` of the last event received. If that exceeds the `seq` in the heartbeat, the event
-    /// can't have come from the heartbeat's sender, so this returns one less than the heartbeat's `seq`.
+    /// Returns the `seq` of the last event received for this incident. If the heartbeat's entry `shown` has a
+    /// lower `seq`, the event may have been forged. The result is then `shown.seq - 1`, so that real events
+    /// aren't discarded as duplicates.
     fn last_received_seq(&self, shown: &ActiveIncident) -> u64 {
         if self.heard > shown.seq { shown.seq.saturating_sub(1) } else { self.heard }
     }
@@ -170,7 +176,8 @@ pub struct Learned {
     pub back: bool,
     /// The ID under which the missing heartbeats were reported, if the system's ID has changed since.
     pub formerly: Option<String>,
-    /// Another sender on the same subjects. Reported once.
+    /// Set the first time that another system, or a second active watcher, is found to publish on the same
+    /// subjects.
     pub other_sender: Option<OtherSender>,
     /// Whether this system is ignored because too many are tracked already. Reported once.
     pub too_many: bool,
@@ -185,7 +192,7 @@ pub struct Missed {
     pub before: Option<State>,
 }
 
-/// Another sender on the same subjects.
+/// An unexpected second source of heartbeats on the subjects that the subscriber listens to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OtherSender {
     /// Watchers of another system. One system's heartbeats never resolve the other's incidents.
@@ -216,7 +223,7 @@ impl Incidents {
         SavedIncidents(self.known.values().cloned().collect())
     }
 
-    /// Returns the systems whose heartbeats are expected.
+    /// Returns the systems that have not been reported as silent, in the form that is saved across a restart.
     pub(crate) fn expected(&self) -> Vec<(Option<String>, SavedSystem)> {
         let heard = self.systems.iter().filter(|(_, system)| !system.quiet);
         heard.map(|(id, system)| (id.clone(), system.save())).collect()
@@ -227,7 +234,7 @@ impl Incidents {
         self.systems.contains_key(system)
     }
 
-    /// Expects heartbeats from a system that was tracked before the restart.
+    /// Expects heartbeats from a system that was tracked before this subscriber restarted.
     pub(crate) fn expect(&mut self, id: Option<String>, saved: SavedSystem) {
         if self.has_room() {
             let system = self.systems.entry(id.clone()).or_insert_with(|| System::restore(saved));
@@ -290,15 +297,15 @@ impl Incidents {
     }
 
     /// Whether we missed the start of this event's incident: the preceding event never arrived, and no
-    /// earlier report showed the incident as open.
+    /// earlier event or heartbeat showed the incident as open.
     pub(crate) fn missed_start_of(&self, event: &AlertEvent) -> bool {
         let Some(KnownIncident { incident, heard, .. }) = self.known.get(&event.incident) else {
             return event.seq > 1;
         };
         match incident.state {
             State::Resolved => event.seq > incident.seq + 1,
-            // Heartbeats reported this same `seq` before the event arrived, but the earlier events are still
-            // missing.
+            // A heartbeat may have told us of this `seq` before the event arrived. The start still counts as
+            // missed if we never received the preceding event.
             State::Suspected | State::Firing => event.seq == incident.seq && event.seq > heard + 1,
         }
     }
@@ -315,7 +322,8 @@ impl Incidents {
         let before = known.map(|known| known.incident.state);
         let (system, by) = (&event.system, &event.monitor.instance);
         let order = MessageOrder::of(&event.epoch, &event.timestamp);
-        // The sender is now responsible for the incidents that it merged from another watcher.
+        // Record the sender as the last watcher to report each incident that it has merged into this one, so
+        // that its heartbeats can resolve those incidents too.
         for merged in &event.merged {
             if let Some(known) = self.known.get_mut(merged) {
                 known.system.clone_from(system);
@@ -375,7 +383,8 @@ impl Incidents {
         let renamed = self.follow_renaming(|system| system.quiet);
         back |= renamed.is_some();
         for alias in aliases.cloned().map(Some) {
-            // Incidents that were restored after a restart may still be filed under the alias.
+            // Move incidents from the system's alias to its current ID. Those restored after a restart may
+            // still be filed under a former ID.
             if !self.systems.contains_key(&alias) {
                 self.reassign_incidents(&alias, &heartbeat.system);
             }
@@ -457,8 +466,8 @@ impl Incidents {
     }
 
     /// Whether the heartbeat's entry `shown` should replace our record of the incident. The entry wins if it
-    /// is at least as new. It also wins if our `seq` is implausibly high and did not come from another live
-    /// watcher.
+    /// is at least as new. An entry with a lower `seq` wins if ours may be forged: it is far ahead or has
+    /// gone unconfirmed for seconds, and did not come from another live watcher.
     fn overrides_known(&self, heartbeat: &Heartbeat, shown: &ActiveIncident, now: Duration) -> bool {
         let Some(known) = self.known.get(&shown.incident) else { return true };
         let is_backed = known.by != heartbeat.monitor.instance
@@ -511,7 +520,7 @@ impl Incidents {
         let (id, other) = self.systems.iter_mut().find(other)?;
         other.reported = true;
         let (id, began) = (id.clone(), other.began);
-        // This report covers both systems.
+        // Mark this system too, so that the same pair of systems isn't reported again.
         let this = self.systems.get_mut(system)?;
         this.reported = true;
         let (system, other) = if began >= this.began { (id, system.clone()) } else { (system.clone(), id) };
@@ -536,8 +545,8 @@ impl Incidents {
     }
 }
 
-/// Whether the heartbeat's list is complete and has no incident with the same check, group and peer. IDs
-/// aren't compared, because a merged incident is not listed itself but stays open as long as the incident
+/// Whether the heartbeat lists all open incidents, and none has the same check, group and peer as `incident`.
+/// IDs aren't compared, because a merged incident is not listed itself but stays open as long as the incident
 /// that absorbed it.
 fn is_absent_from_complete_list(heartbeat: &Heartbeat, incident: &ActiveIncident) -> bool {
     let is_same = |one: &ActiveIncident| {

@@ -1,4 +1,5 @@
-//! The view as JSON: printed by `metawatch view --format json` and returned by the service.
+//! The view (every meta group and peer, as seen in one poll) as JSON. It is printed by
+//! `metawatch view --format json` and returned by the watcher's NATS service.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +14,8 @@ use crate::decide::check::{self, CauseKind, Finding, Measure, Severity, Verdict}
 use crate::observe::epoch::Counts;
 use crate::observe::view::{Answer, ClusterView, GroupView, Part, PeerView};
 
-/// A view, ready to be printed. Unknown values are `null`.
+/// The meta groups, peers and servers seen in one poll, ready to be printed as JSON. Unknown values are
+/// `null`.
 #[derive(Clone, Debug, Serialize)]
 pub struct Snapshot {
     v: u32,

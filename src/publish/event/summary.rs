@@ -1,4 +1,5 @@
-//! Generates the headlines and descriptions of events.
+//! Generates the text of events. The *headline* says what happened, and is the core of the one-line summary.
+//! The *description* is the long form, which adds reasons and the servers' responses to follow-up requests.
 
 use std::collections::BTreeSet;
 
@@ -15,9 +16,10 @@ use crate::decide::check::{
 use crate::decide::diagnosis::{Diagnosis, DiagnosisKind};
 use crate::observe::view::{Answer, EpochFacts, GroupView, PeerView, Run};
 
-/// The maximum number of server responses that a description quotes.
+/// The maximum number of responses to follow-up requests that an event's description quotes.
 const QUOTED_MAX: usize = 2;
-/// The maximum total size of the quoted responses, because events have a size limit.
+/// The maximum total size of the server responses quoted in an event's description, because events have a
+/// size limit.
 const QUOTED_BYTES_MAX: usize = 400;
 
 /// The human-readable text of an event.
@@ -106,8 +108,9 @@ pub(super) fn of_peer(
                 (false, false) => (what.clone(), what),
             };
             let confirmed = if is_confirmed { ", now confirmed by the servers" } else { "" };
-            // A leader that cannot write may stop listing its peers. It still responds, so the number of
-            // responding peers would mislead. Use the last online count instead.
+            // A leader that cannot write to its disk may stop listing its peers, so the number online is
+            // unknown. Use the last known number. The usual fallback, the number of responding peers, would
+            // include the failed leader.
             let cannot_write =
                 result.is_some_and(|result| result.probable_cause == Some(ProbableCause::CannotWrite));
             let online = impact.online.or(impact.last_online.filter(|_| cannot_write));
@@ -222,7 +225,7 @@ pub(super) fn condition(check: &Check, subject: &str, result: Option<&CheckResul
     words.unwrap_or_else(|| format!("the alert for {subject} is still open ({})", check.title))
 }
 
-/// Returns the check's text for a healthy subject, such as `s3 is healthy`.
+/// Returns the phrase with which a check describes a healthy peer or group, such as `s3 is healthy`.
 pub fn well(check: &Check, subject: &str) -> String {
     check.well.replace("{}", subject)
 }
@@ -242,8 +245,8 @@ pub(super) fn diagnosis(diagnosis: &[Diagnosis]) -> String {
     quoted
 }
 
-/// Whether the peer is probably dead or replaced. Those causes emerge long after the servers have reported it
-/// offline.
+/// Whether the peer is probably dead or replaced. The servers reported such a peer offline long ago, so an
+/// update with this cause must not say "now confirmed by the servers".
 fn is_gone_for_good(result: Option<&CheckResult>) -> bool {
     matches!(result.and_then(|result| result.cause()), Some(CauseKind::Ghost | CauseKind::Replaced))
 }
@@ -306,7 +309,7 @@ fn site_headline(group: &GroupView, is_suspected: bool) -> String {
     if is_suspected { site.suspected_headline(&group.key) } else { site.unreachable_headline(&group.key) }
 }
 
-/// Does the same as [`group_fault`], without the reasons.
+/// Returns the headline of [`group_fault`], without the supporting evidence that follows it there.
 pub(crate) fn group_headline(
     check: &str,
     group: &GroupView,
@@ -405,7 +408,7 @@ fn group_phrases(
 
 /// If there are more groups than this, summaries give totals and name only the worst groups.
 pub const GROUPS_NAMED_MAX: usize = 4;
-/// How many groups are named next to the totals.
+/// How many of the worst groups a summary names when there are too many groups to name them all.
 pub const WORST_NAMED_MAX: usize = 3;
 
 /// Returns totals such as `1,112 groups, 9,999 of 10,001 servers responded`.
@@ -457,7 +460,7 @@ pub fn peers_online(group: &GroupView, impact: Impact) -> String {
     rest.map_or_else(|| first.clone(), |rest| format!("{first}, {rest}"))
 }
 
-/// Returns only the first part of [`peers_online`].
+/// Returns the first clause of [`peers_online`], such as `2 of 3 peers online`.
 pub(crate) fn peers_online_briefly(group: &GroupView, impact: Impact) -> String {
     numbers(group, impact).0
 }
@@ -601,7 +604,8 @@ mod tests {
         };
         assert!(fault(&[never_led(&[])]).contains("has not elected a leader yet"));
         assert!(fault(&[]).contains("has lost its quorum"));
-        // All servers were restarted, and one did not come back.
+        // A missing peer shows that the group isn't new: all servers were restarted, and s2 did not come
+        // back.
         assert!(fault(&[never_led(&["s2"])]).contains("has lost its quorum"));
     }
 }

@@ -13,12 +13,13 @@ pub(crate) const HEADLINE_MAX: usize = 120;
 const SUMMARY_MAX: usize = HEADLINE_MAX - "SUSPECTED: ".len();
 /// The length to which names are shortened if the summary is too long, in characters.
 const NAME_SHORT: usize = 24;
-/// Shorter name lengths to try if the headline also mentions clusters or other servers.
+/// Even shorter limits than `NAME_SHORT`, tried in turn if a summary that names clusters or several servers
+/// is still too long.
 const NAME_SHORTER: [usize; 2] = [16, 11];
 /// The most streams that a summary names.
 const STREAMS_NAMED_MAX: usize = 3;
 
-/// The parts of a summary. All texts are printable.
+/// The parts of a summary. The caller must already have escaped any control characters.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SummaryParts<'a> {
     /// The system's display name; empty if it has none.
@@ -32,16 +33,16 @@ pub(crate) struct SummaryParts<'a> {
     /// The clusters and other servers that the headline may name in a supercluster.
     pub(crate) places: &'a [String],
     pub(crate) impact: Option<&'a AssetImpact>,
-    /// Whether the unavailable assets may still work on the other side of a partition.
+    /// Whether the unavailable streams and consumers may still work on the other side of a partition.
     pub(crate) is_local: bool,
     /// How many peers are online.
     pub(crate) peers: Option<&'a str>,
 }
 
-/// How much a summary includes.
+/// One level of detail for a summary. Shorter forms are tried until the summary fits.
 #[derive(Clone, Copy)]
 struct Form {
-    /// How many streams are named. `None` leaves out the impact.
+    /// How many unavailable streams the summary names. `None` omits the whole `Down: …` sentence.
     streams: Option<usize>,
     name_max: usize,
     has_peer_count: bool,
@@ -79,8 +80,8 @@ impl SummaryParts<'_> {
         clipped(&(head + "."), SUMMARY_MAX.saturating_sub(length(rest))) + rest
     }
 
-    /// Returns the forms to try, longest first. They omit additional stream names, then the middle of long
-    /// names, then the peer count, and then the first stream's name.
+    /// Returns the levels of detail to try for the summary, longest first. Successive forms omit additional
+    /// stream names, then the middle of long names, then the peer count, and then the first stream's name.
     fn forms(&self, peers_mentioned: usize) -> Vec<Form> {
         let brief = |streams, name_max| Form { streams, name_max, has_peer_count: false };
         let mut forms: Vec<Form> = (1..=STREAMS_NAMED_MAX)
@@ -101,7 +102,7 @@ impl SummaryParts<'_> {
         forms
     }
 
-    /// Returns what follows the headline, beginning with its full stop.
+    /// Returns the part of the summary after the headline, such as `. Down: LOGS. 2 of 3 peers online.`
     fn rest(&self, form: Form) -> String {
         let label = if self.is_local { "Down from here" } else { "Down" };
         let down = self
@@ -137,7 +138,8 @@ impl SummaryParts<'_> {
     }
 }
 
-/// Returns `LOGS and 2 more`. Consumers are counted only if no stream is down.
+/// Describes the unavailable streams, as in `LOGS and 2 more`. Consumers are counted only if no stream is
+/// down.
 fn unavailable(impact: &AssetImpact, named_max: usize, name_max: usize) -> Option<String> {
     let streams = impact.streams.unavailable;
     let named = &impact.worst[..impact.worst.len().min(usize::try_from(streams).unwrap_or(usize::MAX))];
@@ -217,7 +219,7 @@ mod tests {
             (impact([1_204, 0], true, &["A", "B", "C", "D", "E"]), " Down: A, B, C and 1,201 more."),
             (impact([2, 0], true, &["A/LOGS", "B/LOGS"]), " Down: A/LOGS, B/LOGS."),
             (impact([1, 0], false, &["LOGS"]), " Down: LOGS, possibly more."),
-            // With --no-asset-names.
+            // With `--no-asset-names`, the impact names no streams, so the summary gives only their number.
             (impact([2, 9], true, &[]), " Down: 2 streams."),
         ] {
             let wanted = format!("prod: s3 crashed.{down} 2 of 3 peers online.");
@@ -226,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn full_name_is_kept_if_it_fits() {
+    fn summary_keeps_full_server_name_if_it_fits() {
         let server = "nats-1.nats.prod.svc.cluster.local";
         assert_eq!(
             line("prod", server, "crashed", &impact([1, 0], true, &["LOGS"])),

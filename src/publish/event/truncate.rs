@@ -12,7 +12,7 @@ pub(super) fn fit(event: &mut AlertEvent) {
 }
 
 impl Outgoing {
-    /// Changes the details, and truncates lists if the event has grown too large.
+    /// Applies `change` to the event's [`Details`], and truncates lists if the event has grown too large.
     pub(crate) fn update_details(&mut self, change: impl FnOnce(&mut Details)) {
         let mut details = self.details();
         change(&mut details);
@@ -23,7 +23,7 @@ impl Outgoing {
     }
 }
 
-/// Truncates lists until the payload is at most `limit` bytes, starting with the details.
+/// Truncates an event's lists until its payload is at most `limit` bytes, starting with those in `details`.
 fn truncate_to(event: &mut AlertEvent, details: &mut Details, limit: usize) {
     while bytes(&Extended { base: &*event, extra_fields: &*details }) > limit {
         let Some(list) = details.drop_entry().or_else(|| drop_entry(event)) else { return };
@@ -31,7 +31,7 @@ fn truncate_to(event: &mut AlertEvent, details: &mut Details, limit: usize) {
     }
 }
 
-/// What was done to a message to make it fit.
+/// Whether an event or heartbeat had to be shortened to fit the server's `max_payload`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fit {
     /// The message fits unchanged.
@@ -42,7 +42,8 @@ pub enum Fit {
     TooLarge(usize),
 }
 
-/// The headers that subscribers depend on. The others repeat parts of the event.
+/// The headers that are kept when an event is too large for the server. The others only repeat parts of the
+/// payload.
 const HEADERS_NEEDED: [&str; 3] = ["Nats-Msg-Id", "Content-Type", DETAILS_HEADER];
 /// The length, in characters, to which the summary is truncated if the event is still too large.
 const SUMMARY_SHORT: usize = 80;
@@ -65,15 +66,16 @@ pub fn fit_to(outgoing: &mut Outgoing, limit: usize) -> Fit {
     }
     if too_large(outgoing) {
         let event = &mut outgoing.event;
-        // The evidence and the cause are dropped entirely, so the counts for their lists are no longer
-        // needed.
+        // The evidence and the cause are dropped entirely, so `left_out` no longer needs to count the entries
+        // omitted from their lists.
         event.left_out.retain(|list, _| !["because", "reporters", "routes"].contains(&list.as_str()));
         let gone = [("evidence", event.evidence.take().is_some()), ("cause", event.cause.take().is_some())];
         event.left_out.extend(gone.iter().filter(|(_, gone)| *gone).map(|(part, _)| ((*part).to_owned(), 1)));
         event.summary = shortened(&event.summary);
     }
     if too_large(outgoing) {
-        // Even `left_out` can be too large, so keep only its most important entry.
+        // The counts in `left_out` take up space too, so keep only the one that says that the evidence was
+        // dropped.
         outgoing.event.left_out = BTreeMap::from([("evidence".to_owned(), 1)]);
     }
     if too_large(outgoing) {
@@ -133,7 +135,7 @@ fn drop_entry(event: &mut AlertEvent) -> Option<&'static str> {
     longest.drop_last().then_some(name)
 }
 
-/// A list or a map of an event.
+/// A list or map in an event or heartbeat, from which entries can be removed to make the message smaller.
 pub(super) trait TruncatableField {
     fn entries(&self) -> usize;
     /// Removes the last entry. Returns whether there was one.
@@ -212,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn fits_max_payload_or_reports_too_large() {
+    fn event_fits_max_payload_or_is_reported_too_large() {
         for name_bytes in [2, 63, 128] {
             for limit in [64, 600, 1_024, 1_400, 2_048, 4_096, 1 << 20] {
                 let original = outgoing(name_bytes);

@@ -1,4 +1,5 @@
-//! One incident in the history.
+//! One incident in the history. An incident has several *outages* if its fault keeps returning. The incident
+//! and each outage get a *description*: the severity, cause and summary of their most informative event.
 
 mod causes;
 
@@ -56,10 +57,10 @@ pub(crate) struct IncidentRecord {
     #[serde(default, skip_serializing_if = "CauseHistory::is_empty")]
     causes: CauseHistory,
 
-    /// The largest impact, without stream or consumer names.
+    /// The incident's largest impact on streams and consumers, as counts without names.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) impact: Option<AssetImpact>,
-    /// The published JSON of the last event and of the events that descriptions are taken from, keyed by
+    /// The incident's last event and the events that best describe its fault, as published JSON, keyed by
     /// `seq`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) events: BTreeMap<u64, Arc<RawValue>>,
@@ -68,10 +69,11 @@ pub(crate) struct IncidentRecord {
 /// The severity, cause and summary from the most informative event of an incident or outage.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Description {
-    /// The `seq` of the source event; 0 if that event doesn't describe the fault, as with a resolution.
+    /// The `seq` of the event that this description was taken from; 0 if that event doesn't describe the
+    /// fault, as with a resolution.
     pub(super) described_by: u64,
-    /// The incident's `seq` at the time when this description was chosen for a finished outage. Earlier
-    /// events can't override that choice.
+    /// Set if this description was chosen as the longest-lasting cause of a finished outage: the incident's
+    /// `seq` at that time. Events with a lower `seq` can't override the choice.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     chosen_at: Option<u64>,
     pub(crate) severity: Severity,
@@ -92,8 +94,9 @@ impl Description {
         self.described_by > 0 && self.cause.is_some()
     }
 
-    /// Ranks descriptions: the latest wins unless it is less serious. A clean shutdown therefore never hides
-    /// an earlier crash, and the election after a lost quorum doesn't hide the loss.
+    /// Ranks descriptions, to pick the one that the history shows for an incident. The latest wins unless it
+    /// is less serious. A clean shutdown therefore never hides an earlier crash, and the election after a
+    /// lost quorum doesn't hide the loss.
     fn weight(&self) -> impl Ord + use<> {
         (self.seriousness(), self.chosen_at.unwrap_or(self.described_by), self.described_by)
     }
@@ -130,8 +133,8 @@ pub(crate) struct OutagePeriod {
     /// This outage's largest impact, without asset names. Absent if it is the incident's only outage.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     impact: Option<AssetImpact>,
-    /// For META_109, the lost data and its sequence numbers. Once the alert has resolved, they are recorded
-    /// nowhere else.
+    /// For a message loss alert (META_109), the lost data and its sequence numbers. Once the alert has
+    /// resolved, they are recorded nowhere else.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) lost: Vec<String>,
 }
@@ -153,7 +156,8 @@ impl IncidentRecord {
         let ActiveIncident { check, group, peer, name, state, severity, incident, seq, since } =
             ActiveIncident::reported_by(event);
         let json = serde_json::to_value(outgoing.document()).unwrap_or_default();
-        // Ignore the impact in a resolution, because it is due to other faults.
+        // Ignore the impact in a `resolved` event: if any streams are still affected, another fault is the
+        // cause.
         let Details { impact, recovered_at, well_since, .. } = outgoing.details();
         let impact = impact.filter(|_| state != State::Resolved);
         let word = |value: &Value| value.as_str().map(str::to_owned);
@@ -164,7 +168,8 @@ impl IncidentRecord {
         let answering = event.group.answering.filter(|_| check == code::META_006);
         let last_heard = event.peer.as_ref().and_then(|peer| peer.last_heard.clone());
         let worst = Description {
-            // Rank resolutions and restarts lowest, so that any other event's description is preferred.
+            // A resolution or a restart doesn't describe the fault, so use 0, which ranks it below the events
+            // that do.
             described_by: if state == State::Resolved || runs_again { 0 } else { seq },
             chosen_at: None,
             severity,
@@ -212,7 +217,8 @@ impl IncidentRecord {
         }
     }
 
-    /// Creates a record from an open alert whose events were lost.
+    /// Creates a history record from an open alert, for when the history file with the alert's events was
+    /// lost.
     pub(super) fn of_alert(alert: &Alert, cause: Option<CauseKind>, now: Stamp) -> Self {
         let ActiveIncident { check, group, peer, name, state, severity, incident, seq, since } =
             ActiveIncident::of(alert);
@@ -299,8 +305,8 @@ impl IncidentRecord {
         }
     }
 
-    /// Returns a copy for history replies, without the internal `causes` list and the events kept only for
-    /// it.
+    /// Returns a copy for history replies, without the candidate causes of the current outage (`causes`) and
+    /// the events that reported them.
     pub(super) fn published(&self) -> Self {
         let mut record = Self { causes: CauseHistory::default(), ..self.clone() };
         record.events.retain(|seq, _| [self.worst.described_by, self.seq].contains(seq));

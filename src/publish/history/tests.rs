@@ -32,7 +32,7 @@ fn log_of(events: impl IntoIterator<Item = Outgoing>) -> IncidentLog {
 
 proptest! {
     #[test]
-    fn merge_is_order_independent(order in Just(vec![1_u8, 2, 2, 3, 4, 5, 5]).prop_shuffle()) {
+    fn history_merge_is_order_independent(order in Just(vec![1_u8, 2, 2, 3, 4, 5, 5]).prop_shuffle()) {
         let mut log = IncidentLog::default();
         for seq in order {
             let state = [Suspected, Firing, Resolved, Suspected, Resolved][usize::from(seq) - 1];
@@ -86,7 +86,7 @@ fn merged_incidents_listed_once() {
 }
 
 #[test]
-fn untracked_incident_is_closed_without_end_time() {
+fn incident_whose_alert_was_lost_has_no_end_time() {
     let mut log = log_of([event("a", 1, Firing), event("b", 1, Firing)]);
     assert!(log.mark_untracked(&["b"].into()) && !log.mark_untracked(&["b"].into()));
     let lost = &log.incidents["a"];
@@ -111,7 +111,7 @@ fn pruning_drops_warnings_and_old_incidents() {
 }
 
 #[test]
-fn keeps_worst_impact() {
+fn incident_records_peak_of_unavailable_streams() {
     let log = log_of([(1, Firing, 3), (2, Firing, 58), (3, Firing, 7), (4, Resolved, 99)].map(
         |(seq, state, count)| {
             let counts = serde_json::json!({"unavailable": count, "no_margin": 0});
@@ -158,7 +158,7 @@ proptest! {
 }
 
 #[test]
-fn quorum_loss_keeps_worst_summary() {
+fn quorum_loss_keeps_summary_with_fewest_peers() {
     use CauseKind::{ElectionUnderWay, NoLeaderElected, TooFewMembers};
     let moments = [
         (TooFewMembers, 2),
@@ -208,7 +208,7 @@ fn outage_keeps_longest_lasting_cause() {
         ),
         (&[(4, CrashedOrUnreachable), (6, FrozenOrPartitioned)], 300, FrozenOrPartitioned),
         (&[(4, Stopping), (295, Crashed)], 300, Crashed),
-        // A correction replaces the earlier cause, however late it comes.
+        // A cause that disproves the earlier one replaces it, however late in the outage it is reported.
         (&[(4, Crashed), (299, PartlyCutOff)], 300, PartlyCutOff),
         (&[(4, Crashed), (200, PartlyCutOff), (295, Crashed)], 300, PartlyCutOff),
         (&[(4, Crashed), (290, Replaced)], 300, Replaced),

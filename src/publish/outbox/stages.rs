@@ -37,7 +37,8 @@ pub(super) struct Stages {
     pub(super) queued: BTreeSet<u64>,
     pub(super) in_flight: BTreeSet<u64>,
     pub(super) repeats: BTreeSet<u64>,
-    /// The scheduled retries and repeats, as pairs of monotonic due time and outbox position.
+    /// The events that are scheduled to be published again, as pairs of monotonic due time and outbox
+    /// position.
     pub(super) timers: BTreeSet<(i64, u64)>,
 }
 

@@ -67,7 +67,7 @@ fn check(outbox: &Outbox) {
 }
 
 #[test]
-fn events_held_until_released() {
+fn events_are_not_published_until_released() {
     let mut outbox = Outbox::new(9);
     for (incident, seq) in [("a", 1), ("b", 1), ("a", 2)] {
         outbox.enqueue(outgoing(incident, seq, Firing), None);
@@ -81,14 +81,15 @@ fn events_held_until_released() {
 }
 
 #[test]
-fn unsaved_events_stay_held() {
+fn events_are_not_published_until_saved() {
     let mut outbox = Outbox::new(9);
     for (incident, seq) in [("a", 1), ("b", 2)] {
         outbox.enqueue(outgoing(incident, seq, Firing), None);
     }
     let saved = outbox.next_place();
     outbox.enqueue(outgoing("a", 2, Resolved), None);
-    // The merged b.1 must precede b.2, so b.2 has to wait although it was saved.
+    // Event b.1 comes from another watcher and isn't saved yet. It must be published before b.2, so b.2 has
+    // to wait too.
     outbox.merge(vec![outgoing("b", 1, Suspected)]);
     outbox.release(saved);
     assert_eq!(ids(&outbox.dispatch(9, 1, false)), ["a.1"]);
@@ -105,9 +106,10 @@ fn duplicate_event_is_enqueued_once() {
     assert_eq!(left(&outbox), ["a.1"]);
 }
 
-/// A confirmation covers only events that the client accepted before the request, on the same connection.
+/// The reply to a request confirms the delivery of only those events that were sent before that request, on
+/// the same connection.
 #[test]
-fn confirmation_covers_only_events_sent_before_it() {
+fn server_reply_confirms_only_earlier_events() {
     let mut outbox = filled(9, &[("a", 1, Firing), ("b", 1, Firing), ("c", 1, Firing)]);
     let batch = outbox.dispatch(9, 1, false);
     accept_all(&mut outbox, &batch[..2], 1, 10);
@@ -126,7 +128,8 @@ fn reconnect_resends_unconfirmed_events() {
     outbox.reconnected(2);
     enqueue(&mut outbox, "a", 3, Resolved);
     assert_eq!(ids(&outbox.dispatch(9, 2, false)), ["a.1", "a.2", "a.3"]);
-    // A late report about the first connection says nothing about the second.
+    // A late confirmation from the first connection must not confirm the events that were resent on the
+    // second.
     outbox.accepted(batch[0].place, 1, at(1));
     assert_eq!(outbox.confirm(1, at(2)), 0);
     outbox.requeue_in_flight();
@@ -146,7 +149,7 @@ fn one_event_in_flight_per_incident() {
 }
 
 #[test]
-fn inactive_watcher_holds_events() {
+fn inactive_watcher_keeps_events_without_publishing() {
     let mut outbox = filled(9, &[("a", 1, Firing), ("b", 1, Firing)]);
     let batch = outbox.dispatch(1, 1, false);
     outbox.hold();
@@ -162,7 +165,7 @@ fn inactive_watcher_holds_events() {
 }
 
 #[test]
-fn merge_keeps_incident_order() {
+fn events_from_other_watcher_merge_in_seq_order() {
     let mut outbox = filled(9, &[("a", 2, Firing), ("b", 1, Firing)]);
     outbox.merge(vec![outgoing("a", 1, Suspected), outgoing("c", 1, Firing), outgoing("b", 1, Firing)]);
     outbox.release(u64::MAX);
@@ -183,7 +186,7 @@ fn newer_event_replaces_rejected_event() {
     let again = outbox.dispatch_to_stream(9, 9, 1);
     assert_eq!((ids(&again), outbox.dropped()), (vec!["a.2"], 1));
     assert_eq!(outbox.take_losses(), [("a.1".to_owned(), Loss::Superseded)]);
-    // An event that was replaced while it was in flight is dropped as well.
+    // A rejected event is also dropped if the newer event was added before the rejection arrived.
     enqueue(&mut outbox, "a", 3, Resolved);
     outbox.park(again[0].place, at(900), true);
     assert_eq!(ids(&outbox.dispatch_to_stream(9, 9, 1)), ["a.3"]);
@@ -208,7 +211,7 @@ fn retry_blocks_only_events_of_same_incident() {
 }
 
 #[test]
-fn event_is_repeated_once_unless_superseded() {
+fn event_is_republished_once_unless_superseded() {
     let mut outbox = Outbox::new(9);
     for incident in ["a", "b"] {
         outbox.enqueue(outgoing(incident, 1, Firing), Some(at(3_000)));
@@ -263,8 +266,8 @@ fn overflow_keeps_newest_event_per_incident() {
     const LIMIT: usize = 10_000;
     let event = outgoing("", 1, Firing);
     let mut outbox = Outbox::new(LIMIT);
-    // The first round fills the outbox with open incidents, which is the hardest case for eviction. Each
-    // incident then gets two more events.
+    // The first pass of the loop fills the outbox with open incidents, which is the hardest case for
+    // eviction. Each incident then gets two more events.
     for round in 1..=3 {
         for number in 0..LIMIT {
             let mut event = event.clone();

@@ -70,7 +70,7 @@ fn null<T>() -> Option<T> {
 }
 
 #[test]
-fn future_start_time_is_clamped() {
+fn alert_start_in_future_is_clamped_to_now() {
     let mut early = alert();
     early["since_ns"] = serde_json::json!(i64::MAX);
     let restored = read(&serde_json::json!({ "alerts": [early] }).to_string());
@@ -112,7 +112,7 @@ fn event_with_wrong_subject_is_rejected() {
 
 proptest::proptest! {
     #[test]
-    fn alert_numbers_do_not_overflow(seq: u64, since: i64, sent: i64, flaps: u32) {
+    fn extreme_seq_or_time_in_alert_does_not_overflow(seq: u64, since: i64, sent: i64, flaps: u32) {
         let mut changed = alert();
         for (field, value) in [("seq", seq.into()), ("since_ns", since.into()), ("told_ns", sent.into())] {
             changed[field] = value;
@@ -150,7 +150,7 @@ fn invalid_seq_or_timestamp_is_rejected() {
 }
 
 #[test]
-fn details_survive_takeover_and_truncation() {
+fn extra_event_fields_survive_takeover_and_truncation() {
     let mut sent = outgoing();
     sent.update_details(|details| details.rule = Some("crashed".to_owned()));
     let state = ReplicatedState::new(&AlertTable::default(), [&sent].into_iter(), "metawatch");

@@ -17,8 +17,8 @@ const DEFAULT_STARTUP_GRACE: Duration = Duration::from_secs(10);
 /// its addresses.
 const QUIET_MIN: Duration = Duration::from_secs(20);
 const QUIET_MAX: Duration = Duration::from_secs(4 * 3_600);
-/// A page is resolved only if no heartbeat has listed its alert for this long, because another watcher may
-/// still list it.
+/// A page is resolved only if no heartbeat has listed its alert for this long, because a second active
+/// watcher may still list the alert in its own heartbeats.
 const UNLISTED_FOR: Duration = Duration::from_secs(5);
 
 /// Decides from heartbeats when to open a page and when to resolve it.
@@ -86,9 +86,10 @@ type Subject = (String, String, Option<String>);
 
 #[derive(Clone, Debug, Default)]
 struct System {
-    /// The key of each open page, and when its alert was last listed.
+    /// The open pages, each with the key from its [`PageChange::Opened`] and the time when a heartbeat last
+    /// listed its alert.
     pages: BTreeMap<Subject, (String, Duration)>,
-    /// The key of the "nobody is watching" page, if that page is open.
+    /// The deduplication key of the page for missing monitoring ("nobody is watching"), if that page is open.
     quiet_key: Option<String>,
     heartbeat_due: Duration,
     last_interval_ms: Option<u64>,
@@ -113,7 +114,8 @@ impl Pager {
     /// Processes a heartbeat. Call [`Self::poll_change`] afterwards for the resulting changes. A pager tracks
     /// up to 64 systems, and ignores heartbeats from any more.
     pub fn handle_heartbeat(&mut self, heartbeat: &Heartbeat, now: Duration) {
-        // A watcher without saved state sends no system ID until it has seen the servers.
+        // If we track only one system, assume that a heartbeat without a system ID belongs to it. A watcher
+        // without saved state sends no ID until it has seen the servers.
         let only = self.systems.keys().next().filter(|_| self.systems.len() == 1);
         let id = heartbeat.system.as_ref().or(only).cloned().unwrap_or_default();
         let mut ids = [&id].into_iter().chain(&heartbeat.system_aliases).map(String::as_str).chain([""]);
@@ -124,7 +126,8 @@ impl Pager {
         }
     }
 
-    /// Returns the next change. After each heartbeat, and once a second, call this until it returns `None`.
+    /// Returns the next page to open or resolve. After each heartbeat, and once a second, call this until it
+    /// returns `None`.
     pub fn poll_change(&mut self, now: Duration) -> Option<PageChange> {
         self.changes
             .pop_front()
@@ -138,8 +141,8 @@ fn subject(alert: &ActiveAlert) -> Subject {
 
 impl System {
     fn handle_heartbeat(&mut self, id: &str, heartbeat: &Heartbeat, now: Duration) -> Vec<PageChange> {
-        // A longer interval counts only when two heartbeats in a row have it. Otherwise one wrong message
-        // could delay a page for hours.
+        // A longer `interval_ms` extends the heartbeat timeout only when two heartbeats in a row announce it.
+        // Otherwise one wrong message could delay the page for missing heartbeats by hours.
         let last_interval_ms = self.last_interval_ms.replace(heartbeat.interval_ms).unwrap_or(u64::MAX);
         let timeout = Duration::from_millis(heartbeat.interval_ms.min(last_interval_ms)).saturating_mul(4);
         self.heartbeat_due = now.saturating_add(timeout.clamp(QUIET_MIN, QUIET_MAX));
@@ -171,8 +174,9 @@ impl System {
         opened
     }
 
-    /// Resolves pages and returns their keys. A page for a lost quorum or for missing heartbeats also stands
-    /// in for other faults, so it stays open while a related alert could still open its own page.
+    /// Resolves the pages whose faults are over, and returns their keys. A page for a lost quorum or for
+    /// missing heartbeats may be the only page that covers an offline peer, so it stays open until that
+    /// peer's alert resolves or opens its own page.
     fn resolve_pages(&mut self, heartbeat: &Heartbeat, now: Duration) -> Vec<String> {
         let alerts = || heartbeat.active.iter();
         let lists_all = heartbeat.status == Status::Alerting && alerts().len() as u64 == heartbeat.incidents;

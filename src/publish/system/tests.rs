@@ -15,7 +15,7 @@ fn only_valid_system_ids_are_accepted() {
 }
 
 #[test]
-fn configured_id_overrides_learned_id() {
+fn system_flag_overrides_id_from_other_watcher() {
     let mut known = KnownSystem::given(SystemId::parse("prod").expect("an id"));
     assert_eq!((known.learn("prod", now()), known.take_other()), (Ok(()), None));
     assert_eq!((known.learn("other", now()), known.id()), (Ok(()), Some("prod")));
@@ -30,7 +30,7 @@ fn configured_id_overrides_learned_id() {
 }
 
 #[test]
-fn former_ids_are_bounded() {
+fn only_four_former_system_ids_are_kept() {
     let later = |seconds| now().plus(Duration::from_secs(seconds));
     let former = |known: &KnownSystem| known.former().into_keys().collect::<Vec<_>>();
     let mut known = KnownSystem::given(SystemId::parse("prod").expect("an id"));

@@ -1,5 +1,5 @@
-//! Reads, updates and schedules writes of the auxiliary states: the inventory, the incident history and the
-//! restart records.
+//! Reads, updates and schedules writes of the *auxiliary states*: the stream inventory, the incident history
+//! and the server restart records. Each is a JSON document with its own file, apart from the main state file.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,13 +14,14 @@ use crate::base::name::parser_error;
 use crate::base::stamp::Stamp;
 use crate::watcher::election::AUX_STATE_BYTES_MAX;
 
-/// The content of each auxiliary state's file at startup; `None` if the file was missing or unreadable.
+/// The content of each auxiliary file (inventory, incident history, restart records) at startup; `None` if
+/// the file was missing or unreadable.
 pub(crate) type AuxStateContents = BTreeMap<AuxState, Option<Arc<RawValue>>>;
 
 /// The write status of each auxiliary state that has a file.
 pub(super) type AuxStateWrites = BTreeMap<AuxState, Write>;
 
-/// The pause after a failed write.
+/// How long to wait before retrying a failed write of an auxiliary state's file.
 const BACKOFF: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -31,8 +32,8 @@ pub(super) struct Write {
 }
 
 impl Write {
-    /// Whether a write may start now. A shutdown skips the backoff after a failure, to allow one last
-    /// attempt.
+    /// Whether a write of the auxiliary state's file may start now. A shutdown skips the backoff after a
+    /// failure, to allow one last attempt.
     fn may_start(self, phase: Phase, now: Stamp) -> bool {
         let precedes_shutdown =
             |at| matches!(phase, Phase::ShuttingDown(until) if until.since(at) > SHUTDOWN_MAX);
@@ -51,7 +52,9 @@ impl Daemon {
         }
     }
 
-    /// Queues a document to be saved and, if this watcher is active, sent to the other watchers.
+    /// Stores `document` as the new inventory, incident history or restart records, as selected by
+    /// `aux_state`. It will be written to its file and, if this watcher is active, sent to the other
+    /// watchers.
     pub(super) fn keep_aux_state(&mut self, aux_state: AuxState, document: &impl Serialize) {
         let why = match serde_json::value::to_raw_value(document) {
             Ok(content) if content.get().len() <= AUX_STATE_BYTES_MAX => {
@@ -65,7 +68,8 @@ impl Daemon {
         self.lines.push(Line::warn(format!("cannot save or share the {}: {why}", aux_state.name())));
     }
 
-    /// Takes and parses an unread auxiliary state that was loaded from disk or received from another watcher.
+    /// Parses the inventory, incident history or restart records, if a new copy has been loaded from disk or
+    /// received from another watcher since the last call.
     pub(super) fn take_aux_state<T: DeserializeOwned>(&mut self, aux_state: AuxState) -> Option<T> {
         let content = self.coordinator.aux_states().take_unread(aux_state)?;
         let read = serde_json::from_str(content.get());
@@ -98,7 +102,7 @@ impl Daemon {
         }
     }
 
-    /// Whether no write is running or due.
+    /// Whether no write of the inventory, incident history or restart records is running or due.
     pub(super) fn has_saved_aux_states(&mut self, now: Stamp) -> bool {
         let aux_states = self.coordinator.aux_states();
         self.aux_state_writes.iter().all(|(aux_state, write)| {

@@ -1,7 +1,8 @@
 //! The role of this watcher among several: whether it is the active one, and what it replicates.
 //!
-//! The coordinator drives [`Election`], and passes state from other watchers to the pipeline and the outbox.
-//! **Invariant:** an event is replicated before it is published, unless replication times out.
+//! The coordinator drives [`Election`], and passes the *state* (open alerts and undelivered events) from
+//! other watchers to the pipeline and the outbox. **Invariant:** an event is replicated before it is
+//! published, unless replication times out.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,9 +23,9 @@ use crate::watcher::election::{
 
 /// After this many consecutive epochs without any reply, the active watcher lets a standby take over.
 const BLIND_EPOCHS: u32 = 2;
-/// After this long without an alert connection, a watcher lets another one take over.
+/// After this long without a NATS connection for publishing alerts, a watcher lets another one take over.
 const ALERTS_DISCONNECTED_MAX: Duration = Duration::from_secs(3);
-/// The longest time that publishing waits for the state to be replicated.
+/// The longest time that a new event is held back while it is being replicated to the standbys.
 const SHARED_WITHIN: Duration = Duration::from_secs(1);
 
 /// The role of one watcher among the others, and its messages to them.
@@ -42,18 +43,19 @@ pub(super) struct Coordinator {
     role: Role,
     /// How many message batches are being sent to other watchers.
     batches_in_flight: u32,
-    /// The state that is being sent contains all events before this outbox position.
+    /// The replication in progress covers all events before this outbox position.
     replicating_until: u64,
     /// All events before this outbox position have been sent to the standbys.
     replicated_until: u64,
-    /// When the watcher first tried to send the pending state.
+    /// When the replication in progress was first attempted. Events wait at most `SHARED_WITHIN` from this
+    /// time.
     replicating_since: Option<Stamp>,
-    /// When to retry the messages that could not be sent.
+    /// When to retry sending the replicated state to the other watchers, after a failed send.
     retry_at: Option<Stamp>,
     warned_isolated: bool,
     warned_too_large: bool,
     warned_other_version: bool,
-    /// How often the state could not be replicated.
+    /// How often the replicated state was too large to be sent to the other watchers.
     unreplicated: u64,
     /// How many messages were received from watchers with an incompatible protocol version.
     other_versions: u64,
@@ -113,7 +115,7 @@ impl Coordinator {
         self.election.subscribes_to_all()
     }
 
-    /// The version of the state that this watcher holds.
+    /// The version of the replicated state that this watcher holds.
     pub(super) fn version(&self) -> Option<&StateVersion> {
         self.election.version()
     }
@@ -128,7 +130,7 @@ impl Coordinator {
         self.election.refused() + self.other_versions
     }
 
-    /// How often the state was too large for replication.
+    /// How often the replicated state was too large to be sent to the other watchers.
     pub(super) fn unreplicated(&self) -> u64 {
         self.unreplicated
     }
@@ -169,7 +171,8 @@ impl Coordinator {
         self.election.receive_heartbeat(instance, now);
     }
 
-    /// Records that we can't receive heartbeats, so that their absence isn't held against the active watcher.
+    /// Records that we can't receive heartbeats, so that we don't take their absence to mean that the active
+    /// watcher is hung.
     pub(super) fn expect_no_heartbeats(&mut self) {
         self.election.set_heartbeats_denied();
     }
@@ -297,7 +300,8 @@ impl Coordinator {
         if before == role {
             return false;
         }
-        // A resignation has its own log line, and must not be logged as lost contact with the other watchers.
+        // Log the role change, unless this watcher has resigned. That was logged above, and the line here
+        // would wrongly blame lost contact with the other watchers.
         lines.extend(self.role_change_line(before, now).filter(|_| !resigned));
         if role == Role::Standby {
             let active = self.election.active_name(now).unwrap_or("nobody");
@@ -334,7 +338,8 @@ impl Coordinator {
             Role::Reserve => {
                 Some(Line::debug("this watcher is in reserve, and takes over only if the standbys fail too"))
             }
-            // The cause, such as a frozen server or a lost connection, is logged elsewhere.
+            // This line doesn't say why contact was lost, because a frozen server or a lost connection is
+            // logged elsewhere.
             Role::Joining if before == Role::Active && watchers > 1 => Some(Line::warn(
                 "lost contact with the other watchers, pausing alerts until the next election",
             )),
@@ -342,7 +347,8 @@ impl Coordinator {
         }
     }
 
-    /// Stores the current state. Returns true if it differs from the last one.
+    /// Stores the current alerts and undelivered events for saving and replication. Returns true if they have
+    /// changed.
     pub(super) fn keep(&mut self, state: ReplicatedState, now: Stamp) -> bool {
         self.election.keep(state, now)
     }
@@ -355,7 +361,8 @@ impl Coordinator {
         self.election.aux_states()
     }
 
-    /// Takes the server history received from the active watcher, for use when this watcher starts polling.
+    /// Takes the server history (which servers exist, and when each last responded) received from the active
+    /// watcher, for use when this watcher starts polling.
     pub(super) fn take_inherited(&mut self, now: Stamp) -> Option<(SavedHistory, HistoryTimes)> {
         self.election.take_inherited(now)
     }
@@ -365,7 +372,8 @@ impl Coordinator {
         self.election.to_be_saved()
     }
 
-    /// Returns the message that is due now, if any, and counts it as sent.
+    /// Returns the election message that is due to be sent to the other watchers, if any, and counts it as
+    /// sent.
     pub(super) fn due_message(&mut self, now: Stamp) -> Option<PeerMessage> {
         self.election.due_message(now)
     }
@@ -385,8 +393,8 @@ impl Coordinator {
             return None;
         }
         let Some(messages) = self.election.state_messages(now, max_payload) else {
-            // Stop the replication timer if a failed send needs no retry, for example because the other
-            // watchers have left.
+            // If nothing is left to replicate, for example because the other watchers have left, stop the
+            // timer that is still running from a failed send.
             self.replicating_since.take_if(|_| !self.election.has_changed());
             return None;
         };
@@ -408,7 +416,7 @@ impl Coordinator {
         }
     }
 
-    /// Records whether the messages could be sent.
+    /// Records whether a batch of messages to the other watchers could be sent, and schedules a retry if not.
     pub(super) fn messages_sent(&mut self, sent: bool, now: Stamp) {
         self.batches_in_flight = self.batches_in_flight.saturating_sub(1);
         if sent {
@@ -420,7 +428,7 @@ impl Coordinator {
         }
     }
 
-    /// Whether the state that is being sent should have arrived by now.
+    /// Whether replication to the standbys has taken so long that events should no longer wait for it.
     fn is_late(&self, now: Stamp) -> bool {
         self.replicating_since.is_some_and(|since| now.since(since) >= SHARED_WITHIN)
     }

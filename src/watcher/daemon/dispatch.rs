@@ -1,4 +1,6 @@
-//! Drives the outbox: decides what to publish when and over which connection, and evaluates the results.
+//! Drives the outbox: decides what to publish when and over which connection, and evaluates the results. Core
+//! NATS has no acknowledgements, so delivery is *confirmed* by the reply to a later request on the same
+//! connection: either the next poll or a dedicated confirmation request.
 
 use std::time::Duration;
 
@@ -23,8 +25,9 @@ const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// How long to wait before publishing again after a permissions violation.
 const DENIED_RETRY_AFTER: Duration = Duration::from_secs(60);
-/// How long a watcher counts as unfit to be active after a permissions violation. The time is limited because
-/// the permission can be granted without a reconnect, which we notice only by publishing again.
+/// How long a watcher prefers to leave the active role to others after it was denied permission to publish
+/// alerts. The time is limited because the permission can be granted without a reconnect, which we notice
+/// only by publishing again.
 const DENIAL_EXPIRES_AFTER: Duration = Duration::from_secs(600);
 /// How long the clients of a stopping server may need to fail over: they try a server at once, and retry
 /// after 2 s. The alert about the stop is published just as they disconnect, and core NATS keeps no messages
@@ -43,7 +46,7 @@ pub enum Mode {
     JetStream,
 }
 
-/// Whether the server lets us publish on a kind of subject.
+/// Whether the server lets us publish alerts or heartbeats. Each of the two is tracked separately.
 #[derive(Clone, Copy, Debug, Default)]
 struct PublishPermission {
     /// When publishing was last denied. A successful publish or a reconnect clears this.
@@ -75,13 +78,15 @@ pub struct Dispatcher {
     shared: bool,
     prefix: String,
     connection: AlertLink,
-    /// Whether a batch on the separate alert connection is waiting for confirmation.
+    /// Whether we are waiting for the server to confirm that it received a batch of events. Used only if
+    /// alerts have their own connection.
     busy: bool,
     alerts: PublishPermission,
     heartbeats: PublishPermission,
     /// Whether the missing permission for the critical subjects has been logged.
     warned_critical: bool,
-    /// The client did not accept events; retry at this time.
+    /// When to resume publishing, after the NATS client did not accept events or their delivery could not be
+    /// confirmed.
     paused: Option<Stamp>,
     stopped: Option<Stamp>,
     /// The last JetStream failure that was logged, kept to avoid logging it repeatedly.
@@ -119,7 +124,8 @@ impl Dispatcher {
         self.outbox.enqueue(outgoing, clients_reconnecting.then(|| now.plus(CLIENT_RECONNECT_TIME)));
     }
 
-    /// Records that a server has announced its stop.
+    /// Records that a server has announced its shutdown, so that the next events are published twice for its
+    /// reconnecting clients.
     pub fn server_stopped(&mut self, at: Stamp) {
         let later = |before: &Stamp| before.has_reached(at);
         if !self.stopped.as_ref().is_some_and(later) {
@@ -127,7 +133,7 @@ impl Dispatcher {
         }
     }
 
-    /// Whether all confirmation requests and JetStream publishes have finished.
+    /// Whether no request to confirm a delivery, and no JetStream publish, is still waiting for its reply.
     pub fn is_settled(&self) -> bool {
         match self.mode {
             Mode::JetStream => self.outbox.in_flight() == 0,
@@ -135,7 +141,7 @@ impl Dispatcher {
         }
     }
 
-    /// Handles a report about deliveries or about the connection.
+    /// Handles the result of a delivery attempt, or a change to the connection that alerts are published on.
     pub fn receive(&mut self, report: DeliveryReport, now: Stamp, lines: &mut Vec<Line>) {
         match report {
             DeliveryReport::Link(connection) => self.connection(connection, lines),
@@ -195,7 +201,8 @@ impl Dispatcher {
         }
     }
 
-    /// Records which events the client accepted.
+    /// Records which events of a batch the NATS client accepted for sending, and requeues or drops the
+    /// others.
     fn published(&mut self, published: Published, now: Stamp) {
         let Published { generation, accepted, not_accepted, impossible } = published;
         for (place, at) in accepted {
@@ -212,7 +219,8 @@ impl Dispatcher {
         }
     }
 
-    /// Handles the result of the confirmation request that followed a batch of events.
+    /// Handles the result of the request that follows each batch of events. A reply to it proves that the
+    /// server received the batch.
     fn confirmed(&mut self, generation: u64, passed: bool, now: Stamp) {
         if generation != self.connection.generation {
             return;
@@ -238,7 +246,8 @@ impl Dispatcher {
                 self.outbox.arrived(place, generation);
                 self.alerts.succeeded();
             }
-            // Without a connection or the permission to publish, a failure says nothing about the stream.
+            // Requeue the event without counting a failure or blaming the stream: the connection is down, or
+            // we have no permission to publish.
             Stored::NotYet { .. } if !self.connection.up || !self.alerts.may_publish(now) => {
                 self.outbox.not_accepted(place, generation);
             }
@@ -323,7 +332,8 @@ impl Dispatcher {
                 self.publish(batch, false, effects);
             }
             Mode::Core if self.busy => {}
-            // If the last request for confirmation got no response, repeat only the request, not the events.
+            // Events were published, but the request that confirms their delivery got no reply. Repeat only
+            // that request, not the events.
             Mode::Core if self.outbox.in_flight() > 0 => {
                 self.busy = true;
                 effects.push(Effect::Deliver(Order::Confirm { generation }));
@@ -366,8 +376,8 @@ impl Dispatcher {
     }
 
     /// Whether the server has recently rejected alerts, and has accepted none since. This stays true for much
-    /// longer than the retry delay, or watchers without publish permission would keep handing over to each
-    /// other.
+    /// longer than the retry delay, because watchers that all lack the publish permission would otherwise
+    /// keep passing the active role to each other.
     pub fn is_refused(&self, now: Stamp) -> bool {
         self.alerts.denied_at.is_some_and(|denied_at| now.since(denied_at) < DENIAL_EXPIRES_AFTER)
     }
@@ -397,8 +407,8 @@ impl Dispatcher {
         heartbeat.shortened = self.shortened;
         let summary = printable(&heartbeat.summary).into_owned();
         let headers = [("Content-Type", "application/json"), ("Metawatch-Summary", summary.as_str())];
-        // If the heartbeat still doesn't fit, the client rejects it. The small `max_payload` was logged on
-        // connecting.
+        // Ignore the result. If the heartbeat still doesn't fit, the NATS client rejects it, and we have
+        // already logged that `max_payload` is too small.
         details.fit(&mut heartbeat, header_bytes(headers.into_iter()), self.connection.max_payload);
         Some(Effect::Deliver(Order::Heartbeat(Box::new(heartbeat))))
     }
@@ -416,7 +426,7 @@ impl Dispatcher {
         }
     }
 
-    /// Returns the time of the next retry or repeat, if any.
+    /// Returns the next time at which an event is due to be published again, if any.
     pub fn next_due(&self, now: Stamp) -> Option<Stamp> {
         let earlier = |one: Stamp, other: Stamp| if other.has_reached(one) { one } else { other };
         let due = self.outbox.next_due(now).filter(|_| self.connection.up);
@@ -448,7 +458,8 @@ mod tests {
         effects.iter().filter_map(place).collect()
     }
 
-    /// After a denial, a single event tests the permission. The others follow once it is stored.
+    /// After a permissions violation, only one event is retried. The others follow once JetStream has stored
+    /// it.
     #[test]
     fn retries_one_event_after_permission_error() {
         let at = |seconds: i64| Stamp::new(seconds * 1_000_000_000, 0);

@@ -1,4 +1,5 @@
-//! The inputs and outputs of the daemon.
+//! The inputs and outputs of a watcher's state machine (the *daemon*). The *shell* is the I/O layer that
+//! performs the outputs and reports their results as inputs. An *epoch* is one poll of all servers.
 
 use std::sync::Arc;
 
@@ -31,7 +32,7 @@ pub(crate) enum Input {
     MalformedRequests(u64),
     /// Which servers now reject the credentials of the polling connection.
     CredentialsRejected(Option<Rejection>),
-    /// The result of writing an auxiliary state's file.
+    /// The result of writing the file of the inventory, incident history or restart records.
     AuxStateSaved(AuxState, Result<(), String>),
 }
 
@@ -40,13 +41,16 @@ pub(crate) enum Input {
 #[derive(Debug)]
 pub(crate) enum Output {
     Effect(Effect),
-    /// List a group's streams and consumers. The next refresh waits for [`Input::AssetsRefreshed`].
+    /// List a group's streams and consumers. This is not requested again until [`Input::AssetsRefreshed`]
+    /// reports the result.
     RefreshAssets(InventoryRefresh),
-    /// Send health checks to the servers. The next round waits for [`Input::HealthChecked`].
+    /// Send health checks to the servers. No more are requested until [`Input::HealthChecked`] reports the
+    /// responses.
     CheckHealth(HealthRound),
-    /// Serve these inventories to CLI commands that request them.
+    /// Serve these inventories of streams and consumers to CLI commands that request them.
     ServeInventories(Inventories),
-    /// Replace the file of an auxiliary state. It is not written again until [`Input::AuxStateSaved`].
+    /// Replace the file of the inventory, incident history or restart records. That file is not written again
+    /// until [`Input::AuxStateSaved`] reports the result.
     SaveAuxState(AuxState, Arc<RawValue>),
 }
 
@@ -59,7 +63,8 @@ pub enum Wake {
     EpochEnded(Box<EpochEnd>),
     /// A server announced a shutdown or a new leader, so the next epoch should start early.
     Urgent,
-    /// The polling connection has reconnected. Carries the connection events since the last report.
+    /// The polling connection has reconnected. Carries the reconnects and permissions errors that the daemon
+    /// hasn't been told of yet.
     Connected(Vec<LinkNews>),
     /// Messages between watchers have arrived, including our own.
     Peers(Vec<PeerMessage>),
@@ -69,9 +74,9 @@ pub enum Wake {
     HeartbeatsRefused,
     /// The watcher with this name uses an incompatible protocol version.
     OtherVersion(String),
-    /// A service request is waiting for the result of a new epoch.
+    /// A client of the watcher's NATS service is waiting for the result of a fresh poll.
     CheckWanted,
-    /// Follow-up requests have completed or timed out.
+    /// The follow-up requests that ask the servers about an alert's cause have completed or timed out.
     Answered(Box<(FollowUp, Replies)>),
     /// A delivery result, or a change to the alert connection.
     Delivery(DeliveryReport),
@@ -79,7 +84,7 @@ pub enum Wake {
     Saved(Result<(), String>),
     /// Whether the messages to the other watchers could be sent.
     SentToPeers(bool),
-    /// The shell's loss counters, as totals since startup.
+    /// How many messages and other items the I/O layer has dropped since startup, by kind.
     Lost(Vec<(LossKind, u64)>),
     /// The watcher should stop.
     Shutdown,
@@ -90,14 +95,14 @@ pub enum Wake {
 pub enum DeliveryReport {
     /// The connection for alerts was replaced, or its state has changed.
     Link(AlertLink),
-    /// Which events the client accepted, and which not.
+    /// Which events of a batch the NATS client accepted for sending.
     Published(Published),
     /// Whether everything published over this connection until now has arrived.
     Confirmed {
         /// The connection's generation, which increases with every reconnect.
         generation: u64,
-        /// Whether the confirmation request that followed the events got a response. If not, their delivery
-        /// is unknown.
+        /// Whether a request sent after the events got a reply, which proves that the server received them.
+        /// If not, their delivery is unknown.
         passed: bool,
     },
     /// An attempt to store an event in a stream has finished.
@@ -106,12 +111,12 @@ pub enum DeliveryReport {
         place: u64,
         /// The generation of the connection that the event was sent on.
         generation: u64,
-        /// The result.
+        /// Whether the stream stored the event.
         outcome: Stored,
     },
     /// The server denied permission to publish on one of our subjects.
     Refused {
-        /// The subject.
+        /// The subject that was denied.
         subject: String,
     },
 }
@@ -125,7 +130,7 @@ pub struct EpochEnd {
     pub generation: u64,
     /// The connected server's `max_payload`, in bytes.
     pub max_payload: usize,
-    /// The connection events since the last report.
+    /// The polling connection's reconnects and permissions errors that the daemon hasn't been told of yet.
     pub news: Vec<LinkNews>,
 }
 
@@ -136,7 +141,7 @@ pub enum LinkNews {
     Connected,
     /// The server reported a permissions violation.
     Refused {
-        /// The subject.
+        /// The subject that was denied.
         subject: String,
         /// True if publishing was denied, false if subscribing was.
         publish: bool,
@@ -154,7 +159,7 @@ pub struct AlertLink {
     pub max_payload: usize,
 }
 
-/// What the client did with a batch of events.
+/// What the NATS client did with a batch of events.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Published {
     /// The connection's generation, which increases with every reconnect.
@@ -163,7 +168,7 @@ pub struct Published {
     pub accepted: Vec<(u64, Stamp)>,
     /// The outbox positions of the events that the client could not accept, which will be retried.
     pub not_accepted: Vec<u64>,
-    /// The events that no client can ever accept, and why.
+    /// The outbox positions of the events that can never be published, each with the reason.
     pub impossible: Vec<(u64, String)>,
 }
 
@@ -174,9 +179,9 @@ pub enum Stored {
     Done,
     /// The event is not stored yet and should be tried again.
     NotYet {
-        /// The reason.
+        /// Why the event was not stored.
         reason: String,
-        /// What the user can do about it.
+        /// What the user can do about the failure.
         hint: String,
         /// Whether a stream rejected this particular event, as opposed to being unavailable.
         refused: bool,
@@ -185,7 +190,8 @@ pub enum Stored {
     Never(String),
 }
 
-/// I/O that the shell performs for the daemon, which never waits for it. The result comes back as a [`Wake`].
+/// I/O that the daemon asks its caller to perform. The daemon never waits: any result comes back later as a
+/// [`Wake`].
 #[derive(Clone, Debug)]
 pub enum Effect {
     /// Run an epoch. [`Wake::EpochEnded`] reports its end.
@@ -197,11 +203,13 @@ pub enum Effect {
     SendLatestToPeers(Box<PeerMessage>),
     /// Send these messages to other watchers now. [`Wake::SentToPeers`] reports the result.
     SendToPeers(Vec<PeerMessage>),
-    /// Subscribe to the subjects of all watchers (true), or only to the common one and our own (false).
+    /// Subscribe to the subjects of all watchers (true), or only to the broadcast subject and our own
+    /// (false).
     SubscribeToAllPeers(bool),
     /// Publish events or a heartbeat, or confirm a delivery.
     Deliver(Order),
-    /// Send follow-up requests. [`Wake::Answered`] reports the responses.
+    /// Send follow-up requests, which ask the servers about an alert's cause. [`Wake::Answered`] reports the
+    /// responses.
     Ask(FollowUp),
     /// Log a new event.
     Announce(Box<AlertEvent>),
@@ -222,11 +230,11 @@ pub enum Order {
         batch: Vec<Dispatched>,
         /// The generation of the connection to use. The events must not be published on any other.
         generation: u64,
-        /// Whether to ask for confirmation.
+        /// Whether to follow the events with a request, whose reply proves that the server received them.
         confirm: bool,
     },
-    /// Repeat the confirmation request for the published events. [`DeliveryReport::Confirmed`] reports the
-    /// result.
+    /// Send another request whose reply proves that the server received the published events.
+    /// [`DeliveryReport::Confirmed`] reports the result.
     Confirm {
         /// The connection's generation, which increases with every reconnect.
         generation: u64,

@@ -4,7 +4,8 @@ use super::{AuxState, Daemon};
 use crate::base::stamp::{Stamp, millis};
 use crate::publish::history::{HistoryQuery, HistoryReply, InvalidTime};
 
-/// How many of the outbox's newest events are scanned for the history. This is more than one epoch can add.
+/// How many of the outbox's newest events are scanned when updating the incident history. One poll can't
+/// produce this many, so none is missed.
 const EVENTS_MAX: usize = 512;
 
 impl Daemon {

@@ -15,8 +15,8 @@ impl Daemon {
         }
     }
 
-    /// Adopts an inventory from the file or another watcher, or else saves and shares our own. Returns the
-    /// inventories if they have changed.
+    /// Adopts a stream inventory that was loaded from disk or received from another watcher, or else saves
+    /// and shares our own. Returns the inventories if they have changed.
     fn exchange_inventories(&mut self, now: Stamp) -> Option<Inventories> {
         if let Some(arrived) = self.take_aux_state(AuxState::Inventory) {
             self.pipeline.keeper().adopt(arrived, now);
@@ -56,7 +56,8 @@ impl Daemon {
         let assets: u64 = inventory.placements.iter().map(|it| it.totals()).map(|(a, b)| a + b).sum();
         self.lines.push(Line::debug(format!("the inventory of {group} has {assets} streams and consumers")));
         let is_first = !self.pipeline.assets().contains_key(group);
-        // Warn only at the second failure in a row, because one failure is normal when a server stops.
+        // Warn only at the second failed inventory refresh in a row, because one failure is normal when a
+        // server stops.
         let lasts = self.pipeline.keeper().refreshed(refreshed, now) == 2;
         self.lines.extend(failure.map(|text| if lasts { Line::warn(text) } else { Line::debug(text) }));
         if (is_first || assets > 0) && self.pipeline.alert_table().active().next().is_some() {

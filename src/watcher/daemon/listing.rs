@@ -14,14 +14,15 @@ use crate::publish::event::heartbeat::{EntryDetails, ListDetails, worst_first};
 pub(super) struct ListedSummaries(BTreeMap<String, (u64, String)>);
 
 impl ListedSummaries {
-    /// Returns the details for the heartbeat of the pipeline's last step.
+    /// Returns the extra JSON fields, such as the summary, for each critical alert in the heartbeat of
+    /// `step`.
     pub(super) fn details(&mut self, pipeline: &Pipeline, step: &Step) -> ListDetails {
         let mut before = std::mem::take(&mut self.0);
         let mut details = ListDetails::default();
         for alert in listed_as_critical(pipeline.alert_table()) {
-            // An alert stays open through epochs that do not show its fault. A summary from such an epoch
-            // would omit the cause, or say "s3 is offline. 3 of 3 peers online", so keep the previous summary
-            // until the next event.
+            // An alert stays open through polls that do not show its fault, such as the first healthy one. A
+            // summary built from such a poll would omit the cause, or say "s3 is offline. 3 of 3 peers
+            // online", so keep the previous summary until the alert's next event.
             let kept = before
                 .remove(&alert.incident)
                 .filter(|(seq, _)| *seq == alert.sequence && alert.verdict != Verdict::Fault);

@@ -12,17 +12,19 @@ use crate::base::log::Line;
 use crate::base::stamp::Stamp;
 use crate::observe::epoch::{Ended, EpochData};
 
-/// The shortest time between two log lines about the same kind.
+/// The shortest time between two log lines about the same [`LossKind`].
 const LOGGED_EVERY: Duration = Duration::from_secs(60);
 
-/// A kind of loss.
+/// A kind of message or other data that a watcher has dropped or failed to handle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LossKind {
     /// Messages between watchers that were dropped because they were invalid or exceeded a limit.
     PeerMessages,
-    /// Messages from other watchers that the election rejected.
+    /// Messages from other watchers that were ignored because of invalid values, an exceeded limit or an
+    /// incompatible protocol version.
     Disbelieved,
-    /// Service requests that exceeded the limit, or whose response could not be built or sent.
+    /// Requests to the watcher's NATS service that were rejected because there were too many, or whose
+    /// response could not be built or sent.
     Requests,
     /// Server replies and events that were dropped because they exceeded a limit.
     Replies,
@@ -39,13 +41,13 @@ pub enum LossKind {
     Heartbeats,
     /// Alert events that were shortened to the size that the server accepts.
     Shortened,
-    /// Alerts that exceeded the limit of the alert table.
+    /// Alerts that are not tracked because too many are open.
     Alerts,
     /// Invalid entries in the state file or in another watcher's state.
     SavedEntries,
-    /// States that were written but may not survive a power failure.
+    /// Writes of the state file that could not be synced to disk, and so may not survive a power failure.
     Unsynced,
-    /// Epochs and payloads that are missing in the recording.
+    /// Polls and payloads that could not be written to the `--record` file.
     Recorded,
 }
 
@@ -67,7 +69,7 @@ impl LossKind {
         Self::Recorded,
     ];
 
-    /// Returns the name used in heartbeats.
+    /// Returns this kind's key in the `lost` field of heartbeats.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::PeerMessages => "peer_messages",
@@ -147,7 +149,7 @@ struct Count {
     logged_at: Option<Stamp>,
 }
 
-/// The loss counts since startup.
+/// How many messages and other items this watcher has dropped since startup, by kind.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LossCounters {
     counts: BTreeMap<LossKind, Count>,
@@ -173,7 +175,7 @@ impl LossCounters {
         self.counts.get(&kind).map_or(0, |count| count.total)
     }
 
-    /// Returns the counts as heartbeats carry them.
+    /// Returns the counts by kind, for the `lost` field of heartbeats.
     pub(super) fn totals(&self) -> BTreeMap<String, u64> {
         self.counts.iter().map(|(kind, count)| (kind.as_str().to_owned(), count.total)).collect()
     }
@@ -227,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn losses_logged_once_per_minute() {
+    fn dropped_requests_are_logged_once_per_minute() {
         let mut loss_counters = LossCounters::default();
         let mut logged = Vec::new();
         for second in 0..130 {
@@ -243,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn totals_never_decrease() {
+    fn dropped_message_counts_never_decrease() {
         let mut loss_counters = LossCounters::default();
         loss_counters.raise(LossKind::Recorded, 0);
         loss_counters.raise(LossKind::Replies, 5);

@@ -11,27 +11,28 @@ use crate::base::stamp::Stamp;
 
 /// The longest time that publishing waits for the state file to be written.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// The longest wait before a failed write is retried. The retry normally follows the next epoch, but a
-/// reserve watcher runs no epochs.
+/// The longest wait before a failed write of the state file is retried. The retry normally follows the next
+/// epoch, but a reserve watcher runs no epochs.
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
 
-/// The progress of saving the state.
+/// Tracks the writes of the state file, and which events it already contains.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Persistence {
     present: bool,
     /// Whether the state has changes that still need to be written.
     behind: bool,
-    /// Whether the file is being written.
+    /// Whether the state file is being written.
     saving: bool,
-    /// Whether the last attempt failed or took too long. Until a write succeeds, nothing waits for the file.
+    /// Whether the last write of the state file failed or took too long. Until a write succeeds, events are
+    /// published without waiting to be saved.
     failing: bool,
     /// Whether we are waiting to retry a failed write.
     backing_off: bool,
     /// When the current write or backoff started. The next call to `advance` sets it.
     since: Option<Stamp>,
-    /// The state that is being written contains all events before this outbox position.
+    /// The write in progress covers all events before this outbox position.
     saving_until: u64,
-    /// The file contains all events before this outbox position.
+    /// The state file contains all events before this outbox position.
     saved_until: u64,
 }
 
@@ -49,25 +50,25 @@ impl Persistence {
         }
     }
 
-    /// Records that the state has changed.
+    /// Records that the state file is out of date, if there is one.
     pub(super) fn change(&mut self) {
         self.behind = self.present;
     }
 
-    /// Resets the progress when this watcher becomes active, because its earlier writes may hold another
-    /// watcher's state.
+    /// Marks all events as unsaved when this watcher becomes active, because its earlier writes of the state
+    /// file may hold another watcher's events.
     pub(super) fn begin(&mut self) {
         self.change();
         (self.saving_until, self.saved_until) = (0, 0);
     }
 
-    /// Allows the next attempt after a failure.
+    /// Allows a failed write of the state file to be retried, now that another poll has ended.
     pub(super) fn epoch_ended(&mut self) {
         self.backing_off = false;
     }
 
-    /// Returns whether to write the state now, and if so marks the write as started. `end` is the outbox's
-    /// next free position, so the write covers all events before it.
+    /// Returns whether to write the state file now, and if so marks the write as started. `end` is the
+    /// outbox's next free position, so the write covers all events before it.
     pub(super) fn wants_to_save(&mut self, end: u64) -> bool {
         let wants = self.behind && !self.saving && !self.backing_off;
         if wants {
@@ -89,7 +90,7 @@ impl Persistence {
         self.backing_off &= waited < BACKOFF_MAX;
     }
 
-    /// Records the result of writing the file.
+    /// Records the result of writing the state file.
     pub(super) fn saved(&mut self, saved: Result<(), String>, lines: &mut Vec<Line>) {
         self.saving = false;
         match saved {
@@ -131,12 +132,12 @@ impl Persistence {
         if self.is_safe() { end } else { self.saved_until }
     }
 
-    /// Whether the file cannot be written.
+    /// Whether the state file cannot be written.
     pub(super) fn is_failing(&self) -> bool {
         self.failing
     }
 
-    /// When the current write times out.
+    /// When the current write of the state file times out.
     pub(super) fn next_due(&self) -> Option<Stamp> {
         let since = self.since.filter(|_| self.saving && !self.failing)?;
         Some(since.plus(TIMEOUT))
@@ -148,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn failed_write_is_retried_even_without_polling() {
+    fn failed_state_file_write_is_retried_without_polls() {
         let (mut persistence, mut lines) = (Persistence::new(true), Vec::new());
         persistence.change();
         assert!(persistence.wants_to_save(0));
@@ -163,10 +164,10 @@ mod tests {
         assert!(!persistence.is_failing() && !persistence.wants_to_save(0));
     }
 
-    /// Saved events can be published while later changes are unsaved, but writes from before a takeover don't
-    /// count.
+    /// Events that are in the state file can be published while later changes are still unsaved. A write that
+    /// started before this watcher became active releases no events.
     #[test]
-    fn saved_events_do_not_wait_for_next_write() {
+    fn saved_events_are_published_despite_unsaved_changes() {
         let (mut persistence, mut lines) = (Persistence::new(true), Vec::new());
         for (end, safe) in [(3, 0), (5, 3), (8, 5)] {
             persistence.change();

@@ -1,4 +1,4 @@
-//! Saves and shares each server's run (its current server ID) and recent restarts.
+//! Saves and shares the *restart records*: each server's run (its current server ID) and recent restarts.
 //!
 //! A sidecar watcher restarts together with its server. Without these records, it would never notice that the
 //! server is in a crash loop.
@@ -18,25 +18,27 @@ const CONFIRMED_EVERY: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug, Default)]
 pub(super) struct KeptRuns {
     shared: Option<SavedRuns>,
-    /// The records as of the last epoch in which a server responded.
+    /// The server restart records as of the last epoch in which a server responded.
     newest: Option<SavedRuns>,
     confirmed: Option<Stamp>,
 }
 
 impl Daemon {
-    /// Loads restart records from the file or the active watcher. Call this before an epoch opens.
+    /// Loads the server restart records from their file or the active watcher. Call this before an epoch
+    /// opens.
     pub(super) fn restore_runs(&mut self, now: Stamp) {
         if let Some(saved) = self.take_aux_state(AuxState::Runs) {
             self.pipeline.history().restore_runs(saved, now);
-            // The active watcher's copy has replaced our file and may be missing a crash that only we saw, so
-            // write the file again.
+            // Write our restart records to disk again. The active watcher's copy has overwritten the file,
+            // and may be missing a crash that only we saw.
             self.kept_runs.confirmed = None;
         }
     }
 
     pub(super) fn keep_runs(&mut self, now: Stamp) {
         let is_stopped = matches!(self.phase, Phase::ShuttingDown(_));
-        // An epoch without replies adds nothing to the last records.
+        // Update the restart records only if servers replied to the last poll. Otherwise keep the previous
+        // records, and save them again only at shutdown.
         let runs = if self.current(now).is_some_and(|step| step.view.epoch.informative) {
             self.kept_runs.newest = self.pipeline.history().save_runs(is_stopped, now);
             self.kept_runs.newest.clone()

@@ -29,7 +29,7 @@ pub(super) struct StatusHistory {
     pub(super) since: Stamp,
     /// The most recent events.
     pub(super) recent: RecentEvents,
-    /// The totals over all epochs.
+    /// The poll statistics, summed since this watcher started.
     totals: Totals,
     /// The total duration of all epochs.
     took: Duration,
@@ -62,7 +62,8 @@ impl StatusHistory {
 }
 
 impl Daemon {
-    /// Logs the status if it has changed, unless events of the same epoch already report the change.
+    /// Logs the system's overall status if it has changed, unless alert events from the same poll already
+    /// report the change.
     pub(super) fn log_status(&mut self, Step { view, heartbeat, events, .. }: &Step) {
         let (status, summary, reported) = (heartbeat.status, heartbeat.summary.as_str(), !events.is_empty());
         if view.epoch.is_complete() && view.groups.is_empty() && self.status != Some(Status::Unknown) {

@@ -15,12 +15,13 @@ use crate::watcher::election::Role;
 
 /// How often a watcher that is not ready yet extends systemd's startup timeout.
 const START_REPORTED_EVERY: Duration = Duration::from_secs(5);
-/// The startup time that each extension requests.
+/// How much more startup time each `EXTEND_TIMEOUT_USEC` message requests from systemd.
 const START_EXTENDED_BY: Duration = Duration::from_secs(30);
-/// How often the watchdog is fed within its timeout, so that one or two messages may be late.
+/// How many `WATCHDOG=1` messages are sent per systemd watchdog timeout. Sending three allows one or two to
+/// be late.
 const WATCHDOG_PINGS_PER_TIMEOUT: u32 = 3;
-/// The longest status in characters. A service manager ignores messages of more than 4,096 bytes (systemd
-/// 252, `src/core/manager.h`, `NOTIFY_BUFFER_MAX`).
+/// The maximum length of the `STATUS=` text, in characters. A service manager ignores messages of more than
+/// 4,096 bytes (systemd 252, `src/core/manager.h`, `NOTIFY_BUFFER_MAX`).
 const STATUS_MAX: usize = 500;
 
 /// The state of a watcher, as reported to the service manager.
@@ -45,7 +46,7 @@ impl Progress {
 }
 
 impl Daemon {
-    /// Returns the progress of this watcher.
+    /// Returns this watcher's readiness and status line, for the service manager.
     pub fn progress(&self, now: Stamp) -> Progress {
         let vitals = self.vitals(now);
         let role = self.role();
@@ -91,8 +92,8 @@ impl Supervision {
         Self { watchdog, reported: ReportedState::default() }
     }
 
-    /// Passes the message that is due, if any, to `send`. If `send` returns false, the message is repeated
-    /// next time.
+    /// Passes the `sd_notify` message that is due, if any, to `send`. If `send` returns false, the message is
+    /// repeated next time.
     pub fn tell(&mut self, progress: &Progress, now: Stamp, send: impl FnOnce(&str) -> bool) {
         let mut message = String::new();
         let mut reported = self.reported.clone();
@@ -145,7 +146,8 @@ mod tests {
         Stamp::new(seconds * 1_000_000_000, 0)
     }
 
-    /// Runs the reporter at each of `seconds`, and returns its messages, each prefixed with its second.
+    /// Calls `Supervision::tell` at each of `seconds`, and returns the messages for systemd, each prefixed
+    /// with its second.
     fn reported(
         supervision: &mut Supervision,
         progress: &Progress,
@@ -195,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn failed_notification_is_retried() {
+    fn failed_systemd_notification_is_retried() {
         let mut supervision = Supervision::new(None);
         supervision.tell(&watching("a"), at(0), |_| false);
         assert_eq!(reported(&mut supervision, &watching("a"), 1..100), "1 READY=1 STATUS=a");

@@ -1,9 +1,11 @@
-//! Auxiliary states: large, rarely changing documents that are replicated separately from the alerts.
+//! Auxiliary states: the stream inventory, the incident history and the server restart records. These JSON
+//! documents are large and rarely change, so they are replicated separately from the *main state*, which
+//! holds the alerts and undelivered events.
 //!
-//! Events wait for the state to be replicated, so an inventory of several megabytes inside it would delay
-//! every alert. A changed state therefore carries only the digests of the auxiliary states, and their
-//! contents follow when the state is sent again. A watcher that is missing one requests a resend. A state
-//! that is handed to a new active watcher includes all contents, because that watcher may have none.
+//! Events wait for the main state to be replicated, so an inventory of several megabytes inside it would
+//! delay every alert. A changed main state therefore carries only the digests of the auxiliary states, and
+//! their contents follow when it is sent again. A watcher that is missing an auxiliary state requests a
+//! resend. A handover to a new active watcher includes all contents, because that watcher may have none.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,24 +16,24 @@ use sha2::{Digest, Sha256};
 
 use crate::base::name::base62;
 
-/// The largest auxiliary state, in bytes of JSON.
+/// The maximum size of each [`AuxState`], such as the stream inventory, in bytes of JSON.
 pub(crate) const AUX_STATE_BYTES_MAX: usize = 8 << 20;
 
-/// A document that is saved and replicated separately from the alerts.
+/// An auxiliary state: a large JSON document that is saved and replicated separately from the alerts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum AuxState {
     /// Which streams and consumers live on which peers.
     Inventory,
     /// The incident history.
     Incidents,
-    /// The last run of each server, and the recent restarts.
+    /// Each server's latest server ID, and its recent restarts.
     Runs,
 }
 
 impl AuxState {
     pub(crate) const ALL: [Self; 3] = [Self::Inventory, Self::Incidents, Self::Runs];
 
-    /// The document's key in a replicated state, which is also its file extension.
+    /// The auxiliary state's JSON key in messages between watchers, which is also the extension of its file.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Inventory => "inventory",
@@ -63,13 +65,14 @@ impl PartialEq for Offer {
 
 impl Eq for Offer {}
 
-/// The auxiliary states of one watcher.
+/// One watcher's inventory, incident history and restart records, and which of them still have to be parsed,
+/// saved or sent.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AuxStates {
     /// The digest and content of each auxiliary state.
     held: BTreeMap<AuxState, (String, Arc<RawValue>)>,
-    /// The digests last received from the active watcher. They differ from `held` if we have since added to a
-    /// document.
+    /// The digest of each auxiliary state as last received from the active watcher. It differs from the
+    /// digest in `held` if we have since changed our copy.
     received: BTreeMap<AuxState, String>,
     unread: BTreeMap<AuxState, Arc<RawValue>>,
     unsaved: BTreeMap<AuxState, Arc<RawValue>>,
@@ -77,13 +80,14 @@ pub(crate) struct AuxStates {
     /// Whether we are missing any of the active watcher's auxiliary states. Unknown (`None`) until its
     /// digests arrive, because our auxiliary files may be older than our state file.
     missing: Option<bool>,
-    /// Whether a file was missing or damaged at the start, and no other watcher has sent its auxiliary states
-    /// since.
+    /// Whether the file of an auxiliary state was missing or damaged at startup, and no other watcher has
+    /// sent its auxiliary states since.
     pub(crate) has_lost_file: bool,
 }
 
 impl AuxStates {
-    /// Stores a document and queues it for saving and sending. Returns false if it is unchanged.
+    /// Stores new content for `aux_state`, and queues it to be written to disk and sent to the other
+    /// watchers. Returns false if the content is unchanged.
     pub(super) fn keep(&mut self, aux_state: AuxState, content: Arc<RawValue>) -> bool {
         let digest = digest_of(&content);
         if self.holds(aux_state, &digest) {
@@ -99,7 +103,7 @@ impl AuxStates {
         self.held.get(&aux_state).is_some_and(|(held, _)| held == digest)
     }
 
-    /// Adopts a document from its file or from another watcher.
+    /// Replaces `aux_state` with content that was loaded from its file or received from another watcher.
     pub(crate) fn restore(&mut self, aux_state: AuxState, content: Arc<RawValue>) {
         self.unsent.remove(&aux_state);
         self.unread.insert(aux_state, content.clone());
@@ -110,23 +114,25 @@ impl AuxStates {
         self.held.get(&aux_state).map(|(_, content)| &**content)
     }
 
-    /// Queues a document for saving but not for sending, because only its timestamps have changed.
+    /// Queues new content for `aux_state` to be written to disk. It isn't sent to the other watchers, because
+    /// only its timestamps have changed.
     pub(crate) fn refresh(&mut self, aux_state: AuxState, content: Arc<RawValue>) {
         self.unread.entry(aux_state).and_modify(|unread| *unread = content.clone());
         self.unsaved.insert(aux_state, content);
     }
 
-    /// Takes a restored or received document that the daemon hasn't read yet.
+    /// Takes the content of `aux_state`, if a copy has been loaded from disk or received from another watcher
+    /// since the last call.
     pub(crate) fn take_unread(&mut self, aux_state: AuxState) -> Option<Arc<RawValue>> {
         self.unread.remove(&aux_state)
     }
 
-    /// Takes a document that still has to be written to its file.
+    /// Takes the content of `aux_state`, if it still has to be written to its file.
     pub(crate) fn take_unsaved(&mut self, aux_state: AuxState) -> Option<Arc<RawValue>> {
         self.unsaved.remove(&aux_state)
     }
 
-    /// Records that a write has failed.
+    /// Queues `aux_state` to be written to its file again, after a failed write.
     pub(crate) fn mark_unsaved(&mut self, aux_state: AuxState) {
         self.unsaved.extend(self.held.get(&aux_state).map(|(_, content)| (aux_state, content.clone())));
     }
@@ -149,8 +155,9 @@ impl AuxStates {
         !self.unsent.is_empty()
     }
 
-    /// Queues all documents for resending, because another watcher is missing one. Does nothing if a changed
-    /// document is already queued, since that is probably the missing one.
+    /// Queues all auxiliary states for resending, because another watcher is missing one and doesn't say
+    /// which. Does nothing if a changed auxiliary state is already queued, since that is probably the missing
+    /// one.
     pub(super) fn request_resend(&mut self) {
         if self.unsent.is_empty() {
             self.unsent =
@@ -158,8 +165,8 @@ impl AuxStates {
         }
     }
 
-    /// Returns the digests of all documents. If `with_contents` is set, also includes the unsent documents
-    /// and marks them as sent.
+    /// Returns the digests of all auxiliary states, to send to the other watchers. If `with_contents` is set,
+    /// also includes the contents that haven't been sent yet, and marks them as sent.
     pub(super) fn offers(&mut self, with_contents: bool) -> Offers {
         let offers = self.held.iter().map(|(aux_state, (digest, _))| {
             let content = if with_contents { self.unsent.remove(aux_state) } else { None };
@@ -168,7 +175,7 @@ impl AuxStates {
         Offers { aux_states: offers.collect() }
     }
 
-    /// Returns all contents, for a watcher that takes over.
+    /// Returns every auxiliary state with its content, to send to a watcher that takes over.
     pub(super) fn all(&self) -> Offers {
         let offers = self.held.iter().map(|(aux_state, (digest, content))| {
             (aux_state.name().to_owned(), Offer { digest: digest.clone(), content: Some(content.clone()) })
@@ -176,8 +183,8 @@ impl AuxStates {
         Offers { aux_states: offers.collect() }
     }
 
-    /// Handles the documents that came with a requested state. Histories are merged, but an active watcher
-    /// keeps its own inventory, which is newer.
+    /// Handles the auxiliary states in another watcher's response to our `StateRequest`. If we are active and
+    /// have a stream inventory, we ignore the received one, because ours is newer.
     pub(super) fn inherit(&mut self, mut offers: Offers, active: bool) {
         if active && self.held.contains_key(&AuxState::Inventory) {
             offers.aux_states.remove(AuxState::Inventory.name());
@@ -185,7 +192,8 @@ impl AuxStates {
         self.receive(offers);
     }
 
-    /// Handles the active watcher's digests and documents. Unknown kinds from later releases are ignored.
+    /// Adopts the auxiliary states that the active watcher has sent, and notes whether its digests show that
+    /// we are missing any. Unknown kinds from later releases are ignored.
     pub(super) fn receive(&mut self, mut offers: Offers) {
         (self.missing, self.has_lost_file) = (Some(false), false);
         for aux_state in AuxState::ALL {

@@ -11,11 +11,13 @@ use crate::base::stamp::Stamp;
 use crate::publish::replicated_state::COUNT_MAX;
 
 impl Election {
-    /// Advances the candidacy while no watcher is active.
+    /// While no watcher is active: waits for our turn, becomes a candidate, and then takes over or yields to
+    /// a better candidate.
     pub(super) fn contend(&mut self, now: Stamp) {
         let since = *self.leaderless_since.get_or_insert(now);
         let limit = self.timing.unit * LEADERLESS_UNITS_MAX + self.timing.spread(self.watchers);
-        // Count from when we joined, because no candidate could reach us while all servers were down.
+        // Measure the time without an active watcher from when our connection began to work. Before that, for
+        // example while all servers were down, no other candidate's messages could reach us.
         let since = self.joined.map_or(since, |joined| joined.max(since));
         let may_wait = now.since(since) <= limit;
         let isolated = self.is_isolated(now);
@@ -54,8 +56,9 @@ impl Election {
         }
     }
 
-    /// Announces that we rank higher now that we have a newer state. Other candidates need time to receive
-    /// the announcement, or two candidates could each believe that they have won.
+    /// Announces that we have received a newer replicated state, which makes us a better candidate. If there
+    /// are other candidates, this restarts our wait, so that they receive the announcement before two of us
+    /// each believe that we have won.
     pub(super) fn announce_new_rank(&mut self, now: Stamp) {
         self.next_message = Some(now);
         if !self.candidates.is_empty() {
@@ -69,8 +72,8 @@ impl Election {
         self.takeover_due = Some(heard.plus(after));
     }
 
-    /// How long this candidate waits for a better candidate to appear. Unless it was a standby, its state may
-    /// be outdated, so it waits longer for other watchers to offer a newer state.
+    /// How long this candidate waits for a better candidate to appear. Unless it was a standby, its copy of
+    /// the replicated state may be outdated, so it waits longer for other watchers to offer a newer state.
     pub(super) fn settle(&self) -> Duration {
         if self.role_before == Role::Standby { SETTLE } else { SETTLE * 2 }
     }
@@ -83,7 +86,7 @@ impl Election {
         self.candidates.values().filter(|(other, _)| better(other)).map(|(_, at)| *at).max()
     }
 
-    /// Becomes active. The state may have changed since we were last active, so it gets a new version.
+    /// Makes this watcher active in a new term, and gives the replicated state a version in that term.
     pub(super) fn become_active(&mut self, now: Stamp) {
         self.role = Role::Active;
         self.resigned = false;
@@ -96,7 +99,8 @@ impl Election {
         self.next_message = Some(now);
     }
 
-    /// Updates the active watcher's standbys, or resigns if it is impaired and a standby is working.
+    /// Chooses this active watcher's standbys. If it can't poll, publish or save its state, it resigns
+    /// instead, provided that a standby is working.
     pub(super) fn lead(&mut self, now: Stamp) {
         if !(self.sees_servers && self.fit) && self.others.has_working_standby(!self.sees_servers) {
             self.resign(now);

@@ -1,5 +1,5 @@
-//! Splits a state into chunks that each fit into one message, and reassembles them. An incomplete state is
-//! never used.
+//! Splits a replicated state (a watcher's alerts and undelivered events) into chunks that each fit into one
+//! message, and reassembles them. An incomplete state is never used.
 
 use std::time::Duration;
 
@@ -14,17 +14,18 @@ use crate::publish::replicated_state::{ReplicatedState, StateVersion};
 const CHUNK_BYTES: usize = 64 << 10;
 /// The minimum useful chunk size. With less room than this in a message, replication fails.
 const CHUNK_BYTES_MIN: usize = 64;
-/// The maximum number of chunks in a state.
+/// The maximum number of chunks in one replicated state.
 const CHUNKS_MAX: usize = 1 << 16;
-/// The maximum size of a state, which is about that of 10,000 alerts and as many undelivered events.
+/// The maximum size of a replicated state, which is about that of 10,000 alerts and as many undelivered
+/// events.
 const BYTES_MAX: usize = 64 << 20;
-/// How long after its last chunk an incomplete state is dropped.
+/// A partly received replicated state is dropped if no further chunk arrives for this long.
 const UNFINISHED_MAX: Duration = Duration::from_secs(10);
 
-/// One piece of a serialized state, small enough for a single message.
+/// One piece of a serialized [`ReplicatedState`], small enough for a single message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Chunk {
-    /// The version of the state.
+    /// The version of the replicated state that this chunk belongs to.
     pub version: StateVersion,
     /// The index of this chunk, from 0.
     pub index: usize,
@@ -34,7 +35,7 @@ pub struct Chunk {
     pub text: String,
 }
 
-/// Why a state cannot be replicated.
+/// Why a [`ReplicatedState`] cannot be sent to the other watchers.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TooLarge {
     /// The server accepts messages of at most this many bytes, which is too few for any chunk.
@@ -51,8 +52,8 @@ pub enum TooLarge {
     Unwritable(String),
 }
 
-/// Splits a state into one or more chunks. `overhead` is the size of a message without the text of its chunk,
-/// and `limit` the largest size of a message, both in bytes.
+/// Splits a replicated state into one or more chunks. `overhead` is the size of a message without the text of
+/// its chunk, and `limit` the largest size of a message, both in bytes.
 pub(super) fn split_state(
     state: &impl Serialize,
     version: &StateVersion,
@@ -86,7 +87,8 @@ fn split(text: &str, room: usize) -> Vec<&str> {
     let mut parts = Vec::new();
     let (mut start, mut used) = (0, 0);
     for (at, character) in text.char_indices() {
-        // No other character is escaped, because a JSON text contains no control characters.
+        // Only quotes and backslashes grow when escaped, because serialized JSON contains no control
+        // characters.
         let bytes = if matches!(character, '"' | '\\') { 2 } else { character.len_utf8() };
         if used + bytes > room {
             parts.push(&text[start..at]);
@@ -103,13 +105,13 @@ fn split(text: &str, room: usize) -> Vec<&str> {
 pub(super) enum Reassembled {
     /// Other chunks are missing.
     NotYet,
-    /// The state is complete.
+    /// All chunks have arrived, and form this replicated state.
     Complete(Box<ReplicatedState>, Offers),
     /// The chunk is not valid, or the complete text is not a valid state.
     Rejected,
 }
 
-/// The chunks received so far for one state from one sender.
+/// The chunks received so far for one replicated state from one sender.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Reassembly {
     of: Option<(String, StateVersion)>,
@@ -120,10 +122,10 @@ pub(super) struct Reassembly {
 }
 
 impl Reassembly {
-    /// Adds a chunk. Returns the state once it is complete.
+    /// Adds a chunk. Returns the replicated state once all its chunks have arrived.
     pub(super) fn add(&mut self, sender: &str, chunk: Chunk, now: Stamp) -> Reassembled {
         let Chunk { version, index, count, text } = chunk;
-        // `split_state` never exceeds these limits.
+        // Reject a chunk that no real watcher can have sent: `split_state` never exceeds these limits.
         if count > CHUNKS_MAX || index >= count || text.len() > 2 * CHUNK_BYTES {
             return Reassembled::Rejected;
         }
@@ -192,14 +194,14 @@ mod tests {
     }
 
     #[test]
-    fn tiny_max_payload_is_error() {
+    fn replication_fails_if_max_payload_is_too_small() {
         let state = ReplicatedState::default();
         assert_eq!(split_state(&state, &version(), 400, 450).unwrap_err(), TooLarge::NoRoom(450));
         assert_eq!(split_state(&state, &version(), 400, 600).map(|chunks| chunks.len()), Ok(1));
     }
 
     #[test]
-    fn incomplete_state_is_bounded_and_expires() {
+    fn partly_received_state_has_size_and_time_limits() {
         let mut reassembly = Reassembly::default();
         let text = "x".repeat(2 * CHUNK_BYTES);
         for index in 0..1_020 {

@@ -1,4 +1,5 @@
-//! Tracks which watchers claim to be active, and decides which claims to trust.
+//! Tracks which watchers claim to be active, and decides which claims to trust. A *claim* is an election
+//! message with the role `Active`.
 //!
 //! A hung watcher, or any client with access to the subjects, could keep claiming to be active without
 //! publishing alerts, and so silence all other watchers. A watcher that really is active also sends
@@ -13,22 +14,24 @@ use super::message::PeerMessage;
 use super::timing::Timing;
 use crate::base::stamp::Stamp;
 
-/// The maximum number of claims that are tracked.
+/// The maximum number of tracked watchers that claim to be active.
 const CLAIMS_MAX: usize = 8;
-/// An active watcher that sends no heartbeat for this many intervals is no longer trusted.
+/// An active watcher that sends no heartbeat for this many poll intervals is no longer trusted.
 const HEARTBEATS_MISSED: u32 = 3;
 /// The minimum heartbeat timeout, because the epoch before each heartbeat may take 5 s.
 const HEARTBEAT_MIN: Duration = Duration::from_secs(6);
-/// After a watcher claims to be active without sending heartbeats, claims need heartbeats for this long.
+/// After a watcher has claimed to be active without sending heartbeats, we accept only active watchers that
+/// have sent a heartbeat, for this long.
 const HEARTBEATS_REQUIRED_FOR: Duration = Duration::from_secs(600);
-/// Heartbeats become mandatory once this many claims in a row have expired without a heartbeat from their
-/// sender.
+/// Once this many watchers in a row have claimed to be active and then vanished without a heartbeat, we
+/// accept only active watchers that have sent one.
 const STRIKES_MAX: u32 = 3;
-/// The heartbeat timeout doubles after each rejected claim, up to this many times. Otherwise, watchers that
-/// receive each other's election messages but not heartbeats would keep replacing each other.
+/// The heartbeat timeout doubles whenever we stop trusting an active watcher because of missing heartbeats,
+/// up to this many times. Otherwise, watchers that receive each other's election messages but not heartbeats
+/// would keep replacing each other.
 const DOUBLINGS_MAX: u32 = 5;
 
-/// A claim to be active.
+/// Another watcher's latest election message, in which it claims to be the active watcher.
 #[derive(Clone, Debug)]
 pub(super) struct Claim {
     pub(super) message: PeerMessage,
@@ -38,7 +41,7 @@ pub(super) struct Claim {
     backed: Option<Stamp>,
 }
 
-/// All claims to be active.
+/// The other watchers that claim to be active, and the heartbeats that support their claims.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Claims {
     claims: Vec<Claim>,
@@ -49,17 +52,18 @@ pub(super) struct Claims {
     /// The start of the heartbeat timeout: the active watcher's last heartbeat, or when we began to follow
     /// it.
     backed: Option<Stamp>,
-    /// Until this time, a claim is trusted only if its sender also sends heartbeats.
+    /// Until this time, a watcher that claims to be active is trusted only if it also sends heartbeats.
     heartbeats_required_until: Option<Stamp>,
-    /// The standbys named by the last active watcher that sent heartbeats. If one of them takes over, its
-    /// claim is trusted before its first heartbeat.
+    /// The standbys named by the last active watcher that sent heartbeats. If one of them takes over, we
+    /// accept it as active even before its first heartbeat.
     trusted_standbys: Vec<String>,
     strikes: u32,
     doublings: u32,
 }
 
 impl Claims {
-    /// Records the claim of another watcher. Returns false if there is no room for it.
+    /// Records that another watcher claims to be active. Returns false if too many such claims are tracked
+    /// already.
     pub(super) fn receive(&mut self, message: &PeerMessage, now: Stamp) -> bool {
         let backed = self.heartbeats.iter().find(|(name, _)| *name == message.instance).map(|(_, at)| *at);
         let message = PeerMessage { chunk: None, ..message.clone() };
@@ -118,7 +122,8 @@ impl Claims {
         }
     }
 
-    /// Stops requiring heartbeats until the next one arrives, because we can't currently receive them.
+    /// Stops requiring heartbeats from the active watcher until the next one arrives, because we can't
+    /// currently receive them.
     pub(super) fn expect_no_heartbeats(&mut self) {
         self.receives_heartbeats = false;
     }
@@ -149,7 +154,8 @@ impl Claims {
         self.claims.iter().fold(own, |timing, claim| timing.with(claim.message.interval_ms))
     }
 
-    /// Returns the highest-ranked claim that is recent and trusted, which identifies the active watcher.
+    /// Returns the claim of the watcher that we accept as active: of the recent, trusted claims, the one with
+    /// the highest term and then the longest uptime.
     pub(super) fn leader(&self, timing: Timing, interval: Duration, now: Stamp) -> Option<&Claim> {
         let needs_heartbeat = self.requires_heartbeats(now);
         let counts = |claim: &&Claim| {
@@ -175,7 +181,8 @@ impl Claims {
             self.backed = None;
             return None;
         };
-        // Don't count time during which we couldn't receive heartbeats.
+        // Restart the heartbeat timeout while we can't receive heartbeats, because their absence then says
+        // nothing about the active watcher.
         let since = self.backed.filter(|_| self.receives_heartbeats).unwrap_or(now);
         let heard = leader.backed.map_or(since, |at| at.max(since));
         let limit = timeout(&leader.message, interval, self.doublings);

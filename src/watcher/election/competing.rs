@@ -14,13 +14,14 @@ use std::time::Duration;
 use super::{Election, PeerMessage, Role};
 use crate::base::stamp::Stamp;
 
-/// For how many lease units two watchers must compete before a standby that reaches both takes over. This is
-/// longer than any normal candidacy.
+/// If two watchers that can't reach each other compete for the active role for this many lease units, a
+/// standby that reaches both takes over. A normal election never takes this long.
 const CONTESTED_UNITS: u32 = 2;
 /// How long a watcher waits before it takes over from two competing watchers again. If several routes are
 /// down, there may be no watcher that reaches all others, and takeovers would otherwise never stop.
 const BRIDGE_COOLDOWN: Duration = Duration::from_secs(600);
-/// The longest time that resolutions wait for another watcher's state, in lease units.
+/// The longest time, in lease units, that the active watcher delays resolving alerts while it is missing
+/// events that another watcher may have published.
 const BEHIND_UNITS_MAX: u32 = 15;
 
 /// A condition that expires unless messages keep renewing it. Holds its start and expiry times.
@@ -110,7 +111,8 @@ impl Election {
         }
     }
 
-    /// Whether another watcher may already have published the resolution of an alert that is open here.
+    /// Whether resolutions should wait, because another watcher has changes that we haven't merged yet. It
+    /// may already have published the resolution of an alert that is still open here.
     pub(crate) fn is_behind(&self, now: Stamp) -> bool {
         self.competing.behind.age(now).is_some_and(|age| age < self.timing.unit * BEHIND_UNITS_MAX)
     }

@@ -1,4 +1,5 @@
-//! The messages that watchers exchange, and their validation.
+//! The messages that watchers exchange, and their validation. A *state* is a copy of the replicated state:
+//! the open alerts and undelivered events.
 
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +15,7 @@ pub(super) const WATCHERS_MAX: u64 = 1 << 20;
 /// Which watchers a message is sent to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Audience {
-    /// Every watcher, on the common subject.
+    /// Every watcher, on `<prefix>.watcher.all`.
     All,
     /// The active watcher, the standbys and the candidates, which subscribe to the subjects of all others.
     #[default]
@@ -36,8 +37,8 @@ pub struct PeerMessage {
     /// The server that the sender is connected to; empty if unknown.
     #[serde(default)]
     pub server: String,
-    /// When this was sent, in nanoseconds on the sender's monotonic clock. The sender renews its lease from
-    /// this time when the message is echoed.
+    /// When this was sent, in nanoseconds on the sender's monotonic clock. When the server echoes the message
+    /// back, the sender renews its lease on the active role from this time.
     pub sent_ns: i64,
     /// When the sender started, in nanoseconds since 1970.
     pub started_ns: i64,
@@ -56,13 +57,15 @@ pub struct PeerMessage {
     pub unfit: bool,
     /// The sender's own term if it is active, or else the highest term that it has seen.
     pub term: u64,
-    /// The version of the sender's state; absent if it has none.
+    /// The version of the sender's replicated state; absent if it has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<StateVersion>,
-    /// The version of a second state that the sender holds, which has not been merged into `version` yet.
+    /// The version of a diverged replicated state that the sender also holds, for example from a partition.
+    /// The active watcher should request and merge it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unmerged: Option<StateVersion>,
-    /// Whether the sender is missing the current state or an auxiliary state.
+    /// Whether the sender is missing the current replicated state, or the inventory, incident history or
+    /// restart records.
     #[serde(default)]
     pub lacks_state: bool,
     /// Whether the sender is stepping down as the active watcher.
@@ -78,7 +81,7 @@ pub struct PeerMessage {
     /// How many watchers the sender counts, including itself.
     #[serde(default)]
     pub watchers: u64,
-    /// The sender's request for another watcher's state.
+    /// The sender's request for another watcher's replicated state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub asks: Option<StateRequest>,
     /// A chunk of a replicated state.
@@ -86,12 +89,12 @@ pub struct PeerMessage {
     pub chunk: Option<Chunk>,
 }
 
-/// A request to a watcher for a state that it holds.
+/// A request that another watcher send us a version of the replicated state that it has announced.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateRequest {
     /// The instance ID of the watcher that should respond.
     pub holder: String,
-    /// The version of the state.
+    /// The requested version of the replicated state.
     pub version: StateVersion,
 }
 
@@ -125,7 +128,7 @@ impl PeerMessage {
     }
 
     /// Ranks candidates: the greatest one becomes active. Seeing the servers counts first, then the newest
-    /// state, then the longest uptime.
+    /// replicated state, then the longest uptime.
     pub(super) fn candidate_rank(&self) -> CandidateRank<'_> {
         let known = self.version.as_ref().map_or((0, 0), |version| (version.term, version.revision));
         (self.sees_servers, known, std::cmp::Reverse((self.started_ns, &self.instance)))

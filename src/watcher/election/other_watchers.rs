@@ -40,7 +40,8 @@ pub(super) struct OtherWatchers {
 }
 
 impl OtherWatchers {
-    /// Handles a message of another watcher. Returns false if there is no room for that watcher.
+    /// Records the sender of an election message. Returns false if the sender is new and too many watchers
+    /// are tracked already.
     pub(super) fn receive(&mut self, message: &PeerMessage, now: Stamp) -> bool {
         if message.leaving {
             self.forget(&message.instance);
@@ -87,8 +88,9 @@ impl OtherWatchers {
     pub(super) fn expire(&mut self, timing: Timing, watchers: u64, now: Stamp) {
         let named = &self.named;
         self.by_instance.retain(|instance, other| {
-            // Give a joining watcher the same long timeout as a reserve, because it may have become one. Keep
-            // a newly chosen standby, so that it has time to respond.
+            // Reserves rarely send messages, so they get a long timeout, and so does a joining watcher, which
+            // may have become a reserve. Keep a watcher that we have just chosen as a standby, so that it has
+            // time to respond.
             let slow = matches!(other.role, Role::Reserve | Role::Joining);
             let called = slow && named.iter().any(|(name, _)| name == instance);
             called || now.since(other.at) <= timing.with(other.interval_ms).expiry(slow, watchers)

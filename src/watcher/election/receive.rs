@@ -28,8 +28,9 @@ impl Election {
         if self.subscribes_to_all() && !self.others.receive(&message, now) {
             self.refused += 1;
         }
-        // A delayed state message can renew the claim of a watcher that has already resigned. So also treat
-        // it as a resignation if a watcher with a claim reports that it is joining and sees no servers.
+        // A delayed replication message can arrive after a watcher's resignation, and make it look active
+        // again. So also treat it as a resignation if a supposedly active watcher reports that it is joining
+        // and sees no servers.
         let has_resigned =
             message.role == Role::Joining && !message.sees_servers && self.claims.has(&message.instance);
         if message.leaving || message.resigns || has_resigned {
@@ -48,8 +49,8 @@ impl Election {
         let is_newer = |version: &StateVersion| version.term > self.own_term();
         match self.role {
             Role::Active if message.role == Role::Active => {}
-            // Don't request this standby's state. Its alerts belong to another active watcher, which may see
-            // a fault that we can't.
+            // The sender is the standby of another active watcher with a higher term. Don't request its state
+            // to merge it: that watcher still manages those alerts, and may see a fault that we can't.
             Role::Active if message.confirms_active() && message.version.as_ref().is_some_and(is_newer) => {}
             Role::Active | Role::Candidate => {
                 if message.lacks_state || message.role == Role::Joining {
@@ -129,7 +130,8 @@ impl Election {
             self.standbys.clone_from(&message.standbys);
             self.restart_takeover_timer(now);
             self.replication.confirm(message.version.as_ref(), now);
-            // The new state should arrive in a moment, so wait before reporting that it is missing.
+            // The active watcher has announced a state version that we don't have. It should arrive in a
+            // moment, so wait before reporting it as missing.
             if message.version.is_some() && message.version.as_ref() != self.replication.version() {
                 let spread = self.timing.announcement_window(self.watchers).max(self.timing.unit);
                 let soon = self.timing.pace() + self.rng.part_of(spread);
@@ -138,8 +140,8 @@ impl Election {
         }
     }
 
-    /// Records another watcher's candidacy, so that we give it time to take over. If the candidate is missing
-    /// a state that we hold, we announce that state soon.
+    /// Records another watcher's candidacy, so that we give it time to take over. If our replicated state is
+    /// newer than the candidate's, we announce our version soon, so that it can request a copy.
     fn receive_candidate(&mut self, message: &PeerMessage, now: Stamp) {
         self.claims.withdraw(&message.instance);
         if !self.candidates.contains_key(&message.instance) && self.candidates.len() >= CANDIDATES_MAX {
@@ -162,8 +164,9 @@ impl Election {
         }
     }
 
-    /// Renews the lease from the echo of our own message. If the lease had lapsed, we rejoin, because another
-    /// watcher may have taken over.
+    /// Handles our own message, echoed by the server, which proves that we are connected and renews our
+    /// lease. If the lease had already expired, we go back to `Joining`, because another watcher may have
+    /// taken over.
     fn echo(&mut self, message: &PeerMessage, now: Stamp) {
         if message.sent_ns > now.steady_ns() {
             self.refused += 1;
@@ -179,7 +182,8 @@ impl Election {
         }
         if self.joined.is_none() {
             if matches!(self.role, Role::Joining | Role::Candidate) {
-                // Messages arrive in order, so claims received before our first echo may be stale.
+                // Forget which watchers were active or candidates. Messages that arrived before the first
+                // echo of our own may be an old backlog from a stalled connection.
                 self.claims.clear();
                 self.candidates.clear();
             }

@@ -1,4 +1,6 @@
-//! Replicates the state between watchers, and merges states that have diverged.
+//! Replicates the *state* (open alerts and undelivered events) between watchers, and merges states that have
+//! diverged. The *server history*, which says which servers exist and when each last responded, is sent with
+//! it.
 //!
 //! During a partition, each side's active watcher opens its own incidents. If the winner's state simply
 //! replaced the other afterwards, those incidents would never be resolved. So if the active watcher's state
@@ -20,9 +22,9 @@ use crate::publish::replicated_state::{COUNT_MAX, ReplicatedState, StateVersion}
 
 /// The maximum number of diverged states that can wait to be merged.
 const UNMERGED_MAX: usize = 4;
-/// How many failed state requests are remembered, so that they aren't repeated at once.
+/// How many failed requests for another watcher's state are remembered, so that they aren't repeated at once.
 const FAILED_REQUESTS_MAX: usize = 8;
-/// How long to wait before repeating a failed state request, in lease units.
+/// How long to wait before repeating a failed request for another watcher's state, in lease units.
 const FAILED_REQUEST_UNITS: u32 = 10;
 
 #[derive(Clone, Debug)]
@@ -36,28 +38,31 @@ struct PendingStateRequest {
 pub(super) struct Replication {
     state: ReplicatedState,
     pub(super) aux_states: AuxStates,
-    /// What this active watcher remembers of the servers.
+    /// The server history that this active watcher replicates: which servers exist, and when each last
+    /// responded.
     history: Option<SavedHistory>,
     /// When a change to `history` was last sent to the other watchers.
     history_sent: Option<Stamp>,
     /// The server history received from the active watcher, and when it arrived. Kept only while we don't
     /// poll the servers ourselves.
     inherited: Option<(SavedHistory, Stamp)>,
-    /// When the active watcher last announced the version that is held here.
+    /// When the active watcher last announced the same state version as ours, which showed that our copy was
+    /// current.
     confirmed: Option<Stamp>,
     unmerged: Vec<ReplicatedState>,
-    /// Whether the state has changed since it was sent to the standbys.
+    /// Whether the replicated state has changed since it was sent to the standbys.
     changed: bool,
-    /// Whether the state has changed since it was sent to all watchers.
+    /// Whether the replicated state has changed since it was sent to all watchers.
     changed_for_all: bool,
-    /// Whether another watcher needs the state to be sent again.
+    /// Whether another watcher needs the replicated state to be sent again.
     requested: bool,
-    /// When the state was last sent to all watchers, and its size in bytes.
+    /// When the replicated state was last sent to all watchers, and its size in bytes.
     to_all: Option<(Stamp, usize)>,
-    /// The version that another watcher has requested from this one.
+    /// The state version that another watcher has requested from this one.
     wanted: Option<StateVersion>,
     pending_request: Option<PendingStateRequest>,
-    /// The versions that we requested but didn't receive, and when each request failed.
+    /// The state versions that we requested from other watchers but didn't receive, and when each request
+    /// failed.
     failed_requests: VecDeque<(StateVersion, Stamp)>,
     from_active: Reassembly,
     from_holder: Reassembly,
@@ -92,8 +97,8 @@ impl Replication {
         self.pending_request.as_ref().map(|pending| &pending.request)
     }
 
-    /// The state to write to the state file. An unmerged state takes priority, because ours may be the only
-    /// copy.
+    /// The state to write to the state file. A diverged state that the active watcher hasn't merged yet takes
+    /// priority, because we may hold the only copy of its alerts.
     pub(super) fn to_be_saved(&self) -> &ReplicatedState {
         self.unmerged.first().unwrap_or(&self.state)
     }
@@ -125,8 +130,9 @@ impl Replication {
         true
     }
 
-    /// Stores the server history, unless a change has to wait for the cooldown. Returns true if a change must
-    /// be replicated.
+    /// Stores the server history, and returns true if it has changed and must be replicated. A change is
+    /// skipped until `cooldown` has passed since the last one, unless the state is being sent anyway
+    /// (`is_sent`).
     fn keep_history(
         &mut self,
         history: Option<SavedHistory>,
@@ -142,7 +148,8 @@ impl Replication {
         } else if !same {
             return false;
         }
-        // Store the history even if it needn't be replicated, to keep the elapsed times in it current.
+        // Store the server history even if it is otherwise unchanged, so that its ages, such as the time
+        // since each server responded, are current when it is next sent.
         self.history = Some(history);
         !same
     }
@@ -154,14 +161,15 @@ impl Replication {
         }
     }
 
-    /// Takes the server history received from the active watcher, for use when this watcher starts polling.
+    /// Takes the server history (which servers exist, and when each last responded) received from the active
+    /// watcher, for use when this watcher starts polling.
     pub(super) fn take_inherited(&mut self, now: Stamp) -> Option<(SavedHistory, HistoryTimes)> {
         let (history, received) = self.inherited.take()?;
         let confirmed = self.confirmed.filter(|at| at.has_reached(received)).unwrap_or(received);
         Some((history, HistoryTimes { received, confirmed, now }))
     }
 
-    /// Increments the revision, and marks the state for sending.
+    /// Increments the replicated state's revision, and marks it to be sent to the other watchers.
     pub(super) fn renew(&mut self) {
         if let Some(version) = &mut self.state.version {
             version.revision = version.revision.saturating_add(1).min(COUNT_MAX - 1);
@@ -230,17 +238,19 @@ impl Replication {
         let known = &self.state;
         self.unmerged.retain(|state| {
             let lost = state.version.as_ref().is_some_and(|version| !known.includes(version));
-            // Keep even an empty state if it has a different system ID. Merging the state turns that ID into
-            // an alias. Until then, forwarders that saw the ID report its heartbeats as missing.
+            // Keep a diverged state even without alerts, if it has a different system ID. Once the active
+            // watcher has merged it, heartbeats list that ID as an alias of this system. Until then,
+            // forwarders that saw the ID report its heartbeats as missing.
             let has_other_id = state.system.is_some() && state.system != known.system;
             lost && (!state.is_empty() || has_other_id)
         });
-        // Keep the oldest states: this watcher has already announced that it holds them.
+        // If too many diverged states are waiting, drop the newest. We announce the oldest first, so the
+        // active watcher may already be requesting it.
         self.unmerged.truncate(UNMERGED_MAX);
     }
 
-    /// Handles a chunk of a state that we requested. Returns the update to apply once the state is complete,
-    /// and whether the data was valid.
+    /// Handles a chunk of a replicated state that we requested from another watcher. Returns the update to
+    /// apply once the state is complete, and whether the data was valid.
     pub(super) fn receive_requested(
         &mut self,
         sender: &str,
@@ -250,7 +260,8 @@ impl Replication {
     ) -> (StateUpdate, bool) {
         let requested =
             self.pending_request().is_some_and(|asks| asks.holder == sender && asks.version == chunk.version);
-        // On a slow route, the response can arrive after the request has timed out.
+        // Also accept a state whose request has timed out, because the response can be that late on a slow
+        // route.
         let is_late = active
             && self.pending_request.is_none()
             && !self.includes(&chunk.version)
@@ -260,8 +271,8 @@ impl Replication {
         }
         match self.from_holder.add(sender, chunk, now) {
             Reassembled::NotYet => {
-                // Each chunk extends the timeout, because a large state can take longer than a lease unit. A
-                // candidate doesn't extend it, since that would delay the takeover.
+                // Each chunk extends our state request's timeout, because a large state can take longer than
+                // a lease unit. A candidate doesn't extend it, since that would delay the takeover.
                 if let Some(pending) = self.pending_request.as_mut().filter(|_| active) {
                     pending.since = now;
                 }
@@ -298,7 +309,8 @@ impl Replication {
         StateUpdate::Nothing
     }
 
-    /// Whether to request the auxiliary states from another watcher, because one of our files was lost.
+    /// Whether to request the inventory, incident history and restart records from another watcher, because
+    /// one of their files was missing or damaged at startup.
     pub(super) fn wants_aux_states(&self) -> bool {
         self.aux_states.has_lost_file && self.version().is_some()
     }
@@ -332,7 +344,8 @@ impl Replication {
         }
     }
 
-    /// Drops incomplete states, and requests that have timed out.
+    /// Drops partly received states whose chunks have stopped, and abandons our state request if it has timed
+    /// out.
     pub(super) fn expire(&mut self, timing: Timing, now: Stamp) {
         self.from_active.expire(now);
         self.from_holder.expire(now);
@@ -351,29 +364,30 @@ impl Replication {
         }
     }
 
-    /// Allows versions whose request failed to be requested again.
+    /// Forgets our failed requests for other watchers' states, so that they can be repeated at once.
     pub(super) fn clear_failed_requests(&mut self) {
         self.failed_requests.clear();
     }
 
-    /// Records that another watcher is missing the state.
+    /// Schedules the replicated state to be sent again, because another watcher is missing it.
     pub(super) fn request_resend(&mut self) {
         self.requested = true;
         self.aux_states.request_resend();
     }
 
-    /// Whether the latest version still has to be sent to the standbys.
+    /// Whether the latest version of the replicated state still has to be sent to the standbys.
     pub(super) fn has_changed(&self) -> bool {
         self.changed
     }
 
-    /// Marks the state for sending again after a failed send.
+    /// Marks the replicated state for sending again after a failed send.
     pub(super) fn send_again(&mut self) {
         (self.changed, self.changed_for_all) = (true, true);
     }
 
     /// Whether an active watcher must send its state now: `Some(true)` to all, `Some(false)` to the standbys
-    /// only. A change goes to the standbys at once, and to all as soon as the broadcast cooldown allows.
+    /// only. A change goes to the standbys at once, and to all as soon as the bandwidth limit
+    /// (`Timing::broadcast_cooldown`) allows.
     pub(super) fn sending_due(&self, timing: Timing, watchers: u64, now: Stamp) -> Option<bool> {
         let has_cooled_down = |least: Duration| {
             self.to_all.is_none_or(|(at, bytes)| {
@@ -394,7 +408,7 @@ impl Replication {
         held.find(|state| state.version.as_ref() == Some(&version)).cloned()
     }
 
-    /// Splits the state into chunks, and marks it as sent.
+    /// Splits the replicated state into chunks, and marks it as sent.
     pub(super) fn send(
         &mut self,
         to_all: bool,
@@ -416,7 +430,7 @@ impl Replication {
         Ok(chunks)
     }
 
-    /// Counts the state as sent.
+    /// Records that the replicated state was sent to the standbys or, with `to_all`, to all watchers.
     pub(super) fn sent(&mut self, to_all: bool) {
         self.changed = false;
         if to_all {

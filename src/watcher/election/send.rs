@@ -9,7 +9,7 @@ use crate::publish::event::Extended;
 use crate::publish::replicated_state::{ReplicatedState, StateVersion};
 
 impl Election {
-    /// Makes the next message due at this time at the latest.
+    /// Schedules our next election message for `at`, unless it is due earlier.
     pub(super) fn send_by(&mut self, at: Stamp) {
         if self.next_message.is_none_or(|next| next.has_reached(at)) {
             self.next_message = Some(at);
@@ -60,7 +60,8 @@ impl Election {
         }
     }
 
-    /// Returns the message that is due now, if any, and counts it as sent.
+    /// Returns the election message that is due to be sent to the other watchers, if any, and counts it as
+    /// sent.
     pub fn due_message(&mut self, now: Stamp) -> Option<PeerMessage> {
         let due = *self.next_message.get_or_insert(now);
         if !now.has_reached(due) {
@@ -94,16 +95,16 @@ impl Election {
         let retries = [now.plus(self.timing.unit / 8)];
         let retries = retries.into_iter().filter(|_| self.role == Role::Candidate);
         let times = [self.next_message, self.takeover_due, role].into_iter().flatten();
-        // Ignore deadlines that have already passed. Their actions are waiting for something other than a
-        // timer.
+        // Ignore deadlines that have already passed, or the caller would spin. Whatever was due then is
+        // either done or waiting for a message.
         let next = times.filter(|at| !now.has_reached(*at)).chain(retries).reduce(earlier);
         let due = self.next_message.is_none_or(|at| now.has_reached(at));
         let next = if due { soonest } else { next.unwrap_or(now.plus(self.timing.pace())) };
         if soonest.has_reached(next) { soonest } else { next.plus(Duration::from_millis(1)) }
     }
 
-    /// Returns the messages that carry the state, if anybody needs it now, and counts them as sent. None is
-    /// larger than `max_payload` bytes.
+    /// Returns the messages that carry the replicated state, if another watcher needs it now, and counts them
+    /// as sent. None is larger than `max_payload` bytes.
     pub fn state_messages(
         &mut self,
         now: Stamp,
@@ -138,12 +139,12 @@ impl Election {
         Ok(with_chunks(message, Audience::Electors, chunks))
     }
 
-    /// Whether the state has changed since it was sent to the standbys.
+    /// Whether the replicated state has changed since it was sent to the standbys.
     pub fn has_changed(&self) -> bool {
         self.role == Role::Active && self.replication.has_changed()
     }
 
-    /// Marks the state for sending again after a failed send.
+    /// Marks the replicated state for sending again after a failed send.
     pub fn send_again(&mut self) {
         self.replication.send_again();
     }
@@ -154,7 +155,8 @@ impl Election {
     }
 }
 
-/// The largest size of a message in bytes, without the text of its chunk.
+/// Returns the most bytes that `message` can need around a chunk's text, which determines how much text fits
+/// in `max_payload`.
 fn overhead(message: &PeerMessage) -> usize {
     // The I/O layer adds the server name later, so reserve room for the longest possible name.
     let server = "x".repeat(crate::publish::replicated_state::NAME_MAX);

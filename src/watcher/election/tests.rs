@@ -70,7 +70,7 @@ fn long_watcher_name_is_accepted() {
 }
 
 #[test]
-fn lease_expires_before_takeover() {
+fn active_watcher_stops_before_standby_takes_over() {
     let mut alone = election("a", 0);
     pass(&mut alone, 0, 2_000);
     assert!(alone.is_active(at(3_000)) && !alone.is_active(at(3_600)));
@@ -88,7 +88,7 @@ fn lease_expires_before_takeover() {
 }
 
 #[test]
-fn stale_claim_does_not_delay_takeover() {
+fn standby_takes_over_if_it_missed_the_resignation() {
     let mut standby = election("b", 1);
     let named = PeerMessage { standbys: vec!["b".into()], ..active_message("a", 1) };
     for millis in (0..=2_000).step_by(500) {
@@ -106,16 +106,19 @@ fn isolated_watcher_becomes_active() {
     denied.set_denied(true);
     denied.tick(true, at(0));
     assert_eq!(denied.tick(true, at(300)), Role::Active);
-    // A watcher also becomes active if its messages are neither denied nor echoed.
+    // A watcher also becomes active if the server never echoes its messages, even without a permissions
+    // error.
     let mut without_echo = election("b", 0);
     assert_eq!(without_echo.tick(true, at(0)), Role::Joining);
     assert_eq!(without_echo.tick(true, at(3_000)), Role::Joining);
     without_echo.tick(true, at(3_100));
     assert_eq!(without_echo.tick(true, at(3_400)), Role::Active);
-    // A watcher that sees no server stays inactive, because a lost connection explains the missing echoes.
+    // A watcher that sees no server stays inactive, because a lost connection explains why its own messages
+    // don't come back.
     let mut blind = election("c", 0);
     assert_eq!(blind.tick(false, at(60_000)), Role::Joining);
-    // With a long interval, isolation takes longer to detect.
+    // With a long poll interval, a watcher waits longer before it concludes that it can't reach other
+    // watchers.
     let me = WatcherIdentity::new("d".into(), "d".into(), 0);
     let mut slow = Election::new(me, INTERVAL * 10, ReplicatedState::default(), at(0));
     slow.tick(true, at(0));
@@ -130,7 +133,8 @@ fn disconnected_reserve_does_not_take_over() {
         pass(&mut reserve, millis, millis + 450);
     }
     assert_eq!(reserve.role(), Role::Reserve);
-    // From here on, nothing arrives. The reserve's first two epochs show that no server responds.
+    // From here on, no messages arrive. The reserve starts polling, and learns from its first two polls that
+    // it is disconnected.
     for millis in (10_500..=20_000).step_by(50) {
         let role = reserve.tick(millis < 15_000, at(millis));
         assert!(role != Role::Active && !reserve.is_isolated(at(millis)), "{role:?} after {millis} ms");
@@ -149,7 +153,8 @@ fn disconnected_standby_does_not_take_over() {
     }
     assert_eq!(standby.role(), Role::Standby);
     standby.reconnected(at(30_500));
-    // From here on, nothing arrives. With this interval, two epochs take 20 s to reveal the lost connection.
+    // From here on, no messages arrive. With a 10 s interval, the two polls that reveal the lost connection
+    // take 20 s.
     for millis in (30_500..=50_000).step_by(50) {
         let role = standby.tick(true, at(millis));
         assert!(role != Role::Active && !standby.is_isolated(at(millis)), "{role:?} after {millis} ms");
@@ -165,7 +170,7 @@ fn quick_and_slow(started: i64) -> (Election, PeerMessage) {
 }
 
 #[test]
-fn waits_for_slower_active_watcher() {
+fn takeover_waits_longer_if_active_watcher_polls_slowly() {
     for (standbys, role, until) in
         [(vec!["b".to_owned()], Role::Standby, 9_950), (Vec::new(), Role::Reserve, 11_950)]
     {
@@ -185,7 +190,7 @@ fn standby_with_longer_poll_interval_is_not_replaced() {
     let (mut quick, slow) = quick_and_slow(0);
     assert_eq!(pass(&mut quick, 0, 2_000), Role::Active);
     let standby = PeerMessage { role: Role::Standby, audience: Audience::Electors, ..slow };
-    // Every other message is lost.
+    // Every second message from the standby is lost, so one arrives every 2 s.
     for begin in [2_000, 4_000, 6_000] {
         quick.receive(standby.clone(), at(begin));
         for millis in (begin..begin + 2_000).step_by(50) {
@@ -196,7 +201,7 @@ fn standby_with_longer_poll_interval_is_not_replaced() {
 }
 
 #[test]
-fn higher_term_wins_and_merges_state() {
+fn watcher_with_higher_term_merges_losers_state() {
     let mut first = election("a", 9);
     pass(&mut first, 0, 2_000);
     assert_eq!(first.version().map(|version| version.term), Some(1));
@@ -219,10 +224,11 @@ fn higher_term_wins_and_merges_state() {
 }
 
 #[test]
-fn timed_out_state_request_is_retried() {
+fn unanswered_request_for_replicated_state_is_retried() {
     let mut active = election("a", 0);
     pass(&mut active, 0, 2_000);
-    // Watcher b was active at the same time, and is too busy to respond to the state request.
+    // Watcher b was active at the same time, and is too busy to respond when watcher a requests its
+    // replicated state.
     let other = PeerMessage { role: Role::Standby, audience: Audience::Electors, ..active_message("b", 1) };
     let mut asked = Vec::new();
     for millis in (2_050..=13_500).step_by(50) {
@@ -286,7 +292,7 @@ fn state_with_invalid_version_is_rejected() {
 }
 
 #[test]
-fn local_state_is_kept_until_merged() {
+fn saved_alerts_are_kept_until_active_watcher_has_them() {
     let alert = serde_json::json!({
         "check": "META_001", "group": "default", "peer": "3ahZoO2Q", "name": "s3",
         "incident": "Ab3", "seq": 2, "state": "firing", "since_ns": 1_795_380_200_000_000_000_i64,
@@ -316,10 +322,10 @@ fn local_state_is_kept_until_merged() {
     assert!(restarted.to_be_saved().is_empty());
 }
 
-/// A watcher that starts with an old state requests the newest announced state, and waits a limited time for
-/// it.
+/// A watcher that starts with an outdated state file requests the newest state that another watcher
+/// announces. It waits a limited time for the response before becoming active.
 #[test]
-fn candidate_requests_newest_state() {
+fn candidate_requests_newest_state_before_taking_over() {
     for answers in [true, false] {
         let old: ReplicatedState =
             serde_json::from_value(serde_json::json!({ "alerts": [], "version": version(3, 1, "old") }))
@@ -361,7 +367,7 @@ fn candidate_requests_newest_state() {
 }
 
 #[test]
-fn aux_state_resent_after_lost_chunk() {
+fn inventory_is_resent_to_standby_after_lost_message() {
     let (mut active, mut late) = (election("a", 0), election("b", 1));
     assert_eq!(pass(&mut active, 0, 2_000), Role::Active);
     let content = |text: String| Arc::from(serde_json::value::to_raw_value(&text).unwrap());
@@ -394,7 +400,7 @@ fn aux_state_resent_after_lost_chunk() {
 }
 
 #[test]
-fn new_active_watcher_inherits_aux_states() {
+fn new_active_watcher_inherits_inventory_and_history() {
     let exchange = |mut both: [&mut Election; 2], from: i64, to: i64| {
         for now in (from..to).step_by(50).map(at) {
             let mut messages = Vec::new();
@@ -426,13 +432,14 @@ fn new_active_watcher_inherits_aux_states() {
 }
 
 #[test]
-fn candidate_announces_new_rank_after_receiving_state() {
+fn candidate_announces_newer_state_before_taking_over() {
     let mut first = election("a", 0);
     let stood = (0..).step_by(50).find(|now| pass(&mut first, *now, *now) == Role::Candidate).unwrap();
     let holder = PeerMessage { role: Role::Joining, ..active_message("c", 1) };
     first.receive(holder.clone(), at(stood));
     pass(&mut first, stood + 50, stood + 50);
-    // The competing candidate has the newer state, too, and was started later.
+    // A competing candidate already has the newer replicated state. It started later, so it outranks `first`
+    // only until `first` receives that state too.
     let competitor =
         PeerMessage { role: Role::Candidate, instance: "b".into(), started_ns: 1, ..holder.clone() };
     first.receive(competitor, at(stood + 100));
@@ -447,7 +454,7 @@ proptest::proptest! {
     /// Whatever numbers another watcher sends, the election still completes, and our term and revision can
     /// still increase.
     #[test]
-    fn received_numbers_do_not_overflow(
+    fn extreme_numbers_from_other_watcher_do_not_overflow(
         sent: i64, started: i64, term: u64, terms: [u64; 2], revisions: [u64; 2], interval: u64,
     ) {
         let mut election = election("a", 0);

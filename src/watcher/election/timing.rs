@@ -22,15 +22,17 @@ const LEASE_UNIT_MIN: Duration = Duration::from_millis(500);
 const LEASE_UNIT_MAX: Duration = Duration::from_secs(2);
 /// How long a candidate waits for a better candidate to appear. The wait is doubled unless it was a standby.
 pub(super) const SETTLE: Duration = Duration::from_millis(150);
-/// The time within which a watcher responds to a candidate whose state is older than its own.
+/// A reserve responds to a candidate with an older replicated state after a random delay of up to this long,
+/// so that the reserves don't all respond at once.
 pub(super) const RESPONSE_WINDOW: Duration = Duration::from_millis(60);
 /// How long a joining watcher waits before it responds to a candidate. The candidate may only just have
 /// subscribed to the other watchers' subjects, and would miss an earlier response.
 pub(super) const SUBSCRIBED_WITHIN: Duration = Duration::from_millis(30);
-/// A watcher that sees the servers counts as isolated if none of its messages is echoed within this many
-/// lease units.
+/// A watcher that sees the servers concludes that it can't reach other watchers if the server echoes none of
+/// its messages within this many lease units.
 pub(super) const ISOLATED_UNITS: u32 = 3;
-/// The budget for broadcasting the state: bytes per lease unit, summed over all watchers.
+/// The bandwidth limit for sending the replicated state to all watchers: bytes per lease unit, summed over
+/// the recipients.
 const STATE_BYTES_PER_UNIT: u64 = 8 << 20;
 
 /// One watcher's election timeouts, derived from its lease unit.
@@ -76,13 +78,13 @@ impl Timing {
         self.unit * 3 / 2
     }
 
-    /// How long the others wait after the active watcher's last message. This exceeds the lease, so that the
-    /// old watcher stops before a new one starts.
+    /// How long other watchers wait after the active watcher's last message before they take over. This
+    /// exceeds the lease, so that the old watcher stops before a new one starts.
     pub(super) fn silence(self) -> Duration {
         self.unit * 2
     }
 
-    /// How long others wait for a candidate after its last message.
+    /// How long after a candidate's last message the other watchers still wait for it to become active.
     pub(super) fn candidacy(self) -> Duration {
         self.unit * 5 / 4
     }
@@ -104,7 +106,8 @@ impl Timing {
         self.unit / 4 * u32::try_from(quarters).unwrap_or(80)
     }
 
-    /// How often a reserve sends a message. All reserves together send about four per unit.
+    /// How often a reserve sends a message to show that it is alive. The interval grows with the number of
+    /// watchers, aiming at about four messages per lease unit from all reserves together.
     pub(super) fn keepalive_interval(self, watchers: u64) -> Duration {
         let units = (watchers / 4).clamp(15, 120);
         self.unit * u32::try_from(units).unwrap_or(120)
@@ -115,7 +118,8 @@ impl Timing {
         if reserve { self.keepalive_interval(watchers) * 5 / 2 } else { self.silence() }
     }
 
-    /// How long to wait after sending a state of this size to all watchers, before sending them the next one.
+    /// How long to wait after sending a replicated state of this size to all watchers, before sending them
+    /// the next one.
     pub(super) fn broadcast_cooldown(self, bytes: usize, watchers: u64) -> Duration {
         let delivered = (bytes as u64).saturating_mul(watchers);
         let eighths = (delivered / (STATE_BYTES_PER_UNIT / 8)).min(80);

@@ -1,5 +1,5 @@
-//! The public API exposes the pipeline's stages as separate functions that take plain findings. A program
-//! that chains them itself must get the same events as the pipeline.
+//! The public API exposes the pipeline's stages as separate functions that take check results as plain
+//! `Finding` values. A program that chains them itself must get the same events as the pipeline.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use metawatch::rules::Rules;
 use crate::core::recordings::{lines, outages, read};
 use crate::support::{files, path, pipeline_with};
 
-/// Passes a step's findings through the public alert and event stages.
+/// Turns one poll's check results into events with the public functions, instead of the pipeline.
 fn run_public_stages(table: &mut AlertTable, step: &Step, settings: &Settings) -> Vec<Outgoing> {
     let Step { view, findings, .. } = step;
     let shown = EpochCoverage { whole: view.epoch.informative, superseded: &view.superseded };
@@ -29,7 +29,7 @@ fn run_public_stages(table: &mut AlertTable, step: &Step, settings: &Settings) -
 
 /// Whether the advice blames another cluster or a gateway in a supercluster. The public `Finding` does not
 /// carry that information, so the public stages give generic advice instead, and send no update when only the
-/// blame changes.
+/// blamed cluster or gateway changes.
 fn has_supercluster_advice(outgoing: &Outgoing) -> bool {
     outgoing.event.advice.iter().any(|advice| {
         let command = advice.command.as_deref().unwrap_or_default();
@@ -40,7 +40,8 @@ fn has_supercluster_advice(outgoing: &Outgoing) -> bool {
     })
 }
 
-/// Returns each incident's state changes and causes, which must agree even if the advice differs.
+/// Returns the incident, reason and cause of every event except updates. The pipeline and the public
+/// functions must agree on these even if their advice differs.
 fn state_changes(all: &[Outgoing]) -> Vec<(String, Reason, Option<Cause>)> {
     let events = all.iter().map(|outgoing| outgoing.event.clone());
     let changes = events.filter(|event| event.reason != Reason::Updated);
@@ -63,7 +64,7 @@ fn check_explained(step: &Step, outgoing: &Outgoing) {
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn public_stages_match_pipeline_events() {
+fn public_functions_give_same_events_as_pipeline() {
     let mut causes = BTreeSet::new();
     let crashes = files("recordings", ".ndjson.gz").into_iter();
     let crashes = crashes.filter(|file| file.to_string_lossy().contains("R_crash"));
@@ -96,9 +97,10 @@ fn public_stages_match_pipeline_events() {
     assert!(causes.len() >= 12, "only {causes:?}");
 }
 
-/// The expected result comes from `recordings/truth.txt`, which lists what was done to the servers.
+/// `evaluate_after` must find the crashed servers even if it is wrongly told that the previous check results
+/// still apply. `recordings/truth.txt` lists which servers were really down.
 #[test]
-fn stale_findings_do_not_affect_crash_verdict() {
+fn crash_is_detected_despite_stale_check_results() {
     const NAME: &str = "R_crash-2.14.6";
     /// The time allowed for detecting a crash or a recovery. Without a history, a crash is only certain once
     /// the leader has not heard from the peer for 4 s.

@@ -43,7 +43,7 @@ fn event_with_unknown_values_parses() {
 }
 
 #[test]
-fn state_with_unknown_values_loads() {
+fn state_file_with_unknown_values_loads() {
     let alert = |check: &str| {
         json!({"check": check, "group": "default", "peer": "3ahZoO2Q", "name": "s3", "incident": "Ab3",
             "seq": 2, "state": "firing", "since_ns": BEGIN_NS, "told_ns": BEGIN_NS, "fired": true,

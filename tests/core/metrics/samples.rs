@@ -54,7 +54,7 @@ impl Samples {
         of_name.filter_map(|(_, labels)| labels.get(label)).map(String::as_str).collect()
     }
 
-    /// Returns all series except those with the names of leaders, which may change.
+    /// Returns all series except `metawatch_meta_group_info`, whose `leader` label changes with the leader.
     pub(crate) fn series(&self) -> BTreeSet<&(String, BTreeMap<String, String>)> {
         self.0.keys().filter(|(name, _)| !name.ends_with("_group_info")).collect()
     }

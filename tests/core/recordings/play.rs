@@ -23,9 +23,10 @@ use crate::support::pipeline_with;
 pub(crate) struct Line {
     pub(crate) replies: Vec<Vec<u8>>,
     pub(crate) statsz: Option<Vec<Vec<u8>>>,
-    /// The time of arrival, the subject and the payload.
+    /// The servers' system events, such as shutdowns, each with its arrival time, subject and payload.
     pub(crate) events: Vec<(i64, String, Vec<u8>)>,
-    /// Payloads that belong to no request or to an earlier one.
+    /// Stray replies to inject. Each is delivered as a late reply to the previous poll, and also counted as
+    /// an unexpected message.
     pub(crate) late: Vec<Vec<u8>>,
     pub(crate) opened_ns: i64,
     pub(crate) elapsed: Duration,
@@ -33,7 +34,7 @@ pub(crate) struct Line {
 
 /// The result of one epoch.
 pub(crate) struct Played {
-    /// The date: `2026-11-22T…`.
+    /// When the poll started, such as `2026-11-22T…`. Tests use only the date.
     pub(crate) day: String,
     pub(crate) opened_ns: i64,
     pub(crate) closed_ns: i64,
@@ -124,7 +125,7 @@ impl Line {
             epoch.receive(closed, EpochInput::Jsz { epoch: number - 1, payload });
             epoch.receive(closed, EpochInput::Unexpected);
         }
-        // This is late enough for every epoch to have ended.
+        // Call `ended` with a time well past the timeout, so that the poll has always ended.
         let ended = epoch.ended(closed.plus(Duration::from_secs(60))).expect("an end");
         pipeline.step(&epoch.close(closed, ended))
     }

@@ -19,7 +19,8 @@ fn check_same(what: &str, plain: &[Played], changed: &[Played], only: Option<&st
     let one = |outgoing: &&Outgoing| {
         let mut event = outgoing.event.clone();
         if only.is_some() {
-            // Ignore the epoch's counts and the notes, because the noise legitimately changes both.
+            // Ignore the event's poll statistics and notes, because the injected junk replies legitimately
+            // change both.
             event.epoch = reported(plain)[0].event.epoch.clone();
             event.notes.clear();
         }
@@ -103,7 +104,7 @@ fn reply_order_and_duplicates_are_irrelevant() {
 }
 
 #[test]
-fn inbox_noise_changes_no_alert() {
+fn late_and_malformed_replies_change_no_alert() {
     let mut random = Random::new(SEED);
     for Recording { name, lines, played, .. } in crate::support::one_in(6, all()) {
         let mut noisy = lines.clone();
@@ -114,7 +115,7 @@ fn inbox_noise_changes_no_alert() {
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn skipped_epochs_raise_no_false_alert() {
+fn skipped_polls_raise_no_false_alert() {
     for Recording { name: recording, lines, .. } in crate::support::one_in(15, all()) {
         let outages = outages(recording, &super::play::day(lines));
         for nth in [2, 3, 7] {

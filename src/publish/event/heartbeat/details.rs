@@ -1,7 +1,7 @@
 //! The extra JSON fields of each open alert in a heartbeat, which [`ActiveIncident`] doesn't have.
 //!
-//! Other programs build [`ActiveIncident`] with struct literals, so it cannot get a field. The details travel
-//! beside the heartbeat, and move into its list when it is written.
+//! Other programs build [`ActiveIncident`] with struct literals, so it cannot get a field. The extra fields
+//! (*details*) are passed alongside the heartbeat, and are added to its `active` list when it is serialized.
 
 use std::collections::BTreeMap;
 
@@ -32,8 +32,8 @@ pub struct EntryDetails {
 pub(crate) struct ListDetails {
     /// The additional fields of each listed alert, by incident ID.
     pub(crate) entries: BTreeMap<String, EntryDetails>,
-    /// Set while the servers reject the watcher's credentials. Such a heartbeat can only be published over a
-    /// separate alert connection.
+    /// Set while the servers reject the watcher's credentials. The watcher can then still publish heartbeats
+    /// only if it has a separate connection for alerts.
     pub(crate) credentials_rejected: Option<Rejection>,
 }
 
@@ -67,12 +67,13 @@ impl ListDetails {
             base: Heartbeat { active: Vec::new(), ..heartbeat.clone() },
             extra_fields: HeartbeatFields { credentials_rejected: self.credentials_rejected },
         })?;
-        // Splice the list in as text, because `serde_json::Value` would reorder the fields. The pattern can't
-        // occur inside a name or note, where quotes are escaped.
+        // Splice the `active` list into the JSON as text, because `serde_json::Value` would reorder the
+        // fields. The placeholder `"active":[]` can't occur inside a name or note, where quotes are escaped.
         RawValue::from_string(rest.replacen(r#""active":[]"#, &format!(r#""active":{list}"#), 1))
     }
 
-    /// Removes the last remaining summary in `entries`. Returns false if none was left.
+    /// Shrinks the heartbeat by removing the summary of the last alert in `entries` that still has one.
+    /// Returns false if no summary was left.
     pub(super) fn drop_last_summary(&mut self, entries: &[ActiveIncident]) -> bool {
         let summary = |entry: &ActiveIncident| self.entries.get_mut(&entry.incident)?.summary.take();
         entries.iter().rev().find_map(summary).is_some()

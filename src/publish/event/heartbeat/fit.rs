@@ -28,7 +28,8 @@ impl ListDetails {
         if size > limit { Fit::TooLarge(size) } else { Fit::Shortened }
     }
 
-    /// Removes the least important entry. Returns the key for counting that entry in `left_out`.
+    /// Removes the least important list entry or alert summary from the heartbeat. Returns the key under
+    /// which `left_out` counts the removal.
     fn drop_entry(&mut self, heartbeat: &mut Heartbeat) -> Option<&'static str> {
         let Heartbeat { active, notes, groups, epoch, .. } = heartbeat;
         let mut lists: [(&str, &mut dyn TruncatableField); 3] =
@@ -63,9 +64,10 @@ mod tests {
         .expect("a heartbeat")
     }
 
-    /// As the limit shrinks, the groups are dropped first, then the summaries, and only then the incidents.
+    /// As the size limit shrinks, the heartbeat's groups are dropped first, then the summaries, and only then
+    /// the incidents.
     #[test]
-    fn truncation_drops_groups_before_summaries() {
+    fn heartbeat_drops_groups_before_alert_summaries() {
         let entry = |summary: &str, quorum_incident: Option<&str>| EntryDetails {
             summary: Some(summary.repeat(9)),
             quorum_incident: quorum_incident.map(str::to_owned),
@@ -103,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn truncates_worst_incident_last() {
+    fn oversized_heartbeat_drops_worst_incident_last() {
         let original = heartbeat();
         let size = serde_json::to_vec(&original).expect("JSON").len();
         for limit in (0..size).step_by(40) {

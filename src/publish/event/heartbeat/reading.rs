@@ -36,7 +36,7 @@ impl Heartbeat {
         if self.groups.is_empty() {
             self.status == Status::Unknown && !self.left_out.contains_key("groups")
         } else if self.left_out.contains_key("groups") {
-            // Truncation omits healthy groups first, so the list can't show whether any responded.
+            // Use the poll's reply count, because a truncated `groups` list omits the healthy groups first.
             self.epoch.heard == 0
         } else {
             self.groups.iter().all(EventGroup::is_unreachable)
@@ -44,7 +44,8 @@ impl Heartbeat {
     }
 
     /// Whether the watcher can't reach any peer, and has raised no critical alert that reports this outage.
-    /// An unreachable site (META_101) can stay down for days, so its alert counts only for its own group.
+    /// An unreachable site (META_101) can stay down for days, so its alert covers only its own group, and not
+    /// a later outage of the others.
     pub(crate) fn is_blind(&self) -> bool {
         let critical = || self.active.iter().filter(|it| it.severity == Severity::Critical);
         let every_group_pages = self.groups.iter().all(|group| critical().any(|it| it.group == group.name));
@@ -67,7 +68,8 @@ impl Heartbeat {
     /// Whether every peer of a group responds and follows a leader, which rules out a partition in which one
     /// side has no quorum. Other critical alerts may be open, such as a crash loop.
     pub(crate) fn shows_every_peer_online(&self, group: &EventGroup) -> bool {
-        // Critical alerts are listed first, so if the list ends with a warning, none was omitted.
+        // Critical alerts are listed first, so if the list ends with a warning, truncation has omitted no
+        // critical alert.
         let lists_all_critical = self.active.len() as u64 == self.incidents
             || self.active.last().is_some_and(|last| last.severity != Severity::Critical);
         lists_all_critical
@@ -77,8 +79,8 @@ impl Heartbeat {
             && !self.incidents_in(group).any(|it| it.check == code::META_001 || it.check == code::META_006)
     }
 
-    /// Whether nothing is critical in a group. `calm` is about the whole system, so it stays false for as
-    /// long as any other group is in trouble.
+    /// Whether nothing is critical in a group. The heartbeat's `calm` flag isn't enough: it is about the
+    /// whole system, so it stays false for as long as any other group is in trouble.
     pub(crate) fn is_calm_in(&self, group: &str) -> bool {
         let is_healthy = |group: &EventGroup| {
             self.shows_every_peer_online(group)

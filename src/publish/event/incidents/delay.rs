@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use crate::base::stamp::parse_wall_ns;
 
-/// A message is late if it took this much longer than usual. Events can wait 2 s for their replication, and
-/// are repeated 3 s after a server shuts down.
+/// A message is late if its delivery took this much longer than usual. The limit allows for normal delays: an
+/// event can wait 2 s to be replicated to other watchers, or be republished 3 s after a server shuts down.
 const LATE_MIN: Duration = Duration::from_secs(4);
 /// If heartbeats stay equally late for this long, their delay becomes the new baseline: a clock was changed
 /// or the latency has grown. A stall looks different, because its backlog arrives all at once.
@@ -21,7 +21,7 @@ const STEADY_FOR: Duration = Duration::from_secs(3);
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct DeliveryDelay {
     usual: Option<i128>,
-    /// The delay of the late heartbeats, and when the first of them arrived.
+    /// While heartbeats are arriving late: their delay, and the arrival time of the first late heartbeat.
     late: Option<(i128, Duration)>,
 }
 
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn stall_detected_despite_clock_skew() {
+    fn late_heartbeats_detected_despite_clock_skew() {
         for clock in [0, -3_600, 3_600] {
             let stalled = [(0, 0), (2, 12), (4, 12), (6, 12), (8, 12), (10, 12), (12, 12), (14, 14)];
             let wanted = [2, 4, 6].map(|written| written + clock);
@@ -78,7 +78,7 @@ mod tests {
     /// Setting the watcher's clock back makes only two heartbeats seem late. Setting it forward makes none
     /// late.
     #[test]
-    fn clock_change_resets_usual_delay() {
+    fn heartbeats_seem_late_only_briefly_after_clock_change() {
         assert_eq!(late(&[(100, 0), (2, 2), (4, 4), (6, 6), (8, 8)]), [2, 4]);
         assert!(late(&[(0, 0), (102, 2), (104, 4)]).is_empty());
     }

@@ -39,7 +39,7 @@ impl Incidents {
         let same = self.systems.iter().filter(|(_, system)| system.has_same_groups(nameless));
         let same: Vec<String> = same.filter_map(|(id, _)| id.clone()).collect();
         if let ([twin], Some(nameless)) = (&same[..], self.systems.get_mut(&None)) {
-            // These are the same system, so suppress the warning about shared subjects.
+            // These are the same system, so don't warn that two systems publish on the same subjects.
             (nameless.twin, nameless.reported) = (Some(twin.clone()), true);
             self.systems.entry(Some(twin.clone())).and_modify(|named| named.reported = true);
         }

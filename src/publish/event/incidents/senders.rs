@@ -1,5 +1,6 @@
 //! Tracks which watchers send heartbeats for which system, and when the next heartbeat is overdue. All times
-//! are on the subscriber's own clock.
+//! are on the subscriber's own clock. A *sender* is one watcher process, identified by its instance ID. A
+//! system is *quiet* once its heartbeats have been reported as missing.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -20,13 +21,14 @@ pub(super) const FIRST_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(15);
 /// timeout is never less than four announced intervals, because a takeover can take three.
 const QUIET_MIN: Duration = Duration::from_secs(10);
 const QUIET_MAX: Duration = Duration::from_secs(60);
-/// How many gaps between heartbeats are kept. The timeout uses the second longest, because watchers poll
-/// faster while they suspect a fault, and one outlier must not delay the report of the next silence.
+/// How many of the recent gaps between heartbeats are kept to compute the heartbeat timeout. It uses the
+/// second longest gap. The shorter ones mislead because watchers poll faster while they suspect a fault, and
+/// the longest may be an outlier.
 const GAPS_KEPT: usize = 8;
-/// The upper limit on the interval that a heartbeat can announce.
+/// The upper limit on a heartbeat's `interval_ms` when the timeout is computed from it.
 const INTERVAL_MAX: Duration = Duration::from_secs(3_600);
-/// Two watchers count as competing once their heartbeats have alternated this many times without a silence.
-/// They can alternate once during a normal takeover.
+/// Two watchers count as active at the same time once their heartbeats have alternated this many times
+/// without a silence. A single alternation isn't enough, because it can happen in a normal takeover.
 const INTERLEAVINGS_MIN: u32 = 3;
 
 /// A system whose heartbeats are received.
@@ -43,7 +45,8 @@ pub(super) struct System {
     pub(super) ids: BTreeSet<String>,
     /// The groups in the last heartbeat that showed a meta leader.
     pub(super) groups: Vec<EventGroup>,
-    /// For watchers without a system ID: the ID of a system that has shown the same groups.
+    /// Set only for older watchers, which send no system ID: the ID of a system that reports the same meta
+    /// groups, and is therefore assumed to be the same system.
     pub(super) twin: Option<String>,
     recent_gaps: VecDeque<Duration>,
     /// The heartbeat interval, initially as announced in the first heartbeat. It changes only when two
@@ -51,8 +54,8 @@ pub(super) struct System {
     pub(super) promised: Duration,
     last_announced_interval: Option<Duration>,
     senders: BTreeMap<String, HeartbeatSender>,
-    /// The arrival times of the first and latest heartbeat since `last`, if all of those heartbeats came from
-    /// a watcher that saw no meta group.
+    /// While the watcher sees no meta group: the arrival times of its first and latest heartbeat in that
+    /// condition. A normal heartbeat clears this.
     blind: Option<(Duration, Duration)>,
 }
 
@@ -76,7 +79,7 @@ struct HeartbeatSender {
     unconfirmed_changes: BTreeSet<(String, State)>,
     /// For each other watcher, how often its heartbeats arrived between two heartbeats from this sender.
     interleavings: BTreeMap<String, u32>,
-    /// The watchers that are active at the same time, without either knowing of the other.
+    /// The instance IDs of the watchers that were active at the same time as this sender, unaware of it.
     competitors: BTreeSet<String>,
     delay: DeliveryDelay,
 }
@@ -147,8 +150,8 @@ impl System {
         latest.saturating_add(self.timeout()).saturating_add(extra_wait)
     }
 
-    /// Records a heartbeat from a watcher that sees no meta group. Such heartbeats extend the deadline only
-    /// for `BLIND_MAX`.
+    /// Records a heartbeat from a watcher that sees no meta group. Such heartbeats postpone the report that
+    /// monitoring has stopped, but only for `BLIND_MAX`.
     pub(super) fn record_blind_heartbeat(&mut self, now: Duration) {
         let (first, latest) = self.blind.get_or_insert((now, now));
         if latest.saturating_sub(*first) < BLIND_MAX {
@@ -173,8 +176,8 @@ impl System {
         !self.quiet && (are_twins || (began_then && !self.ids.is_disjoint(&other.ids)))
     }
 
-    /// Adopts the interval of the system that this one replaces, so that a single heartbeat under a new ID
-    /// can't change the timeout.
+    /// Adopts the heartbeat interval of `other`, which is this system under its former ID. Otherwise a single
+    /// heartbeat with a new ID could change the heartbeat timeout.
     pub(super) fn inherit_interval(&mut self, other: &Self) {
         if self.recent_gaps.is_empty() {
             self.promised = other.promised;
@@ -187,7 +190,7 @@ impl System {
         sender.is_some_and(|it| it.last > it.began && now.saturating_sub(it.last) <= self.timeout())
     }
 
-    /// Records a heartbeat. Returns true if it ends a silence that was reported.
+    /// Records a heartbeat. Returns true if this system's heartbeats had been reported as missing.
     pub(super) fn record_heartbeat(&mut self, heartbeat: &Heartbeat, now: Duration) -> bool {
         let promised = Duration::from_millis(heartbeat.interval_ms);
         let is_late = self.delay_of(&heartbeat.monitor.instance).is_late(&heartbeat.timestamp, now);
@@ -200,7 +203,8 @@ impl System {
         let gap = now.saturating_sub(std::mem::replace(&mut self.last, now));
         let back = std::mem::take(&mut self.quiet);
         let was_blind = self.blind.take().is_some();
-        // A silence or a suspension of this process must not count as a normal gap between heartbeats.
+        // Record only normal gaps between heartbeats. A gap caused by an outage or by a suspension of this
+        // process would inflate the heartbeat timeout.
         if !back && !was_blind && !is_late && !self.senders.is_empty() {
             if self.recent_gaps.len() >= GAPS_KEPT {
                 self.recent_gaps.pop_front();
@@ -214,8 +218,8 @@ impl System {
     /// each other, returns the name of the second watcher, but only the first time.
     pub(super) fn record_sender(&mut self, heartbeat: &Heartbeat, now: Duration) -> Option<String> {
         let (instance, name) = (heartbeat.monitor.instance.as_str(), &heartbeat.monitor.name);
-        // Count interleavings only while nothing is critical. During a partition, each side rightly has an
-        // active watcher, and we may receive heartbeats from both.
+        // Alternating heartbeats from two watchers count as a conflict only while nothing is critical. During
+        // a partition, each side rightly has an active watcher, and we may receive heartbeats from both.
         let is_healthy = heartbeat.calm || heartbeat.status == Status::Ok;
         let timeout = self.timeout();
         let before = self.senders.get(instance).map(|sender| sender.last);
@@ -291,7 +295,8 @@ impl System {
         self.senders.contains_key(instance)
     }
 
-    /// Forgets a watcher that now belongs to another system. Returns whether any other is left.
+    /// Forgets a watcher that now belongs to another system. Returns whether this system still has other
+    /// watchers.
     pub(super) fn forget(&mut self, instance: &str) -> bool {
         self.remove(instance);
         !self.senders.is_empty()
@@ -320,8 +325,8 @@ impl System {
         instance == other || now.saturating_sub(began) >= UNSHOWN_MAX
     }
 
-    /// Stores the changes that a heartbeat shows, and returns those that the sender's previous heartbeat also
-    /// showed.
+    /// Stores the incident changes that a heartbeat shows, and returns those that the sender's previous
+    /// heartbeat also showed.
     pub(super) fn confirm(
         &mut self,
         instance: &str,

@@ -25,8 +25,8 @@ pub struct Quiet {
 }
 
 impl Incidents {
-    /// Handles a heartbeat from a watcher that sees no meta group. It resolves no incident, and delays the
-    /// report of missing heartbeats only for a limited time.
+    /// Handles a heartbeat from a watcher that sees no meta group. Such a heartbeat resolves no incident, and
+    /// delays the report of missing heartbeats only for a limited time.
     pub(crate) fn blind_heartbeat(&mut self, id: &Option<String>, interval: Duration, now: Duration) {
         if id.is_none() && !self.follows(id) {
             // Don't track this watcher as a system without an ID. It will send an ID once it sees servers,
@@ -67,8 +67,8 @@ impl Incidents {
     /// seconds.
     pub fn quiet(&mut self, now: Duration) -> Vec<Quiet> {
         if let Some(at) = self.overdue_at() {
-            // Grant the extra time only once per silence, so that a caller that is always late still gets a
-            // report.
+            // Give a late caller time to read its backlog (`CATCH_UP`) only once per silence. Otherwise a
+            // caller that is always late would never learn that heartbeats are missing.
             if at > self.caught_up_at && now.saturating_sub(at) > LATE {
                 self.caught_up_at = now.saturating_add(CATCH_UP);
             }

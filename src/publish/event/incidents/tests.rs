@@ -54,7 +54,7 @@ impl Watcher {
     }
 }
 
-/// Receives a watcher's heartbeat. Returns the reported changes as `before → now`.
+/// Receives a watcher's heartbeat. Returns the previous and the new state of each incident that it changes.
 fn receive(
     incidents: &mut Incidents,
     watcher: Watcher,
@@ -66,7 +66,8 @@ fn receive(
     learned.missed.iter().map(|missed| (missed.before, missed.incident.state)).collect()
 }
 
-/// Receives the same heartbeat in two consecutive seconds. Returns the changes reported by the second.
+/// Receives the same heartbeat in two consecutive seconds. Returns the incident changes that the second
+/// heartbeat confirms.
 fn receive_twice(
     incidents: &mut Incidents,
     watcher: Watcher,
@@ -159,7 +160,8 @@ fn truncated_heartbeat_does_not_resolve_incident() {
         assert!(!resolves(&mut incidents, &truncated, second), "{second}");
     }
     for second in [3, 4] {
-        // Written before the event, but received late.
+        // This heartbeat was written before the firing event but arrives after it, so it must not resolve the
+        // incident.
         let late = A.heartbeat("ok", &[], second);
         assert!(incidents.heartbeat(&late, at(10)).missed.is_empty());
     }
@@ -167,14 +169,14 @@ fn truncated_heartbeat_does_not_resolve_incident() {
 }
 
 #[test]
-fn complete_list_resolves_unlisted_incident() {
+fn untruncated_heartbeat_resolves_unlisted_incident() {
     for state in [State::Suspected, State::Firing] {
-        // A listed incident about the same peer prevents the resolution, because ours may have been merged
-        // into it.
+        // If the heartbeat lists another incident about the same peer, the test incident stays open, because
+        // it may have been merged into the listed one.
         for (peer, expected) in [(OTHER_PEER, vec![7_u64]), (PEER, Vec::new())] {
             let mut incidents = Incidents::default();
             incidents.event(&A.event(1, state, 5), at(5));
-            // The first two heartbeats are no newer than the event, so they don't count.
+            // The first two heartbeats are no newer than the event, so they can't resolve its incident.
             let over = (4..12).filter(|second| {
                 resolves(&mut incidents, &listing_other_incident(A, peer, *second), *second + 2)
             });
@@ -183,8 +185,8 @@ fn complete_list_resolves_unlisted_incident() {
     }
 }
 
-/// After a takeover, absence from the list resolves an incident only once the new watcher has had time to
-/// detect the fault itself.
+/// After a takeover, an incident that the heartbeats no longer list is resolved only once the new watcher has
+/// had time to detect the fault itself.
 #[test]
 fn new_watcher_waits_before_resolving_incident() {
     let mut incidents = Incidents::default();
@@ -218,7 +220,7 @@ fn other_system_cannot_resolve_incident() {
 }
 
 #[test]
-fn watchers_without_system_id_kept_separate() {
+fn watchers_without_system_id_count_as_own_system() {
     let mut incidents = Incidents::default();
     incidents.event(&OLD.event(1, State::Firing, 1), at(1));
     for second in 2..40 {
@@ -241,8 +243,8 @@ fn new_watcher_resolves_incident_despite_clock_skew() {
         }
         assert_eq!(receive_twice(&mut incidents, next, "ok", &[], 14), RESOLUTION);
     }
-    // A watcher that takes over becomes responsible for an incident as soon as its heartbeats list the
-    // incident.
+    // Once a new watcher's heartbeats have listed an incident, that watcher can resolve it without waiting
+    // for the old watcher to time out.
     let mut incidents = Incidents::default();
     incidents.event(&A.event(1, State::Firing, 2), at(2));
     receive(&mut incidents, A, "alerting", &[(1, "firing")], 3);
@@ -260,7 +262,7 @@ fn incident_resolves_after_clock_is_set_back() {
 }
 
 #[test]
-fn competing_watchers_reported_once() {
+fn second_active_watcher_is_reported_once() {
     let mut incidents = Incidents::default();
     incidents.event(&A.event(1, State::Firing, 1), at(1));
     let mut reported = Vec::new();
@@ -276,7 +278,7 @@ fn competing_watchers_reported_once() {
     for second in 30..100 {
         assert!(receive(&mut incidents, B, "ok", &[], second).is_empty());
     }
-    // A third watcher, which was never active at the same time as A, can resolve it.
+    // A third watcher, which was never active at the same time as A, can resolve the incident.
     assert_eq!(receive_twice(&mut incidents, Watcher(Some("one"), "c", 0), "ok", &[], 100), RESOLUTION);
 }
 
@@ -318,7 +320,7 @@ fn invalid_seq_is_ignored() {
     assert_eq!(incidents.event(&A.event(1, State::Firing, 9), at(9)), Novelty::News { before: None });
 }
 
-/// Both tables are bounded, and firing incidents are evicted last.
+/// The numbers of tracked incidents and systems are limited, and firing incidents are evicted last.
 #[test]
 fn tracked_incidents_and_systems_are_bounded() {
     let mut incidents = Incidents::default();
@@ -336,7 +338,7 @@ fn tracked_incidents_and_systems_are_bounded() {
         let invented = Heartbeat { system: Some(number.to_string()), ..A.heartbeat("ok", &[], 1) };
         reported += u64::from(incidents.heartbeat(&invented, at(1)).too_many);
     }
-    // Systems beyond the limit are counted, but reported only once.
+    // Every system beyond `SYSTEMS_MAX` is counted, but `too_many` is set only for the first.
     let beyond = 2 * SYSTEMS_MAX - incidents.systems.len();
     assert_eq!((incidents.systems.len(), reported), (SYSTEMS_MAX, 1));
     assert_eq!(incidents.unfollowed(), beyond as u64);
@@ -367,7 +369,8 @@ fn merged_incident_resolves_with_parent() {
         assert!(!resolves(&mut incidents, &listing_other_incident(A, PEER, second), second));
     }
     incidents.event(&own(3, State::Resolved, 5), at(5));
-    // These heartbeats are truncated, so absence from their list proves nothing.
+    // These heartbeats have a truncated incident list, so only the resolution of the parent incident can
+    // resolve the merged one.
     let truncated = |second| Heartbeat { incidents: 17, ..A.heartbeat("alerting", &[], second) };
     let over = (6..10).filter(|second| resolves(&mut incidents, &truncated(*second), *second));
     assert_eq!(over.collect::<Vec<u64>>(), [7], "told once");

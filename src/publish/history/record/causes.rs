@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::{Description, duration_ms};
 use crate::decide::check::{CauseKind, ProbableCause};
 
-/// How many causes of one outage are compared.
+/// The maximum number of causes kept for an ongoing outage. Beyond that, the shortest-lived cause is dropped.
 const CAUSES_MAX: usize = 4;
 
 /// The causes of an ongoing outage, in the order in which they were reported.
@@ -19,9 +19,9 @@ pub(super) struct CauseHistory(Vec<CauseSpan>);
 /// A series of consecutive events that reported the same cause.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct CauseSpan {
-    /// The timestamp of the first event in the series.
+    /// The timestamp of the first event that reported this cause.
     at: String,
-    /// The description from the last event in the series.
+    /// The description from the last event that reported this cause.
     description: Description,
 }
 
@@ -40,8 +40,8 @@ impl CauseHistory {
         self.0.iter().any(|span| span.description.described_by == seq)
     }
 
-    /// Merges in the causes from another copy, and drops any from before the outage's first event,
-    /// `first_seq`.
+    /// Merges in the causes from another copy of the incident's record, and drops any from before the
+    /// outage's first event, `first_seq`.
     pub(super) fn join(&mut self, other: Self, first_seq: u64) {
         let all = &mut self.0;
         all.extend(other.0);

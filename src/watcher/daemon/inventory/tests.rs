@@ -145,7 +145,7 @@ fn assert_description_has(event: &Value, words: &str) {
 }
 
 #[test]
-fn second_failure_updates_impact() {
+fn second_server_failure_updates_affected_streams() {
     let (mut watcher, events) = Watcher::after_a_crash();
     assert_description_has(&events[0], ". Impact: 2 streams and 2 consumers unavailable, 1 stream degraded");
     assert_eq!(events[0]["summary"], "c: s3 is offline (stopped). Down: R2, R1. 4 of 5 peers online.");
@@ -161,7 +161,7 @@ fn second_failure_updates_impact() {
 }
 
 #[test]
-fn quorum_loss_reports_local_impact() {
+fn partition_reports_streams_down_on_watchers_side() {
     let mut watcher = Watcher::new(FakeCluster::new(3, &[("R3", &[1, 2, 3])]));
     watcher.run(3);
     (watcher.cluster.mute, watcher.cluster.leaderless) = ([2, 3].into(), true);
@@ -221,7 +221,7 @@ fn stale_inventory_makes_impact_incomplete() {
 }
 
 #[test]
-fn inventory_options_limit_what_events_reveal() {
+fn events_omit_stream_names_or_impact_if_disabled() {
     let (mut nameless, mut off) = (Watcher::new(world()), Watcher::new(world()));
     nameless.pipeline.keeper().options.names = false;
     off.pipeline.keeper().options.every = None;
@@ -238,7 +238,7 @@ fn inventory_options_limit_what_events_reveal() {
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn stalled_catch_up_warns() {
+fn replica_that_stops_catching_up_raises_warning() {
     let (mut watcher, _) = Watcher::after_a_crash();
     watcher.cluster.dead.clear();
     watcher.cluster.change(3, "R3", "/state/last_seq", 200);
@@ -261,7 +261,7 @@ fn stalled_catch_up_warns() {
 
 /// A peer that doesn't list its streams is not reported as caught up, and the refreshes back off.
 #[test]
-fn failed_refresh_leaves_catch_up_unknown() {
+fn peer_not_listing_streams_is_not_shown_caught_up() {
     let (mut watcher, _) = Watcher::after_a_crash();
     (watcher.cluster.dead, watcher.ignores_refresh, watcher.refreshes) = ([].into(), Some(3), 0);
     let events = watcher.run(100);
@@ -273,7 +273,7 @@ fn failed_refresh_leaves_catch_up_unknown() {
 }
 
 #[test]
-fn refreshes_every_five_minutes() {
+fn inventory_is_refreshed_every_five_minutes() {
     let mut watcher = Watcher::new(world());
     watcher.run(300);
     assert_eq!(watcher.refreshes, 1);

@@ -52,7 +52,7 @@ fn heartbeats_correct_forged_update() {
 }
 
 #[test]
-fn future_event_does_not_block_resolution() {
+fn future_dated_event_does_not_block_resolution() {
     let mut incidents = following();
     incidents.event(&A.event(SEQ_MAX, State::Firing, 1 << 20), at(5));
     assert_eq!(changes(&mut incidents, "ok", &[]), RESOLUTION);
@@ -78,7 +78,7 @@ fn delayed_heartbeats_do_not_reopen_incident() {
 }
 
 #[test]
-fn forged_interval_does_not_hide_silence() {
+fn forged_interval_does_not_hide_missing_heartbeats() {
     let renamed = Watcher(Some("two"), "a", 0);
     for (sender, is_after_the_alarm) in
         [A, FORGER, OTHER, OLD, renamed].into_iter().flat_map(|it| [(it, false), (it, true)])
@@ -99,7 +99,7 @@ fn forged_interval_does_not_hide_silence() {
 }
 
 #[test]
-fn new_interval_needs_two_heartbeats() {
+fn timeout_follows_new_interval_after_two_heartbeats() {
     let mut incidents = following();
     let slow = |second| Heartbeat { interval_ms: 60_000, ..B.heartbeat("ok", &[], second) };
     incidents.heartbeat(&slow(6), at(6));

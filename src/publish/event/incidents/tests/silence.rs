@@ -15,7 +15,7 @@ fn missing_first_heartbeat_reported_once() {
 }
 
 #[test]
-fn suspended_subscriber_gets_grace_period() {
+fn suspended_subscriber_gets_time_to_read_heartbeats() {
     let mut incidents = Incidents::default();
     for watcher in [A, OTHER] {
         receive(&mut incidents, watcher, "ok", &[], 1);
@@ -23,10 +23,10 @@ fn suspended_subscriber_gets_grace_period() {
     assert_eq!(incidents.quiet(at(60)), []);
     receive(&mut incidents, A, "ok", &[], 60);
     assert_eq!(incidents.quiet(at(62)), []);
-    // Only system `two` had no heartbeat waiting.
+    // Only system `two` is reported as silent, because no heartbeat from it arrived during the suspension.
     let quiet = incidents.quiet(at(63));
     assert_eq!(quiet, [Quiet { system: Some("two".to_owned()), since: Some(at(1)), duration: at(62) }]);
-    // A caller that checks only now and then gets the report at the second check.
+    // A caller that is always late still learns of the missing heartbeats, at its second call of `quiet`.
     assert_eq!(incidents.quiet(at(200)), []);
     assert_eq!(incidents.quiet(at(300)).len(), 1);
 }
@@ -47,7 +47,7 @@ fn timeout_follows_heartbeat_interval() {
 }
 
 #[test]
-fn timeout_ignores_outages_and_old_gaps() {
+fn past_outage_does_not_extend_heartbeat_timeout() {
     let mut incidents = Incidents::default();
     let beat = |incidents: &mut Incidents, second| {
         let beat = Heartbeat { interval_ms: 0, ..A.heartbeat("ok", &[], second) };
@@ -83,7 +83,8 @@ fn gaining_system_id_does_not_report_missing_heartbeats() {
     );
 }
 
-/// A known watcher's heartbeat ends the reported silence, even under a new system ID.
+/// A heartbeat from a known watcher shows that its system is monitored again, even if it carries a new system
+/// ID.
 #[test]
 fn silence_ends_when_watcher_returns_with_new_system_id() {
     let mut incidents = Incidents::default();
@@ -123,7 +124,7 @@ fn renamed_system_keeps_incidents() {
 }
 
 #[test]
-fn heartbeat_with_alias_ends_silence() {
+fn heartbeat_from_renamed_system_ends_silence() {
     let mut incidents = Incidents::default();
     receive(&mut incidents, A, "ok", &[], 1);
     assert_eq!(quiet_after_suspension(&mut incidents, 30).len(), 1);

@@ -99,7 +99,7 @@ fn purged_or_recreated_stream_does_not_warn() {
 }
 
 #[test]
-fn warning_stays_open_until_repair() {
+fn missing_replica_warning_stays_open_until_repair() {
     let (mut watcher, _) = restarted(|_| {}, |cluster| cluster.change(3, "R3", "", Value::Null));
     assert_eq!(watcher.names(Availability::Degraded), ["APP/R3"]);
     watcher.cluster.dead.insert(2);

@@ -21,7 +21,7 @@ fn back_but_behind() -> (Watcher, Vec<Value>) {
 #[test]
 #[ignore = "slow: tests/run runs it"]
 fn second_resolved_event_is_sent_once_peer_catches_up() {
-    // A wait of 150 s exceeds the flap window.
+    // Also test a catch-up that outlasts the flap window, the time in which a resolved incident can reopen.
     for wait in [0, 150] {
         let (mut watcher, mut events) = back_but_behind();
         assert_eq!(watcher.run(wait), [] as [Value; 0]);
@@ -57,7 +57,7 @@ fn second_resolved_event_is_sent_once_peer_catches_up() {
 }
 
 #[test]
-fn catch_up_reported_after_takeover() {
+fn new_active_watcher_reports_that_peer_caught_up() {
     let (mut first, _) = Watcher::after_a_crash();
     first.cluster.dead.clear();
     first.cluster.change(3, "R3", "/state/messages", 0);
@@ -78,7 +78,7 @@ fn catch_up_reported_after_takeover() {
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn no_catch_up_event_if_in_sync_or_offline() {
+fn no_catch_up_event_if_peer_never_lagged_or_fails_again() {
     let (mut watcher, _) = Watcher::after_a_crash();
     watcher.cluster.dead.clear();
     assert_eq!(watcher.run(300).len(), 1);
@@ -98,7 +98,7 @@ fn no_catch_up_event_if_in_sync_or_offline() {
 }
 
 #[test]
-fn loss_found_after_resolution_is_reported() {
+fn message_loss_found_after_peer_returns_is_reported() {
     let (mut watcher, _) = back_but_behind();
     watcher.cluster.changes.clear();
     watcher.cluster.store(3, "R1", [1, 4, 4]);
@@ -106,7 +106,8 @@ fn loss_found_after_resolution_is_reported() {
     let last = events.iter().rfind(|it| it["check"] == "META_001").expect("a last word");
     assert!(last["summary"].as_str().unwrap().contains(", but APP/R1 lost messages"), "{last:#}");
 
-    // The server now freezes and resumes without a restart, so the old loss must not be reported again.
+    // The server now freezes and resumes without a restart, so the earlier message loss must not be reported
+    // again.
     watcher.cluster.dead.insert(3);
     watcher.run(20);
     watcher.cluster.dead.clear();
@@ -144,7 +145,8 @@ fn catch_up_event_waits_for_quorum() {
     watcher.cluster.change(1, "R3", "/state/last_seq", 200);
     let events = watcher.run(5);
     assert!(events.iter().any(|it| it["catch_up"]["state"] == "catching_up"), "{events:#?}");
-    // Start the partition after a refresh has shown the replica in sync, but before the next epoch.
+    // Start the partition after an inventory refresh has shown the replica in sync, but before the next
+    // epoch.
     watcher.cluster.changes.clear();
     let refreshes = watcher.refreshes;
     while watcher.refreshes == refreshes {

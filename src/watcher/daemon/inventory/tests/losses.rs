@@ -52,7 +52,8 @@ fn consumer_ahead_of_stream_warns() {
         let words = format!("firing APP/{stream} lost messages, and APP/{stream}/c will skip new messages");
         assert!(matches!(&reported[..], [one] if one.starts_with(&words)), "{reported:#?}");
         assert_eq!(listed(&watcher), [format!("stream APP/{stream}"), format!("consumer APP/{stream}/c")]);
-        // An offline server is no evidence that the consumer is healthy.
+        // The warning must stay open while s3 is offline, because nothing shows that the consumer was
+        // repaired.
         watcher.cluster.dead.insert(3);
         assert!(!losses(&watcher.run(620)).concat().contains("resolved"));
         watcher.cluster.dead.clear();
@@ -63,8 +64,8 @@ fn consumer_ahead_of_stream_warns() {
     }
 }
 
-/// No loss is reported for a consumer that is up to date, starts at a future sequence, reads a mirror, or is
-/// ahead on only one replica.
+/// No message loss is reported for a consumer that is up to date, starts at a future sequence, reads a
+/// mirror, or is ahead on only one replica.
 #[test]
 #[ignore = "slow: tests/run runs it"]
 fn valid_consumer_positions_are_not_reported_as_data_loss() {
@@ -119,7 +120,7 @@ fn stream_missing_after_full_restart_is_reported_lost() {
 }
 
 #[test]
-fn stream_deleted_before_restart_is_not_loss() {
+fn stream_deleted_before_restart_is_not_data_loss() {
     let cases: [(Edit, Edit); 4] = [
         (|_| {}, |_| {}),
         (|_| {}, |cluster| delete(cluster, "R3")),
@@ -142,7 +143,7 @@ fn stream_deleted_before_restart_is_not_loss() {
 }
 
 #[test]
-fn stale_copy_of_recreated_stream_is_not_loss() {
+fn stale_copy_of_recreated_stream_is_not_data_loss() {
     for (stream, copies, members) in [("R3", vec![1, 2, 3], vec![1, 2, 3]), ("R1", vec![1, 3], vec![1])] {
         let mut watcher = watched();
         watcher.cluster.dead.insert(3);
@@ -153,7 +154,7 @@ fn stale_copy_of_recreated_stream_is_not_loss() {
             cluster.store(server, stream, [1, 10, 10]);
         };
         (1..=2).for_each(|server| renew(&mut watcher.cluster, server));
-        // The server returns with its old copy, and discards it a moment later.
+        // The server returns with its copy of the deleted stream, and discards it a moment later.
         watcher.cluster.assets.insert(stream.into(), copies);
         watcher.cluster.dead.clear();
         watcher.cluster.restarts.push(3);

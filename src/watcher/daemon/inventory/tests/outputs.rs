@@ -110,7 +110,8 @@ fn compare(
     checks
 }
 
-/// Compares the outputs whenever an alert of a scenario fires or changes.
+/// Plays a scenario, and checks that all output formats agree whenever an alert fires or changes. Returns the
+/// checks that fired.
 fn compare_in_scenario(name: &str) -> BTreeSet<String> {
     let text = std::fs::read_to_string(path(&format!("scenarios/{name}.scenario"))).unwrap();
     let (mut script, mut checks) = (Script::default(), BTreeSet::new());

@@ -56,7 +56,7 @@ fn no_warning_unless_stops_are_blocked_continuously() {
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn stop_allowed_by_lenient_flags_does_not_prevent_warning() {
+fn blocked_stops_warn_even_if_ignore_flag_allows_one() {
     let mut watcher = Watcher::new(orders());
     let lenient =
         report_on(&StopRequest { any: true, ignore: vec!["APP".to_owned()], ..StopRequest::default() }, 240);

@@ -95,7 +95,7 @@ fn transient_health_errors_do_not_alert() {
 }
 
 #[test]
-fn write_error_stays_open_until_restart() {
+fn write_error_alert_stays_open_until_server_restarts() {
     let mut watcher = healthy_watcher();
     watcher.errors = vec![(3, "R1", NO_SPACE)];
     assert_eq!(watcher.run(40).len(), 1);
@@ -178,7 +178,8 @@ fn brief_connect_failure_does_not_warn() {
     }
 }
 
-/// Returns a watcher that has warned of a gap in R3, and then paged for a write error of R1 on s3.
+/// Returns a watcher that has warned of missing messages in a replica of the stream R3, and then paged
+/// because s3 can't write the stream R1.
 fn with_gap_and_write_error() -> Watcher {
     let mut watcher = healthy_watcher();
     watcher.cluster.store(2, "R3", [1, 1000, 700]);
@@ -189,9 +190,10 @@ fn with_gap_and_write_error() -> Watcher {
     watcher
 }
 
-/// The critical alert resolves and leaves a warning about the gap. The next write error pages again.
+/// Once the write error is fixed, the critical alert resolves, and a warning about the other replica's
+/// missing messages remains. The next write error pages again.
 #[test]
-fn write_error_resolves_while_gap_remains() {
+fn write_error_resolves_despite_incomplete_replica() {
     let mut watcher = with_gap_and_write_error();
     for _ in 0..2 {
         watcher.errors.clear();
