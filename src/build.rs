@@ -75,7 +75,7 @@ fn read(path: &Path) -> Option<String> {
     fs::read_to_string(path).ok()
 }
 
-/// Returns the first digits of a commit.
+/// Returns the abbreviated commit hash, or `None` if `text` is not a hash.
 fn commit_in(text: &str) -> Option<String> {
     let text = text.trim();
     let is_commit = text.len() >= DIGITS && text.bytes().all(|byte| byte.is_ascii_hexdigit());

@@ -60,8 +60,8 @@
 
 #![cfg_attr(not(feature = "cli"), allow(dead_code, unused_imports, reason = "only the commands use all"))]
 
-// Each layer imports only from the layers above it. The hidden modules stay public for backward compatibility, but
-// subscribers and offline analysis don't need them.
+// Each layer imports only from the layers that are declared before it. The hidden modules stay public for
+// backward compatibility, but subscribers and offline analysis don't need them.
 mod base;
 #[doc(hidden)]
 pub use base::rare;

@@ -1,7 +1,8 @@
 //! Turns the replies of one poll (an *epoch* in the code) into the events to publish.
 //!
 //! Start reading at `Pipeline::run_epoch`, which calls each stage in order. It does no I/O, and takes the
-//! time from its input.
+//! time from its input. A *step* is the result of one epoch. A *follow-up* is a batch of `HEALTHZ` and
+//! `RAFTZ` requests that is sent between polls.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -34,7 +35,7 @@ use crate::publish::event::{self, EventContext, Heartbeat, Monitor, Outgoing};
 use crate::publish::replicated_state::ReplicatedState;
 use crate::publish::system::{KnownSystem, SystemId};
 
-/// One follow-up covers at most this many alerts.
+/// One batch of follow-up `HEALTHZ` and `RAFTZ` requests covers at most this many alerts.
 const FOLLOW_UP_ALERTS_MAX: usize = 16;
 /// How often `RAFTZ` is requested to check whether the peers still see a leader that we cannot reach. A
 /// leader that has lost its majority steps down within 20 s (nats-server, `server/raft.go`).
@@ -53,30 +54,34 @@ pub struct Settings {
     pub prefix: String,
 }
 
-/// Everything that is remembered between epochs.
+/// Turns polls into alert events, and holds the server history and the alerts between polls.
 #[derive(Clone, Debug)]
 pub struct Pipeline {
     settings: Settings,
     history: History,
     alert_table: AlertTable,
-    /// The alerts of checks that only a later version knows.
+    /// The alerts of checks that only a later version knows. They are kept unchanged, to be passed on to
+    /// other watchers.
     unknown_alerts: Vec<SavedAlert>,
     system: KnownSystem,
     cadence: Cadence,
     keeper: InventoryKeeper,
-    /// The check results of the last epoch, for follow-up responses that arrive after it.
+    /// The check results of the last epoch, for `HEALTHZ` and `RAFTZ` responses that arrive after it.
     check_results: Arc<CheckResults>,
     /// Whether only leaders were queried, as with input from an HTTP monitoring port.
     pub(crate) asks_only_leaders: bool,
     /// For how long an announced stop is only a warning.
     pub(crate) planned_grace: Option<Duration>,
     pub(crate) gate_reports: LastGateReports,
-    /// For commands: the alerts of a running watcher, whose causes the next epoch adopts.
+    /// For CLI commands: the alerts of a running watcher. Their causes replace those that the command's next
+    /// poll infers.
     pub(crate) watcher_alerts: Vec<OpenAlert>,
-    /// For `view --watch`, which doesn't use the inventory keeper: the inventories that it last collected.
+    /// The inventories of streams that `view --watch` last collected. That command collects its own instead
+    /// of using `keeper`.
     pub(crate) confirmed_inventories: Option<Inventories>,
     impact_updates: PublishedImpacts,
-    /// Whether the last follow-up response may change the result of the next epoch.
+    /// Whether the last `HEALTHZ` or `RAFTZ` responses contained evidence that may change the next poll's
+    /// findings.
     learned: bool,
     /// Whether another watcher is active. A standby tracks the servers but doesn't change any alert.
     standby: bool,
@@ -163,7 +168,8 @@ impl Pipeline {
         }
     }
 
-    /// Uses this ID for the system, whatever other watchers call it.
+    /// Sets the configured name of the monitored system, which takes precedence over any ID that other
+    /// watchers use.
     #[must_use]
     pub fn of_system(self, name: SystemId) -> Self {
         Self { system: KnownSystem::given(name), ..self }
@@ -184,8 +190,8 @@ impl Pipeline {
     /// stay as they are in the replicated state of the active watcher.
     pub fn set_active(&mut self, active: bool) {
         if active && self.standby {
-            // Reset the backoff, because the previous active watcher may know of a write error that occurred
-            // after our last health request.
+            // Reset the backoff of health requests, because the previous active watcher may know of a write
+            // error that occurred after our last health request.
             self.health_requests = HealthRequests::default();
         }
         self.standby = !active;
@@ -224,8 +230,8 @@ impl Pipeline {
         &mut self.history
     }
 
-    /// Continues from this state. Returns the undelivered events, and how many entries were rejected as
-    /// invalid.
+    /// Replaces the alerts with those from a state file or from the active watcher. Returns the undelivered
+    /// events, and how many entries were rejected as invalid.
     pub fn adopt(&mut self, mut state: ReplicatedState, now: Stamp) -> (Vec<Outgoing>, usize) {
         self.unknown_alerts = SavedAlert::take_unknown(&mut state.alerts, now);
         let invalid = self.learn_system(&state, true, now);
@@ -238,7 +244,7 @@ impl Pipeline {
     }
 
     /// Records the system IDs from a replicated state, and returns how many are invalid. If `replaces` is
-    /// false, the state's ID is only recorded as an alias of ours.
+    /// false, the state's ID is only recorded as a former ID of this system, and we keep our current ID.
     fn learn_system(&mut self, state: &ReplicatedState, replaces: bool, now: Stamp) -> usize {
         let system = &mut self.system;
         let former = state.former_systems.iter();
@@ -287,8 +293,8 @@ impl Pipeline {
         self.rejected_entries
     }
 
-    /// Records the alerts of a running watcher. Call it before [`Self::plan`], which expects the peers that
-    /// they name.
+    /// Records the alerts of a running watcher. Call it before [`Self::plan`], so that the next poll also
+    /// expects replies from the peers that these alerts name.
     #[cfg(any(feature = "shell", test))]
     pub(crate) fn record_watcher_alerts(&mut self, alerts: Vec<OpenAlert>) {
         crate::decide::watcher_explanations::add_missing_peers(&alerts, &mut self.history);
@@ -319,7 +325,8 @@ impl Pipeline {
         check::ROUTE_MISSING.is_chosen(&self.settings.rules) && self.history.check_routes_next()
     }
 
-    /// Whether the last follow-up response may change the result of the next epoch.
+    /// Whether the last `HEALTHZ` or `RAFTZ` responses contained evidence that may change the next poll's
+    /// findings.
     pub fn has_learned(&self) -> bool {
         self.learned
     }
@@ -343,6 +350,7 @@ impl Pipeline {
         &self.settings
     }
 
+    /// Reports a lost quorum without waiting for an election, for a `metawatch check` with a short deadline.
     /// See [`check::conclude_early`].
     pub(crate) fn conclude(&self, result: &mut EpochResult, least: Duration) {
         let EpochResult { step: Step { view, findings, .. }, check_results, .. } = result;
@@ -439,7 +447,7 @@ impl Pipeline {
         transitions
     }
 
-    /// Returns the events to publish about these transitions.
+    /// Returns the events to publish for these alert changes.
     fn events(
         &self,
         view: &ClusterView,
@@ -481,8 +489,8 @@ impl Pipeline {
         }
     }
 
-    /// Returns the follow-up requests for the alerts of the last step; `None` if there are none. Each request
-    /// is sent once, and requests over the limit are returned after the next step.
+    /// Returns the `HEALTHZ` and `RAFTZ` requests that may explain the open alerts; `None` if there are none.
+    /// Each request is sent once, and requests over the limit are returned after the next step.
     pub fn follow_ups(&mut self, step: &Step) -> Option<FollowUp> {
         if self.standby {
             return None;
@@ -522,14 +530,14 @@ impl Pipeline {
         })
     }
 
-    /// Returns the requests to send after a step: follow-ups about alerts if there are any, or else health
-    /// requests.
+    /// Returns the `HEALTHZ` and `RAFTZ` requests to send after a poll. Requests that diagnose an alert take
+    /// priority over periodic health requests.
     pub(crate) fn next_requests(&mut self, step: &Step) -> Option<FollowUp> {
         self.follow_ups(step).or_else(|| self.health_requests(step))
     }
 
     /// Records what the servers report about their own health. Returns whether that may change the next
-    /// epoch.
+    /// poll's findings.
     pub(crate) fn record_meta_health(&mut self, replies: &Replies) -> bool {
         let mut has_changed = false;
         for (server, report) in replies.meta_health() {
@@ -553,7 +561,7 @@ impl Pipeline {
             return;
         }
         let now = step.view.epoch.closed;
-        // The first request is the alert's own follow-up, so only start the timer here.
+        // `RAFTZ` was already requested when the alert opened, so the first call only starts the timer.
         let asked_at = *self.hidden_leader_requested_at.get_or_insert(now);
         if now.since(asked_at) >= HIDDEN_LEADER_REQUEST_INTERVAL {
             self.hidden_leader_requested_at = Some(now);
@@ -562,8 +570,8 @@ impl Pipeline {
         }
     }
 
-    /// Handles the replies to follow-up requests, and returns the resulting events. `step` is the latest
-    /// step, which may be newer than the one that triggered the requests.
+    /// Handles the replies to follow-up `HEALTHZ` and `RAFTZ` requests, and returns the resulting events.
+    /// `step` is the latest step, which may be newer than the one that triggered the requests.
     pub fn answer(
         &mut self,
         follow_up: &FollowUp,
@@ -607,11 +615,11 @@ pub(crate) struct EpochResult {
     pub(crate) step: Step,
     /// The private check results behind the findings in `step`.
     pub(crate) check_results: Arc<CheckResults>,
-    /// The view's warnings and notes, each with its scope.
+    /// The poll's warnings and notes, each with the part of the system that it concerns.
     pub(crate) remarks: Remarks,
     /// The impact on streams and consumers.
     pub(crate) assets: AssetReports,
-    /// For commands: the explanations that were adopted from a running watcher.
+    /// For CLI commands: the causes and advice that were adopted from a running watcher.
     pub(crate) explanations: WatcherExplanations,
     /// The name that the user gave to the system.
     pub(crate) system_name: Option<String>,
@@ -620,13 +628,13 @@ pub(crate) struct EpochResult {
 }
 
 impl EpochResult {
-    /// Adds a remark about the whole system.
+    /// Adds a warning or note about the whole system.
     pub(crate) fn remark(&mut self, kind: RemarkKind, text: String) {
         self.remarks.add(kind, RemarkScope::System, text);
         self.remarks.list_in(&mut self.step.view);
     }
 
-    /// Adopts the causes from a running watcher's alerts.
+    /// Replaces the causes in this poll's findings with those of a running watcher's matching alerts.
     pub(crate) fn adopt_causes(&mut self, alerts: &[OpenAlert], rules: &Rules) {
         let Step { view, findings, .. } = &mut self.step;
         self.explanations = WatcherExplanations::adopt(
@@ -643,7 +651,7 @@ impl EpochResult {
 /// The public part of the result of one epoch.
 #[derive(Clone, Debug)]
 pub struct Step {
-    /// The merged view.
+    /// The state of all servers and meta groups, merged from the poll's replies.
     pub view: ClusterView,
     /// The findings of the checks.
     pub findings: Vec<Finding>,
@@ -655,16 +663,17 @@ pub struct Step {
     pub heartbeat: Heartbeat,
     /// When the next epoch should open, counted from the opening of this one.
     pub next_in: Duration,
-    /// Always 0: every group is merged in every epoch.
+    /// Always 0. This field remains only for backward compatibility.
     pub unchanged_groups: usize,
 }
 
-/// Follow-up requests to send to the servers after the alerts are published.
+/// Follow-up `HEALTHZ` and `RAFTZ` requests to send to the servers after the alerts are published.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FollowUp {
     /// The alerts that the requests are about, and when each of them began.
     pub about: Vec<(Identity, Stamp)>,
-    /// The groups for which the `RAFTZ` replies are evaluated as a whole.
+    /// The meta groups whose `RAFTZ` replies are also used for group-wide facts, such as whether the peers
+    /// still see their leader.
     pub groups: BTreeSet<Name>,
     /// The requests to send.
     pub questions: BTreeSet<Question>,
@@ -690,8 +699,8 @@ fn about(view: &ClusterView, identity: &Identity) -> SubjectInfo {
     }
 }
 
-/// Returns the groups and peers that the open alerts refer to, so that the history knows them before they
-/// respond.
+/// Returns the groups and peers that the open alerts refer to, so that a watcher that inherits the alerts
+/// tracks them even if they never respond.
 fn alerted_groups(alerts: &[Alert]) -> Vec<AlertedGroup> {
     let open = alerts.iter().filter(|alert| alert.is_open());
     let reported = open.map(|alert| AlertedGroup {

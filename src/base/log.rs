@@ -1,4 +1,4 @@
-//! Log lines as values: the core returns them, and the shell prints them.
+//! Log lines as values. The core does no I/O, so it returns its log lines for the `shell` module to print.
 
 /// The severity of a log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,7 +1,7 @@
 //! Server names and peer IDs, and functions that escape untrusted text for terminals and NATS subjects.
 //!
-//! Peer IDs are the keys and names are only for display, because a leader lists every peer by its ID but may
-//! not know its name.
+//! Peers are identified by their IDs. Names are only for display, because a leader lists every peer by its ID
+//! but may not know its name.
 
 mod shared_str;
 mod short;
@@ -63,12 +63,13 @@ impl PeerId {
     /// names.
     pub fn is_valid(&self) -> bool {
         let (id, rest) = self.0.split_at(Self::VALID_BYTES);
-        // Uses `&` instead of `&&`: IDs are random, so a branch per letter would often be mispredicted.
+        // Combine the per-byte tests with `&` instead of `&&`. IDs are random, so a branch per letter would
+        // often be mispredicted.
         rest[0] == 0 && id.iter().fold(true, |valid, byte| valid & byte.is_ascii_alphanumeric())
     }
 
-    /// Returns the ID as it was sent, including unprintable characters. Use this for interfaces and hashes,
-    /// and `Display` for human-readable output.
+    /// Returns the ID as it was sent, including unprintable characters. Use this for machine-readable output
+    /// and hashes, and `Display` for human-readable output.
     pub fn as_str(&self) -> &str {
         // The bytes were copied from a `str`, so they are valid UTF-8.
         std::str::from_utf8(self.as_bytes()).unwrap_or_default()

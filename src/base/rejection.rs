@@ -1,4 +1,4 @@
-//! Servers that respond but reject our credentials. Without this distinction, an expired JWT looks like an
+//! Detects servers that respond but reject our credentials, so that an expired JWT is not mistaken for an
 //! outage.
 
 use serde::{Deserialize, Serialize};
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rejection_is_partial_if_a_server_is_down() {
+    fn credential_rejection_notes_unreachable_servers() {
         let (down, retired) = (Failed { is_expected: true }, Failed { is_expected: false });
         for (attempts, expected) in [
             (&[Rejected, Rejected][..], Some(Rejection::ByAll)),

@@ -11,16 +11,16 @@ pub enum Basis {
     /// The servers' `offline` flag, or two independent pieces of evidence that agree.
     #[default]
     Observed,
-    /// Only the servers' `offline` flag, which is the literal definition of META_001. Other evidence only
-    /// makes a peer suspected.
+    /// Only the servers' `offline` flag, as in the original META_001 check of Synadia Insights. Other
+    /// evidence only makes a peer suspected.
     Reported,
 }
 
 /// The thresholds of all checks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rules {
-    /// The nominal time between two epochs (polls). After a gap of more than three intervals, all duration
-    /// measurements restart.
+    /// The nominal time between two epochs (polls). After a gap of more than three intervals, the timers that
+    /// measure how long a symptom has lasted restart.
     pub interval: Duration,
     /// How long the leader may be without contact with a peer before that counts as evidence against the
     /// peer. (The leader's own `current` turns false after about 10 s: nats-server `server/raft.go`,
@@ -42,8 +42,8 @@ pub struct Rules {
     pub limits: Limits,
 }
 
-/// The thresholds of the checks that compare a measurement with a limit. Where the published definition of a
-/// check gives a number, that is the default.
+/// The thresholds of the checks that compare a measurement with a limit. Where the Synadia Insights check
+/// with the same code specifies a number, that is the default.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// META_003: how many times a group may change its leader within [`Self::leader_window`]. A change does
@@ -63,8 +63,7 @@ pub struct Limits {
     /// seconds is normal (measured: on a busy meta layer, 30 to 45 % of polls show healthy peers that are not
     /// current).
     pub behind: Duration,
-    /// SERVER_008: whether a restart is critical, as the check's published definition says. If false, it is a
-    /// warning.
+    /// SERVER_008: whether a restart is critical, as it is in Synadia Insights. If false, it is a warning.
     pub restarts_critical: bool,
     /// SERVER_017 and SERVER_019: how much of the storage may be used without a warning, in percent.
     pub storage_warning: u64,
@@ -90,8 +89,8 @@ impl Default for Limits {
 }
 
 impl Rules {
-    /// Returns the longest tolerated gap between two epochs. After a longer gap, all duration measurements
-    /// restart.
+    /// Returns the longest tolerated gap between two epochs. After a longer gap, the timers that measure how
+    /// long a symptom has lasted restart.
     pub(crate) fn gap_max(&self) -> Duration {
         self.interval * GAP_INTERVALS
     }
@@ -119,12 +118,12 @@ pub const SILENCE_MIN: Duration = Duration::from_secs(2);
 /// How long the routes to a silent peer must be missing to confirm its outage. Routes are first requested in
 /// the epoch after the first missed one, so this time has usually passed once the silence counts as evidence.
 pub const DISCONNECTED_MIN: Duration = Duration::from_millis(900);
-/// A lost route gets this long to recover by itself (measured: 1.0 to 1.6 s). It is a little less than
-/// [`SILENCE_MIN`], because epochs do not open exactly on time.
+/// A lost route gets this long to recover by itself (measured: 1.0 to 1.6 s). The limit is a little less than
+/// [`SILENCE_MIN`], because polls do not start exactly on time.
 pub const RECONNECT_MAX: Duration = Duration::from_millis(1_950);
 /// A peer's silence counts as evidence once it has missed this many consecutive epochs.
 pub const SILENT_EPOCHS_MIN: u32 = 2;
-/// Evidence that may be temporary counts when it appears in this many consecutive epochs.
+/// A symptom that may be transient counts as evidence once it has appeared in this many consecutive polls.
 pub const STANDING_EPOCHS_MIN: u32 = 2;
 /// The interval between a Raft leader's heartbeats (nats-server `server/raft.go`, `hbIntervalDefault`).
 pub const LEADER_HEARTBEAT: Duration = Duration::from_secs(1);
@@ -152,8 +151,8 @@ pub(crate) const LOST_CONTACT_ALONE_FACTOR: u32 = 2;
 pub(crate) const HEALTH_REQUEST_INTERVAL: Duration = Duration::from_secs(4);
 /// The interval between `HEALTHZ` requests backs off to this value while the response stays the same.
 pub(crate) const HEALTH_REQUEST_INTERVAL_MAX: Duration = Duration::from_secs(30);
-/// A meta group that has had no leader for this long is not just holding an election (measured: elections
-/// take 3.5 to 7.5 s).
+/// A meta group that has had no leader for this long counts as leaderless, because an election would have
+/// finished by then (measured: elections take 3.5 to 7.5 s).
 pub const LEADERLESS_MIN: Duration = Duration::from_secs(10);
 /// How long a leader may be in contact with fewer peers than the quorum before that is a fault. After its
 /// election, it hears from every live peer within one heartbeat, 1 s.
@@ -185,7 +184,8 @@ pub const UNHEARD_MIN: Duration = Duration::from_secs(10);
 /// An alert expires when no epoch has included its peer or group for this long, while other servers
 /// responded.
 pub const UNSHOWN_MAX: Duration = Duration::from_secs(600);
-/// A restart, a smaller group or a slow meta snapshot is reported for this long, unless it is undone earlier.
+/// How long an alert about a one-time event stays open: a restart, a peer removal or a slow meta snapshot. It
+/// resolves sooner if the change is undone.
 pub const CHANGE_SHOWN: Duration = Duration::from_secs(600);
 /// A leader change counts towards META_003 only once it is this old, because a stop announcement that
 /// explains it may arrive later.
@@ -204,9 +204,9 @@ pub const STORAGE_BELIEVED_MAX: u64 = 1_000_000_000_000_000;
 pub const GROWTH_MIN: Duration = Duration::from_secs(60);
 /// The longest window over which the storage growth rate is measured.
 pub const GROWTH_MAX: Duration = Duration::from_secs(600);
-/// How long a leader that reports no peer list is still accepted, provided that a quorum of known peers
-/// follows it. The list can be late, because a leader lists only the servers that it has heard of since its
-/// start (measured on 2.14.6 under a load of 60 processes on two cores: up to 21 s).
+/// How long a leader that reports no peer list still counts as the leader, provided that a quorum of known
+/// peers follows it. The list can be late, because a leader lists only the servers that it has heard of since
+/// its start (measured on 2.14.6 under a load of 60 processes on two cores: up to 21 s).
 pub const WITHOUT_LIST_LEADS_MAX: Duration = Duration::from_secs(60);
 /// A leader may have no peer list for this long after its election (measured: 1.0 s, once, on 2.14.6).
 pub const CLAIM_SETTLES_MAX: Duration = Duration::from_secs(3);

@@ -1,4 +1,5 @@
-//! Time as a value. The core never reads a clock: the shell reads both clocks and passes in a [`Stamp`].
+//! Time as a value. The core never reads a clock: the shell reads the monotonic clock and the wall clock, and
+//! passes in a [`Stamp`].
 
 use std::fmt;
 use std::time::{Duration, UNIX_EPOCH};
@@ -11,8 +12,8 @@ use serde::{Serialize, Serializer};
 /// alert. The wall clock is for display and for other machines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Stamp {
-    /// Nanoseconds on a clock that never goes backwards. Its zero is arbitrary. Signed, because a remembered
-    /// stamp can lie before that zero.
+    /// Nanoseconds on a clock that never goes backwards. Its zero is arbitrary. Signed, because a timestamp
+    /// restored from a state file can lie before that zero.
     steady_ns: i64,
     /// Nanoseconds since 1970-01-01T00:00:00Z.
     wall_ns: i64,

@@ -1,5 +1,5 @@
-//! Lenient deserialization, so that an unknown value from a later version doesn't make a whole document
-//! unreadable.
+//! Lenient deserialization, so that an unknown value from a later version doesn't make a whole message or
+//! state file unreadable.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};

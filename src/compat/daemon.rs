@@ -6,8 +6,8 @@ use crate::publish::replicated_state::ReplicatedState;
 use crate::watcher::daemon::{AuxStateContents, Config, Daemon, Effect, Input, Options, Output, Wake};
 
 impl Daemon {
-    /// Creates a daemon that continues from `restored`. It has no grace period for planned stops, keeps no
-    /// inventory, and has no file but the state file.
+    /// Creates a watcher that continues from the `restored` state. It has no grace period for planned stops,
+    /// keeps no inventory of streams, and saves only the main state file.
     pub fn new(options: Options, restored: Option<ReplicatedState>, now: Stamp) -> Self {
         let inventory = InventoryOptions { every: None, ..InventoryOptions::default() };
         Self::start(

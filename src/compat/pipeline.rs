@@ -30,7 +30,7 @@ pub fn merge_after(
 }
 
 impl Pipeline {
-    /// Does the same as [`Self::step`].
+    /// Does the same as [`Self::step`]. The previous step, `_last`, is ignored.
     pub fn step_after(&mut self, gathered: &EpochData, _last: Option<Step>) -> Step {
         self.step(gathered)
     }

@@ -23,15 +23,16 @@ pub(crate) mod remarks;
 #[cfg(feature = "shell")]
 pub(crate) mod shell;
 
-/// Calls `make` with the assessment of a step, after reconstructing the check results and warnings that a
-/// `Step` doesn't carry.
+/// Builds the health assessment of a poll and passes it to `make`. The check results and per-group warnings
+/// are reconstructed, because the public `Step` doesn't carry them.
 fn with_assessment<T>(step: &Step, alerts: &AlertTable, make: impl FnOnce(&Assessment<'_>) -> T) -> T {
     let check_results = check_results_of(&step.findings, Some(&step.view));
     make(&Assessment::of_parts(step, &check_results, &remarks::warnings_of(&step.view), alerts))
 }
 
 impl CheckReport {
-    /// Creates the report for the last of `epochs` epochs. `alerts` has the responses to follow-up requests.
+    /// Creates the `metawatch check` report from the latest poll, `step`. `epochs` is the number of polls so
+    /// far, and `alerts` supplies the servers' `HEALTHZ` and `RAFTZ` diagnoses.
     pub fn new(step: &Step, epochs: u64, alerts: &AlertTable) -> Self {
         with_assessment(step, alerts, |assessment| Self::full(assessment, epochs))
     }
@@ -61,8 +62,8 @@ impl SystemStatus {
         with_assessment(step, context.alerts, |assessment| Self::of(assessment, publishing, context))
     }
 
-    /// Returns the status after an epoch for the selected groups. Servers and replies still cover the
-    /// whole system.
+    /// Returns the status after an epoch for the selected groups. The information about servers and replies
+    /// continues to cover the whole system.
     pub fn of_groups(step: &Step, chosen: &ChosenGroups, context: &StatusContext<'_>) -> Self {
         if chosen.names().is_empty() {
             return Self::new(step, None, context);
@@ -88,17 +89,17 @@ pub fn only_problems(step: &mut Step) {
     selection::retain(step, |key| wanted.contains(key));
 }
 
-/// Returns the report as a Nagios plugin prints it.
+/// Renders the result of `metawatch check` as Nagios plugin output.
 pub fn nagios_page(report: &CheckReport) -> String {
     nagios::render(Report { check: report, assets: AssetOverview::NONE })
 }
 
-/// Returns the report as human-readable text.
+/// Renders the result of `metawatch check` as human-readable text.
 pub fn text_page(report: &CheckReport, style: Style) -> String {
     text::render(Report { check: report, assets: AssetOverview::NONE }, style)
 }
 
-/// Returns the report for the textfile collector of Prometheus.
+/// Renders the result of `metawatch check` as metrics for the Prometheus textfile collector.
 pub fn prometheus_page(report: &CheckReport) -> String {
     let mut page = Exposition::new(Format::Prometheus);
     prometheus::of_check(&mut page, report);

@@ -1,5 +1,6 @@
-//! Tests that the auxiliary state files of earlier releases load without losing data. Their types are
-//! private, so the other tests of stored files, in `tests/cli/releases.rs`, cannot use them.
+//! Tests that the auxiliary state files (incidents, inventory and server restarts) of earlier releases load
+//! without losing data. Their types are private, so the other tests of stored files, in
+//! `tests/cli/releases.rs`, cannot use them.
 
 use std::fs::read_to_string;
 
@@ -26,7 +27,7 @@ fn round_trip<T: Serialize + DeserializeOwned>(file: &str) -> Value {
 }
 
 #[test]
-fn released_incidents_round_trip() {
+fn incident_file_of_old_release_round_trips() {
     let file = include_str!("../../tests/data/releases/7cbc2ad/run.state.incidents");
     let log = round_trip::<IncidentLog>(file);
     let incidents = log["incidents"].as_object().expect("incidents by id");
@@ -34,21 +35,21 @@ fn released_incidents_round_trip() {
 }
 
 #[test]
-fn released_inventory_round_trips() {
+fn inventory_file_of_old_release_round_trips() {
     let file = include_str!("../../tests/data/releases/7cbc2ad/run.state.inventory");
     let inventories = round_trip::<Inventories>(file);
     assert_eq!(inventories["default"]["placements"][1]["consumers"]["APP"]["ORDERS"][0], "billing");
 }
 
 #[test]
-fn released_runs_file_round_trips() {
+fn restart_history_of_old_release_round_trips() {
     let file = include_str!("../../tests/data/releases/7cbc2ad/run.state.runs");
     let runs = round_trip::<SavedRuns>(file);
     assert_eq!(runs["groups"]["default"]["restarts"]["restarts"].as_array().map(Vec::len), Some(1));
 }
 
 #[test]
-fn files_from_later_releases_round_trip() {
+fn state_files_of_recent_releases_round_trip() {
     for release in ["ceade69", "4849147", "61dccd4", "fa4bd9a", "294a590", "1b37eb2"] {
         let file =
             |name: &str| read_to_string(path(&format!("releases/{release}/run.state.{name}"))).unwrap();

@@ -87,7 +87,8 @@ fn run(action: impl Into<String>, command: impl Into<String>) -> Advice {
     Advice { action, command: Some(command.into()) }
 }
 
-/// Advises restarting a server that still works.
+/// Advises restarting a server that still works. `condition` starts the sentence, as in "if it falls further
+/// behind".
 fn restart(condition: &str) -> Advice {
     instruct(format!(
         "{condition}, restart it at a quiet time, once all other servers have caught up. That empties its \

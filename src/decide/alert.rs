@@ -1,7 +1,9 @@
 //! The alert lifecycle: suspected, firing, resolved.
 //!
-//! The [`AlertTable`] tracks every alert from its first suspicion to its resolution. It turns the findings of
-//! each epoch into transitions, from which [`crate::event`] builds the messages.
+//! The [`AlertTable`] tracks every alert from its first suspicion to its resolution. It turns the findings
+//! (check results) of each epoch (poll) into *transitions*: changes of an alert, each of which
+//! [`crate::event`] turns into an event. A *follow-up request* is a `HEALTHZ` or `RAFTZ` request that looks
+//! for the cause of an open alert.
 //!
 //! If a server crashes and the watcher then loses its own connection, the evidence disappears although the
 //! outage continues. So only positive evidence (the verdicts `Clear` and `Gone`) counts as a recovery. An
@@ -44,7 +46,7 @@ const UPDATES_MAX: usize = 16;
 pub struct Identity {
     /// The code of the check.
     pub check: &'static str,
-    /// The key of the meta group.
+    /// The name that identifies the meta group, usually its JetStream domain or `default`.
     pub group: Name,
     /// The peer; `None` for an alert about the whole group.
     pub peer: Option<PeerId>,
@@ -149,7 +151,7 @@ pub struct Alert {
     worst: Severity,
     /// How often the alert has reopened shortly after a resolution.
     pub flaps: u32,
-    /// The verdict of the last epoch.
+    /// The verdict of this alert's check in the last poll.
     pub verdict: Verdict,
     /// The peer's name at the incident's first event, used in NATS subjects; `_` for an alert about a group.
     pub subject_name: Name,
@@ -160,9 +162,9 @@ pub struct Alert {
     /// The IDs of duplicate incidents that another watcher opened for this alert while the two were
     /// partitioned.
     pub merged: Vec<String>,
-    /// The responses to follow-up requests about this alert.
+    /// What the servers reported when they were sent `HEALTHZ` or `RAFTZ` requests about this alert.
     pub diagnosis: Vec<Diagnosis>,
-    /// The causes for which follow-up requests have already been sent.
+    /// The causes for which follow-up `HEALTHZ` or `RAFTZ` requests have already been sent.
     followed_up: BTreeSet<CauseKind>,
     clear_epochs: u32,
     /// The time of the first `Clear` verdict since the last evidence of the fault.
@@ -172,11 +174,12 @@ pub struct Alert {
     /// Whether another watcher has already published this alert's resolution, although the alert is still
     /// open here. It is set when the states of two watchers are merged.
     resolution_published: bool,
-    /// When an epoch last had a finding for this alert.
+    /// When a poll last produced a check result for this alert. The alert expires if that is too long ago.
     shown: Stamp,
     last_event_at: Stamp,
     announced_causes: Vec<(Option<Grounds>, Option<CauseKind>)>,
-    /// Identifies the last restart, removal or similar change ([`check::CheckResult::occurrence`]).
+    /// Identifies the last restart, removal or similar change ([`check::CheckResult::occurrence`]). A
+    /// different value triggers an `updated` event.
     last_change: Option<u64>,
     attribution: attribution::AnnouncedAttribution,
     quorum_relation: QuorumRelation,
@@ -197,7 +200,8 @@ impl Alert {
         self.sequence - u64::from(self.resolution_published)
     }
 
-    /// Whether the alert is still open and may change soon. Polling more often may then settle it.
+    /// Whether the alert is only suspected, or is firing although the last poll didn't confirm the fault.
+    /// Faster polling may then confirm or resolve it sooner.
     pub fn is_unsettled(&self) -> bool {
         match self.state {
             State::Suspected => true,
@@ -230,11 +234,11 @@ pub struct Transition {
 pub struct EpochCoverage<'a> {
     /// Whether the epoch was complete: it had usable replies and did not end early.
     pub whole: bool,
-    /// The old keys of groups whose key has changed.
+    /// The former keys of meta groups that now have a different key. Alerts under these keys expire at once.
     pub superseded: &'a BTreeSet<Name>,
 }
 
-/// Details from the view about the peer or group of an alert.
+/// Details about the peer or group of an alert, as of the latest poll.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SubjectInfo {
     /// The peer's name for NATS subjects; `_` for a group.
@@ -302,8 +306,8 @@ impl AlertTable {
         self.overflow
     }
 
-    /// Applies the findings of one epoch and returns the transitions. `about` describes the peer or group of
-    /// an alert.
+    /// Updates the alerts from the findings of one poll, and returns the changes to publish. `about` looks up
+    /// the peer or group of an alert.
     pub(crate) fn apply(
         &mut self,
         findings: &[Finding],
@@ -337,8 +341,8 @@ impl AlertTable {
             let reason = alert.apply_result(&check_result, now, rules).or_else(|| alert.remind(now, rules));
             let Some(reason) = reason else { continue };
             if let Some(before) = before {
-                // This epoch has reached its transition limit, so undo the change and let the next epoch
-                // publish it.
+                // This poll has produced the maximum number of events, so undo the alert's change and let the
+                // next poll publish it.
                 *alert = before;
                 continue;
             }
@@ -368,37 +372,38 @@ impl AlertTable {
             .filter(|cause| *cause != CauseKind::Unknown)
     }
 
-    /// Returns the responses to follow-up requests about a finding, while its alert is open.
+    /// Returns the servers' `HEALTHZ` and `RAFTZ` diagnoses for this finding's alert; empty unless the alert
+    /// is open.
     pub fn diagnosis_of(&self, finding: &Finding) -> &[Diagnosis] {
         let alert = self.alerts.get(&Identity::of(finding)).filter(|alert| alert.is_open());
         alert.map_or(&[], |alert| &alert.diagnosis)
     }
 
-    /// Returns the open alert of a finding, if no follow-up request has been sent for the finding's cause
-    /// yet.
+    /// Returns the open alert of a finding, if no follow-up `HEALTHZ` or `RAFTZ` request has been sent for
+    /// the finding's cause yet.
     pub fn open_question(&self, finding: &Finding) -> Option<&Alert> {
         let cause = finding.cause()?;
         let alert = self.alerts.get(&Identity::of(finding))?;
         (alert.is_open() && !alert.followed_up.contains(&cause)).then_some(alert)
     }
 
-    /// Records that a follow-up request was sent for this finding's cause. The request is not repeated until
-    /// the alert resolves or the response becomes outdated.
+    /// Records that a follow-up `HEALTHZ` or `RAFTZ` request was sent for this finding's cause. The request
+    /// is not repeated until the alert resolves or the response becomes outdated.
     pub fn followed_up(&mut self, finding: &Finding) {
         if let (Some(alert), Some(cause)) = (self.alerts.get_mut(&Identity::of(finding)), finding.cause()) {
             alert.followed_up.insert(cause);
         }
     }
 
-    /// Returns an `updated` transition for a change outside the alert's finding, such as a new impact.
-    /// `finding` is the index of that finding.
+    /// Returns an `updated` transition for a change that the alert's check doesn't cover, such as more
+    /// streams becoming unavailable. `finding` is the index of the alert's finding in this poll.
     pub(crate) fn update(&mut self, identity: &Identity, finding: usize, now: Stamp) -> Option<Transition> {
         Some(self.alerts.get_mut(identity)?.transition(Reason::Updated, Some(finding), now))
     }
 
-    /// Stores the responses to a follow-up request. `since` is the alert's start time when the request was
-    /// sent, and `finding` is the index of its finding in the last epoch. Returns `None` if the alert has
-    /// resolved or reopened in the meantime, or if the responses contain nothing new.
+    /// Stores the responses to a `HEALTHZ` or `RAFTZ` request on their alert. `since` is the alert's start
+    /// time when the request was sent, and `finding` is the index of its finding in the last epoch. Returns
+    /// `None` if the alert has resolved or reopened in the meantime, or if the responses contain nothing new.
     pub fn diagnose(
         &mut self,
         identity: &Identity,

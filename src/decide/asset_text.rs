@@ -55,7 +55,8 @@ pub(crate) fn describe_unchecked<'a>(servers: impl Iterator<Item = (String, &'a 
     by_reason.into_iter().map(text).collect()
 }
 
-/// Describes an asset's membership problems: unassigned replicas, and Raft voters that hold no replica.
+/// Describes the membership problems of a stream or consumer: unassigned replicas, and Raft voters that hold
+/// no replica.
 pub(super) fn describe_membership(
     members: usize,
     unassigned: usize,
@@ -68,7 +69,7 @@ pub(super) fn describe_membership(
     missing.into_iter().chain(stale)
 }
 
-/// Returns what is wrong with an asset besides offline servers; `None` if nothing is.
+/// Returns what is wrong with a stream or consumer besides offline servers; `None` if nothing is.
 pub(super) fn describe_condition(
     condition: &AssetCondition,
     members: usize,

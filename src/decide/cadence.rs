@@ -15,7 +15,8 @@ const FAST_FOR: Duration = Duration::from_secs(30);
 /// The shortest time between two epochs.
 const FAST_MIN: Duration = Duration::from_millis(250);
 
-/// Remembers when a verdict last changed.
+/// The polling schedule. It remembers when a check's verdict last changed, to limit how long fast polling
+/// lasts.
 #[derive(Clone, Debug, Default)]
 pub struct Cadence {
     verdicts: Vec<Verdict>,
@@ -24,8 +25,8 @@ pub struct Cadence {
 
 impl Cadence {
     /// Returns the time from the opening of this epoch, which ended at `now`, to the opening of the next one.
-    /// This is `interval`, or a quarter of it (at least 250 ms) while something is unsettled and a verdict
-    /// has changed within the last 30 s.
+    /// This is `interval`, or a quarter of it (at least 250 ms) while a fault is unconfirmed or recovering,
+    /// and a verdict has changed within the last 30 s.
     pub fn next_in(
         &mut self,
         view: &ClusterView,
@@ -75,7 +76,8 @@ mod tests {
         Stamp::new(millis * 1_000_000, millis * 1_000_000)
     }
 
-    /// Returns the view of one epoch in which a leader lists a peer with this last contact.
+    /// Returns the view of a poll in which the leader s1 last heard from s2 `contact` ago. With `None`, no
+    /// server replies.
     fn view(contact: Option<Duration>) -> ClusterView {
         let plan = Plan {
             number: 1,

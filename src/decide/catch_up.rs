@@ -66,8 +66,9 @@ impl CatchUp {
         Self { peer, state: CatchUpState::CaughtUp, percent: 100, ..Self::default() }
     }
 
-    /// Returns the state of a responding peer; `None` if it has nothing to catch up. The result includes the
-    /// message losses that were found at `since_ns` or later, with stream names if `names` is set.
+    /// Returns the catch-up state of a responding peer; `None` if it has nothing to catch up. The result
+    /// includes the message losses that were found at `since_ns` or later, with stream names if `names` is
+    /// set.
     pub(crate) fn pending(
         peer: &PeerView,
         inventory: &Inventory,
@@ -116,14 +117,14 @@ impl CatchUp {
         self.lost_messages && self.streams == 0 && self.lacking.is_none()
     }
 
-    /// Returns the loss as a sentence. It does not name the peer, which may only have replicated a stream
-    /// that was already empty.
+    /// Returns the message loss, if any, as a sentence. It does not name the peer, which may only have
+    /// replicated a stream that was already empty.
     pub(crate) fn describe_loss(&self) -> Option<String> {
         let streams = printable(self.lost_streams.as_deref().unwrap_or("a stream"));
         self.lost_messages.then(|| format!("{streams} lost messages"))
     }
 
-    /// Returns the state as a sentence.
+    /// Describes the peer's catch-up progress and any lost messages in one sentence.
     pub(crate) fn description(&self) -> String {
         let peer = printable(&self.peer);
         let behind =

@@ -1,8 +1,8 @@
 //! The checks, which evaluate the view of each meta group and its peers.
 //!
-//! Each check has one file, one entry in [`CHECKS`] and one scenario. It looks at one group at a time. Every
-//! finding has one of five verdicts; only [`Verdict::Clear`] and [`Verdict::Gone`] are evidence that a
-//! problem is over.
+//! Each check has one file, one entry in [`CHECKS`] and one test scenario. It looks at one group at a time.
+//! Its result for a peer or a group in one poll (*epoch*) is a *finding*, which has one of five verdicts;
+//! only [`Verdict::Clear`] and [`Verdict::Gone`] are evidence that a problem is over.
 
 mod announced;
 pub(crate) mod attribution;
@@ -77,13 +77,14 @@ pub struct Check {
     pub category: &'static str,
     /// How severe a fault is.
     pub severity: Severity,
-    /// The last token of the event type.
+    /// The last token of the `type` field in this check's events, such as `offline_replica`.
     pub event: &'static str,
     /// Whether the check is enabled by default. The default checks cover whether the group can work, and
     /// conditions that can become critical. During a normal rolling restart or upgrade, only META_001 reports
     /// anything.
     pub usual: bool,
-    /// Whether the findings are about membership or another condition.
+    /// Whether the check is about membership (online peers and quorum) or another condition, such as storage
+    /// use.
     pub about: Subject,
     /// The text to show for a healthy result; `{}` stands for the peer or the group.
     pub well: &'static str,
@@ -97,7 +98,7 @@ pub enum Subject {
     /// Which peers are online, and whether the group can work. These findings are shown with the group's peer
     /// counts.
     Membership,
-    /// The condition of a peer or of the group. These findings carry their own text.
+    /// Any other condition of a peer or group, such as storage use. These findings supply their own headline.
     Condition,
 }
 
@@ -159,7 +160,7 @@ pub enum Severity {
 }
 
 impl Severity {
-    /// Returns the name that is used in events.
+    /// Returns the severity as it appears in events.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Warning => "warning",
@@ -174,9 +175,9 @@ impl Severity {
 pub enum Verdict {
     /// There is positive evidence that the peer or group is healthy.
     Clear,
-    /// The peer has been removed, as two complete peer lists show.
+    /// The peer has been removed, as the leader's complete peer list has shown in two polls.
     Gone,
-    /// There is not enough evidence either way. The previous state remains.
+    /// There is not enough evidence either way. The alert, if there is one, keeps its state.
     Unknown,
     /// There is evidence of a fault, but not enough to confirm it.
     Suspect,
@@ -267,7 +268,7 @@ impl fmt::Display for Witness {
     }
 }
 
-/// The input of every check besides the group.
+/// Everything that a check can read besides the meta group that it evaluates.
 pub struct Context<'a> {
     /// The thresholds.
     pub rules: &'a Rules,
@@ -276,7 +277,7 @@ pub struct Context<'a> {
     /// When the epoch ended. Checks use this as the current time.
     pub now: Stamp,
     known: KnownAlerts<'a>,
-    /// What is remembered of earlier epochs.
+    /// What earlier polls showed about the servers, such as their restarts and routes.
     history: &'a History,
     /// The streams and consumers of each group.
     inventories: &'a Inventories,
@@ -289,7 +290,7 @@ pub struct Context<'a> {
     pub(crate) names_assets: bool,
     /// The latest results that `ok-to-stop --any` has reported to this watcher.
     pub(crate) gate_reports: Option<&'a LastGateReports>,
-    /// The outcomes of the watcher's recent attempts to connect and to refresh its inventory.
+    /// The outcomes of the watcher's recent attempts to connect and to refresh its inventory of streams.
     pub(crate) task_health: Option<&'a TaskHealth>,
     chosen: Vec<(&'static Check, CheckFn)>,
 }
@@ -321,8 +322,8 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Runs the enabled checks on a group. A previously published cause is kept if this watcher has less
-    /// evidence about it.
+    /// Runs the enabled checks on a group. An open alert keeps its published cause if the current evidence
+    /// allows only a vaguer guess.
     pub(crate) fn judge(&self, group: &GroupView) -> Vec<CheckResult> {
         let mut found = Vec::with_capacity(group.peers.len() * 4 + self.chosen.len());
         for (check, judge) in &self.chosen {
@@ -344,7 +345,7 @@ impl<'a> Context<'a> {
     }
 }
 
-/// What is known about alerts from before this epoch.
+/// Lets checks look up the alerts that earlier polls opened.
 #[derive(Clone, Copy)]
 pub struct KnownAlerts<'a> {
     /// Looks up the published cause of a finding's alert; `None` if there is none.
@@ -353,7 +354,8 @@ pub struct KnownAlerts<'a> {
     pub open: &'a dyn Fn(&Finding) -> bool,
 }
 
-/// Returns the findings about one group. They must be ordered by group key, as [`evaluate`] returns them.
+/// Returns the findings about one group. `findings` must be ordered by group key, as [`evaluate`] returns
+/// them.
 pub fn of_group<'a>(findings: &'a [Finding], group: &Name) -> &'a [Finding] {
     let start = findings.partition_point(|finding| finding.group < *group);
     let count = findings[start..].partition_point(|finding| finding.group == *group);
@@ -411,7 +413,7 @@ pub fn impacts<'a>(
 
 /// Returns the groups with a problem or an unknown state, the worst first. A fault comes before a suspicion.
 /// Among equals, a problem of the whole group (such as a lost quorum) comes before one of a peer, and then
-/// the group with the fewest failures left.
+/// the group that can tolerate the fewest further failures.
 pub fn unhealthy_groups<'a>(view: &'a ClusterView, findings: &[Finding]) -> Vec<&'a GroupView> {
     let badness = |finding: &Finding| match finding.verdict {
         Verdict::Fault if finding.severity == Severity::Critical => 4,
@@ -437,7 +439,7 @@ pub fn unhealthy_groups<'a>(view: &'a ClusterView, findings: &[Finding]) -> Vec<
 /// How many peers of a group are online, and how many more may fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Impact {
-    /// How many peers are online; `None` if no complete list shows it.
+    /// How many peers are online; `None` if there is no complete peer list to count them from.
     pub online: Option<u64>,
     /// How many more peers may fail before the quorum is lost: 0 means none, negative that it is lost.
     pub failures_left: Option<i64>,
@@ -482,7 +484,8 @@ fn impact_of<'a>(group: &GroupView, own: impl Iterator<Item = &'a Finding>) -> I
     }
 }
 
-/// Whether the finding counts the peer as lost, whatever the leader's list shows.
+/// Whether this META_001 finding excludes the peer from the online count, even if the leader lists it as
+/// online.
 fn is_lost(finding: &Finding, peer: Option<&PeerView>) -> bool {
     let Some(peer) = peer else { return false };
     match finding.verdict {

@@ -21,19 +21,20 @@ use crate::observe::view::{Answer, GroupView, HealthReport, HealthRequest, PeerV
 use crate::observe::wire::health::{Health, META_WRITE_ERROR, Raft, Role, decode_healthz, decode_raftz};
 use crate::observe::wire::{Server, version};
 
-/// At most this many follow-up requests are sent at once. The others are sent after the next epoch.
+/// At most this many follow-up `HEALTHZ` and `RAFTZ` requests are sent at once. The others are sent after the
+/// next epoch.
 pub const QUESTIONS_MAX: usize = 4;
-/// At most this many sentences are kept for one incident.
+/// At most this many diagnoses (one-sentence server responses) are kept for one incident.
 pub const DIAGNOSES_MAX: usize = 4;
-/// Sentences are truncated to this many characters.
+/// The text of a diagnosis is truncated to this many characters.
 const SENTENCE_CHARS_MAX: usize = 200;
-/// At most this many missing peers are named.
+/// A diagnosis names at most this many peers that a server expects but that don't respond.
 const MISSING_MAX: usize = 8;
 /// A follower that has not seen its leader for this long has lost it, because an election would be over by
 /// then.
 const UNSEEN_MIN: Duration = Duration::from_secs(10);
-/// Contacts more recent than this are not mentioned: the last contact with a healthy peer is at most one
-/// heartbeat (1 s) old.
+/// A diagnosis of a group doesn't mention peers that were seen within this time. The last contact with a
+/// healthy peer is at most one heartbeat (1 s) old.
 const SEEN_LATELY: Duration = Duration::from_secs(3);
 
 /// A `HEALTHZ` payload that has no side effects in any version. Before 2.11.5, a request without options can
@@ -179,8 +180,8 @@ pub fn questions(finding: &Finding, group: &GroupView, firing: bool) -> Vec<Ques
     if !finding.verdict.is_bad() {
         return Vec::new();
     }
-    // Closed routes show us a lost quorum before the peers notice it. Delay the request until they have
-    // noticed, because it is sent only once.
+    // Closed routes show us a lost quorum before the peers notice it. Delay the `RAFTZ` request until they
+    // have noticed, because it is sent only once.
     let is_early = group.leaderless.is_none_or(|streak| streak.duration() < LEADERLESS_MIN);
     if finding.check == code::META_006 && finding.problem.witnesses == [Witness::Disconnected] && is_early {
         return Vec::new();
@@ -216,7 +217,7 @@ pub(super) fn health_of(peer: &PeerView) -> Option<Question> {
     (token && responds).then(|| Question::Health(peer.server_id.clone()))
 }
 
-/// The decoded replies to a set of follow-up requests.
+/// The decoded replies to a set of follow-up `HEALTHZ` and `RAFTZ` requests.
 #[derive(Clone, Debug, Default)]
 pub struct Replies {
     health: Vec<Health>,
@@ -271,8 +272,9 @@ impl Replies {
     }
 }
 
-/// Returns what the replies say about a peer or a whole group: the most important statements first, and no
-/// more than fit into an event. The result does not depend on the order of the replies.
+/// Returns what the `HEALTHZ` and `RAFTZ` replies say about a peer or a whole group: the most important
+/// statements first, and no more than fit into an event. The result does not depend on the order of the
+/// replies.
 pub fn conclude(
     about: Option<PeerId>,
     cause: Option<CauseKind>,
@@ -339,13 +341,14 @@ fn peer_reports<'a>(group: &'a GroupView, replies: &'a Replies) -> impl Iterator
     replies.raft.iter().filter(of_it)
 }
 
-/// Whether a server can belong to the group. Servers of a hub and of its leaf nodes often have the same
-/// names, and so the same peer IDs.
+/// Whether a server is in the group's domain or in one of its clusters. The peer ID alone can't show that,
+/// because hub and leaf servers often have the same names, and so the same IDs.
 fn is_of(group: &GroupView, server: &Server) -> bool {
     server.domain == group.domain || group.clusters.contains(&server.cluster)
 }
 
-/// Returns the Raft terms of the peers. Each election starts a new term, even one that nobody else saw.
+/// Returns the Raft terms of the peers. Each election starts a new term, so the terms also reveal elections
+/// that polling missed.
 fn terms(group: &GroupView, replies: &Replies) -> Vec<Diagnosis> {
     let mut statements: Vec<ServerStatement> = peer_reports(group, replies)
         .filter_map(|raft| {
@@ -365,7 +368,8 @@ fn terms(group: &GroupView, replies: &Replies) -> Vec<Diagnosis> {
     join_same(statements)
 }
 
-/// The statement of one server, ordered by importance.
+/// What one server reported in `HEALTHZ` or `RAFTZ`. The most important statements (lowest `rank`) sort
+/// first.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct ServerStatement {
     rank: u8,

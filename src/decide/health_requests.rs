@@ -17,7 +17,7 @@ use crate::observe::wire::hides_write_error_from_healthz;
 /// The longest interval between `RAFTZ` requests that get no response. It is long because a server logs every
 /// request that it rejects.
 const RAFTZ_BACKOFF_MAX: Duration = Duration::from_secs(300);
-/// How many times a request is sent before its interval starts to back off.
+/// How many times a `HEALTHZ` or `RAFTZ` request is sent before its interval starts to back off.
 const TIMES_BEFORE_BACKOFF: u32 = 3;
 
 /// The health requests that are currently needed, and when each was last sent.
@@ -32,7 +32,7 @@ struct RequestBackoff {
 }
 
 impl HealthRequests {
-    /// Returns the requests that are due, and records them as sent.
+    /// Returns the `HEALTHZ` and `RAFTZ` requests that are due, and records them as sent.
     pub(crate) fn due(&mut self, view: &ClusterView, findings: &[Finding]) -> BTreeSet<Question> {
         let (wanted, now) = (wanted(view, findings), view.epoch.closed);
         self.0.retain(|question, _| wanted.contains(question));
@@ -47,8 +47,8 @@ impl HealthRequests {
         due
     }
 
-    /// Resets the backoff of these requests if their replies changed anything. Any reply resets the backoff
-    /// of `RAFTZ`.
+    /// Resets the backoff of these health requests if the replies changed a server's known health. Any reply
+    /// resets the backoff of `RAFTZ`.
     pub(crate) fn handle_responses(
         &mut self,
         questions: &BTreeSet<Question>,

@@ -1,7 +1,8 @@
 //! Which streams and consumers are unavailable or degraded, and how far returned peers have caught up.
 //!
-//! The condition of each asset comes from the inventory. Which peers are offline comes from META_001, because
-//! an asset's own leader lists a dead replica as current for 9 to 12 s.
+//! The condition of each *asset* (a stream or durable consumer) comes from the *inventory*, the latest
+//! listing of the replicas on each server. Which peers are offline comes from META_001, because an asset's
+//! own leader lists a dead replica as current for 9 to 12 s.
 
 mod health_checks;
 mod keeper;
@@ -30,9 +31,10 @@ use crate::observe::inventory::{Inventories, Inventory, Placement};
 pub(crate) use crate::observe::replication::Availability;
 use crate::observe::view::{Answer, ClusterView, GroupView, PeerView};
 
-/// How many assets an event names.
+/// The maximum number of affected streams and consumers that an event names.
 const WORST_MAX: usize = 5;
-/// How many assets the advice to remove a peer names, and the maximum length of each name in bytes.
+/// The advice to remove a peer lists the streams and consumers that would be lost. These are the maximum
+/// number of names, and the maximum length of each name in bytes.
 const LOSSES_NAMED: (usize, usize) = (3, 80);
 
 /// The streams and durable consumers of a meta group that are unavailable or degraded.
@@ -112,10 +114,10 @@ impl AssetFilter {
     }
 }
 
-/// The asset reports of the groups that have an inventory, by group key.
+/// The state of the streams and consumers of each meta group that has an inventory, by group key.
 pub(crate) type AssetReports = BTreeMap<Name, AssetReport>;
 
-/// The state of the assets of one meta group in one epoch.
+/// The state of one meta group's streams and consumers as of one poll.
 #[derive(Clone, Debug)]
 pub(crate) struct AssetReport {
     pub(crate) impact: AssetImpact,
@@ -128,7 +130,8 @@ pub(crate) struct AssetReport {
     names: bool,
 }
 
-/// Returns a report for each group that has an inventory, and either responds or is reported as unreachable.
+/// Returns the state of the streams and consumers of each group that has an inventory, and either responds or
+/// is reported as unreachable.
 pub(crate) fn reports(
     inventories: &Inventories,
     view: &ClusterView,
@@ -150,7 +153,7 @@ pub(crate) fn reports(
     reports.collect()
 }
 
-/// Returns the state of the replicas on the peer of an alert.
+/// Returns how far the replicas on an alert's peer have caught up.
 pub(crate) fn replicas_of(reports: &AssetReports, identity: &Identity) -> ReplicaProgress {
     let Some((report, peer)) = reports.get(&identity.group).zip(identity.peer) else {
         return ReplicaProgress::Unknown;
@@ -220,8 +223,8 @@ impl AssetReport {
         report
     }
 
-    /// Returns the report for an unreachable group, from a watcher's inventory. All its peers count as
-    /// offline.
+    /// Returns the state of an unreachable group's streams and consumers, from a watcher's inventory. All its
+    /// peers count as offline.
     pub(crate) fn of_unreachable(inventory: &Inventory, site: &Site, now: Stamp) -> Self {
         Self::new(
             inventory,
@@ -278,7 +281,7 @@ impl AssetReport {
         }
     }
 
-    /// Returns all assets that have the `wanted` availability, ordered by name.
+    /// Returns all streams and consumers that have the `wanted` availability, ordered by name.
     pub(crate) fn list(&self, wanted: Availability) -> Vec<AffectedAsset> {
         let mut assets = Vec::new();
         for (placement, availability) in self.affected().filter(|(_, availability)| *availability == wanted) {
@@ -298,7 +301,7 @@ impl AssetReport {
         lost_data::list(&self.inventory)
     }
 
-    /// Whether any selected asset is known, affected or not.
+    /// Whether the filter matches any known stream or consumer, healthy or not.
     pub(crate) fn holds(&self, filter: &AssetFilter) -> bool {
         let Inventory { placements, accounts, .. } = &self.inventory;
         let mut keys = placements.iter().flat_map(Placement::keys);
@@ -350,7 +353,8 @@ impl ImpactCounts {
 }
 
 impl AssetImpact {
-    /// Returns the counts as a part of a sentence; `None` if nothing is known to be affected.
+    /// Returns the numbers of unavailable and degraded streams and consumers as a part of a sentence; `None`
+    /// if nothing is known to be affected.
     pub(crate) fn description(&self) -> Option<String> {
         let Self { streams, consumers, .. } = self;
         let parts = [
@@ -384,7 +388,8 @@ impl AffectedAsset {
     }
 }
 
-/// `APP/ORDERS/worker`, printed safely. Servers allow no slash in the name of a stream or a consumer.
+/// Prints `APP/ORDERS/worker`, with unprintable characters escaped. Slashes can separate the parts because
+/// servers allow no slash in the name of a stream or a consumer.
 impl fmt::Display for AffectedAsset {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let account = self.account_name.as_ref().unwrap_or(&self.account);

@@ -25,7 +25,7 @@ pub(crate) struct LostData {
     pub(crate) reason: String,
 }
 
-/// Returns the losses that are recent enough to report, oldest first.
+/// Returns the message losses that are recent enough to report, oldest first.
 pub(crate) fn recent(inventory: &Inventory, now_ns: i64) -> impl Iterator<Item = &MessageLoss> {
     inventory.losses.iter().filter(move |loss| between(loss.found_ns, now_ns) < LOSS_SHOWN)
 }
@@ -34,7 +34,8 @@ pub(crate) fn recent(inventory: &Inventory, now_ns: i64) -> impl Iterator<Item =
 pub(crate) fn describe_lost_stream(stream: &LostStream) -> String {
     match stream.sequences {
         Some((before, after)) => {
-            // "At least", because the stream may have stored more messages after the last inventory.
+            // The text says "at least" because the stream may have stored more messages after the last
+            // inventory.
             format!("its last sequence fell from at least {} to {}", thousands(before), thousands(after))
         }
         None if stream.in_full_restart => {
@@ -53,7 +54,8 @@ pub(crate) fn describe_consumer_ahead(delivered: u64, last_sequence: u64) -> Str
     )
 }
 
-/// Returns the recent losses, and then the consumers that are ahead now.
+/// Returns the streams that recently lost messages or disappeared, followed by the consumers that are ahead
+/// of their streams.
 pub(crate) fn list(inventory: &Inventory) -> Vec<LostData> {
     let entry = |key: &AssetKey, reason| LostData {
         account: key.account.to_string(),
@@ -85,7 +87,7 @@ pub(crate) fn list(inventory: &Inventory) -> Vec<LostData> {
     list
 }
 
-/// `stream APP/ORDERS` or `consumer APP/ORDERS/worker`, printed safely.
+/// Prints `stream APP/ORDERS` or `consumer APP/ORDERS/worker`, with unprintable characters escaped.
 impl fmt::Display for LostData {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let kind = if self.consumer.is_some() { "consumer" } else { "stream" };

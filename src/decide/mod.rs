@@ -1,4 +1,5 @@
-//! Evaluates the checks against a view, and decides which alerts fire and resolve.
+//! Evaluates the checks against the merged server replies of a poll, and decides which alerts fire and
+//! resolve.
 //!
 //! `check` produces findings, `alert` tracks the lifecycle of each alert, `advice` says what to do about it,
 //! and `cadence` schedules the next poll. `stop_gate` implements `ok-to-stop`.

@@ -12,11 +12,11 @@ use crate::base::code;
 use crate::base::name::{PeerId, printable};
 use crate::observe::view::{Answer, GroupView};
 
-/// An entry of the reply on `<prefix>.alerts`.
+/// An open alert, as a watcher lists it in its reply on `<prefix>.alerts`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct OpenAlert {
     pub(crate) check: String,
-    /// The key of the meta group.
+    /// The name that identifies the meta group, such as `default`.
     pub(crate) group: String,
     /// The ID of the peer; absent for a whole group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -39,7 +39,8 @@ pub(crate) struct OpenAlert {
 pub(crate) struct AlertExplanation {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) summary: Option<String>,
-    /// For a whole group: the summary without its reasons. Watchers up to 0.3.0 do not send it.
+    /// For an alert about a whole group: the summary without its reasons. Watchers up to 0.3.0 do not send
+    /// it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) headline: Option<String>,
     /// The title of the status page while this is the worst alert. Watchers up to 0.3.0 do not send it.
@@ -52,8 +53,8 @@ pub(crate) struct AlertExplanation {
     /// The IDs of the peers that are responsible for a group-level alert.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) peers: Vec<String>,
-    /// Whether offline peers may still serve the clients of another cluster. Watchers up to 0.7.0 do not send
-    /// it.
+    /// Whether offline peers may only be cut off, and still serve clients in their own cluster. Watchers up
+    /// to 0.7.0 do not send it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_impact_local: bool,
 }
@@ -122,8 +123,9 @@ pub(crate) fn forbidding<'a>(
             // appears in its own alert but no longer in META_107.
             None if alert.check == "META_107" => !is_a_repair,
             None => peers.is_empty() || !peers.is_subset(stopping),
-            // Allow a repair despite other servers' alerts. Disks tend to fill on all servers at once, and
-            // some server has to be stopped first to get a larger disk.
+            // A server that has a critical alert may be stopped for repair even if other servers have one
+            // too. Disks tend to fill on all servers at once, and some server has to be stopped first to get
+            // a larger disk.
             Some(_) if is_a_repair && alert.check != code::META_001 => false,
             Some(_) => peers.iter().any(is_counted_on),
         }
@@ -169,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn critical_alert_blocks_stop_unless_stop_is_a_repair() {
+    fn critical_alert_blocks_stopping_unaffected_servers() {
         for (alerts, servers) in [
             ("META_103+s2", "2"),
             ("META_103+s2 META_001/s2", "2"),

@@ -1,4 +1,5 @@
-//! The logic of `ok-to-stop`.
+//! The logic of `ok-to-stop`. An *asset* is a stream or a durable consumer. A replica has a *gap* if it has
+//! the newest message but is missing older ones.
 //!
 //! Suppose that a rolling restart stops s2 while s1 is still catching up. Two of three servers are running,
 //! but an R3 stream has only one replica in sync. To prevent that, an OK means four things:
@@ -47,12 +48,12 @@ pub(crate) struct StopRequest {
     pub(crate) servers: Vec<String>,
     /// Whether to evaluate stopping any one peer, instead of `servers`.
     pub(crate) any: bool,
-    /// The key of the servers' meta group. If it is `None`, a name matches servers in every group.
+    /// The name of the servers' meta group. If it is `None`, a server name matches servers in every group.
     pub(crate) group: Option<String>,
-    /// Whether to also refuse for R1 and R2 assets, and if a stopping replica has more messages than every
-    /// remaining one.
+    /// Whether to also refuse a stop that interrupts an R1 or R2 stream or consumer, or if a stopping replica
+    /// has more messages than every remaining one.
     pub(crate) strict: bool,
-    /// Whether to refuse if all replicas of a stream or consumer with memory storage would stop.
+    /// Whether to refuse the stop if all replicas of a stream or consumer with memory storage would stop.
     pub(crate) keep_messages: bool,
     /// The accounts, or streams as `ACCOUNT/STREAM`, that never block the stop.
     pub(crate) ignore: Vec<String>,

@@ -17,7 +17,7 @@ use crate::base::rules::{Basis, Rules};
 use crate::base::stamp::{Stamp, parse_wall_ns};
 use crate::observe::view::{Answer, ClusterView, GroupView, History};
 
-/// The watcher's explanations that have replaced the command's own.
+/// The causes and advice that a CLI command has taken from a running watcher's alerts, in place of its own.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WatcherExplanations(BTreeMap<Identity, AlertExplanation>);
 
@@ -68,8 +68,8 @@ pub(crate) fn add_missing_peers(alerts: &[OpenAlert], history: &mut History) {
     }
 }
 
-/// Returns a check result with the cause of an alert; `None` if the command has better evidence, or the
-/// watcher gave no cause.
+/// Returns the command's `own` check result with the cause from the watcher's alert; `None` if the command
+/// has better evidence, or the watcher gave no cause.
 fn explained_by(
     alert: &OpenAlert,
     mut own: CheckResult,
@@ -80,7 +80,8 @@ fn explained_by(
     let cause = alert.explanation.cause.clone()?;
     let peer = own.peer.and_then(|id| group.peer(id));
     let is_still_so = match own.verdict {
-        // With `--basis reported`, only the servers' own flag makes a peer offline.
+        // With `--basis reported`, only the servers' own flag makes a peer offline, so a watcher's alert must
+        // not confirm the fault.
         Verdict::Suspect | Verdict::Unknown
             if own.check == code::META_001 && rules.basis == Basis::Reported =>
         {

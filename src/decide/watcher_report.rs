@@ -14,7 +14,7 @@ use crate::observe::view::{ClusterView, GroupView};
 /// The maximum number of groups in a watcher's report.
 const GROUPS_MAX: usize = 1_000;
 
-/// The reply on `<prefix>.alerts`, as commands read it.
+/// A watcher's reply on `<prefix>.alerts`, as CLI commands read it.
 #[derive(Clone, Debug, Default, Deserialize)]
 pub(crate) struct WatcherReport {
     pub(crate) alerts: Vec<OpenAlert>,
@@ -41,9 +41,9 @@ pub(crate) struct KnownGroup {
 #[derive(Debug)]
 pub(crate) struct UnreachableGroups {
     names: BTreeSet<Name>,
-    /// Whether these groups prevent an OK result. They do if the watcher can reach one of them, or has a
-    /// critical alert about one. An alert about an unreachable site is exempt, because a leaf site that is
-    /// down for days must not block restarts in the hub.
+    /// Whether these groups prevent a command from reporting OK. They do if the watcher can reach one of
+    /// them, or has a critical alert about one. An alert about an unreachable site is exempt, because a leaf
+    /// site that is down for days must not block restarts in the hub.
     pub(crate) forbids_ok: bool,
 }
 
@@ -116,7 +116,7 @@ mod tests {
     use crate::observe::view::{self, History};
 
     #[test]
-    fn group_known_only_to_watcher_can_prevent_ok() {
+    fn unchecked_meta_group_can_prevent_ok_status() {
         let mut history = History::default();
         let gathered =
             FakeCluster::new(3, &[]).epoch(|number, now, timeout| history.plan(number, now, timeout));

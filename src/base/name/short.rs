@@ -37,7 +37,8 @@ impl ShortNames {
             })
     }
 
-    /// Returns `None` if a short name equals the short or full name of another peer.
+    /// Wraps a map from full to short names. Returns `None` if a short name is ambiguous, because it equals
+    /// the short or full name of another peer.
     fn if_distinct(by_full_name: BTreeMap<String, String>) -> Option<Self> {
         let distinct = are_distinct(by_full_name.values())
             && by_full_name.iter().all(|(full, short)| full == short || !by_full_name.contains_key(short));
@@ -52,7 +53,8 @@ impl ShortNames {
     /// Returns `name` if it has at most `max` characters. Otherwise drops the shared suffix, and elides what
     /// is still too long.
     ///
-    /// If only the peer ID can tell the peers apart, the result has at least nine characters.
+    /// If eliding would make two names identical, the result ends in `…` and the peer ID. It then has at
+    /// least nine characters, even if `max` is smaller.
     pub(crate) fn fit(&self, name: &str, max: usize) -> String {
         let short = self.get(name);
         if let Some(fitting) = [name, short].into_iter().find(|form| form.chars().count() <= max) {
@@ -130,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn drops_only_shared_suffix() {
+    fn short_names_drop_only_shared_suffix() {
         for (peers, expected) in [
             (PODS, ["nats-1", "nats-10"]),
             (["n.east.example.com", "n.west.example.com"], ["n.east", "n.west"]),
@@ -146,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn group_suffix_is_dropped_unless_names_would_collide() {
+    fn shared_dns_suffix_is_kept_if_names_would_collide() {
         let hub = ["n0.hub.example", "n1.hub.example"];
         assert_eq!(ShortNames::of_groups([hub, ["e0.lyon.example", "e1.lyon.example"]]).get(hub[0]), "n0");
         let colliding = ShortNames::of_groups([hub, ["n1.lyon.example", "n2.lyon.example"]]);

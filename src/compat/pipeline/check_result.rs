@@ -23,7 +23,7 @@ const MEMORY_MARKER: &str = "max_memory_store";
 /// The text that identifies a META_006 finding as a possible network partition.
 const PARTITION_MARKER: &str = "may have a quorum of their own";
 
-/// Returns the check result that a finding most likely came from.
+/// Reconstructs the private check result from a public finding, inferring the details that the finding omits.
 fn check_result_of(finding: &Finding, group: Option<&GroupView>) -> CheckResult {
     let peer = group.zip(finding.peer).and_then(|(group, id)| group.peer(id));
     let words = finding.problem.words.as_ref();
@@ -62,7 +62,7 @@ fn check_result_of(finding: &Finding, group: Option<&GroupView>) -> CheckResult 
     CheckResult { probable_cause, occurrence, ..finding.clone().into() }
 }
 
-/// Returns the check results that these findings most likely came from.
+/// Reconstructs the private check result of each public finding that has a cause.
 pub(in crate::compat) fn check_results_of(findings: &[Finding], view: Option<&ClusterView>) -> CheckResults {
     let mut check_results = CheckResults::default();
     for finding in findings.iter().filter(|finding| finding.cause().is_some()) {
@@ -71,8 +71,8 @@ pub(in crate::compat) fn check_results_of(findings: &[Finding], view: Option<&Cl
     check_results
 }
 
-/// Runs every enabled check on every group. A previously published cause is kept if this watcher has less
-/// evidence about it.
+/// Runs every enabled check on every group. An open alert keeps its published cause if the current evidence
+/// allows only a vaguer guess.
 ///
 /// This function has no history or inventory, so it cannot detect crash loops, missing routes, lost streams
 /// or stalled catch-ups. Use [`crate::pipeline::Pipeline::step`] for those.
@@ -82,7 +82,7 @@ pub fn evaluate(view: &ClusterView, rules: &Rules, known: KnownAlerts<'_>) -> Ve
     view.groups.iter().flat_map(|group| context.judge(group)).map(|result| result.finding).collect()
 }
 
-/// Does the same as [`evaluate`].
+/// Does the same as [`evaluate`]. The last two arguments are ignored.
 pub fn evaluate_after(
     view: &ClusterView,
     rules: &Rules,
@@ -94,8 +94,8 @@ pub fn evaluate_after(
 }
 
 impl AlertTable {
-    /// Applies the findings of one epoch and returns the transitions. `about` describes the peer or group of
-    /// an alert.
+    /// Updates the alerts from the findings of one poll, and returns the changes to publish. `about` looks up
+    /// the peer or group of an alert.
     pub fn step(
         &mut self,
         findings: &[Finding],
@@ -111,7 +111,8 @@ impl AlertTable {
     }
 }
 
-/// Builds the event for a transition. Returns `None` if the transition does not belong to this epoch.
+/// Builds the event to publish for a change of an alert. Returns `None` if the transition does not belong to
+/// this epoch.
 pub fn alert_event(transition: &Transition, context: &EventContext<'_>) -> Option<Outgoing> {
     let finding = transition.finding.and_then(|index| context.findings.get(index));
     let check_result = finding.map(|finding| check_result_of(finding, context.view.group(&finding.group)));

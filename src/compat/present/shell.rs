@@ -27,14 +27,14 @@ fn result_of(step: &Step) -> EpochResult {
 }
 
 impl Requests {
-    /// Responds to a request using `last`, the result of the last epoch if that is still current. Returns
-    /// true if the request needs a new epoch, in which case it waits in a bounded queue until that epoch
-    /// ends.
+    /// Responds to a client's request to the watcher, using `last`, the result of the last epoch if that is
+    /// still current. Returns true if the request needs a new epoch, in which case it waits in a bounded
+    /// queue until that epoch ends.
     pub fn take(&mut self, asked: Request, last: Option<&Step>, epochs: u64, alerts: &AlertTable) -> bool {
         self.receive(asked, last.map(result_of).as_ref(), epochs, alerts)
     }
 
-    /// Responds to all requests that were waiting for an epoch.
+    /// Responds to the client requests that were waiting for the poll that has just ended.
     pub fn epoch_ended(&mut self, step: &Step, epochs: u64, alerts: &AlertTable) {
         self.answer_waiting(&result_of(step), epochs, alerts);
     }

@@ -123,7 +123,7 @@ pub fn run(cli: Cli, env: &Env) -> u8 {
     commands::execute(command_line(cli), env)
 }
 
-/// Flags that [`Cli`] cannot hold get their defaults.
+/// Converts the public [`Cli`] to the private command line. Newer flags, which it lacks, get their defaults.
 fn command_line(Cli { command, connect, output }: Cli) -> CommandLine {
     let action = command.map(|command| match command {
         #[cfg(unix)]
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn released_parser_matches_current() {
+    fn legacy_cli_api_parses_flags_like_the_binary() {
         for line in [
             "",
             "run -s nats://a:1 --interval 1s --lost-contact 7s --record x --listen 7778 --alert-user u",
@@ -184,7 +184,7 @@ mod tests {
 
     /// A flag or command that the public types cannot represent must fail instead of being silently dropped.
     #[test]
-    fn released_parser_rejects_newer_flags() {
+    fn legacy_cli_api_rejects_newer_flags() {
         for (line, code) in [
             ("run --planned-grace 1m", 1),
             ("check --deadline 9s", 3),
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn released_check_output_matches_current() {
+    fn legacy_cli_api_gives_same_check_output() {
         let dir = tempfile::tempdir().expect("a folder");
         let (from, out) = (dir.path().join("replies"), dir.path().join("verdict"));
         let FakeReply::Payload(reply) = jsz("s1", Some("s1"), &["s3"]) else { panic!("no reply") };

@@ -6,8 +6,8 @@ use crate::shell::failure::Failure;
 use crate::shell::nats::config::ConnectConfig;
 use crate::tools::doctor::Item;
 
-/// Checks everything that `metawatch run` would use with these options. Reports each finding as soon as it is
-/// known.
+/// Checks everything that `metawatch run` would use with these options. Passes each finding to `tell` as soon
+/// as it is known.
 ///
 /// Fails only if the connection for polling cannot be opened. Every other problem is reported as a finding.
 pub async fn examine(

@@ -19,8 +19,8 @@ pub async fn observe(
         .map(|result| result.observation.into_observation())
 }
 
-/// A function that tries to produce the result from the first poll alone, so that further polls can be
-/// skipped.
+/// A function that tries to produce the caller's final result from the first poll alone, so that further
+/// polls can be skipped.
 pub type Shortcut<T> = fn(&EpochData, &Settings) -> Option<T>;
 
 /// Like [`observe`], but returns early if `shortcut` produces a result from the first poll.

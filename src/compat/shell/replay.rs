@@ -7,7 +7,8 @@ use crate::pipeline::Settings;
 use crate::shell::failure::Failure;
 use crate::shell::files::replay::{ReplayConfig, ReplaySink, Replayed};
 
-/// Replays the recording or the bare replies in `path`. `interval` takes precedence over the recorded one.
+/// Replays the recording or the saved server replies in `path`. `interval` overrides the recorded poll
+/// interval.
 pub fn replay(
     path: &Path,
     settings: Settings,

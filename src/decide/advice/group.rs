@@ -20,7 +20,7 @@ pub struct GroupCase<'a> {
     pub off: Vec<String>,
     /// The peers that went silent at the same time, which suggests a network partition.
     pub together: Vec<String>,
-    /// The peers' responses to follow-up requests.
+    /// The peers' responses to the follow-up `RAFTZ` request.
     pub diagnosis: &'a [Diagnosis],
 }
 
@@ -107,7 +107,7 @@ pub(super) fn with_partition_step(group: &GroupView, mut steps: Vec<Advice>) -> 
     steps
 }
 
-/// Without a majority, removing peers does not help.
+/// Warns against removing peers, because a removal cannot be committed without a quorum.
 fn do_not_remove_peers() -> Advice {
     instruct("do not remove peers now. Without a quorum, a removal has no effect and makes recovery harder")
 }
@@ -123,8 +123,8 @@ fn rescue() -> Advice {
 }
 
 impl Advice {
-    /// Whether this step lowers the quorum. Only the end of the command is compared, because connection flags
-    /// may have been inserted.
+    /// Whether this advice lowers the quorum. Only the end of the command is compared, because connection
+    /// flags may have been inserted.
     pub(crate) fn is_rescue(&self) -> bool {
         self.command.as_ref().is_some_and(|command| command.ends_with(" server cluster rescue"))
     }
@@ -164,7 +164,8 @@ pub fn for_group(cause: CauseKind, case: &GroupCase<'_>) -> Vec<Advice> {
             back.into_iter().chain([do_not_remove_peers(), rescue()]).collect()
         }
         CauseKind::PartlyCutOff => {
-            // The unreachable peers may have a quorum, in which case a rescue would cause a split brain.
+            // The unreachable peers may have a quorum, in which case lowering the quorum with
+            // `nats server cluster rescue` would cause a split brain.
             let mut back = for_group(CauseKind::TooFewMembers, case);
             back.retain(|advice| !advice.is_rescue());
             check_own_routes().into_iter().chain(back).collect()

@@ -26,7 +26,7 @@ pub struct PeerCase<'a> {
     pub off_since_start: bool,
     /// Whether the peer was removed from the group, according to the leader or to the peer itself.
     pub removed: bool,
-    /// The responses to follow-up requests about the peer.
+    /// The responses to the follow-up `HEALTHZ` and `RAFTZ` requests about the peer.
     pub diagnosis: &'a [Diagnosis],
 }
 
@@ -121,7 +121,8 @@ impl PeerAdviceInput<'_> {
         let Some(member) = self.through.map(printable) else {
             return run(action, format!("nats server cluster peer-remove {}", shell_quoted(self.id)));
         };
-        // The CLI refuses to remove a peer while the leaders of two groups respond.
+        // Suggest the raw API request, because `nats server cluster peer-remove` refuses to run while the
+        // leaders of two meta groups respond.
         let body = serde_json::json!({"peer": "", "peer_id": self.id}).to_string();
         run(
             format!(
@@ -276,7 +277,7 @@ fn while_it_may_run(cause: CauseKind, input: &PeerAdviceInput<'_>) -> Vec<Advice
     }
 }
 
-/// Returns the advice for a problem that a server reported in a follow-up response.
+/// Returns the advice for a problem that a server reported in `HEALTHZ` or `RAFTZ`, if there is one.
 fn by_diagnosis(input: &PeerAdviceInput<'_>) -> Option<Vec<Advice>> {
     let shown = input.shown();
     let kind = input.diagnosis.iter().find_map(|diagnosis| diagnosis.kind)?;

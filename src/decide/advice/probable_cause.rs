@@ -32,7 +32,7 @@ pub(crate) struct AdviceContext<'a> {
     pub(crate) losses: Option<&'a str>,
 }
 
-/// Returns what to do about a fault or a suspicion.
+/// Returns what to do about a confirmed or suspected fault.
 pub(crate) fn for_check_result(check_result: &CheckResult, context: AdviceContext<'_>) -> Vec<Advice> {
     let mut versions = context.group.peers.iter().filter_map(|peer| peer.load.as_ref());
     let can_rescue = versions.all(|load| has_rescue(load.version.as_str()));
@@ -122,7 +122,8 @@ fn for_write_error(name: &str) -> Vec<Advice> {
         instruct(format!(
             "then restart {name}, because it never retries the write. That empties its R1 memory streams"
         )),
-        // No public `CauseKind` maps to this runbook section, so the advice has to name it.
+        // The runbook section is normally chosen by the alert's public `CauseKind`. A write error has none of
+        // its own, so name the section explicitly.
         run_metawatch(
             "read the runbook",
             &format!("explain {} {}", code::META_001, ProbableCause::CANNOT_WRITE),
@@ -256,8 +257,8 @@ fn of_group(cause: CauseKind, context: AdviceContext<'_>) -> Vec<Advice> {
     for_stuck_election(cause, group, &case).unwrap_or_else(|| for_group(cause, &case))
 }
 
-/// Whether the group's server with this name reports JetStream as disabled. Such a server may report no
-/// domain.
+/// Whether the group's server with this name reports JetStream as disabled. Such a server may omit its
+/// domain, so servers without a domain are searched too.
 fn is_off(view: &ClusterView, group: &GroupView, name: &str) -> bool {
     [&group.domain, &Name::default()].into_iter().any(|domain| {
         let order = |server: &ServerView| (&server.domain, server.name.as_str()).cmp(&(domain, name));

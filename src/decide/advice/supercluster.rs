@@ -1,4 +1,5 @@
-//! Advice on an outage that is attributed to a cluster, a link or another host.
+//! Advice on an outage in a supercluster whose root cause is a whole cluster, a link between clusters, or
+//! another server's host.
 
 use super::{Advice, instruct, run, run_metawatch};
 use crate::base::code;
@@ -36,7 +37,8 @@ pub(super) fn for_peer(attribution: &Attribution, name: &str) -> Vec<Advice> {
             ]
         }
     };
-    // No public `CauseKind` maps to these runbook sections, so the advice has to name them.
+    // The runbook section is normally chosen by the alert's public `CauseKind`. Supercluster root causes have
+    // none of their own, so name the section explicitly.
     steps.push(run_metawatch(
         "read the runbook",
         &format!("explain {} {}", code::META_001, attribution.topic()),

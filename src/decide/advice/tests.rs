@@ -84,7 +84,7 @@ fn removal_is_advised_only_for_dead_or_retired_peer() {
 }
 
 #[test]
-fn removal_advice_includes_condition_and_cost() {
+fn peer_removal_advice_warns_of_data_loss() {
     for (cause, condition) in [(CauseKind::Ghost, "if you scaled down"), (CauseKind::DamagedId, "if ")] {
         let advice = for_peer(cause, &case());
         let removal = advice.iter().find(|advice| advice.command.is_some()).expect("a removal");
@@ -102,7 +102,7 @@ fn no_removal_command_without_quorum() {
 }
 
 #[test]
-fn removal_targets_correct_meta_group() {
+fn peer_removal_command_targets_own_meta_group() {
     let advice = for_peer(CauseKind::Ghost, &PeerCase { through: Some("leaf-1"), ..case() });
     let command = r#"nats --server ADDRESS-OF-leaf-1 request '$JS.API.SERVER.REMOVE' '{"peer":"","peer_id":"3ahZoO2Q"}'"#;
     assert_eq!(removals(&advice), [command]);
@@ -110,7 +110,7 @@ fn removal_targets_correct_meta_group() {
 }
 
 #[test]
-fn responding_peer_gets_network_advice() {
+fn advises_network_check_if_offline_peer_responds() {
     let about = |answers| for_peer(CauseKind::FrozenOrPartitioned, &PeerCase { answers, ..case() });
     assert!(about(false)[0].action.starts_with("check on its host whether s3 is running"));
     let advice = about(true);
@@ -134,7 +134,7 @@ fn start_advice_does_not_use_peer_id_as_server_name() {
 }
 
 #[test]
-fn commands_include_connection_flags() {
+fn suggested_commands_include_connection_flags() {
     let advice = list().with_login("--context prod");
     assert_eq!(advice.command.as_deref(), Some("nats --context prod server list"));
     assert_eq!(instruct("x").with_login("--context prod"), instruct("x"));
@@ -201,7 +201,7 @@ fn removed_peer_gets_advice_that_protects_its_streams() {
 }
 
 #[test]
-fn simultaneous_silence_suggests_partition() {
+fn peers_going_silent_together_suggest_partition() {
     let together = vec!["s2".to_owned(), "s3".to_owned()];
     let case = GroupCase { missing: together.clone(), together, ..GroupCase::default() };
     let first = &for_group(CauseKind::TooFewMembers, &case)[0].action;

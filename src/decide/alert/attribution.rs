@@ -12,9 +12,9 @@ use crate::decide::check::CheckResult;
 use crate::decide::check::attribution::Attribution;
 use crate::observe::view::History;
 
-/// How long a change of attribution must last before it is published. The servers of a cluster recover a few
-/// polls apart, as do a failed host and the peers that it cut off. An immediate update would blame a peer
-/// that is about to recover.
+/// How long a change of an alert's root cause must last before it is published. The servers of a cluster
+/// recover a few polls apart, as do a failed host and the peers that it cut off. An immediate update would
+/// blame a peer that is about to recover.
 const SETTLED_MIN: Duration = Duration::from_secs(5);
 
 /// The root cause that was published in the last event of a peer's alert.
@@ -33,7 +33,8 @@ impl AnnouncedAttribution {
         Self::new(result.attribution.clone().filter(|_| result.peer.is_some()))
     }
 
-    /// Records an epoch's result, and returns whether the published attribution needs an update.
+    /// Records the alert's latest check result. Returns whether its root cause has differed from the
+    /// published one for [`SETTLED_MIN`], so that an update is due.
     pub(super) fn is_outdated_by(&mut self, result: &CheckResult, now: Stamp) -> bool {
         let differs = result.peer.is_some() && result.attribution != self.announced;
         self.outdated_since = differs.then(|| self.outdated_since.unwrap_or(now));
@@ -42,8 +43,8 @@ impl AnnouncedAttribution {
 }
 
 impl Alert {
-    /// Restores the peer's cluster from the saved attribution. A watcher that starts while that whole cluster
-    /// is down cannot learn it from any server.
+    /// Restores the name of the offline peer's cluster from the root cause that was saved with its alert. A
+    /// watcher that starts while that whole cluster is down cannot learn it from any server.
     pub(crate) fn restore_cluster(&self, history: &mut History) {
         if let (Some(Attribution::OwnCluster(cluster)), Some(peer), true) =
             (&self.attribution.announced, self.identity.peer, self.is_open())

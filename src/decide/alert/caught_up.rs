@@ -18,9 +18,9 @@ const AWAITED_MAX: Duration = Duration::from_secs(86_400);
 /// The state of the replicas on a peer that is back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReplicaProgress {
-    /// The state is unknown, for example because the peer's group has no inventory.
+    /// The state is unknown, for example because the peer's group has no inventory of streams.
     Unknown,
-    /// Replicas are behind, missing, or not listed yet.
+    /// Replicas are behind or missing, or the peer has not listed its streams since it returned.
     Pending,
     InSync,
     /// Nothing is left to catch up, but messages are lost. META_109 names the streams.
@@ -50,8 +50,8 @@ impl AlertTable {
         }
     }
 
-    /// Returns a transition for each peer that has caught up since its recovery. Call this before
-    /// [`Self::apply`], which then drops the alerts that are no longer waiting.
+    /// Returns a second `resolved` transition for each peer that has caught up since its recovery. Call this
+    /// before [`Self::apply`], which then drops the alerts that are no longer waiting.
     pub(crate) fn caught_up(
         &mut self,
         view: &ClusterView,

@@ -42,7 +42,7 @@ impl Alert {
             incident: incident_id(&identity, since),
             identity,
             sequence: 0,
-            // The finding that opens the alert sets the real state right after this.
+            // This is a placeholder. `apply_result` sets the real state right after the alert is created.
             state: State::Resolved,
             since,
             fired: false,
@@ -81,7 +81,8 @@ impl Alert {
         Transition { alert: self.clone(), reason, finding }
     }
 
-    /// Applies the finding of an epoch. Returns the reason if the change is to be published.
+    /// Updates the alert from its latest check result. Returns the reason for an event, if one must be
+    /// published.
     pub(super) fn apply_result(
         &mut self,
         result: &CheckResult,
@@ -100,13 +101,15 @@ impl Alert {
             result.rules_out_critical && self.is_open() && self.severity() == Severity::Critical;
         let verdict = if is_no_longer_critical { Verdict::Clear } else { result.verdict };
         self.clear_epochs = if verdict == Verdict::Clear { self.clear_epochs.saturating_add(1) } else { 0 };
-        // An `Unknown` verdict doesn't restart this timer, or lost replies could keep the alert open forever.
+        // An `Unknown` verdict doesn't restart the `healthy_since` timer, or lost replies could keep the
+        // alert open forever.
         self.healthy_since =
             self.healthy_since.or((verdict == Verdict::Clear).then_some(now)).filter(|_| !verdict.is_bad());
         match verdict {
             Verdict::Unknown => None,
             Verdict::Clear if self.clear_epochs < rules.resolve_after => None,
-            // A partitioned leader looks healthy from its own side, although it is offline for the majority.
+            // Don't resolve a peer's page while the watcher can reach no quorum. A partitioned leader looks
+            // healthy from its own side, although it is offline for the majority.
             Verdict::Clear if result.lacks_quorum && result.peer.is_some() && self.has_own_page() => None,
             Verdict::Clear if result.is_flapping && !self.has_settled(now) => None,
             Verdict::Clear | Verdict::Gone => {
@@ -124,7 +127,8 @@ impl Alert {
     /// since. The request is repeated once the peer responds again.
     fn drop_outdated_diagnosis(&mut self, finding: &Finding) {
         let cause = finding.cause();
-        // With these causes, the peer still responds to requests other than `JSZ`.
+        // With these causes, the peer still responds to requests other than `JSZ`, so its diagnosis stays
+        // valid.
         let responds = matches!(cause, Some(CauseKind::MonitoringStuck | CauseKind::FlagContradicted));
         let count = self.diagnosis.len();
         if finding.problem.witnesses.contains(&Witness::Silence) && !responds {
@@ -229,14 +233,15 @@ impl Alert {
         }
     }
 
-    /// Whether there has been another restart, removal or similar change since the last result. The first
-    /// occurrence after a takeover is only recorded, because there is nothing to compare it with.
+    /// Whether there has been another restart, removal or similar change since the last check result. A
+    /// watcher that has just taken over has no earlier value to compare with, so its first call returns
+    /// false.
     fn has_happened_again(&mut self, result: &CheckResult) -> bool {
         let Some(occurrence) = result.occurrence else { return false };
         self.last_change.replace(occurrence).is_some_and(|before| before != occurrence)
     }
 
-    /// A resolved alert that returns reopens the same incident.
+    /// Resets a resolved alert whose fault has returned, and counts a flap. The incident ID stays the same.
     fn reopen(&mut self, finding: &Finding, now: Stamp) {
         if self.sequence > 0 {
             self.has_paged_before |= self.has_own_page();

@@ -1,4 +1,4 @@
-//! Limits the number of alerts, and the number of transitions per epoch.
+//! Limits the number of alerts, and the number of transitions (alert changes to publish) per poll.
 //!
 //! Any user of the system account can reply like a server and invent thousands of failing groups. That flood
 //! must not suppress the alert of a real group. So long-known groups are handled first, groups take turns,
@@ -14,18 +14,21 @@ use crate::base::rules::UNSHOWN_MAX;
 use crate::base::stamp::Stamp;
 use crate::decide::check::{Finding, Severity, Verdict};
 
-/// One epoch causes at most this many transitions; the others follow in the next epoch. This keeps an epoch
-/// short, whatever is reported.
+/// One poll publishes at most this many alert changes, and the rest wait for the next poll. This bounds the
+/// processing time, however many faults the servers report.
 pub(super) const TRANSITIONS_MAX: usize = 256;
 /// At most this many of an epoch's transitions come from findings. The rest of [`TRANSITIONS_MAX`] is
 /// reserved for expired and evicted alerts, so that a flood of findings cannot delay their resolutions.
 pub(super) const FINDING_TRANSITIONS_MAX: usize = TRANSITIONS_MAX - 64;
-/// A group that has been seen for this long has priority over newer ones.
+/// When there are too many alert changes for one poll, a meta group that has been known for this long has
+/// priority over newer groups.
 const KNOWN_AFTER: Duration = Duration::from_secs(600);
-/// At most this many groups are remembered, and the newest are dropped first. The view has at most as many.
+/// At most this many groups are remembered, and the newest are dropped first. A poll's merged view never has
+/// more groups than this.
 const GROUPS_MAX: usize = 8_192;
 
-/// Per-group bookkeeping for sharing the alert table and the transition limit fairly.
+/// Per-group bookkeeping for sharing the alert table's capacity and each poll's event limit fairly among meta
+/// groups.
 #[derive(Clone, Debug, Default)]
 pub(super) struct GroupShares {
     shares: BTreeMap<Name, GroupShare>,
@@ -35,7 +38,7 @@ pub(super) struct GroupShares {
 struct GroupShare {
     first: Stamp,
     last: Stamp,
-    /// When a transition of one of the group's alerts was last published.
+    /// When an event for one of the group's alerts was last published.
     served: Option<Stamp>,
     /// When one of the group's alerts was last evicted from a full table.
     displaced: Option<Stamp>,
@@ -66,7 +69,7 @@ impl GroupShares {
     pub(super) fn epoch(&mut self, findings: &[Finding], alerts: &BTreeMap<Identity, Alert>, now: Stamp) {
         let mut before = None;
         for finding in findings {
-            // The findings of one group are adjacent.
+            // The findings of one group are adjacent, so look the group up only when it changes.
             if before.replace(&finding.group) != Some(&finding.group) {
                 self.shares.entry(finding.group.clone()).or_insert(GroupShare::new(now)).last = now;
             }
@@ -97,7 +100,8 @@ impl GroupShares {
         share.displaced.map_or(since, |displaced| displaced.max(since))
     }
 
-    /// Records that a transition of an alert about this group is published.
+    /// Records that an event about this group is being published, so that groups that have waited longer go
+    /// first next time.
     pub(super) fn served(&mut self, group: &Name, now: Stamp) {
         self.count(group, now).served = Some(now);
     }
@@ -189,8 +193,8 @@ impl AlertTable {
         resolution
     }
 
-    /// Expires the alerts whose group was superseded, or that have had no finding for [`UNSHOWN_MAX`]. Alerts
-    /// beyond this epoch's transition limit expire in the next epoch.
+    /// Expires the alerts whose group now has a different key, or that have had no finding for
+    /// [`UNSHOWN_MAX`]. Alerts beyond this epoch's transition limit expire in the next epoch.
     pub(super) fn forget(&mut self, now: Stamp, shown: EpochCoverage<'_>, transitions: &mut Vec<Transition>) {
         for alert in self.alerts.values_mut().filter(|alert| alert.is_open()) {
             if shown.superseded.contains(&alert.identity.group) || now.since(alert.shown) >= UNSHOWN_MAX {

@@ -1,9 +1,9 @@
 //! Keeps a rolling restart from paging once per server: during a grace period, the alert of a peer that
 //! announced its stop is only a warning.
 //!
-//! There is no separate state. A META_001 alert that fires as a warning is a planned stop, and its grace
-//! period counts from the alert's start. Alerts are replicated, so a takeover neither ends nor extends the
-//! grace period.
+//! Planned stops need no state besides their alerts. A META_001 alert that fires as a warning is a planned
+//! stop, and its grace period counts from the alert's start. Alerts are replicated, so a takeover neither
+//! ends nor extends the grace period.
 
 use std::time::Duration;
 
@@ -76,7 +76,7 @@ impl AlertTable {
         planned.filter_map(escalate).collect()
     }
 
-    /// Returns the announced stop that a finding is about, unless its alert is critical already.
+    /// Returns the announced stop that a META_001 result is about, unless its alert is critical already.
     fn stop<'a>(
         &'a self,
         result: &CheckResult,

@@ -20,8 +20,8 @@ const OUTLASTS_MIN: Duration = Duration::from_secs(10);
 /// A peer pages separately if it is still not known to be healthy this long after the quorum has returned.
 const OUTLASTS_MAX: Duration = Duration::from_secs(60);
 
-/// The kinds of evidence that a peer is absent. Only absent peers are covered by the page for a lost quorum.
-/// A peer that still responds pages separately, so that its specific fault is named.
+/// The kinds of evidence that a peer is absent (silent or stopped). Only absent peers are covered by the page
+/// for a lost quorum. A peer that still responds pages separately, so that its specific fault is named.
 const ABSENCE: [Witness; 4] = [Witness::Silence, Witness::Flag, Witness::Announced, Witness::Hearsay];
 
 /// How an alert relates to a lost quorum. When two watchers' states are merged, the variant that is declared
@@ -38,7 +38,7 @@ pub(super) enum QuorumRelation {
 }
 
 impl Alert {
-    /// Returns the incident of the lost quorum that this alert is part of.
+    /// Returns the ID of the lost-quorum incident whose page covers this alert, if any.
     pub(crate) fn quorum_incident(&self) -> Option<&str> {
         match &self.quorum_relation {
             QuorumRelation::PartOf(incident, _) => Some(incident),
@@ -51,8 +51,8 @@ impl Alert {
         if pages { QuorumRelation::Paged } else { QuorumRelation::Unpaged }
     }
 
-    /// Returns the relation after this epoch. `lost` is the ID of the group's open lost-quorum incident, if
-    /// any.
+    /// Returns how this peer alert relates to a lost quorum after the current poll. `lost` is the ID of the
+    /// group's open lost-quorum incident, if any.
     fn next_relation(&self, lost: Option<&String>, is_silent: bool, now: Stamp) -> QuorumRelation {
         match (&self.quorum_relation, lost) {
             (QuorumRelation::Unpaged, Some(incident)) if is_silent => {
@@ -73,8 +73,9 @@ impl Alert {
 }
 
 impl AlertTable {
-    /// Decides which alerts are part of a lost quorum, after the other transitions of an epoch. Adds a
-    /// transition for each alert that has outlasted the lost quorum and must now page separately.
+    /// Decides which offline-peer alerts are covered by the page for a lost quorum. Call it after the poll's
+    /// other alert changes. Adds a transition for each alert that has outlasted the lost quorum and must now
+    /// page separately.
     pub(crate) fn fold_into_lost_quorum(
         &mut self,
         findings: &[Finding],

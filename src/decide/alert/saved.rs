@@ -14,9 +14,11 @@ use crate::decide::check::{self, CauseKind, Grounds, Severity, Verdict};
 use crate::decide::diagnosis::{DIAGNOSES_MAX, Diagnosis};
 use crate::observe::view::Stores;
 
-/// An alert remembers at most this many merged incidents.
+/// An alert keeps at most this many IDs of duplicate incidents, which other watchers opened for the same
+/// fault.
 const MERGED_MAX: usize = 8;
-/// The highest valid event number of an incident: almost 9,000 events a second for 1,000 years.
+/// The highest sequence number that a restored alert may have. No real incident reaches it: that would take
+/// almost 9,000 events a second for 1,000 years.
 const SAVED_SEQ_MAX: u64 = 1 << 48;
 /// The longest valid incident ID.
 const INCIDENT_MAX: usize = 64;
@@ -46,10 +48,11 @@ pub struct SavedAlert {
     severity: Option<Severity>,
     #[serde(default)]
     flaps: u32,
-    /// The stored name of `Alert::resolution_published`.
+    /// Whether another watcher has already published the resolution (`Alert::resolution_published`).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     end_is_told: bool,
-    /// Absent in files written by 0.1.0. The domain is then derived from the key of the group.
+    /// The group's JetStream domain. Absent in files written by 0.1.0. The domain is then derived from the
+    /// key of the group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     domain: Option<Name>,
     /// The last size that the group's peers agreed on, and its quorum.
@@ -59,24 +62,24 @@ pub struct SavedAlert {
     merged: Vec<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     diagnosis: Vec<Diagnosis>,
-    /// The causes for which follow-up requests were sent.
+    /// The causes for which follow-up `HEALTHZ` or `RAFTZ` requests were sent.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     asked: Vec<CauseKind>,
-    /// The basis and cause of each published update.
+    /// The basis (reported or observed) and the cause of each published update.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     told_of: Vec<(Option<Grounds>, Option<CauseKind>)>,
-    /// For META_105: the bytes that were stored before the loss, which are needed to detect that the messages
-    /// are back.
+    /// For META_105: how many bytes the servers stored before they lost their streams. This is needed to
+    /// detect that the messages are back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     lost_bytes: Option<u64>,
-    /// The incident of the lost quorum that the alert is part of.
+    /// The ID of the lost-quorum incident whose page covers this alert.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     quorum_incident: Option<String>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     awaits_replicas: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     has_paged_before: bool,
-    /// What the alert's last event attributed the outage to.
+    /// The supercluster root cause, such as an unreachable cluster, that the alert's last event named.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "crate::base::if_known")]
     attribution: Option<Attribution>,
 }
@@ -141,14 +144,16 @@ impl SavedAlert {
         self.check == code::META_105 && self.state != State::Resolved
     }
 
-    /// Records the number of lost bytes, if this is an open META_105 alert.
+    /// If this is an open META_105 alert (streams lost), copies the size of the lost data from `stores` into
+    /// it.
     pub(crate) fn save_loss(&mut self, stores: &Stores) {
         if self.is_about_lost_streams() {
             self.lost_bytes = stores.loss(&self.group).and_then(|loss| loss.bytes);
         }
     }
 
-    /// Restores the loss into `stores`, if this is an open META_105 alert.
+    /// If this is an open META_105 alert (streams lost), restores the time and size of the data loss into
+    /// `stores`.
     pub(crate) fn restore_loss(&self, stores: &mut Stores, now: Stamp) {
         if self.is_about_lost_streams() {
             let since = Stamp::at_wall(self.since_ns.min(now.wall_ns()), now);
@@ -165,7 +170,8 @@ impl SavedAlert {
         alerts.extract_if(.., is_unknown).take(ALERTS_MAX).collect()
     }
 
-    /// Restores the alert on the clock of this watcher. None of its times is later than `now`.
+    /// Validates the saved alert and converts its times to this watcher's clock. Future times are clamped to
+    /// `now`.
     pub fn restore(self, now: Stamp) -> Result<Alert, InvalidAlert> {
         let check = check::by_code(&self.check).ok_or(InvalidAlert::Check)?;
         let peer = self.peer.map(|id| PeerId::parse(&id).ok_or(InvalidAlert::Peer)).transpose()?;
@@ -230,7 +236,8 @@ fn usual_severity(check: &str) -> Option<Severity> {
     check::by_code(check).map(|check| check.severity)
 }
 
-/// Returns the domain from which the key of a group was made.
+/// Derives a group's JetStream domain from its key. The keys `default` and `default-…` mean that it has no
+/// domain.
 fn domain_of(group: &Name) -> Name {
     let has_none = group.as_str() == "default" || group.as_str().starts_with("default-");
     if has_none { Name::default() } else { group.clone() }
@@ -246,8 +253,8 @@ impl AlertTable {
         self.alerts.values().map(SavedAlert::of).collect()
     }
 
-    /// Replaces all alerts with these, up to [`ALERTS_MAX`]. The last verdict of an alert that continues is
-    /// kept.
+    /// Replaces all alerts with these, up to [`ALERTS_MAX`]. An alert that was already in the table keeps its
+    /// last verdict, because verdicts are not saved.
     pub fn replace(&mut self, alerts: Vec<Alert>) {
         let before = std::mem::take(&mut self.alerts);
         for mut alert in alerts.into_iter().take(ALERTS_MAX) {

@@ -31,7 +31,7 @@ fn merge_adopts_other_watchers_incident() {
 }
 
 #[test]
-fn merge_links_duplicate_incidents() {
+fn merged_alert_lists_duplicate_incident_ids() {
     let (own, other) = (alert("A", 1, "firing"), alert("B", 2, "firing"));
     check_merge(Some(own.clone()), other.clone(), ("A", 1, State::Firing, &["B"]));
     let named_already = Alert { merged: vec!["B".into(), "C".into()], ..own };
@@ -39,7 +39,7 @@ fn merge_links_duplicate_incidents() {
 }
 
 #[test]
-fn merge_keeps_highest_severity() {
+fn merged_alert_keeps_highest_severity() {
     for other in ["A", "B"] {
         let suspected = Alert { fired: false, worst: Severity::Warning, ..alert("A", 2, "suspected") };
         assert_eq!(suspected.severity(), Severity::Warning);
@@ -52,26 +52,28 @@ fn merge_keeps_highest_severity() {
 }
 
 #[test]
-fn merge_never_reuses_sequence_number() {
+fn merged_alert_never_reuses_event_sequence() {
     let (own, ahead) = (alert("A", 1, "firing"), alert("A", 3, "resolved"));
-    // The alert stays open until the next epoch shows whether the fault is over.
+    // The other watcher has resolved the alert, but it stays open here until a poll shows that the fault is
+    // over.
     check_merge(Some(own), ahead, ("A", 3, State::Firing, &[]));
-    // If the alert fires again on the other side, its resolution is still to be published.
+    // This watcher has resolved the alert, but it is firing on the other watcher, so the merged alert is
+    // open.
     check_merge(Some(alert("A", 2, "resolved")), alert("A", 4, "firing"), ("A", 4, State::Firing, &[]));
     check_merge(Some(alert("A", 3, "resolved")), alert("A", 3, "firing"), ("A", 3, State::Firing, &[]));
-    // Subscribers on the other side missed events 5 and 6 (the resolution), so the alert stays open.
+    // The other watcher's subscribers missed events 5 and 6 (the resolution), so the alert stays open.
     check_merge(Some(alert("A", 6, "resolved")), alert("A", 4, "firing"), ("A", 6, State::Firing, &[]));
 }
 
 #[test]
-fn merging_a_different_resolved_incident_keeps_alert_firing() {
+fn other_watchers_resolved_incident_leaves_ours_open() {
     check_merge(Some(alert("A", 1, "firing")), alert("B", 2, "resolved"), ("A", 1, State::Firing, &[]));
 }
 
-/// A resolution that another watcher published is repeated with the same number, unless the fault was seen
-/// again since.
+/// A resolution that another watcher published is repeated with the same sequence number, unless the fault
+/// was seen again since.
 #[test]
-fn merged_resolution_keeps_sequence_number() {
+fn resolution_repeated_by_second_watcher_keeps_seq() {
     use Verdict::{Clear, Fault, Unknown};
     for (open, first, listed, end) in [(2, Unknown, 3, 4), (2, Fault, 3, 6), (4, Unknown, 4, 5)] {
         let sides = [alert("A", open, "firing"), alert("A", 4, "resolved")];
@@ -138,8 +140,8 @@ fn flood_of_fake_groups_does_not_delay_real_alert() {
     };
     let real = [finding("default", "s1", Verdict::Clear), finding("default", "s2", Verdict::Clear)];
     step(&mut table, &real);
-    // A few groups with many peers, and many groups with one peer, placed before and after the real one in
-    // every order.
+    // Invent a few groups with many peers and many groups with one peer. Their names sort both before and
+    // after that of the real group.
     let mut invented: Vec<Finding> = (0..9_000)
         .map(|number| finding(&format!("a{}", number % 3), &format!("p{number}"), Verdict::Fault))
         .chain((0..3_000).map(|number| finding(&format!("z{number}"), "p", Verdict::Fault)))
@@ -163,7 +165,7 @@ fn flood_of_fake_groups_does_not_delay_real_alert() {
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn critical_displaces_warning_in_full_table() {
+fn critical_alert_evicts_warning_at_alert_limit() {
     let warning = |number: usize| Finding {
         severity: Severity::Warning,
         ..finding("default", &format!("p{number}"), Verdict::Fault)

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::name::Name;
 
-/// An attribution names at most this many clusters or hosts, because it is saved with its alert.
+/// An attribution names at most this many clusters or hosts, to limit the size of the saved alert.
 pub(super) const NAMED_MAX: usize = 16;
 
 /// The root cause of an outage in a supercluster. It is saved with open alerts, so the serialized names must
@@ -29,7 +29,7 @@ pub(crate) enum Attribution {
 }
 
 impl Attribution {
-    /// The names of the runbook's sections for attributions.
+    /// The names of the runbook's sections about these root causes.
     pub(crate) const TOPICS: [&str; 2] = ["cluster_unreachable", "gateway_cut_off"];
 
     /// Returns the name of the runbook section for this attribution.

@@ -16,13 +16,14 @@ use crate::observe::view::GroupView;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct CheckResult {
     pub(crate) finding: Finding,
-    /// The rule that gave the verdict, if the check names its rules.
+    /// The name of the rule that decided the verdict, such as a row of META_001's rule table. Most checks set
+    /// none.
     pub(crate) rule: Option<&'static str>,
     /// The detailed cause, which is set together with the finding's public cause.
     pub(crate) probable_cause: Option<ProbableCause>,
     /// The root cause, if the problem is a symptom of something else in a supercluster.
     pub(crate) attribution: Option<Attribution>,
-    /// Whether offline peers of the group may still serve the clients of another cluster.
+    /// Whether the group's offline peers may only be cut off, and still serve clients in their own cluster.
     pub(crate) is_impact_local: bool,
     /// Distinguishes successive restarts, removals or phases of a stop that have the same cause. A new value
     /// triggers an `updated` event.
@@ -79,7 +80,8 @@ impl CheckResult {
         attribution.map(|it| it.topic().to_owned()).or_else(|| self.probable_cause.map(ProbableCause::topic))
     }
 
-    /// Sets the probable cause, and from it the public cause.
+    /// Sets the detailed cause, and stores the matching public `CauseKind` in the finding, with the reasons
+    /// in `because`.
     pub(crate) fn explain(&mut self, probable_cause: ProbableCause, because: Vec<String>) {
         self.probable_cause = Some(probable_cause);
         self.problem.change(|problem| problem.cause = Some(Cause { kind: probable_cause.kind(), because }));
@@ -130,12 +132,14 @@ impl CheckResults {
         self.0.insert((check_result.group.clone(), check_result.check, check_result.peer), check_result);
     }
 
-    /// Returns the groups whose offline peers may still serve the clients of another cluster.
+    /// Returns the groups whose offline peers may only be cut off, and still serve clients in their own
+    /// cluster.
     pub(crate) fn groups_with_local_impact(&self) -> BTreeSet<Name> {
         self.0.values().filter(|result| result.is_impact_local).map(|result| result.group.clone()).collect()
     }
 
-    /// Returns the check result behind a finding of the same epoch.
+    /// Returns the full check result for a finding of the same poll. If none was stored, it is built from the
+    /// finding.
     pub(crate) fn of(&self, finding: &Finding) -> Cow<'_, CheckResult> {
         let known = self.0.get(&(finding.group.clone(), finding.check, finding.peer));
         known.map_or_else(|| Cow::Owned(finding.clone().into()), Cow::Borrowed)

@@ -1,7 +1,7 @@
 //! Cluster-level facts about a meta group that spans several clusters.
 //!
-//! A leader's list doesn't say where a peer is. Its cluster is known only from its own replies or from its
-//! neighbors' routes, and is empty otherwise.
+//! The leader's peer list doesn't say which cluster a peer is in. A peer's cluster is known only from its own
+//! replies or from its neighbors' routes, and is empty otherwise.
 
 use std::collections::BTreeSet;
 
@@ -54,7 +54,8 @@ pub(crate) fn holds_for_all_peers(
 
 /// Whether no server of this cluster responds, while a peer of another one does.
 pub(super) fn is_silent(group: &GroupView, cluster: &Name) -> bool {
-    // Routes to a peer are reported by the servers of its cluster, including those without JetStream.
+    // If any server has reported on its route to the peer, then a server of that cluster is responding, even
+    // if it runs without JetStream.
     let is_unreachable = |peer: &PeerView| {
         peer.answer == Answer::None && !peer.symptoms.answers_statsz && peer.symptoms.routes.is_empty()
     };

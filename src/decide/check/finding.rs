@@ -16,7 +16,7 @@ use crate::observe::view::GroupView;
 pub struct Finding {
     /// The code of the check.
     pub check: &'static str,
-    /// The key of the group.
+    /// The name that identifies the meta group, usually its JetStream domain or `default`.
     pub group: Name,
     /// The peer; `None` if the finding is about the whole group.
     pub peer: Option<PeerId>,
@@ -42,7 +42,7 @@ pub struct Problem {
     /// When the first evidence was seen, by the watcher's clock.
     pub since: Option<Stamp>,
     /// The check's own description of the fault, if it has one ([`Subject::Condition`]). On a healthy
-    /// finding, it explains an unusual resolution.
+    /// finding, it replaces the default text of the alert's resolution.
     pub words: Option<String>,
 }
 

@@ -7,7 +7,8 @@ use crate::base::name::PeerId;
 use crate::base::rules::{RELEASE_PERCENT, STANDING_EPOCHS_MIN};
 use crate::observe::view::{GroupView, PeerView};
 
-/// Turns a result into a fault with the given text and the basis `Reported`.
+/// Turns a check result into a fault that the servers themselves reported. `words` is the headline, and
+/// `because` lists the reasons.
 pub(super) fn fault(
     mut result: CheckResult,
     probable_cause: impl Into<ProbableCause>,

@@ -1,11 +1,11 @@
 //! META_001: a peer of the meta group is offline.
 //!
-//! By the literal definition, a peer is offline if the server's own list flags it. The flag is exact after an
-//! announced stop, minutes late after a crash, and never set in some failures (nats-server 2.9 to 2.15,
-//! `server/events.go`: set by SHUTDOWN and LAMEDUCK events, otherwise after 150 s of silence, checked every
-//! 90 s; measured 142 to 239 s). So this check also uses other evidence ([`super::Witness`]): two independent
-//! signals that agree also confirm a fault. A peer that responds counts as offline too if it cannot write or
-//! its leader has lost contact with it.
+//! In the original definition of this check, a peer is offline if its `offline` flag is set in the servers'
+//! peer list. The flag is exact after an announced stop, minutes late after a crash, and never set in some
+//! failures (nats-server 2.9 to 2.15, `server/events.go`: set by SHUTDOWN and LAMEDUCK events, otherwise
+//! after 150 s of silence, checked every 90 s; measured 142 to 239 s). So this check also uses other evidence
+//! ([`super::Witness`]): two independent signals that agree also confirm a fault. A peer that responds counts
+//! as offline too if it cannot write or its leader has lost contact with it.
 //!
 //! [`facts`] defines the facts about a peer, and [`examine`] determines which hold. From these, [`table`]
 //! derives the verdict and [`causes`] the likely cause, which [`reasons`] explains in text.

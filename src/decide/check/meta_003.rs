@@ -31,7 +31,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     let changes: Vec<&LeaderChange> = group.leader_changes.iter().filter(counts).collect();
     let value = changes.len() as u64;
     let limit = context.rules.limits.leader_changes.saturating_add(1);
-    // While there is no leader, a low count does not show that the group has settled.
+    // While there is no leader, a low number of leader changes does not show that the group has settled.
     if group.authority.is_none() && value < limit {
         results.extend(without_data(check, group, None, context));
         return;

@@ -1,5 +1,6 @@
-//! META_004: a peer takes long to encode the snapshot of the meta group. The figure covers JSON and
-//! compression in memory, not the disk (`encodeMetaSnapshot`): the state is large, or the server lacks CPU.
+//! META_004: a peer takes long to encode the snapshot of the meta group. The reported duration covers JSON
+//! encoding and compression, but no disk I/O (`encodeMetaSnapshot`). So either the meta state is large, or
+//! the server lacks CPU.
 //!
 //! Source: `meta_cluster.snapshot` of each peer's own reply, since nats-server 2.11.11 and 2.12.2. The values
 //! stay until the next snapshot. A server writes one every minute, but only if streams or consumers have
@@ -55,7 +56,8 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     });
 }
 
-/// Whether the last snapshot ended too long ago to matter. Servers report when it began.
+/// Whether the last snapshot ended too long ago to matter. Servers report its start time, so its duration
+/// `took` is added.
 fn is_old(usage: &Usage, took: Duration, now: Stamp) -> bool {
     let now = u64::try_from(now.wall_ns()).unwrap_or(0) / 1_000_000_000;
     let written = usage.snapshot_time.get().filter(|written| *written > 0);

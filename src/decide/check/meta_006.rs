@@ -40,8 +40,8 @@ pub(super) const CHECK: Check = Check {
 type ExplainedCause = (ProbableCause, Vec<String>);
 
 pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
-    // A leader still leads even if we cannot reach it or read its reply. A newly elected leader may have no
-    // peer list yet.
+    // The group is not leaderless just because we cannot reach its leader or read its reply. Also give a
+    // newly elected leader time to report its peer list.
     let settles_within = if group.claim_followed { WITHOUT_LIST_LEADS_MAX } else { CLAIM_SETTLES_MAX };
     let settles = group.claimed.is_some_and(|claim| claim.duration() < settles_within);
     let leaderless =
@@ -59,13 +59,14 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     // a fault only if it persists. A leader that is the only peer has no others to hear from.
     let alone = group.size == Some(1);
     let short = group.short.filter(|streak| alone || (lasts(*streak) && streak.duration() >= SHORT_MIN));
-    // If conflicting peer lists arrive under the leader's name, trust the quorum that follows the leader
-    // instead.
+    // If conflicting peer lists arrive under the leader's name, ignore their count of online peers as long as
+    // a quorum of peers reports following that leader.
     let short = short.filter(|_| !(group.led && context.history.has_conflicting_leader_replies(group)));
     // Use the same count of online peers that alerts show, which includes the findings of META_001.
     let online = super::impact_of(group, results.iter().map(|it| &it.finding)).online;
     let enough = online.zip(group.quorum).is_some_and(|(online, quorum)| online >= quorum);
-    // If the number of online peers is unknown, it is enough that a quorum follows the leader.
+    // If the number of online peers is unknown, the group counts as working as long as a quorum follows the
+    // leader.
     let can_work = group.led && (enough || group.online.is_none());
     let mut result = CheckResult::new(check, group, None, Verdict::Unknown);
     let can_work = can_work && !(needs_old_contacts(group) && context.is_open(&result));
@@ -183,8 +184,8 @@ fn too_few_respond(group: &GroupView, context: &Context<'_>) -> ExplainedCause {
     (CauseKind::TooFewMembers.into(), because.into_iter().flatten().collect())
 }
 
-/// Adjusts the cause if metawatch may be on the minority side of a partition, where it cannot tell whether
-/// the majority has a leader.
+/// Adjusts the cause of a lost quorum if metawatch may be on the minority side of a partition, where it
+/// cannot tell whether the majority has a leader.
 fn as_seen_from_our_server(
     mut cause: ExplainedCause,
     group: &GroupView,
@@ -292,7 +293,8 @@ fn without_a_leader(group: &GroupView, streak: Streak) -> ExplainedCause {
     (kind.into(), because)
 }
 
-/// Names the peers that respond with JetStream disabled. They are missing although their servers run.
+/// Names the peers that respond with JetStream disabled. They don't count towards the quorum although their
+/// servers run.
 fn switched_off(group: &GroupView) -> Option<String> {
     let off = group.peers.iter().filter(|peer| peer.member && peer.answer == Answer::Disabled);
     let off = join_some(off.map(PeerView::label).collect::<BTreeSet<_>>());

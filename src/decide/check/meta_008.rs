@@ -59,8 +59,8 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     results.push(result);
 }
 
-/// Detects a leader that is too overloaded to report its queue: it is running and shows load, but has not
-/// responded for longer than `--lost-contact-silent`.
+/// Detects a leader that is too overloaded to report its API request queue: it is running and shows load, but
+/// has not responded for longer than `--lost-contact-silent`.
 fn too_busy_to_respond(check: &Check, group: &GroupView, context: &Context<'_>) -> Option<CheckResult> {
     let leader = group.peer(group.silent_leader?)?;
     let silence = leader.symptoms.silence.filter(|it| it.duration() > context.rules.lost_contact_silent)?;

@@ -1,9 +1,9 @@
 //! META_101: no peer of a meta group responds, while other servers do. This check is specific to metawatch.
 //!
 //! Suppose that a leaf site with its own domain loses power. None of its servers is left to report the others
-//! as offline, and the hub keeps the heartbeats going, so only this check can page. It first waits for an
-//! interrupted gateway or leaf node connection to return, unless servers of the group's own cluster respond,
-//! which rules that out.
+//! as offline, and the watcher keeps sending heartbeats through the hub, so only this check can page. It
+//! first waits for an interrupted gateway or leaf node connection to return, unless servers of the group's
+//! own cluster respond, which rules that out.
 
 use std::time::Duration;
 

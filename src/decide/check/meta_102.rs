@@ -27,7 +27,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
             return current.then_some(result.with(Verdict::Clear));
         };
         if streak.duration() < context.rules.limits.behind {
-            // Being behind for some seconds is normal.
+            // Lagging behind the leader for a few seconds is normal, so it opens no alert.
             return (!context.is_open(&result)).then_some(result.with(Verdict::Clear));
         }
         let (name, duration) = (peer.label(), human_duration(streak.duration()));

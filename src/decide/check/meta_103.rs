@@ -28,8 +28,8 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     if let Some(found) = restarts.running_loop(context.now) {
         results.push(explain(CheckResult::new(check, group, None, Verdict::Fault), group, restarts, found));
     } else if let Some(open) = without_data(check, group, None, context) {
-        // A watcher that inherited the alert without seeing the loop must observe a full window without
-        // crashes before resolving it.
+        // A watcher that inherited the alert without seeing the crash loop must observe a full `LOOP_WINDOW`
+        // without crashes before resolving it.
         let calm_since = group.first_heard.max(restarts.recent().back().map(|crash| crash.at));
         let is_calm = calm_since.is_some_and(|since| context.now.since(since) > LOOP_WINDOW);
         let is_over = group.led && (restarts.has_seen_a_loop() || is_calm);
@@ -40,7 +40,8 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
 fn explain(mut result: CheckResult, group: &GroupView, restarts: &Restarts, found: CrashLoop) -> CheckResult {
     let recent = restarts.recent();
     let all: BTreeSet<PeerId> = recent.iter().map(|crash| crash.peer).collect();
-    // After a takeover, the watcher may know about the loop but not the crashes that started it.
+    // A watcher that has taken over may know about the crash loop but not the crashes that started it. In
+    // that case, name all peers that crashed recently.
     let looping = Some(restarts.looping()).filter(|peers| !peers.is_empty()).unwrap_or_else(|| all.clone());
     let counts = |peers: &BTreeSet<PeerId>| {
         let count = |peer: &PeerId| match restarts.crashes_of(*peer) {

@@ -26,8 +26,8 @@ pub(super) const CHECK: Check = Check {
 pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
     let mut result = CheckResult::new(check, group, None, Verdict::Unknown);
     let (loss, is_open) = (context.history.stores.loss(&group.key), context.is_open(&result));
-    // If we know of the loss only from a restored alert, stop reporting it once that alert closes. Another
-    // watcher may have resolved it.
+    // If we know of the lost streams only from a restored alert, stop reporting it once that alert closes.
+    // Another watcher may have resolved it.
     if let Some(loss) = loss.filter(|loss| !loss.is_over && (is_open || loss.emptied.is_some())) {
         let words = format!("the servers of meta group {} came back without their streams", group.key);
         results.push(

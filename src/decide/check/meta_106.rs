@@ -27,8 +27,8 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     for peer in &group.peers {
         let result = CheckResult::new(check, group, Some(peer.id), Verdict::Unknown);
         let is_gone = |other: &CheckResult| other.peer == Some(peer.id) && other.verdict == Verdict::Gone;
-        // Treat a peer that has only just recovered as still offline, because its inventory entry dates from
-        // the outage.
+        // Treat a peer that has only just recovered as still offline, because our listing of its replicas
+        // dates from the outage.
         let is_offline = |other: &CheckResult| {
             let is_back = || other.verdict == Verdict::Clear && context.is_open(other);
             other.check == META_001

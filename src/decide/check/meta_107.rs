@@ -15,7 +15,7 @@ use crate::observe::inventory::{BROKEN_AFTER, Inventory, Placement};
 use crate::observe::replication::{AssetCondition, Availability, ReplicaState};
 use crate::observe::view::{Answer, GroupView};
 
-/// How many assets the evidence names.
+/// The maximum number of streams and consumers that an alert lists in its reasons.
 const NAMED_MAX: usize = 5;
 /// How long a write error must last before it is reported. Such an error never clears by itself, but if the
 /// whole disk has failed, the delay lets META_001 report it first, so that there is only one alert.
@@ -77,7 +77,8 @@ pub(crate) fn broken_assets(
 struct GroupInventory<'a> {
     group: &'a GroupView,
     inventory: &'a Inventory,
-    /// The peers that are active in the meta group and have an up-to-date entry in the inventory.
+    /// The peers that are active in the meta group and whose replicas are up to date in the inventory of
+    /// streams.
     online: BTreeSet<PeerId>,
     /// Whether every peer is in `online` and the group has a leader.
     all_online: bool,
@@ -108,8 +109,8 @@ impl<'a> GroupInventory<'a> {
         }
     }
 
-    /// Returns the broken assets. While a peer is offline, only write errors on other peers count, because
-    /// the outage can explain any other fault.
+    /// Returns the broken streams and consumers. While a peer is offline, only write errors on other peers
+    /// count, because the outage can explain any other fault.
     fn broken(&self) -> impl Iterator<Item = &'a Placement> {
         self.inventory.placements.iter().filter(|it| {
             let is_broken = it.condition.is_broken() || self.availability(it) == Availability::Unavailable;
@@ -117,7 +118,7 @@ impl<'a> GroupInventory<'a> {
         })
     }
 
-    /// Whether no asset is broken, and no offline peer had a broken replica when it went down.
+    /// Whether no stream or consumer is broken, and no offline peer had a broken replica when it went down.
     fn is_repaired(&self) -> bool {
         let Inventory { hosts, placements, .. } = self.inventory;
         self.group.led
@@ -211,13 +212,14 @@ impl<'a> GroupInventory<'a> {
         if broken.iter().any(|it| self.is_outage(it)) {
             result.severity = Severity::Critical;
         }
-        // Consumer counts are left out, so that short-lived consumers don't trigger updates.
+        // A change of this value publishes an `updated` event. It leaves out the consumer counts, so that
+        // short-lived consumers don't trigger updates.
         result.occurrence =
             Some(u64::from(due_to.is_empty()).rotate_left(63) ^ unavailable.0.rotate_left(28) ^ degraded.0);
         CheckResult { due_to: due_to.into_iter().collect(), ..result }
     }
 
-    /// Returns `s1, s2 cannot write (no space left on device)`.
+    /// Describes the write failure, as in `s1, s2 cannot write (no space left on device)`.
     fn cause(&self, servers: &BTreeSet<PeerId>, error: Option<&str>) -> String {
         let names: BTreeSet<String> = servers.iter().map(|peer| self.group.label_of(*peer)).collect();
         match (join_some(names), error.and_then(|error| error.rsplit(": ").next())) {

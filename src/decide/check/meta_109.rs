@@ -14,7 +14,7 @@ use crate::observe::asset_snapshot::AssetKey;
 use crate::observe::inventory::{Inventory, LostStream, MessageLoss};
 use crate::observe::view::GroupView;
 
-/// How many streams the evidence names, and how many consumers.
+/// The maximum number of streams, and separately of consumers, that an alert lists in its reasons.
 const NAMED_MAX: usize = 5;
 
 pub(super) const CHECK: Check = Check {
@@ -52,7 +52,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     results.push(CheckResult { occurrence, ..result.since(since) });
 }
 
-/// Returns the headline and the reasons for the streams of these losses.
+/// Returns the headline and the reasons for the streams that have lost messages or disappeared.
 fn of_streams(losses: &[&MessageLoss], context: &Context<'_>) -> Option<(String, Vec<String>)> {
     let count = losses.iter().fold(0_u64, |count, loss| count.saturating_add(loss.streams));
     // Count a stream only once, even if it has lost messages twice.

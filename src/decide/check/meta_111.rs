@@ -1,5 +1,5 @@
-//! META_111: the active watcher keeps failing to open a connection, or to take its inventory. This check is
-//! specific to metawatch.
+//! META_111: the active watcher keeps failing to open a connection, or to list the streams and consumers.
+//! This check is specific to metawatch.
 
 use super::level::{fault, without_data};
 use super::{Check, CheckResult, Context, Grounds, ProbableCause, Severity, Subject, Verdict};

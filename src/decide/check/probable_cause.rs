@@ -8,7 +8,7 @@ use crate::observe::view::{Answer, PeerView};
 /// The most likely explanation of a fault or a suspicion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ProbableCause {
-    /// A public cause that needs no further distinction.
+    /// A cause that the public [`CauseKind`] already describes fully.
     Plain(CauseKind),
     /// The peer responds, but conflicting peer lists arrived under the leader's name.
     ListDisputed,
@@ -53,7 +53,7 @@ pub(crate) enum ProbableCause {
     ReplicasIncomplete,
     /// Group: a failed write has stopped replicas on servers that are online.
     ReplicasCannotWrite,
-    /// Group: the watcher keeps failing to open a connection, or to take its inventory.
+    /// Group: the watcher keeps failing to open a connection, or to list the streams and consumers.
     WatcherImpaired,
     /// Group: streams have lost messages.
     MessagesLost,
@@ -70,7 +70,7 @@ impl ProbableCause {
     /// `CauseKind` provides this name.
     pub(crate) const CANNOT_WRITE: &str = "cannot_write";
 
-    /// Returns the cause that events carry.
+    /// Returns the coarser, public cause that is published in events.
     pub(crate) fn kind(self) -> CauseKind {
         match self {
             Self::Plain(kind) => kind,

@@ -1,8 +1,9 @@
 //! SERVER_008: a peer was restarted, even if that happened between two epochs. A restart with another version
 //! does not count, because it was intended.
 //!
-//! Source: `server.id`, which changes at every start. The published check is critical, but then a rolling
-//! restart would page for every server. So it is a warning here, unless it is configured as critical.
+//! Source: `server.id`, which changes at every start. The Synadia Insights check with this code is critical,
+//! but at that severity a rolling restart would page for every server. So it is a warning here, unless it is
+//! configured as critical.
 
 use super::level::{each_peer, fault};
 use super::{CauseKind, Check, CheckResult, Context, Severity, Subject, Verdict};

@@ -29,11 +29,12 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-/// The default `max_payload`. The server needs room for a message before a full stream drops an old one.
+/// The default `max_payload`. Even streams with `max_bytes` need this much spare storage, because the server
+/// needs room for a new message before it drops an old one.
 const MESSAGE_BYTES: u64 = 1 << 20;
 const MEMORY_LIMIT_REASON: &str = "at max_memory_store, its memory streams reject every publish";
 
-/// The space that the usage is compared with.
+/// The storage limit or reservation that a server's usage is compared with.
 pub(super) struct StorageLimit {
     pub(super) bytes: u64,
     pub(super) label: &'static str,
@@ -52,7 +53,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
             result.measure.filter(|_| result.verdict.is_bad()).map(|measure| measure.value)
         };
         if in_memory.as_ref().and_then(fault) <= on_disk.as_ref().and_then(fault) {
-            // A server may have no file storage at all.
+            // Fall back to the memory result if the server uses no file storage at all.
             return on_disk.or(in_memory.filter(|_| load.usage.storage.get() == Some(0)));
         }
         let mut worse = in_memory?;
@@ -85,9 +86,9 @@ fn judge(
     Some(measured)
 }
 
-/// Whether a usage above `warning` percent is harmless, because it comes from streams with `max_bytes`, which
-/// stop growing. Any usage beyond their reservations comes from unlimited streams, and may fill up to half of
-/// the unreserved space.
+/// Whether a storage usage above `warning` percent is harmless, because it comes from streams with
+/// `max_bytes`, which stop growing. Any usage beyond their reservations comes from unlimited streams, and may
+/// fill up to half of the unreserved space.
 fn is_bounded(usage: &Usage, limit: u64, warning: u64) -> bool {
     let (Some(stored), Some(reserved)) = (usage.storage.get(), usage.reserved_storage.get()) else {
         return false;
@@ -98,7 +99,8 @@ fn is_bounded(usage: &Usage, limit: u64, warning: u64) -> bool {
         && stored <= reserved + rest / 2
 }
 
-/// Compares the usage of a peer with the available space. Returns `None` if the percentage is not known.
+/// Compares the storage usage of a peer with the available space. Returns `None` if the percentage is not
+/// known.
 pub(super) fn share(
     result: CheckResult,
     peer: &PeerView,

@@ -10,7 +10,8 @@ use crate::observe::view::{GroupView, PeerView};
 /// The maximum number of peers to list, which limits the size of the reply on `<prefix>.alerts`.
 const PEERS_MAX: usize = 32;
 
-/// The servers of a meta group. Watchers send this to commands, which cannot see a group that is unreachable.
+/// The servers of a meta group. Watchers send this to CLI commands, which cannot otherwise learn about a
+/// group that is unreachable.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Site {
     clusters: Vec<Name>,
@@ -41,7 +42,7 @@ impl Site {
         clusters::describe(&self.clusters).unwrap_or_else(|| format!("meta group {group}"))
     }
 
-    /// Returns `all 3 servers in cluster hub are unreachable`.
+    /// Returns a headline such as `all 3 servers in cluster hub are unreachable`.
     pub(crate) fn unreachable_headline(&self, group: &Name) -> String {
         let verb = if self.size == Some(1) { "is" } else { "are" };
         format!("{} {verb} unreachable", self.servers(group))
@@ -63,7 +64,7 @@ impl Site {
         }
     }
 
-    /// Returns `cluster hub is reachable again`.
+    /// Returns a headline such as `cluster hub is reachable again`.
     pub(crate) fn reachable_headline(&self, group: &Name) -> String {
         let verb = if self.clusters.len() > 1 { "are" } else { "is" };
         format!("{} {verb} reachable again", self.label(group))

@@ -1,9 +1,9 @@
 //! Attributes the outage of a peer in a supercluster to what really failed: its cluster, a link, or another
 //! host.
 //!
-//! An attribution changes the headline, the reasons and the advice. It runs after all checks, and never
-//! changes a verdict or a public cause. [`clusters`] has the facts about whole clusters, and [`bystander`]
-//! finds the silent host behind a peer that is still running.
+//! This root cause, the *attribution*, changes the headline, the reasons and the advice. It runs after all
+//! checks, and never changes a verdict or a public cause. [`clusters`] has the facts about whole clusters,
+//! and [`bystander`] finds the silent host behind a peer that is still running.
 
 mod bystander;
 
@@ -14,7 +14,7 @@ use crate::base::code;
 use crate::base::name::Name;
 use crate::observe::view::{Answer, GroupView, PeerView};
 
-/// An attribution of a peer's outage, with its text.
+/// The root cause of a peer's outage, with the headline and reasons for its alert.
 struct Explanation {
     attribution: Attribution,
     headline: String,
@@ -139,7 +139,8 @@ fn unreachable_cluster(
         (true, 1) => "is",
         (true, _) => "are",
     };
-    // Without a quorum, our side may well be the one that is cut off.
+    // Without a quorum, the watcher's side may be the one that is cut off, so say where the cluster is
+    // unreachable from.
     let side = unreachable::our_side(group).filter(|_| group.quorum_gone());
     let side = side.map(|side| format!(" from {side}")).unwrap_or_default();
     Some(Explanation {

@@ -80,8 +80,8 @@ pub(super) fn disconnected_own_server<'a>(
     (is_disconnected && own.id != peer.id && !context.history.is_flooding(group, peer)).then_some(own)
 }
 
-/// While our side has no quorum, describes silent peers that are not known to be down as unreachable instead
-/// of offline.
+/// While the servers that metawatch can reach have no quorum, describes silent peers that are not known to be
+/// down as unreachable instead of offline.
 pub(super) fn reword(results: &mut [CheckResult], group: &GroupView) {
     let Some(side) = group.quorum_gone().then(|| our_side(group)).flatten() else { return };
     let is_unreachable = |result: &&mut CheckResult| {

@@ -119,7 +119,7 @@ fn follower(name: &str) -> (Question, String) {
 
 /// `RAFTZ` is requested once per cause, and the response becomes an event of the same incident.
 #[test]
-fn frozen_peer_is_diagnosed_once() {
+fn frozen_peer_triggers_one_raftz_request() {
     let mut watch = Watch::new();
     let step = watch.freeze();
     let firing = &step.events[0].event;
@@ -152,9 +152,9 @@ fn frozen_peer_is_diagnosed_once() {
     assert!(!resolved.details().description.unwrap().contains("says"), "{resolved:?}");
 }
 
-/// An ignored response must not leave a gap in the incident's sequence numbers.
+/// An ignored `RAFTZ` response must not leave a gap in the incident's sequence numbers.
 #[test]
-fn late_or_empty_response_is_ignored() {
+fn late_or_empty_raftz_response_is_ignored() {
     let mut watch = Watch::new();
     let step = watch.freeze();
     let follow_up = watch.pipeline.follow_ups(&step).unwrap();
@@ -209,7 +209,7 @@ fn disabled_jetstream_triggers_healthz() {
     replies.receive(&healthy.0, healthy.1.as_bytes());
     let says = conclude(Some(PeerId::of_server("s3")), None, &step.view.groups[0], &replies).remove(0).says;
     assert_eq!(says, "its health check passes, so JetStream is not enabled in its configuration");
-    // Later events keep the diagnosis.
+    // The alert's later `firing` event still carries the `HEALTHZ` diagnosis.
     let mut fires = None;
     for away in 1..20 {
         fires = fires.or(watch.epoch(S3::Disabled, away).events.pop());
@@ -237,7 +237,7 @@ fn stream_error_is_not_meta_layer_error() {
 }
 
 #[test]
-fn diagnosis_dropped_when_peer_goes_silent() {
+fn healthz_error_is_dropped_when_peer_goes_silent() {
     let mut watch = Watch::new();
     watch.epoch(S3::Healthy, 0);
     let step = watch.epoch(S3::Disabled, 0);
@@ -255,7 +255,7 @@ fn diagnosis_dropped_when_peer_goes_silent() {
 }
 
 #[test]
-fn long_response_is_truncated() {
+fn long_healthz_error_is_truncated() {
     let mut watch = Watch::new();
     watch.epoch(S3::Healthy, 0);
     let step = watch.epoch(S3::Disabled, 0);

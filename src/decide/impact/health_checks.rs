@@ -1,8 +1,9 @@
-//! Schedules a watcher's periodic health checks of all servers.
+//! Schedules a watcher's periodic health checks of all servers. A *round* requests the health check of each
+//! server once, over a new connection.
 //!
-//! A write error on a stream replica is invisible to polls, and an inventory is too expensive to refresh
-//! every few seconds. So the watcher runs the cheaper health checks, and a new error triggers an inventory
-//! refresh.
+//! A write error on a stream replica is invisible to polls, and the inventory (the listing of all replicas)
+//! is too expensive to refresh every few seconds. So the watcher runs the cheaper health checks, and a new
+//! error triggers an inventory refresh.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,12 +16,13 @@ use crate::observe::view::ClusterView;
 /// The interval between rounds of health checks. A fault must then last for 30 s, so its alert fires within a
 /// minute.
 const EVERY: Duration = Duration::from_secs(20);
-/// The retry delay after a round that could not connect.
+/// The retry delay after a round of health checks that could not connect.
 const RETRY: Duration = Duration::from_secs(10);
 /// A server doesn't respond to polls during its health check, so it is checked less often if a check takes
 /// this long.
 const SLOW: Duration = Duration::from_secs(2);
-/// The maximum number of consecutive rounds that skip a server, which amounts to five minutes.
+/// A server whose health checks fail or are slow is skipped for at most this many rounds in a row, which
+/// amounts to five minutes.
 const SKIPPED_MAX: u32 = 14;
 
 /// An instruction to open a new connection and request these servers' health checks over it.
@@ -42,12 +44,12 @@ pub(crate) struct HealthResponse {
 /// A watcher's health check schedule and latest results.
 #[derive(Clone, Debug, Default)]
 pub(super) struct HealthRounds {
-    /// When the next round is due; `None` before the first epoch.
+    /// When the next round of health checks is due; `None` before the first epoch.
     next: Option<Stamp>,
-    /// While a round is in flight: the key of the group that a connection failure would be reported for,
-    /// which is the first responding group.
+    /// Set while a round of health checks is in flight. It names the first responding meta group, under which
+    /// a failure to connect is reported (META_111).
     in_flight: Option<Name>,
-    /// The last result and the backoff of each server, by server ID.
+    /// The last health check result and the backoff of each server, by server ID.
     servers: BTreeMap<Name, ServerHealthState>,
     /// The IDs of the servers that have reported a new error since their last inventory refresh began.
     new_errors: BTreeSet<Name>,
@@ -56,15 +58,16 @@ pub(super) struct HealthRounds {
 #[derive(Clone, Debug, Default)]
 struct ServerHealthState {
     check: HealthCheck,
-    /// How many consecutive checks were rejected, failed or were slow. The server logs every rejection.
+    /// How many consecutive health checks were rejected, failed or were slow. Rejections cause a backoff too,
+    /// because the server logs each one.
     failures: u32,
-    /// How many more rounds skip this server.
+    /// How many more rounds of health checks skip this server.
     skips: u32,
 }
 
 impl HealthRounds {
-    /// Returns the next round if it is due. There is no round at startup, because the first inventory covers
-    /// it.
+    /// Returns the next round of health checks if it is due. There is no round at startup, because the first
+    /// inventory covers it.
     pub(super) fn due(&mut self, view: &ClusterView, now: Stamp) -> Option<HealthRound> {
         if self.in_flight.is_some() || !now.has_reached(*self.next.get_or_insert(now.plus(EVERY))) {
             return None;
@@ -81,8 +84,8 @@ impl HealthRounds {
         Some(HealthRound { targets })
     }
 
-    /// Records the result of a round, and returns the group from `in_flight`. Returns `None` if the watcher's
-    /// state was reset in the meantime.
+    /// Records the responses to a round of health checks, and returns the meta group under which a failure to
+    /// connect is reported. Returns `None` if the watcher's state was reset in the meantime.
     pub(super) fn handle_responses(&mut self, responses: HealthResponses, now: Stamp) -> Option<Name> {
         let group = self.in_flight.take()?;
         self.next = Some(now.plus(if responses.is_ok() { EVERY } else { RETRY }));
@@ -90,7 +93,8 @@ impl HealthRounds {
             let Some(server) = self.servers.get_mut(&run) else { continue };
             server.failures =
                 if check.is_ok() && took < SLOW { 0 } else { server.failures.saturating_add(1) };
-            // One or two failures are usual while the meta group elects a leader.
+            // Back off only from the third failure on, because one or two are usual while the meta group
+            // elects a leader.
             server.skips = (2_u32.saturating_pow(server.failures.saturating_sub(2)) - 1).min(SKIPPED_MAX);
             let Ok(check) = check else { continue };
             self.new_errors.extend(check.is_worse_than(&server.check).then_some(run));

@@ -1,5 +1,6 @@
 //! Keeps a watcher's inventories up to date: detects from each epoch what is outdated, and schedules the
-//! refreshes.
+//! refreshes. An *inventory* lists the stream and consumer replicas on each server of a meta group, and a
+//! *refresh* requests those lists again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,14 +17,14 @@ use crate::observe::inventory::{
 };
 use crate::observe::view::{Answer, ClusterView, GroupView};
 
-/// The shortest pause between two refreshes, unless a peer has returned.
+/// The shortest pause between two inventory refreshes, unless a peer has returned.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
-/// The base refresh interval is this time multiplied by the highest replica count of any server. It applies
-/// after streams or consumers were created or deleted. Listing a replica costs a server up to 70 µs, so
-/// constant churn costs it 0.2 % of a core.
+/// The base interval between inventory refreshes is this time multiplied by the highest replica count of any
+/// server. It applies after streams or consumers were created or deleted. Listing a replica costs a server up
+/// to 70 µs, so constant churn costs it 0.2 % of a core.
 const PAUSE_PER_REPLICA: Duration = Duration::from_millis(35);
-/// During a catch-up or a fault, the base refresh interval is divided by this factor. The interval grows
-/// again as the stall or fault gets older.
+/// During a catch-up or a fault, the base interval between inventory refreshes is divided by this factor. The
+/// interval grows again as the stall or fault gets older.
 const CATCH_UP_FACTOR: u32 = 10;
 /// While a new stream is empty, the inventory is refreshed to detect its first messages. The base refresh
 /// interval is multiplied by this factor for those refreshes.
@@ -31,11 +32,11 @@ const EMPTY_FACTOR: u32 = 3;
 /// The refresh interval for server versions on which only an inventory reveals a write error. The interval
 /// for empty streams applies instead if it is longer.
 const FOR_WRITE_ERRORS: Duration = Duration::from_secs(40);
-/// How long the watcher's failures are ignored after an announced stop. By default, a server in lame duck
-/// mode accepts no new connections for 2 minutes.
+/// How long the watcher's failures to connect or list streams are ignored after a server announces its stop.
+/// By default, a server in lame duck mode accepts no new connections for 2 minutes.
 const LAME_DUCK_MAX: Duration = Duration::from_secs(150);
-/// The delay before the first refresh after a takeover. A server crash may have caused the takeover, and the
-/// polls should confirm that first.
+/// The delay before the first inventory refresh after this watcher takes over. A server crash may have caused
+/// the takeover, and the polls should confirm that first.
 const AFTER_TAKEOVER: Duration = Duration::from_secs(5);
 /// How long to keep the inventory of a group that no longer appears in any epoch.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(7 * 86_400);
@@ -43,7 +44,7 @@ const FORGOTTEN_AFTER: Duration = Duration::from_secs(7 * 86_400);
 /// The command-line options for the inventory.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct InventoryOptions {
-    /// The longest time between two refreshes; `None` for no inventory.
+    /// The longest time between two inventory refreshes; `None` disables the inventory.
     pub(crate) every: Option<Duration>,
     /// Whether events and views name accounts, streams and consumers.
     pub(crate) names: bool,
@@ -55,14 +56,15 @@ impl Default for InventoryOptions {
     }
 }
 
-/// The inventories of a watcher, and their reports for the last epoch.
+/// A watcher's inventory of streams and consumers for each meta group, and their availability as of the last
+/// poll.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct InventoryKeeper {
     pub(crate) options: InventoryOptions,
     inventories: Inventories,
     reports: AssetReports,
     schedules: BTreeMap<Name, RefreshSchedule>,
-    /// Whether the inventories have changed in a way that is worth saving and sharing.
+    /// Whether the inventories have changed enough to be saved and sent to the other watchers.
     changed: bool,
     refreshing: bool,
     health_rounds: HealthRounds,
@@ -71,14 +73,14 @@ pub(crate) struct InventoryKeeper {
     cut_off: BTreeSet<(Name, PeerId)>,
 }
 
-/// The last refresh of a group.
+/// The outcome of a meta group's last inventory refresh, which determines when the next one is due.
 #[derive(Clone, Debug)]
 struct RefreshSchedule {
     ended: Stamp,
     /// The server IDs of the peers that were responding when the refresh began; empty before the first
     /// refresh.
     runs: Vec<Name>,
-    /// How many consecutive refreshes were missing a reply.
+    /// How many consecutive inventory refreshes failed to get a reply from some server.
     failures: u32,
 }
 
@@ -91,7 +93,8 @@ impl InventoryKeeper {
         &self.reports
     }
 
-    /// Returns the outcomes that META_111 evaluates; `None` if the inventory is disabled.
+    /// Returns the outcomes of the watcher's attempts to connect and to list streams, for META_111; `None` if
+    /// the inventory is disabled.
     pub(crate) fn task_health(&self) -> Option<&TaskHealth> {
         self.options.every.map(|_| &self.task_health)
     }
@@ -107,8 +110,8 @@ impl InventoryKeeper {
         self.schedules.clear();
         self.task_health = TaskHealth::default();
         for Inventory { taken_ns, hosts, continuity, .. } in self.inventories.values_mut() {
-            // After two missed refreshes, mark the peers that were online at the last one as outdated. They
-            // may have been assigned new replicas since.
+            // If the adopted inventory is more than two refresh intervals old, mark the entries of the peers
+            // that were online then as outdated. Those peers may have been assigned new replicas since.
             let unwatched = between(*taken_ns, now.wall_ns()) > every * 2;
             for host in hosts.values_mut().filter(|host| unwatched && host.listed_ns == *taken_ns) {
                 (host.outdated, host.run, *continuity) = (true, None, Default::default());
@@ -116,7 +119,8 @@ impl InventoryKeeper {
         }
     }
 
-    /// Marks the inventory entries that this epoch shows to be outdated, and rebuilds the reports.
+    /// Marks the inventory entries that this epoch shows to be outdated, and recomputes which streams and
+    /// consumers are affected.
     pub(crate) fn follow(&mut self, view: &ClusterView, findings: &[Finding], alerts: &AlertTable) {
         self.inventories.retain(|key, _| !view.superseded.contains(key) && !is_too_large(view));
         for (key, inventory) in &mut self.inventories {
@@ -149,7 +153,7 @@ impl InventoryKeeper {
         self.reports = reports(&self.inventories, view, findings, alerts, self.options.names);
     }
 
-    /// Returns the refresh that has been due longest. Its result goes to [`Self::refreshed`].
+    /// Returns the most overdue inventory refresh, if any. Pass its result to [`Self::refreshed`].
     pub(crate) fn due(&mut self, view: &ClusterView, now: Stamp) -> Option<InventoryRefresh> {
         let every = self.options.every.filter(|_| !self.refreshing && !is_too_large(view))?;
         self.inventories.retain(|key, inventory| {
@@ -188,7 +192,8 @@ impl InventoryKeeper {
         }
     }
 
-    /// Records the result of a refresh. Returns how many consecutive refreshes were missing a reply.
+    /// Stores a refreshed inventory. Returns how many consecutive refreshes failed to get a reply from some
+    /// server.
     pub(crate) fn refreshed(
         &mut self,
         RefreshResult { group, inventory, failures }: RefreshResult,
@@ -208,7 +213,8 @@ impl InventoryKeeper {
 }
 
 impl RefreshSchedule {
-    /// Returns how long after the last refresh the next one is needed, if sooner than the regular one.
+    /// Returns how long after the last inventory refresh the next one is needed. The caller caps this at the
+    /// configured interval.
     fn pause(&self, group: &GroupView, inventory: Option<&Inventory>, health: &HealthRounds) -> Duration {
         let Some(inventory) = inventory else { return Duration::ZERO };
         let targets = TargetServer::all_of(group);
@@ -219,7 +225,8 @@ impl RefreshSchedule {
         let quick = (slow / CATCH_UP_FACTOR).max(PAUSE_MIN);
         let retry = quick * 2_u32.pow(self.failures.saturating_sub(1).min(10));
         let Some(hosts) = hosts else {
-            // A peer has returned, and its `resolved` event should say how far behind it is.
+            // Refresh at once if a peer has just returned, because its `resolved` event should say how far
+            // behind it is.
             let is_new = targets.iter().any(|target| !self.runs.contains(&target.run));
             return if is_new { Duration::ZERO } else { retry };
         };

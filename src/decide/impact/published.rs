@@ -15,12 +15,13 @@ use crate::decide::check::{self, Finding, Verdict};
 /// short-lived consumers don't cause repeated notifications.
 const YOUNG: Duration = Duration::from_secs(30);
 
-/// Whether the events of this check carry the impact.
+/// Whether the events of this check list the affected streams and consumers.
 pub(crate) fn carries_impact(check: &str) -> bool {
     matches!(check, code::META_001 | code::META_006)
 }
 
-/// The impact in the last event of each open alert; `None` if that event had none.
+/// The impact on streams and consumers that was published in the last event of each open alert; `None` if
+/// that event had none.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PublishedImpacts(BTreeMap<Identity, Option<PublishedImpact>>);
 
@@ -32,8 +33,8 @@ struct PublishedImpact {
 }
 
 impl PublishedImpacts {
-    /// Adds an update to the transitions of an epoch for each alert whose impact has changed enough to
-    /// publish.
+    /// Adds an `updated` transition for each alert whose impact on streams and consumers has changed enough
+    /// to publish.
     pub(crate) fn add(
         &mut self,
         reports: &AssetReports,
@@ -55,8 +56,8 @@ impl PublishedImpacts {
             self.0.insert(identity.clone(), current(&identity.group));
         }
         self.0.retain(|identity, _| alerts.get(identity).is_some_and(Alert::is_open));
-        // For an inherited alert, assume that the previous watcher published the impact if it also handed
-        // over an inventory.
+        // If an alert was inherited from another watcher together with an inventory, assume that its impact
+        // on streams has already been published.
         for Alert { identity, .. } in alerts.active().filter(|alert| carries_impact(alert.identity.check)) {
             self.0.entry(identity.clone()).or_insert_with(|| current(&identity.group));
         }

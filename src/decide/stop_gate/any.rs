@@ -1,4 +1,5 @@
-//! The report that `ok-to-stop --any` sends to the watchers, for META_110.
+//! The report that `ok-to-stop --any` sends to the watchers, so that META_110 can alert when stops have been
+//! blocked for a long time.
 
 use sha2::{Digest, Sha256};
 
@@ -7,7 +8,7 @@ use super::decision::{AssetQuorum, BrokenRoute, GateDecision, Safety};
 use crate::base::name::{Name, base62};
 use crate::observe::gate_reports::GateReport;
 
-/// Summarizes the decision about one meta group.
+/// Summarizes the `ok-to-stop --any` decision about one meta group for the watchers.
 pub(super) fn report(stop: &StopRequest, group: &Name, decision: &GateDecision) -> GateReport {
     let asked = Sha256::digest(serde_json::to_vec(stop).unwrap_or_default());
     let short = decision.meta.iter().filter(|left| !left.holds());

@@ -1,4 +1,5 @@
-//! Evaluates how a stop affects each stream and consumer.
+//! Evaluates how a stop affects each stream and consumer. Both are called *assets* here. A replica with a
+//! *gap* is missing older messages, and one without gaps is *complete*.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +20,7 @@ use crate::observe::view::GroupView;
 /// being filled, for example from a backup or by a mirror.
 const NEW_BACKLOG_MAX: u64 = 1_000;
 
-/// How stopping a set of peers affects the assets of their meta group.
+/// How stopping a set of peers affects the streams and consumers of their meta group.
 #[derive(Debug)]
 pub(super) struct AssetDecision {
     pub(super) stopping: BTreeSet<PeerId>,
@@ -28,7 +29,7 @@ pub(super) struct AssetDecision {
     pub(super) uncounted: Option<String>,
 }
 
-/// The list in [`GateDecision`] that an asset is added to.
+/// The list in [`GateDecision`] that a stream or consumer is added to.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum DecisionList {
     Blocking,
@@ -36,7 +37,7 @@ enum DecisionList {
     Interrupted,
 }
 
-/// The evidence about the assets of one meta group.
+/// The evidence about the streams and consumers of one meta group.
 #[derive(Clone, Copy)]
 struct AssetEvidence<'a> {
     group: &'a GroupView,
@@ -101,7 +102,7 @@ impl AssetDecision {
     }
 }
 
-/// The state that an asset would be in after the stop.
+/// The state that a stream or consumer would be in after the stop.
 struct RemainingReplicas<'a> {
     asset: &'a JudgedAsset<'a>,
     staying: Vec<(PeerId, JudgedReplica)>,
@@ -115,7 +116,7 @@ struct RemainingReplicas<'a> {
     /// leader.
     stops_last_complete_replica: bool,
     /// Whether every stopping replica is unable to store messages, and the asset has no other kind of fault.
-    /// A restart repairs such a replica, and if there are several, one has to go first.
+    /// A restart repairs such a replica, and if there are several, one of them has to be stopped first.
     is_a_repair: bool,
     /// Whether every stopping replica has a gap, while a complete replica and a voting quorum remain. Such a
     /// stop is allowed so that the replicas can be rebuilt. It is also true if the stop affects none of this
@@ -193,7 +194,7 @@ impl<'a> RemainingReplicas<'a> {
     fn list_by_states(&self, stop: &StopRequest) -> Option<DecisionList> {
         let Self { asset, is_touched, size, .. } = *self;
         let is_changing = match asset.change {
-            // The consumer is being deleted by its client, so it doesn't matter.
+            // The consumer is being deleted by its client, so it doesn't block the stop.
             Some(Change::Deleted) if asset.key.consumer.is_some() => return None,
             // A new replicated asset doesn't block: it could just as well have been created right after the
             // decision, and the peers that were queried first could not list it. With short-lived streams,
@@ -213,8 +214,8 @@ impl<'a> RemainingReplicas<'a> {
                 DecisionList::Blocking
             });
         }
-        // If the request stops every replica of a stream, the caller accepts the loss unless `keep_messages`
-        // is set.
+        // A caller that stops every replica of a memory stream is assumed to accept the loss of its messages,
+        // unless `keep_messages` is set.
         let must_keep = stop.keep_messages || asset.replicas.len() - self.staying.len() < size;
         let may_be_in_memory =
             (asset.in_memory && asset.has_messages) || asset.change == Some(Change::Created);

@@ -1,5 +1,6 @@
 //! Decides which requests `ok-to-stop` sends, and in which order. The shell and the simulation only carry
-//! them out.
+//! them out. A *snapshot* is one listing of the streams and consumers (*assets*) on all servers of a meta
+//! group.
 //!
 //! Listing many streams takes seconds, and a server that crashes in that time must not be counted as healthy.
 //! So the slow work comes first: listing and evaluating the assets of all meta groups. Evidence that can
@@ -23,34 +24,35 @@ use crate::observe::epoch::{EpochData, Plan};
 use crate::observe::replication;
 use crate::observe::view::{self, Answer, ClusterView, GroupView, History, PeerView};
 
-/// The time from the start of one snapshot to the next: a little more than a Raft heartbeat, so that the meta
-/// leader hears from every running server in between.
+/// The time from the start of one snapshot of the streams to the next: a little more than a Raft heartbeat,
+/// so that the meta leader hears from every running server in between.
 pub(crate) const SNAPSHOT_INTERVAL: Duration = Duration::from_millis(1_100);
-/// The minimum pause between two snapshots, which lets a distant follower receive the messages that the first
-/// snapshot counted.
+/// The minimum pause between two snapshots of the streams, which lets a distant follower receive the messages
+/// that the first snapshot counted.
 const GAP_MIN: Duration = Duration::from_millis(300);
-/// The time that all servers need to delete a stream.
+/// How long to wait for all servers to finish deleting a stream before the streams are listed again.
 const DELETION: Duration = Duration::from_millis(200);
 /// How long to wait for a peer that has missed an epoch, and may only be slow or far away.
 const DISTANT: Duration = Duration::from_millis(1_500);
 /// How long an epoch waits for `STATSZ` after the last other reply.
 const STATSZ_SETTLE: Duration = Duration::from_millis(150);
-/// The successive waits between requesting heartbeats and comparing route counters. nats-server 2.10 may
-/// delay a heartbeat by a second.
+/// The successive waits between prompting the servers to send `STATSZ` heartbeats and checking that their
+/// routes' message counters have grown. nats-server 2.10 may delay a heartbeat by a second.
 const HEARTBEAT_WAITS_MS: [u64; 5] = [20, 150, 400, 700, 1_000];
 /// The maximum number of times that the final poll is repeated if it misses a server or takes too long.
 const REPEATS_MAX: usize = 2;
 
-/// The next request to carry out. The caller stores the replies in the value that the variant borrows.
+/// The next request that `ok-to-stop` needs carried out. The caller stores the replies in the value that the
+/// variant borrows.
 #[derive(Debug)]
 pub(crate) enum GateRequest<'a> {
     /// Wait until this time.
     Wait(Stamp),
     /// Poll all servers once.
     Epoch(&'a mut Polls),
-    /// List the assets on each of these servers.
+    /// List the streams and consumers on each of these servers.
     Lists(&'a mut AssetSnapshot, &'a [TargetServer], ListDetail),
-    /// Request `RAFTZ` from these servers, to count each asset's voters.
+    /// Request `RAFTZ` from these servers, to count the Raft voters of each stream and consumer.
     Voters(&'a mut AssetSnapshot, &'a [TargetServer]),
     /// Request the health checks of these servers.
     Health(&'a mut AssetSnapshot, &'a [TargetServer]),
@@ -70,7 +72,7 @@ pub(crate) enum GateRequest<'a> {
     PollThroughEach(&'a mut RouteEvidence, BTreeSet<Name>),
 }
 
-/// A request that is not due yet. The names are keys of meta groups.
+/// A [`GateRequest`] that is waiting for its turn. A `Name` field identifies the meta group to query.
 #[derive(Debug)]
 enum QueuedRequest {
     WaitUntil(Stamp),
@@ -87,7 +89,7 @@ enum QueuedRequest {
     PollThroughEach(BTreeSet<Name>),
 }
 
-/// The phase to plan next, once the queued requests are done.
+/// The phase of evidence collection to plan next, once the queued requests are done.
 #[derive(Clone, Copy, Debug)]
 enum CollectorPhase {
     FirstPoll,
@@ -107,11 +109,11 @@ pub(crate) struct Polls {
     history: History,
     view: Option<ClusterView>,
     routes: RouteEvidence,
-    /// The domains whose routes are requested.
+    /// The JetStream domains whose servers are also asked for their routes in each poll.
     domains: BTreeSet<Name>,
     /// The minimum time that the next poll waits for servers that missed the previous poll.
     least: Duration,
-    /// Whether the assets have been listed, so that only the final polls remain.
+    /// Whether the streams and consumers have been listed, so that only the final polls remain.
     is_closing: bool,
 }
 
@@ -137,8 +139,8 @@ impl Polls {
     }
 }
 
-/// Collects one round of evidence for any number of stops. Alternate between calling [`Self::advance`] and
-/// carrying out [`Self::request`], until no request is left.
+/// Collects the evidence for one or more proposed stops in a single pass. Alternate between calling
+/// [`Self::advance`] and carrying out [`Self::request`], until no request is left.
 #[derive(Debug)]
 pub(crate) struct EvidenceCollector {
     stops: Vec<StopRequest>,
@@ -173,7 +175,8 @@ impl EvidenceCollector {
         }
     }
 
-    /// Decides on the next request. This work grows with the number of assets.
+    /// Plans the next requests once the queue is empty. This can be slow if there are many streams and
+    /// consumers.
     pub(crate) fn advance(&mut self, now: Stamp) {
         while let Some(phase) = self.phase.filter(|_| self.queued.is_empty()) {
             self.phase = match phase {
@@ -232,7 +235,7 @@ impl EvidenceCollector {
         })
     }
 
-    /// Returns the evidence; `None` if no epoch was carried out.
+    /// Returns the collected evidence; `None` if the servers were never polled.
     pub(crate) fn finish(self) -> Option<GateEvidence> {
         let Self { first, polls, snapshots, assets, watcher, .. } = self;
         Some(GateEvidence {
@@ -275,13 +278,15 @@ impl EvidenceCollector {
             self.polls.domains.insert(group.domain.clone());
         }
         self.first = Some(first);
-        // A server that was not found may be in a group that only a watcher knows.
+        // If none of the named servers was found, ask a watcher. They may be in an unreachable meta group
+        // that only the watcher knows.
         self.queued.extend(self.snapshots.is_empty().then_some(QueuedRequest::Watcher));
         (!self.snapshots.is_empty()).then_some(CollectorPhase::Health)
     }
 
     fn check_health(&mut self) -> Option<CollectorPhase> {
-        // Skip groups with a failed request, because their result is already "cannot tell".
+        // Skip groups in which a server failed to list its streams, because the decision for them is already
+        // "cannot tell".
         for (key, snapshots) in self.snapshots.iter().filter(|(_, snapshots)| snapshots.is_complete()) {
             self.queued.push_back(QueuedRequest::Health(key.clone()));
             let hiding = snapshots.may_hide_a_write_error();
@@ -385,7 +390,7 @@ impl EvidenceCollector {
         Some(CollectorPhase::LastPoll)
     }
 
-    /// Returns the meta groups that any of the stops concerns.
+    /// Returns the meta groups that contain a server whose stop is being evaluated.
     fn groups_of<'a>(&self, view: &'a ClusterView) -> Vec<&'a GroupView> {
         let groups = self.stops.iter().flat_map(|stop| stop.groups(view).unwrap_or_default());
         groups.map(|group| (&group.key, group)).collect::<BTreeMap<_, _>>().into_values().collect()

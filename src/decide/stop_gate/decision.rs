@@ -10,7 +10,7 @@ use crate::base::stamp::{Stamp, human_duration, millis};
 use crate::decide::impact::AffectedAsset;
 use crate::decide::open_alert::OpenAlert;
 
-/// The maximum age of the last poll at the time of an OK.
+/// `ok-to-stop` answers OK only if its last poll of the servers is at most this old.
 pub(super) const LAST_POLL_AGE_MAX: Duration = Duration::from_secs(2);
 
 /// The overall result of `ok-to-stop`.
@@ -32,16 +32,18 @@ pub(crate) struct GateDecision {
     pub(crate) broken_routes: Vec<BrokenRoute>,
     /// A running watcher's critical alerts that block the stop.
     pub(crate) alerts: Vec<OpenAlert>,
-    /// The assets that block the stop.
+    /// The streams and consumers that block the stop.
     pub(crate) blocking: Vec<AssetQuorum>,
-    /// The assets that would be unavailable during the stop but don't block it, such as R1 and R2 streams.
+    /// The streams and consumers that would be unavailable during the stop but don't block it, such as R1 and
+    /// R2 streams.
     pub(crate) interrupted: Vec<AssetQuorum>,
-    /// The assets on the stopping servers that cannot be evaluated because their replica set is changing.
-    /// With `strict`, also the streams whose replica with the most messages would stop.
+    /// The streams and consumers on the stopping servers that cannot be evaluated because their replica set
+    /// is changing. With `strict`, also the streams whose replica with the most messages would stop.
     pub(crate) changing: Vec<AssetQuorum>,
     /// Descriptions of the missing evidence that prevents an OK.
     pub(crate) unknown: Vec<String>,
-    /// The assets that would block or could not be evaluated, but that match `--ignore`.
+    /// The streams and consumers that would block the stop or could not be evaluated, but that match
+    /// `--ignore`.
     pub(crate) ignored: Vec<AssetQuorum>,
     /// Whether Raft voters could not be counted, because the servers are too old to report voters that hold
     /// no replica.
@@ -49,13 +51,14 @@ pub(crate) struct GateDecision {
     /// For `--any`: the servers that are not safe to stop.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) may_not_stop: Vec<String>,
-    /// The evidence that the decision is based on. No kind of evidence is also in `not_checked`.
+    /// The evidence that the decision is based on. Each kind of evidence is listed either here or in
+    /// `not_checked`, never in both.
     pub(crate) checked: Vec<Checked>,
     pub(crate) not_checked: Vec<NotChecked>,
     /// The streams on the stopping servers whose replicas differ, but have no gap that blocks the stop.
     #[serde(rename = "differing")]
     pub(crate) diverged: Vec<DivergedStream>,
-    /// Remarks that do not change the decision.
+    /// Notes for the user that don't affect the decision, such as an `--ignore` value that matches nothing.
     pub(crate) notes: Vec<String>,
     /// For `--any`: the note about unreachable meta groups, which an OK does not cover.
     #[serde(skip)]
@@ -69,7 +72,7 @@ pub(crate) struct GateDecision {
 /// How many peers of a Raft group would be in sync after the stop, and how many its quorum needs.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct RemainingQuorum {
-    /// The key of the meta group.
+    /// The name that identifies the meta group, such as `default`.
     pub(crate) group: Name,
     pub(crate) in_sync: usize,
     pub(crate) needed: usize,
@@ -92,8 +95,8 @@ pub(crate) struct AssetQuorum {
     /// Whether one of the asset's replicas is missing messages.
     #[serde(skip)]
     pub(crate) has_gap: bool,
-    /// Whether every remaining in-sync replica has fewer messages than a stopping one, which may or may not
-    /// be a gap.
+    /// Whether every remaining in-sync replica has fewer messages than a stopping one, so that the remaining
+    /// replicas may be missing messages.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) may_have_holes: bool,
 }

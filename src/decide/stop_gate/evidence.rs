@@ -32,22 +32,24 @@ pub(crate) enum WatcherResponse {
     Silent,
 }
 
-/// The evidence for one or more stops.
+/// Everything that `ok-to-stop` collected from the servers and a watcher to decide on one or more proposed
+/// stops.
 #[derive(Debug)]
 pub(crate) struct GateEvidence {
     /// The initial poll, in which server names are looked up. `last` is the poll after all other requests.
     pub(super) first: ClusterView,
     pub(super) last: ClusterView,
     pub(super) snapshots: BTreeMap<Name, GroupSnapshots>,
-    /// What each stop means for the assets, by meta group. With `any`, there is an entry for each peer.
+    /// What each stop means for the streams and consumers, by meta group. With `any`, there is an entry for
+    /// each peer.
     pub(super) assets: BTreeMap<(StopRequest, Name), Vec<AssetDecision>>,
     pub(super) routes: RouteEvidence,
     pub(super) watcher: WatcherResponse,
 }
 
 impl GateEvidence {
-    /// Decides on one of the stops that this evidence was gathered for. [`GateDecision::decided_at`]
-    /// completes the decision.
+    /// Decides on one of the stops that this evidence was gathered for. Call [`GateDecision::decided_at`]
+    /// afterwards, to check that the evidence is still fresh.
     pub(crate) fn decision(&self, stop: &StopRequest) -> GateDecision {
         let unreachable = match &self.watcher {
             WatcherResponse::Received { report, .. } => report.unreachable_in(&self.first),
@@ -90,8 +92,8 @@ impl GateEvidence {
         decision
     }
 
-    /// Returns the reports to send to the watchers. Each meta group gets its own, because one blocked group
-    /// says nothing about the others.
+    /// Returns the summaries of an `ok-to-stop --any` decision to send to the watchers. Each meta group gets
+    /// its own, because one blocked group says nothing about the others.
     pub(crate) fn reports(&self, stop: &StopRequest) -> Vec<GateReport> {
         let groups = stop.groups(&self.first).unwrap_or_default();
         groups.iter().map(|group| any::report(stop, &group.key, &self.of_group(stop, group))).collect()
@@ -159,7 +161,8 @@ impl GroupStop<'_> {
             staying.filter_map(|peer| Some((peer, self.snapshots.cannot_write(peer)?))).collect();
         let mut left = meta_quorum(self.last, &self.stopping.iter().chain(broken.keys()).copied().collect());
         for (peer, why) in broken {
-            // Before 2.14, a leader that cannot write stays leader, so the others elect no new one.
+            // Before 2.14, a leader that cannot write stays leader, so the others elect no new one. The meta
+            // group then cannot work, so no peer counts as in sync.
             let leads = self.last.authority.as_ref().is_some_and(|leader| leader.peer == peer);
             left.in_sync = if leads { 0 } else { left.in_sync };
             left.because.push(if leads { format!("its leader {why}") } else { why });
@@ -252,7 +255,7 @@ impl GroupStop<'_> {
             listed.eq(answering.iter().map(|target| (&target.peer, &target.run)))
         };
         // If a peer dropped out between the first and last poll, its replicas were wrongly counted as
-        // available.
+        // available. The decision must then be "cannot tell".
         let has_left = |target: &TargetServer| {
             let is_out_in = |group: &GroupView| group.peer(target.peer).is_some_and(is_out);
             !stopping.contains(&target.peer) && is_out_in(last) && !is_out_in(first)

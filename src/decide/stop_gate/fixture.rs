@@ -19,7 +19,8 @@ pub(crate) fn answer(cluster: &mut FakeCluster, request: GateRequest<'_>) {
             runs.iter().for_each(|run| routes.add_poll(run.clone(), runs.clone(), cluster.now));
         }
         GateRequest::Sample(snapshot, targets, scope) => snapshot.add_sample(cluster.sample(&scope, targets)),
-        // The fake cluster adds the voters to each snapshot, and has no write errors.
+        // These requests need no response: the fake cluster includes Raft voters in its stream listings, and
+        // has no write errors.
         GateRequest::Voters(..)
         | GateRequest::Health(..)
         | GateRequest::SystemGroups(..)
@@ -43,7 +44,8 @@ pub(crate) fn gather(
     }
 }
 
-/// Evaluates a stop as `ok-to-stop` does. `meanwhile` is called after each snapshot, with its index.
+/// Evaluates a stop as `ok-to-stop` does. `meanwhile` is called after each listing of the streams, with the
+/// index of that listing.
 pub(crate) fn ask_while(
     mut cluster: FakeCluster,
     stop: &StopRequest,

@@ -46,7 +46,7 @@ fn is_disputed(group: &GroupView, leader: &Name) -> bool {
     })
 }
 
-/// Whether the meta leader flags the peer because it has announced its stop.
+/// Whether the meta leader flags the peer as offline because it has announced its stop.
 pub(super) fn has_announced_its_stop(peer: &PeerView) -> bool {
     let row = peer.row.as_ref().filter(|row| row.offline && row.name.is_some());
     row.is_some_and(|row| row.last_contact().is_none_or(|ago| ago < SWEEP_MIN))

@@ -26,7 +26,7 @@ pub(crate) struct RouteEvidence {
     /// Maps a (server, peer) pair to a time. The server is known to have received a message from the peer
     /// since then.
     received: BTreeMap<(Name, PeerId), Stamp>,
-    /// The routes that were listed in two reports, so that their counters could be compared.
+    /// The routes that were listed in two `STATSZ` replies, so that their message counters could be compared.
     compared: BTreeSet<(Name, PeerId)>,
     /// For each server that a poll was sent through: the servers that responded, and when the poll was sent.
     polls: BTreeMap<Name, (BTreeSet<Name>, Stamp)>,
@@ -40,7 +40,8 @@ pub(super) enum RouteState {
     Broken,
     /// One of the two servers has not reported its routes, although other servers have.
     Unreported,
-    /// No route counter covers this connection, and no poll went through either server.
+    /// The connection could not be checked: `STATSZ` has no route message counters for it, and no poll was
+    /// sent through either server.
     Unseen,
 }
 
@@ -57,8 +58,9 @@ pub(super) fn pairs<'a>(group: &'a GroupView, stopping: &BTreeSet<PeerId>) -> Ve
 }
 
 /// Returns the payload of a `PING.STATSZ` without a reply subject, which makes this server send its heartbeat
-/// to all others (nats-server, `server/events.go`, `statszReq`). The payload selects one server, because a
-/// heartbeat from a server in lame duck mode would clear its offline flag.
+/// to all others (nats-server, `server/events.go`, `statszReq`). The payload filters by server name. Without
+/// the filter, a server in lame duck mode would send a heartbeat too, and the other servers would then stop
+/// flagging it as offline.
 pub(super) fn heartbeat_request(group: &GroupView, peer: &PeerView) -> Option<String> {
     let name = peer.name.as_ref()?;
     let domain = if group.domain.may_be_truncated() { "" } else { group.domain.as_str() };
@@ -90,7 +92,8 @@ impl RouteEvidence {
         self.polls.insert(through, (answering, sent));
     }
 
-    /// Whether route counters can verify the connection between these two peers.
+    /// Whether the route message counters in `STATSZ` can verify the connection between these two peers. They
+    /// exist only within a cluster.
     pub(super) fn can_count(&self, [one, other]: [&PeerView; 2]) -> bool {
         one.cluster == other.cluster && !self.reports.is_empty()
     }

@@ -1,4 +1,5 @@
-//! The asset snapshots of one meta group, and the follow-up requests that they call for.
+//! The snapshots of one meta group, and the follow-up requests that they call for. A *snapshot* is one
+//! listing of the streams and consumers (*assets*) on all its servers. `ok-to-stop` compares two of them.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ const EXPLAINED_MAX: usize = 20;
 /// A stream up to this age may be a temporary one that its application is about to delete.
 const SHORT_LIVED_MAX: Duration = Duration::from_secs(600);
 
-/// Identifies one of the successive snapshots of a meta group.
+/// Identifies one of the successive listings of a meta group's streams and consumers.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum SnapshotRound {
     Earlier,
@@ -35,7 +36,8 @@ impl GroupSnapshots {
         Self { targets, earlier: AssetSnapshot::new(now), later: AssetSnapshot::new(now), last: None }
     }
 
-    /// Returns a new, empty snapshot for this round, and the servers to query.
+    /// Starts the earlier, later or last snapshot of the streams. Returns the empty snapshot to fill, and the
+    /// servers to query.
     pub(super) fn begin(
         &mut self,
         round: SnapshotRound,
@@ -50,7 +52,7 @@ impl GroupSnapshots {
         (snapshot, &self.targets)
     }
 
-    /// Returns an error message for each server whose assets could not be listed.
+    /// Returns an error message for each server whose streams and consumers could not be listed.
     pub(super) fn failures(&self) -> impl Iterator<Item = &String> {
         [&self.earlier, &self.later].into_iter().chain(&self.last).flat_map(|snapshot| &snapshot.failures)
     }
@@ -73,7 +75,8 @@ impl GroupSnapshots {
         Some(format!("{} cannot write ({error})", target.name))
     }
 
-    /// Evaluates the assets that still exist.
+    /// Evaluates the replicas of each stream and consumer, except those whose stream was gone in the third
+    /// snapshot.
     pub(super) fn assets(&self) -> impl Iterator<Item = JudgedAsset<'_>> {
         let exists = |asset: &JudgedAsset<'_>| {
             self.last.as_ref().is_none_or(|last| last.assets.contains_key(&asset.key.stream()))

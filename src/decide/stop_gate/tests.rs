@@ -51,7 +51,7 @@ fn out_of_sync_replica_blocks_stop() {
 }
 
 #[test]
-fn result_for_any_server_matches_per_server_results() {
+fn any_flag_agrees_with_checking_each_server() {
     type Fault = fn(&mut FakeCluster);
     let faults: [(Fault, &[&str]); 4] = [
         (|_| {}, &[]),
@@ -76,7 +76,7 @@ fn result_for_any_server_matches_per_server_results() {
 }
 
 #[test]
-fn r1_and_r2_streams_block_only_when_strict() {
+fn r1_and_r2_streams_block_stop_only_when_strict() {
     let mut cluster = FakeCluster::new(3, &[("ONE", &[2]), ("TWO", &[1, 2]), ("OTHER", &[3])]);
     let decision = ask(&cluster, &stop(&[2]));
     let listed: Vec<_> =
@@ -171,7 +171,7 @@ fn quorum_counts_raft_voters() {
 }
 
 #[test]
-fn short_lived_consumers_do_not_block() {
+fn short_lived_consumers_do_not_block_stop() {
     let mut cluster = FakeCluster::new(3, &[("S", &[1, 2, 3]), ("S/watch", &[2])]);
     let strict = StopRequest { strict: true, ..stop(&[2]) };
     assert_eq!(ask(&cluster, &strict).safety(), Safe);
@@ -208,9 +208,10 @@ fn ignored_account_or_stream_does_not_block_stop() {
     assert_eq!(decision.blocking[0].quorum.because, ["s3 has not created its replica"]);
 }
 
-/// A change during the evaluation is either recognized as harmless or results in "cannot tell".
+/// A change to a stream or server while `ok-to-stop` is running is either recognized as harmless or results
+/// in "cannot tell".
 #[test]
-fn change_between_snapshots_is_harmless_or_inconclusive() {
+fn stream_move_or_crash_mid_check_gives_unknown() {
     type Change = fn(&mut FakeCluster);
     let cases: [(&str, Change, Safety); 9] = [
         ("published to", |cluster| cluster.change(1, "ORDERS", "/state/last_seq", 2_000), Safe),
@@ -305,7 +306,7 @@ fn stop_is_refused_if_only_observer_replicas_remain() {
 /// Without a leader's peer list, a server that is not found may still be a peer, so the message must blame
 /// the missing leader.
 #[test]
-fn failed_name_lookup_reports_missing_meta_leader() {
+fn unknown_server_error_mentions_missing_leader() {
     let frozen = ask(&FakeCluster { mute: [1].into(), ..orders() }, &stop(&[9]));
     assert!(frozen.unknown[0].starts_with("the meta leader s1 is not responding, so s9"), "{frozen:?}");
     let leaderless = ask(&FakeCluster { leaderless: true, ..orders() }, &stop(&[9]));
@@ -316,7 +317,7 @@ fn failed_name_lookup_reports_missing_meta_leader() {
 }
 
 #[test]
-fn short_name_suggests_full_name() {
+fn abbreviated_server_name_gets_full_name_hint() {
     let suggest =
         |given| suggest_names(given, ["n1.hub", "n10.hub", "n2.edge", "n2.hub"].map(str::to_owned).into());
     assert_eq!(suggest("n1"), "Use the full name: n1.hub");
@@ -332,7 +333,7 @@ fn refusal_lists_offline_peers_even_without_meta_leader() {
 }
 
 #[test]
-fn strict_refusal_calls_r1_stream_unavailable() {
+fn strict_mode_says_r1_stream_would_be_unavailable() {
     let mut cluster = FakeCluster::new(3, &[("ONE", &[2]), ("TWO", &[1, 2])]);
     cluster.change_all("ONE", "/config/storage", "file");
     let strict = StopRequest { strict: true, ..stop(&[2]) };
@@ -350,7 +351,7 @@ fn silent_peer_is_not_offline_while_leader_hears_from_it() {
 }
 
 #[test]
-fn ok_for_any_server_mentions_unreachable_group() {
+fn ok_to_stop_any_mentions_unreachable_meta_group() {
     let (mut cluster, any) = (orders(), StopRequest { any: true, ..StopRequest::default() });
     let mut evidence = fixture::gather(&mut cluster, &any, fixture::answer);
     let report = r#"{"alerts": [], "groups": [{"name": "edge", "domain": "edge", "answering": 0}]}"#;
@@ -365,7 +366,7 @@ fn ok_for_any_server_mentions_unreachable_group() {
 }
 
 #[test]
-fn short_lived_streams_do_not_block() {
+fn short_lived_streams_do_not_block_stop() {
     let deleted_in_steps = |cluster: &mut FakeCluster, snapshot| match snapshot {
         0 => cluster.change(3, "ORDERS", "", Value::Null),
         _ => cluster.assets.clear(),
@@ -383,7 +384,7 @@ fn short_lived_streams_do_not_block() {
 }
 
 #[test]
-fn missing_evidence_is_never_safe() {
+fn stop_is_not_approved_if_evidence_is_missing() {
     assert!(ask(&orders(), &stop(&[9])).unknown[0].starts_with("unknown server s9. Known peers: s1, s2"));
     for mute in [1, 2, 3] {
         assert_eq!(
@@ -402,7 +403,7 @@ fn missing_evidence_is_never_safe() {
 }
 
 #[test]
-fn incomplete_reply_is_rejected() {
+fn incomplete_stream_listing_is_rejected() {
     let mut cluster = orders();
     let target = TargetServer::all_of(&look(&mut cluster, &mut History::default()).groups[0]).remove(0);
     let damages = [

@@ -13,7 +13,8 @@ use crate::observe::epoch::BYTES_MAX;
 use crate::shell::failure::{Failure, FailureKind};
 
 const ARCHIVE_BYTES_MAX: u64 = 120 << 20;
-/// The limit on the unpacked size of all reports together, including their lists of streams.
+/// The limit on the unpacked size of all JetStream reports in an archive together, including their lists of
+/// streams.
 const UNPACKED_BYTES_MAX: u64 = 512 << 20;
 const FILES_MAX: usize = 300_000;
 /// The beginning of each entry in the directory of a zip archive.

@@ -1,4 +1,4 @@
-//! Files that are written and read: state, recordings, captures.
+//! Reads and writes files: state files, recordings of polls, and saved or pasted server output.
 
 pub mod record;
 pub mod state_file;

@@ -63,7 +63,7 @@ impl<'a> Report<'a> {
         })
     }
 
-    /// Returns the status that `check` would report for this response alone.
+    /// Returns the status that `check` would report for this `/jsz` response alone.
     fn status(&self, mut player: Player) -> Status {
         let Some(reply) = self.as_leader() else { return Status::Unknown };
         let mut result =

@@ -18,8 +18,8 @@ use crate::shell::failure::{Failure, FailureKind};
 pub(super) use report::is_same_server;
 use responses::Responses;
 
-/// The size limit for pasted text. Larger input is parsed only as JSON. For scale, a report of 100 servers is
-/// about 35 KiB.
+/// The size limit for pasted text. Larger input is parsed only as JSON. For scale, the output of
+/// `nats server report jetstream` for 100 servers is about 35 KiB.
 pub(super) const BYTES_MAX: usize = 250 << 10;
 const SKIPPED: &str =
     "part of the input may show an outage, but was not evaluated. Pass that part by itself, in full";
@@ -29,15 +29,16 @@ pub(super) enum Paste {
     /// Everything recognized in the paste, with each table, excerpt or JSON document converted to a `/jsz`
     /// response.
     Views { responses: Vec<Box<RawValue>>, remarks: Vec<(RemarkKind, String)> },
-    /// Only server replies or recorded polls, with the quote markers removed.
+    /// The paste contains only server replies or recorded polls. This is its text without quote markers such
+    /// as `>`.
     Json(String),
 }
 
-/// One server's view of its meta group, from a table or an excerpt.
+/// One server's view of its meta group, from a pasted CLI table or `/jsz` excerpt.
 struct Snapshot {
     line: usize,
-    /// The line number of the preceding summary table. Snapshots that follow different summaries come from
-    /// different runs of the CLI.
+    /// The line number of the preceding "JetStream Summary" table. Snapshots that follow different summaries
+    /// come from different runs of the CLI.
     summary_line: Option<usize>,
     domain: String,
     meta_cluster: Value,
@@ -50,7 +51,8 @@ struct Unusable {
     hint: &'static str,
 }
 
-/// Returns `None` if the text is not a paste, and should be read as JSON.
+/// Parses pasted CLI tables and `/jsz` excerpts. Returns `None` if the text should be read as plain JSON
+/// instead.
 pub(super) fn read(bytes: &[u8], name: &str) -> Result<Option<Paste>, Failure> {
     parse(bytes).map_err(|Unusable { reason, hint }| {
         Failure::new(FailureKind::Input, format!("{name} {reason}"), hint)
@@ -90,7 +92,8 @@ fn parse(bytes: &[u8]) -> Result<Option<Paste>, Unusable> {
     // Handle `/jsz` responses here if they are quoted, as in an email, or mixed with NATS replies. Given such
     // a mix, the JSON reader would skip one of the two kinds.
     let is_pasted_jsz = !is_recording && complete.has_jsz() && (is_quoted || !complete.replies.is_empty());
-    // A truncated recording or reply must not be mistaken for an excerpt.
+    // A truncated recording or reply must not be mistaken for a `/jsz` excerpt, although it contains
+    // `meta_cluster` too.
     let is_json = snapshots.is_empty() && !is_pasted_jsz && (is_recording || rest.contains("\"server\":"));
     let (excerpts, ranges): (Vec<_>, Vec<_>) =
         if is_json { Vec::new() } else { excerpt::parse(&rest)? }.into_iter().unzip();
@@ -121,8 +124,8 @@ fn without(text: &str, ranges: &[Range<usize>]) -> String {
     rest + &text[end..]
 }
 
-/// Whether unparsed text might describe an outage, because it contains part of a report or marks a peer as
-/// offline.
+/// Whether unparsed text might describe an outage, because it contains part of the output of
+/// `nats server report jetstream` or marks a peer as offline.
 pub(super) fn may_show_outage(skipped: &[u8]) -> bool {
     let text = String::from_utf8_lossy(skipped);
     table::is_title(&text) || text.contains(report::NO_LEADER) || flags_offline(&text)
@@ -132,8 +135,8 @@ fn flags_offline(text: &str) -> bool {
     text.split("\"offline\":").skip(1).any(|value| value.trim_start().starts_with("true"))
 }
 
-/// Warns if one report shows two leaders of the same group. The CLI prints a table for each server that
-/// claims to lead.
+/// Warns if one run of `nats server report jetstream` shows two leaders of the same group. The CLI prints a
+/// table for each server that claims to lead.
 fn competing_leaders_warning(snapshots: &[Snapshot]) -> Option<String> {
     snapshots.iter().enumerate().find_map(|(index, earlier)| {
         let leader = earlier.leader()?;

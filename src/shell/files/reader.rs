@@ -1,6 +1,6 @@
-//! Feeds a file into a pipeline, for `replay` and `--from`. A recording is processed as it is read. Bare
-//! replies (those outside a recording) are buffered until all have been read, because only the replies to the
-//! next request show where an epoch ends.
+//! Feeds a file into a pipeline, for `replay` and `--from`. A recording (from `run --record`) is processed as
+//! it is read. Bare replies (those outside a recording) are buffered until all have been read, because only
+//! the replies to the next request show where an epoch ends.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -70,7 +70,7 @@ pub(super) enum Purpose {
     Verdict,
 }
 
-/// The state after the last epoch of a file.
+/// The check results, the pipeline and the counters after the last poll in a file has been replayed.
 pub(super) struct PlaybackResult {
     pub(super) result: EpochResult,
     pub(super) player: Player,
@@ -106,7 +106,8 @@ pub(super) struct InputReader<'a> {
 }
 
 impl<'a> InputReader<'a> {
-    /// `interval` overrides the poll interval in the recording.
+    /// Creates a reader for `path`, or for stdin if that is `-`. `interval` overrides the poll interval in
+    /// the recording.
     pub(super) fn new(
         path: &'a Path,
         purpose: Purpose,
@@ -186,7 +187,8 @@ impl<'a> InputReader<'a> {
         Ok(PlaybackResult { result, player, counts })
     }
 
-    /// Reads the input as pasted text if possible, and as JSON otherwise. Returns the remarks about a paste.
+    /// Reads the input as pasted text if possible, and as JSON otherwise. Returns any warnings and notes
+    /// about the pasted text.
     fn read_paste_or_json(&mut self, mut text: Box<dyn Read>) -> Result<Vec<(RemarkKind, String)>, Failure> {
         let mut head = Vec::new();
         let mut limited = text.by_ref().take(pasted::BYTES_MAX as u64 + 1);
@@ -258,7 +260,8 @@ impl<'a> InputReader<'a> {
         self.play_held()
     }
 
-    /// Plays or buffers a JSON value, or reports it as unreadable. Returns whether the value was usable.
+    /// Feeds a JSON value to the pipeline, buffers it, or reports it as unreadable. Returns whether the value
+    /// was usable.
     fn handle_object(&mut self, object: JsonObject<'_>) -> Result<bool, Failure> {
         let bad = match object {
             Ok((line, value)) => self.handle_value(line, value)?.map(|detail| BadLine { line, detail }),
@@ -297,7 +300,8 @@ impl<'a> InputReader<'a> {
                 self.held_bytes += response.get().len();
                 self.port_responses.push(response);
             }
-            // Skipping an epoch in a newer format would base the verdict on outdated epochs.
+            // Fail on a poll that was recorded in a newer format. Skipping it would base the verdict on
+            // outdated polls.
             Err(newer @ InvalidItem::Newer(_)) => {
                 let message = format!("{}, line {line}: {newer}", self.name);
                 return Err(Failure::new(
@@ -365,7 +369,8 @@ impl<'a> InputReader<'a> {
         Ok(Some(responses))
     }
 
-    /// Plays replies as one epoch, although the servers were queried one after another.
+    /// Feeds these replies to the pipeline as a single poll, although the servers were queried one after
+    /// another.
     fn play_as_one_epoch(&mut self, replies: &[Box<RawValue>]) -> Result<(), Failure> {
         self.play(&RecordedEpoch {
             replies: replies.iter().map(AsRef::as_ref).collect(),

@@ -27,7 +27,7 @@ use destination::Destination;
 
 /// How many epochs may wait for the disk; further ones are not recorded.
 const WAITING_MAX: usize = 4;
-/// How long to wait after a failure before trying again.
+/// How long to wait after a failed write to the recording before trying again.
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
 /// A reply that isn't JSON is truncated to this many bytes in the recording.
 const UNREADABLE_BYTES_MAX: usize = 4_096;
@@ -54,7 +54,7 @@ pub struct Recorder {
     answers: Option<mpsc::Receiver<Vec<Message>>>,
 }
 
-/// An epoch to be written.
+/// A poll that is queued for the thread that writes the recording.
 #[derive(Debug)]
 struct Job {
     number: u64,
@@ -68,7 +68,8 @@ struct Job {
 }
 
 impl Recorder {
-    /// Opens or creates the file. Existing content is kept.
+    /// Opens or creates the recording file, and starts the thread that writes to it. Existing content is
+    /// kept.
     pub fn open(path: &Path, interval: Duration) -> Result<Self, Failure> {
         Self::rotating(path, interval, Rotation::default())
     }
@@ -94,7 +95,7 @@ impl Recorder {
         let missing = left_out.clone();
         let write = move || {
             write_all(jobs, writer, &name, &missing, &reopen);
-            // The `Recorder` may already have been dropped.
+            // Ignore a failed send, which only means that the `Recorder` has been dropped.
             ended.send(()).ok();
         };
         let thread = std::thread::Builder::new().name("recorder".to_owned()).spawn(write);
@@ -130,7 +131,7 @@ impl Recorder {
         self.left_out.load(Ordering::Relaxed)
     }
 
-    /// Waits until everything is written, but no longer than `timeout`.
+    /// Waits until all queued polls are written to the recording, but no longer than `timeout`.
     pub async fn finish(self, timeout: Duration) {
         let Self { epochs, done, .. } = self;
         drop(epochs);
@@ -200,7 +201,7 @@ enum WriteResult {
     Skipped,
 }
 
-/// Writes whole lines. Pauses after a failure.
+/// Writes whole lines to the recording. After a failed write, it drops lines for [`RETRY_PAUSE`].
 struct LineWriter<W, O> {
     file: Option<OpenFile<W>>,
     open: O,
@@ -257,7 +258,7 @@ struct RecordedLine<'a> {
     unreadable: Vec<String>,
 }
 
-/// Returns one line, with its line break.
+/// Serializes a poll as one line of the recording, including the line break.
 fn line(job: &Job) -> serde_json::Result<Vec<u8>> {
     let raw = &job.raw;
     let mut unreadable = Vec::new();

@@ -12,7 +12,7 @@ use crate::shell::failure::Failure;
 /// The configuration of a replay.
 pub(crate) struct ReplayConfig {
     pub(crate) settings: Settings,
-    /// Takes precedence over the recorded interval.
+    /// The poll interval to assume, which overrides the interval in the recording.
     pub(crate) interval: Option<Duration>,
     pub(crate) planned_grace: Option<Duration>,
 }
@@ -22,7 +22,7 @@ impl ReplayConfig {
         Self { settings, interval: None, planned_grace: None }
     }
 
-    /// Replays the recording or the bare replies in `path`.
+    /// Replays the recording or the saved server replies in `path`.
     pub(crate) fn replay(self, path: &Path, sink: &mut dyn ReplaySink) -> Result<Replayed, Failure> {
         let mut reader = InputReader::new(path, Purpose::Events, self.settings, self.interval, sink);
         reader.planned_grace = self.planned_grace;

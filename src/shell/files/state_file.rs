@@ -36,7 +36,7 @@ const LOCK_RETRIES: u32 = 5;
 /// The pause between attempts to lock the file.
 const LOCK_PAUSE: Duration = Duration::from_millis(20);
 
-/// Where the state is saved.
+/// Where the state of a watcher or forwarder is saved.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StateLocation {
     /// Only in memory.
@@ -49,8 +49,8 @@ pub enum StateLocation {
 
 impl StateLocation {
     /// Returns the default location: a file in the directory that systemd provides (`$STATE_DIRECTORY`), or
-    /// else under `$XDG_STATE_HOME` or `~/.local/state`. The file name depends on the servers and the prefix,
-    /// so that the state of one system is never mistaken for that of another.
+    /// else under `$XDG_STATE_HOME` or `~/.local/state`. The file name depends on the servers and the subject
+    /// prefix, so that the state of one system is never mistaken for that of another.
     pub fn usual(env: &Env, config: &ConnectConfig, prefix: &str) -> Self {
         Self::in_default_dir::<ReplicatedState>(env, config, prefix, &[], "state")
     }
@@ -160,7 +160,7 @@ pub struct StateFile {
     lock: File,
 }
 
-/// The handle of the thread that writes the file.
+/// The handle of the thread that writes the state file.
 #[derive(Debug)]
 pub struct StateWriter<T> {
     states: SyncSender<T>,
@@ -242,7 +242,8 @@ impl StateFile {
         let newest = Arc::new(Mutex::new(None));
         let unsynced = Arc::new(AtomicU64::new(0));
         let Self { path, lock } = self;
-        // Flushes the newest file to the disk, in case the host crashes. Nothing waits for this.
+        // This thread syncs the latest state file to disk, in case the host crashes. It is separate so that
+        // writes never wait for `fsync`.
         let (file, failed) = (newest.clone(), unsynced.clone());
         thread::Builder::new().name("state-sync".to_owned()).spawn(move || {
             for () in wakes {
@@ -272,12 +273,14 @@ impl StateFile {
 }
 
 impl<T> StateWriter<T> {
-    /// Queues this state to be written next. Returns false if another one is still waiting.
+    /// Queues `state` to be written to the state file. Returns false, without queuing it, if an earlier state
+    /// is still waiting.
     pub fn save(&self, state: T) -> bool {
         self.states.try_send(state).is_ok()
     }
 
-    /// Returns how many states could not be synced to the disk. They may not survive a power failure.
+    /// Returns how many writes of the state file could not be synced to the disk. They may not survive a
+    /// power failure.
     pub fn unsynced(&self) -> u64 {
         self.unsynced.load(Ordering::Relaxed)
     }

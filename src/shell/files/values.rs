@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 use crate::base::stamp::parse_wall_ns;
 use crate::tools::recording::{Items, items};
 
-/// The longest line or value, in bytes: a little more than the largest epoch.
+/// The longest line or value, in bytes: a little more than the largest poll that a recording can contain.
 pub(super) const VALUE_BYTES_MAX: usize = crate::observe::epoch::BYTES_MAX + (8 << 20);
 
 /// A sliding window over the input, which always ends at a line boundary.
@@ -82,7 +82,8 @@ pub(super) fn is_of_other_endpoint(reply: &RawValue) -> bool {
     })
 }
 
-/// Copies a JetStream report without its list of streams and consumers, which may exceed the limit of a reply.
+/// Copies a JetStream report without its list of streams and consumers, which may exceed the size limit for a
+/// server reply.
 pub(super) fn without_accounts(value: &RawValue) -> Box<RawValue> {
     #[derive(Deserialize)]
     struct Report<'a> {

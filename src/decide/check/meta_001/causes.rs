@@ -70,8 +70,8 @@ pub(super) const CAUSES: &[CauseRule] = &[
               &[restarts_too_often]),
 ];
 const OTHERWISE: CauseRule = cause(Plain(Kind::Unknown), &[], &[], &[|_| sentence("the cause is unknown")]);
-/// The facts that show that a peer is alive. Each rules out the "permanently gone" causes, whose advice is to
-/// remove the peer.
+/// The facts that show that a peer is alive. Each rules out the causes that assume that it is gone for good:
+/// renamed, dead or replaced.
 const SIGNS_OF_LIFE: &[Fact] = &[RespondsToJsz, OtherSignOfLife, TrafficOnRoutes];
 
 /// A row of [`CAUSES`].
@@ -139,8 +139,8 @@ fn cause_facts(examined: &ExaminedPeer<'_>) -> Facts {
 
 fn closing_means_crash(examined: &ExaminedPeer<'_>) -> bool {
     let ExaminedPeer { group, peer, context, .. } = *examined;
-    // If we weren't watching when the peer went down, rely on the leader, which flags every peer that
-    // announces a stop.
+    // If we weren't watching when the peer went down, we may have missed its shutdown event. The leader flags
+    // every peer that sends one, so an unflagged peer did not announce a stop.
     let is_unflagged = peer.row.as_ref().is_some_and(|row| !row.offline);
     let unannounced = peer.watched_since_heard || (is_unflagged && !may_have_timed_out(examined));
     unannounced

@@ -26,8 +26,8 @@ pub(super) struct ExaminedPeer<'a> {
 }
 
 impl<'a> ExaminedPeer<'a> {
-    /// `has_majority` is [`GroupView::has_majority`], which reads all peers and so is computed once per
-    /// group.
+    /// Determines which facts hold for the peer. `has_majority` is [`GroupView::has_majority`], which reads
+    /// all peers and so is computed once per group.
     pub(super) fn new(
         group: &'a GroupView,
         peer: &'a PeerView,
@@ -87,7 +87,8 @@ fn contact_facts(
     let confirms_outage = own.with_derived().has(NoSignOfLifeOrDisabled)
         && has_majority
         && leader_confirms_silence(group, peer, context);
-    // A pause of up to `--lost-contact-silent` is tolerated, even if `--lost-contact` is shorter.
+    // A server pause (a brief freeze) of up to `--lost-contact-silent` is tolerated, even if `--lost-contact`
+    // is shorter.
     let pause = rules.lost_contact_silent;
     Facts::default()
         .with(InContactWithLeader, is_in_contact(peer, context))
@@ -135,7 +136,8 @@ fn path_facts(group: &GroupView, peer: &PeerView, context: &Context<'_>) -> Fact
         history.is_within_reach(group, peer) && disconnected_own_server(group, peer, context).is_none();
     Facts::default()
         .with(OwnServerIsolated, history.started_alone(group).is_some() && !was_down)
-        // Leave the missing route to META_104, whose text is the same whichever server the watcher uses.
+        // If only our own server's route to the peer is missing, let META_104 report that. Its text is the
+        // same whichever server the watcher is connected to.
         .with(OwnRouteMissing, lacks_route && leader_hears && meta_104::CHECK.is_chosen(context.rules))
         .with(SlowToRespond, (sends || peer.has_other_sign_of_life()) && is_reachable)
         .with(DelayedByCatchUp, is_behind_a_catch_up(group, peer, context))
@@ -172,8 +174,8 @@ fn is_in_contact(peer: &PeerView, context: &Context<'_>) -> bool {
 fn is_flagged_by_peers(group: &GroupView, peer: &PeerView, is_silent: bool, context: &Context<'_>) -> bool {
     let (flags, lists) = peer.hearsay;
     let half_flag_it = flags > 0 && flags * 2 >= lists;
-    // A server that starts in isolation flags every peer that it has not met yet. Wait for the next epoch,
-    // which requests its routes.
+    // A server that starts in isolation flags every peer that it has not met yet. Don't trust those flags
+    // before the next poll, which shows whether that server has any routes.
     let started_since = |other: &PeerView| {
         other.answer == Answer::Member && context.history.restarted_at(group, other.id) > peer.last_heard
     };
@@ -278,8 +280,8 @@ fn leader_confirms_silence(group: &GroupView, peer: &PeerView, context: &Context
     let is_old = |ago| ago > limit && led_for(limit) && !is_brief;
     match (peer.leader_heard, peer.contact) {
         (Some(ago), _) => is_old(ago),
-        // The leader has not heard from the peer in this term at all. Use our own measurement, once the
-        // leader has led for long enough to have heard from every live peer.
+        // The leader has not heard from the peer in this term at all. Use the time without contact that we
+        // measured ourselves, once the leader has led for long enough to have heard from every live peer.
         (None, Contact::Away(away)) => away > limit && led_for(LED_MIN),
         // The leader still lists the peer as `current`, so check the last contact in its peer list. This
         // happens if we could not reach the leader when its term began.
@@ -291,7 +293,8 @@ fn leader_confirms_silence(group: &GroupView, peer: &PeerView, context: &Context
 /// Returns the time since a silent server last worked as a peer; `None` if it never responded.
 fn unresponsive_for(peer: &PeerView) -> Option<Duration> {
     let (silence, heard) = (peer.symptoms.silence?, peer.last_heard?);
-    // The peer's last responses don't count if it had JetStream disabled or was flagged offline by then.
+    // Count from before the peer's last response if it already had JetStream disabled or was flagged offline,
+    // because it was no longer working as a peer.
     let down_earlier = peer.symptoms.down_since.filter(|down| !down.has_reached(heard));
     let since = down_earlier.into_iter().chain(peer.symptoms.stalled_since).fold(silence.since, Stamp::min);
     Some(silence.until.since(since))

@@ -29,10 +29,11 @@ pub(super) enum Fact {
     JetStreamDisabled,
     /// The peer belongs to the group, has announced a shutdown or lame duck mode, and has not come back.
     StopAnnounced,
-    /// There is no leader, the peer does not respond, and at least half of the other peers' lists flag it.
+    /// There is no leader, the peer does not respond, and at least half of the other peers' peer lists flag
+    /// it as offline.
     FlaggedByPeers,
-    /// The peer responds and follows the leader, but has been missing from the leader's complete list for
-    /// 10 s.
+    /// The peer responds and follows the leader, but has been missing from the leader's complete peer list
+    /// for 10 s.
     RunsUnlisted,
     /// The other peers report this peer as their leader, but it is [`Silent`], and for 3 s its messages have
     /// reached too few followers for a majority. This never holds together with [`QuorumGone`].
@@ -76,8 +77,8 @@ pub(super) enum Fact {
     /// The `offline` flag has not persisted for two epochs, or may be meant for another server with the same
     /// name. An announced [`LameDuck`] mode confirms the flag at once.
     FlagUnconfirmed,
-    /// The server has been missing from the leader's complete list for two epochs in which it did not respond
-    /// as a peer. One epoch is enough if it has reported its own removal.
+    /// The server has been missing from the leader's complete peer list for two epochs in which it did not
+    /// respond as a peer. One epoch is enough if it has reported its own removal.
     RemovedFromList,
     /// The group has had no leader for 10 s. This doesn't hold if the peers follow a leader that only we
     /// cannot reach.
@@ -92,13 +93,14 @@ pub(super) enum Fact {
     /// The server that metawatch is connected to has no route to the peer, but the leader has heard from the
     /// peer within 2 s. This holds only if META_104, which reports the route, is enabled.
     OwnRouteMissing,
-    /// A server of the group has returned within 2 minutes, and this peer's responses may be queued behind
-    /// the catch-up traffic.
+    /// A server of the group has restarted or reconnected in the last 2 minutes, and this peer's responses
+    /// may be queued behind the catch-up traffic.
     DelayedByCatchUp,
     /// Other servers receive messages from the peer, which stopped responding at most 15 s ago. Its replies
     /// to the leader's heartbeats may be delayed like its responses to us.
     StillSending,
-    /// Our requests can reach the peer, and it sends on its routes or gives an [`OtherSignOfLife`].
+    /// The peer is probably just slow: our requests can reach it, and it is sending on its routes or gives an
+    /// [`OtherSignOfLife`].
     SlowToRespond,
 
     // Facts that `Facts::with_derived` derives from those above.
@@ -109,10 +111,11 @@ pub(super) enum Fact {
     BrieflyNoSignOfLife,
     /// [`NoSignOfLife`] or [`JetStreamDisabled`] holds: either way the peer takes no part in the group.
     NoSignOfLifeOrDisabled,
-    /// [`RespondsAsPeer`] and [`FlagUnconfirmed`] hold, so a flag may be left over from before a restart.
+    /// [`RespondsAsPeer`] and [`FlagUnconfirmed`] hold, so the peer's `offline` flag may be left over from
+    /// before a restart.
     FlagUncertain,
-    /// There is a second piece of evidence that doesn't need a current leader: [`FlaggedByPeers`],
-    /// [`StopAnnounced`] or [`LastLeaderLostContact`].
+    /// There is a second piece of evidence for the outage that doesn't need a current leader:
+    /// [`FlaggedByPeers`], [`StopAnnounced`] or [`LastLeaderLostContact`].
     OutageCorroborated,
     /// There is evidence against the peer other than [`FlaggedOffline`].
     HasEvidence,
@@ -137,7 +140,7 @@ pub(super) enum Fact {
     FlagContradicted,
     /// The peer has given no sign of life for `--ghost-after` (24 h).
     LongGone,
-    /// A peer that is online joined the group after this one went down.
+    /// A peer that is online joined the group after this one went down, and so may be its replacement.
     HasSuccessor,
     /// The peer announced its stop, or it is silent and was flagged offline too quickly for the flag to come
     /// from a timeout.
@@ -223,7 +226,8 @@ impl Facts {
     /// Returns the evidence to list in events: all evidence against the peer, and the group-level evidence
     /// that the matching rule `needs`.
     pub(super) fn witnesses(self, needs: Self) -> Vec<Witness> {
-        // Events use the same name for lost contact, whether the current or the previous leader lost it.
+        // Events use the same evidence name, `contact`, whether the current or the previous leader lost
+        // contact with the peer.
         let last_leader_counts = needs.has(OutageCorroborated) && self.has(LastLeaderLostContact);
         let facts = self.with(LeaderLostContact, last_leader_counts);
         let own = EVIDENCE.into_iter().filter(|(fact, _)| facts.has(*fact));

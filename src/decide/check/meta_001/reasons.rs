@@ -91,19 +91,22 @@ pub(super) fn off_since_restart(examined: &ExaminedPeer<'_>) -> Option<String> {
 
 pub(super) fn long_gone(examined: &ExaminedPeer<'_>) -> Option<String> {
     let (peer, now, limit) = (examined.peer, examined.context.now, examined.context.rules.ghost_after);
-    // What we saw ourselves takes precedence over the leader's clock, which may have jumped.
+    // Trust the leader's last-contact time only if we haven't seen a recent sign of life ourselves, because
+    // the leader's clock may have jumped.
     if peer.leader_heard > Some(limit)
         && last_sign_of_life(examined).is_none_or(|heard| now.since(heard) > limit)
     {
         return last_contact(examined);
     }
-    // Skip this while the whole group is unreachable, because nothing then shows that the peer is still down.
+    // Don't call the peer dead by our own timer while the whole group is unreachable, because nothing then
+    // shows that the peer is still down.
     let down = now.since(gone_since(examined).filter(|_| examined.group.heard)?);
     (down > limit).then(|| format!("it has been offline for {}", human_duration(down)))
 }
 
 pub(super) fn successors(examined: &ExaminedPeer<'_>) -> Option<String> {
-    // Renaming a server, or replacing it with a new one, leaves the old name in the group.
+    // Renaming a server, or replacing it with a new one, leaves the old name in the group. So a peer that
+    // joined after this one went down may be its replacement.
     let since = gone_since(examined)?;
     let joined = examined.group.joined.iter().filter(|(at, _)| at.has_reached(since));
     let joined = joined.filter_map(|(_, id)| examined.group.peer(*id).filter(|peer| peer.online));

@@ -48,8 +48,8 @@ pub(super) fn first_match(facts: Facts) -> &'static Rule {
 }
 
 impl Rule {
-    /// Returns the verdict, and the basis if it is a fault. With `--basis reported`, only the `offline` flag
-    /// confirms a fault.
+    /// Returns the verdict, and for a fault, whether it was reported or observed. With `--basis reported`,
+    /// only the `offline` flag confirms a fault.
     pub(super) fn verdict(&self, basis: Basis) -> (Verdict, Option<Grounds>) {
         match (self.verdict, basis) {
             (Fault, _) if self.needs.has(FlaggedOffline) => (Fault, Some(Grounds::Reported)),

@@ -75,9 +75,9 @@ fn released(facts: Facts, basis: Basis) -> (Verdict, Option<Grounds>) {
     }
 }
 
-/// Also checks that every row of the table is reachable.
+/// The rule table gives the same verdicts as the reference implementation, and every row is reachable.
 #[test]
-fn table_matches_released_rule() {
+fn rule_table_matches_reference_implementation() {
     let mut unmatched: Vec<_> =
         table::TABLE.iter().chain([&table::OTHERWISE]).map(|rule| rule.name).collect();
     let mut compare = |facts| {
@@ -95,7 +95,7 @@ fn table_matches_released_rule() {
 }
 
 #[test]
-fn live_peer_is_never_dead_or_replaced() {
+fn live_peer_is_never_reported_dead_or_replaced() {
     for sign in [RespondsToJsz, OtherSignOfLife, TrafficOnRoutes] {
         // Testing each row's required facts plus one sign of life is enough: once a row is excluded, more
         // facts cannot make it match.
@@ -109,7 +109,7 @@ fn live_peer_is_never_dead_or_replaced() {
 }
 
 #[test]
-fn responding_peer_is_never_frozen_or_crashed() {
+fn responding_peer_is_not_reported_frozen_or_crashed() {
     use CauseKind::{Crashed, CrashedOrUnreachable, FrozenOrPartitioned};
     for CauseRule { probable_cause, unless, .. } in causes::CAUSES {
         let kind = probable_cause.kind();

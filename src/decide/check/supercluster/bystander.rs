@@ -17,7 +17,8 @@ use crate::decide::check::clusters::{self, has_announced_stop, is_lost_to_leader
 use crate::observe::view::{Answer, Contact, GroupView, PeerView};
 
 /// How long after a host goes silent it can still be blamed for cutting off a healthy peer. With the default
-/// pings, the connection timed out after 31 to 47 s (measured on 2.12.8 and 2.15.3).
+/// ping settings, the gateway connection to that host timed out after 31 to 47 s (measured on 2.12.8 and
+/// 2.15.3).
 const GATEWAY_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 /// A healthy peer can appear to drop out up to this long before the failed host that cut it off, because both
 /// times are only accurate to a heartbeat or a poll.
@@ -27,7 +28,8 @@ pub(super) fn explain(group: &GroupView, peer: &PeerView, context: &Context<'_>)
     let is_lost = is_lost_to_leader(peer);
     // If the leader is still in contact with the peer, the broken path is the one to the watcher's cluster.
     let far_end = if is_lost { clusters::of_leader(group) } else { clusters::of_watcher(group, context) }?;
-    // Leaf nodes that extend the meta group have no gateways.
+    // Leaf nodes that extend the meta group have no gateways, so a dead gateway connection cannot explain
+    // their outage.
     let has_gateways = [far_end, &peer.cluster].into_iter().all(|it| context.history.has_gateways_to(it));
     if !is_alive(peer) || *far_end == peer.cluster || !has_gateways {
         return None;
@@ -74,7 +76,8 @@ fn silent_hosts<'a>(
     peer: &PeerView,
     context: &Context<'_>,
 ) -> Vec<(&'a PeerView, Duration)> {
-    // A process that exits closes its connections, and the other end reconnects at once.
+    // A server whose process exited cannot cut off other peers: its gateway connections close, and the other
+    // ends reconnect at once.
     let has_exited = |host: &PeerView| {
         has_announced_stop(host)
             || (host.symptoms.routes_closed && !context.history.routes_went_stale(group, host))

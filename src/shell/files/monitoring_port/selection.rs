@@ -1,5 +1,6 @@
 //! Chooses among several views of the same meta group, so that a healthy report quoted at the end of an email
-//! can't hide the outage above it.
+//! can't hide the outage above it. A *view* or *report* is one server's `/jsz` response, or a pasted table or
+//! excerpt that was converted to one.
 //!
 //! The order in the text means nothing, because an email has its newest part at the top and a chat at the
 //! bottom. Only timestamps can make a view outdated. Without them, the worst view is used.
@@ -12,10 +13,11 @@ use crate::base::name::Name;
 use crate::present::assessment::Status;
 use crate::shell::files::pasted::is_same_server;
 
-/// Responses that are closer in time than this may come from one round of requests to all servers.
+/// `/jsz` responses that are closer in time than this may come from one pass over all servers, so their
+/// timestamps alone don't make the earlier one outdated.
 const ONE_ROUND: Duration = Duration::from_secs(60);
 
-/// Drops every report that a newer report supersedes. `reports` must be sorted by time.
+/// Drops every `/jsz` response that a newer one supersedes. `reports` must be sorted by time.
 pub(super) fn without_outdated<'a>(
     reports: &'a [Report<'a>],
     status: &impl Fn(&Report<'_>) -> Status,
@@ -40,8 +42,8 @@ pub(super) fn without_outdated<'a>(
     newest.values().copied().filter(|report| !is_outdated(report)).collect()
 }
 
-/// Selects the least healthy leader report for each meta group. Several reports are kept if their timestamps
-/// show that different servers claimed leadership at the same time.
+/// Selects the least healthy of the leaders' `/jsz` reports for each meta group. Several reports are kept if
+/// their timestamps show that different servers claimed leadership at the same time.
 pub(super) fn worst_of_each_group<'a>(
     mut leaders: Vec<&'a Report<'a>>,
     status: &impl Fn(&Report<'_>) -> Status,

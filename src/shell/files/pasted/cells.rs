@@ -1,8 +1,10 @@
 //! Removes what terminals and chat programs add to a text, and splits table rows into cells.
 
-/// The column separators of the CLI's table styles. ASCII is last, because it can also be part of a line prefix.
+/// The column separators of the CLI's table styles. The ASCII `|` is tried last, because it can also be part
+/// of a log prefix.
 const BARS: [char; 3] = ['│', '║', '|'];
-/// Windows PowerShell decodes a program's UTF-8 output with code page 437 or 850 before it saves it.
+/// Garbled table characters and their originals. Windows PowerShell decodes a program's UTF-8 output with
+/// code page 437 or 850 before it saves it.
 const MISDECODED: [(&str, &str); 10] = [
     ("Γöé", "│"),
     ("Γö┤", "┴"),

@@ -10,7 +10,7 @@ use crate::base::name::parser_error;
 const KEY: &str = "\"meta_cluster\"";
 const COPY_AGAIN: &str = "pass the complete output of `curl HOST:8222/jsz`, from the meta leader";
 
-/// Returns each excerpt with its position in the text.
+/// Returns each `meta_cluster` object with its position in the text.
 pub(super) fn parse(text: &str) -> Result<Vec<(Snapshot, Range<usize>)>, Unusable> {
     let (mut snapshots, mut end) = (Vec::new(), 0);
     let (mut line, mut counted) = (1, 0);
@@ -48,7 +48,8 @@ pub(super) fn parse(text: &str) -> Result<Vec<(Snapshot, Range<usize>)>, Unusabl
 fn starts(text: &str) -> Vec<usize> {
     let values = text.match_indices(KEY).filter_map(|(at, _)| {
         let value = text[at + KEY.len()..].trim_start().strip_prefix(':')?.trim_start();
-        // The key can also be part of the `jq` command before the output.
+        // Skip a match such as `"meta_cluster": .meta_cluster`, which is part of a pasted `jq` command and
+        // not of its output.
         (!value.starts_with('.')).then_some(text.len() - value.len())
     });
     let bare = text.match_indices('{').map(|(at, _)| at).filter(|at| is_bare_excerpt(text, *at));
@@ -57,7 +58,8 @@ fn starts(text: &str) -> Vec<usize> {
     starts
 }
 
-/// `jq .meta_cluster` prints the object without its key, so it is recognized by its first fields.
+/// Whether the object that starts at `brace` is a `meta_cluster` value. `jq .meta_cluster` prints the object
+/// without its key, so it is recognized by its first fields.
 fn is_bare_excerpt(text: &str, brace: usize) -> bool {
     let fields = text[brace + 1..].split(['{', '}']).next().unwrap_or_default();
     let has_any = |keys: [&str; 2]| keys.iter().any(|key| fields.contains(key));

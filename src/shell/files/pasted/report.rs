@@ -17,12 +17,12 @@ pub(super) const NO_LEADER: &str = "No cluster meta leader found";
 const COMPACTED: &str = "the server names in the table are shortened or edited, so the leader's ID and the names \
     in suggested commands may be wrong. `nats server report jetstream --no-compact` prints the full names";
 
-/// What the reports in a text show.
+/// Everything that was parsed from the `nats server report jetstream` output in a text.
 #[derive(Default)]
 pub(super) struct Reports {
     pub(super) snapshots: Vec<Snapshot>,
     pub(super) remarks: Vec<(RemarkKind, String)>,
-    /// The title of the first unrelated table.
+    /// The title of the first table that is not part of a JetStream report, for the error message.
     pub(super) other_table: Option<Name>,
 }
 
@@ -104,8 +104,8 @@ fn without_leader(warning: &str) -> Unusable {
     }
 }
 
-/// Builds the snapshot of a meta group table, adding the fields that appear only in the leader's row of the
-/// summary.
+/// Converts a meta group table to a [`Snapshot`], adding the fields that appear only in the leader's row of
+/// the "JetStream Summary" table.
 fn snapshot(line: usize, table: MetaTable, summary: Option<&mut Summary<'_>>) -> Snapshot {
     let MetaTable { leader, meta_cluster, .. } = table;
     let mut snapshot = Snapshot { line, summary_line: None, domain: String::new(), meta_cluster };
@@ -169,7 +169,7 @@ impl<'a> Summary<'a> {
         let is_peer = |row: &&Vec<&'a str>| {
             let [server, cluster, domain, quorum] =
                 ["Server", "Cluster", "Domain", "Quorum Sz"].map(|header| self.get(row, header));
-            // A standalone leaf node uses its own name as the cluster name.
+            // A standalone leaf node uses its own name as the cluster name, so it doesn't count as clustered.
             let is_clustered = !cluster.is_empty() && !is_same_server(server, cluster);
             quorum.parse::<u32>().is_ok_and(|quorum| quorum > 1) || (is_clustered && !domain.is_empty())
         };

@@ -14,7 +14,7 @@ pub(super) struct Responses<'a> {
     from_monitoring_port: Vec<&'a RawValue>,
     /// Replies over NATS, including those in recorded polls.
     pub(super) replies: Vec<&'a RawValue>,
-    /// The position of each value in the text.
+    /// The position of each recognized JSON value in the text.
     pub(super) ranges: Vec<Range<usize>>,
 }
 
@@ -40,7 +40,7 @@ impl<'a> Responses<'a> {
         self.from_monitoring_port.iter().any(|response| jsz_at(response, "").is_some())
     }
 
-    /// Returns everything that describes a meta group, in the format of `/jsz`.
+    /// Returns every response or reply that describes a meta group, in the format of `/jsz`.
     pub(super) fn as_jsz(&self) -> impl Iterator<Item = Box<RawValue>> {
         let of_replies = self.replies.iter().filter_map(|reply| jsz_at(reply, "/data"));
         self.from_monitoring_port.iter().filter_map(|response| jsz_at(response, "")).chain(of_replies)

@@ -11,7 +11,7 @@ pub(super) const TITLE: &str = "RAFT Meta Group Information";
 const COPY_AGAIN: &str = "copy the whole table, from its title to its bottom border. If the terminal is too \
     narrow, use `nats server report jetstream > FILE`";
 
-/// A complete table.
+/// A completely parsed "RAFT Meta Group Information" table.
 pub(super) struct MetaTable {
     pub(super) leader: String,
     /// The leader's `meta_cluster`, as in `/jsz`.
@@ -31,7 +31,7 @@ struct Peer<'a> {
     lag: u64,
 }
 
-/// Whether the line is the title of the table, as opposed to a sentence that mentions it.
+/// Whether the line is the title of the meta group table, as opposed to a sentence that mentions it.
 pub(super) fn is_title(line: &str) -> bool {
     line.split_once(TITLE).is_some_and(|(before, _)| before.trim_end().ends_with(['│', '║', '|']))
 }
@@ -46,7 +46,7 @@ pub(super) fn damaged(line: usize, problem: &str) -> Unusable {
     Unusable { reason: format!("has a meta group table that {problem} (line {line})"), hint: COPY_AGAIN }
 }
 
-/// Reads the lines after the title, up to and including the bottom border.
+/// Parses a meta group table from the lines after its title, up to and including its bottom border.
 pub(super) fn parse<'a>(
     (title_line, title): (usize, &str),
     lines: &mut impl Iterator<Item = (usize, &'a str)>,
@@ -66,7 +66,8 @@ pub(super) fn parse<'a>(
     if let Some(missing) = required.iter().find(|names| !has(names)) {
         return Err(damaged(last_line, &format!("is cut off or wrapped before the column {}", missing[0])));
     }
-    // A log prefix that ends in `|` adds an empty cell to each row of an ASCII table.
+    // Count only columns with a header. A log prefix that ends in `|` adds an empty cell to each row of an
+    // ASCII table.
     let columns = headers.iter().filter(|header| !header.is_empty()).count();
     let mut peers = Vec::new();
     for (at, line) in lines {

@@ -57,7 +57,7 @@ impl Destination {
 }
 
 impl Write for Destination {
-    /// Rotates first if necessary, so that a line is never split between two files.
+    /// Rotates the file first if necessary, so that a line is never split between two files.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         self.make_room(line.len() as u64)?;
         self.file.write_all(line).map(|()| line.len())

@@ -24,7 +24,7 @@ fn at(seconds: i64) -> Stamp {
 }
 
 #[test]
-fn epoch_round_trips_as_one_line() {
+fn poll_round_trips_as_one_json_line() {
     let mut raw = Capture::default();
     raw.connected_to = "s1".into();
     raw.replies = vec![b"{\"server\":{\"name\":\"s1\"},\r\n \"big\":12345678901234567890.10}".to_vec()];
@@ -90,7 +90,7 @@ impl Write for Disk {
     }
 }
 
-/// The failure is reported once, and the next line is not appended to the incomplete one.
+/// The failed write is reported once, and the next line is not appended to the incomplete one.
 #[test]
 fn recording_resumes_after_full_disk() {
     let disk = Disk::with_room(6);

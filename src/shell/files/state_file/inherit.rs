@@ -17,7 +17,8 @@ use crate::shell::nats::config::{ConnectConfig, reason};
 use crate::tools::forward::SavedForward;
 use crate::watcher::daemon::AuxState;
 
-/// The required fields of `FILE.servers`, in which a connection saves its list of servers.
+/// The required fields of `FILE.servers`, the file next to the state file that holds the configured and
+/// advertised server URLs.
 #[derive(Serialize, Deserialize)]
 struct SavedServers {
     given: Vec<String>,
@@ -25,8 +26,8 @@ struct SavedServers {
 }
 
 impl StateLocation {
-    /// If the default file doesn't exist, adopts the file of a stopped watcher that had the same system name
-    /// but a different list of servers.
+    /// If the default state file doesn't exist, adopts the file of a stopped watcher that had the same system
+    /// name but a different list of servers.
     pub(crate) fn inherit(&self, config: &ConnectConfig, prefix: &str, system: &str) {
         self.adopt_newest(config, |path, servers, saved: &ReplicatedState| {
             saved.system.as_deref() == Some(system)

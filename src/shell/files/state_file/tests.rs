@@ -48,7 +48,7 @@ fn second_watcher_cannot_lock_file() {
     let (_state, _) = open(&location(&dir));
     let failure = StateFile::open::<ReplicatedState>(&location(&dir)).unwrap_err();
     assert!(failure.to_string().contains("another metawatch process is using"), "{failure}");
-    // If the user did not choose the file, the second watcher runs without it.
+    // If the locked file is only the default location, the second watcher runs without a state file.
     let StateLocation::In(path) = location(&dir) else { unreachable!() };
     assert!(StateFile::open::<ReplicatedState>(&StateLocation::IfPossible(path)).unwrap().is_none());
 }
@@ -207,9 +207,10 @@ fn write_previous_run(location: &StateLocation, state: &impl Persistent) {
     fs::write(companion_of(path_of(location), "servers"), servers.to_string()).unwrap();
 }
 
-/// The system name, prefix and connection name must match, and the file must not be in use.
+/// For a watcher to adopt an old state file, the system name, prefix and connection name must match, and the
+/// file must not be in use.
 #[test]
-fn watcher_inherits_state_after_server_change() {
+fn watcher_keeps_state_file_if_server_list_changes() {
     let dir = tempfile::tempdir().unwrap();
     let env = Env::new([("STATE_DIRECTORY", dir.path().to_str().unwrap())]);
     let first = StateLocation::usual(&env, &with_servers("a,b"), "m");
@@ -232,7 +233,7 @@ fn watcher_inherits_state_after_server_change() {
 
 /// A forwarder matches an old state file by system name or, if no name is set, by a shared server address.
 #[test]
-fn forwarder_inherits_state_of_same_system() {
+fn forwarder_adopts_old_state_file_of_same_system() {
     let mut saved = serde_json::json!(SavedForward::default());
     (saved["receivers"], saved["quiet"]) = (serde_json::json!(["hook"]), serde_json::json!([["prod", 1]]));
     let saved: SavedForward = serde_json::from_value(saved).unwrap();
