@@ -17,7 +17,8 @@ use crate::support::skipped;
 fn suggested() -> BTreeSet<String> {
     let events = scenarios::all().iter().flat_map(|(_, played)| &played.events);
     let explained = events.filter_map(|it| json!(it.document())["explain"].as_str().map(str::to_owned));
-    let written = Regex::new(r#"["`]((?:nats|metawatch) [\w -]+)["`]|ask\("[^"]*", "([^"]+)"\)"#).unwrap();
+    let written =
+        Regex::new(r#"["`]((?:nats|metawatch) [\w -]+)["`]|run_metawatch\(\s*"[^"]*",\s*"([^"]+)""#).unwrap();
     let mut commands: BTreeSet<String> = explained.collect();
     for file in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/src/decide/advice")).unwrap() {
         let file = file.unwrap().path();

@@ -24,8 +24,8 @@ impl Forward {
         if !begins_page {
             keep(&mut identity.peer, &known.identity.peer);
         }
-        // Keep an open page's `quorum_incident` and `flaps` labels as they are. Changing either would resolve
-        // the page at Alertmanager and open a different alert.
+        // An open page must not gain a `quorum_incident` label or change its `flaps` label. Either would
+        // resolve the page at Alertmanager and open a different alert.
         if known.is_page() {
             identity.quorum_incident = None;
             identity.flaps.clone_from(&known.identity.flaps);

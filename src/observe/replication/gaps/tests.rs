@@ -77,7 +77,7 @@ fn store(cluster: &mut FakeCluster, stores: Stores) {
     (1..).zip(stores).for_each(|(server, counts)| cluster.store(server, "S", counts));
 }
 
-/// An interest stream whose consumer waits for 700 messages.
+/// An interest stream whose consumer has a backlog of 700 messages.
 fn interest(cluster: &mut FakeCluster) {
     cluster.change_all("S", "/config/retention", "interest");
     waits_for(cluster, 700);
