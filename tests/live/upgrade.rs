@@ -1,6 +1,8 @@
 //! Follows the manual's upgrade procedure from the previous release, during an outage. Run it before each
 //! release.
 
+mod leaf_site;
+
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
