@@ -112,7 +112,7 @@ impl PeerAdviceInput<'_> {
         let care = "Read `metawatch explain remove` first, and remove one peer at a time";
         if !self.can_agree {
             return instruct(format!(
-                "{condition}, you can remove this peer later. That needs a quorum, so bring the others back \
+                "{condition}, this peer can be removed later. That needs a quorum, so bring the others back \
                  first. {cost}. {care}"
             ));
         }
