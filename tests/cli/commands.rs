@@ -24,6 +24,8 @@ fn suggested() -> BTreeSet<String> {
         let file = file.unwrap().path();
         let source =
             if file.ends_with("tests.rs") { String::new() } else { std::fs::read_to_string(file).unwrap() };
+        // A comment can mention a command without its arguments.
+        let source: String = source.lines().filter(|line| !line.trim_start().starts_with("//")).collect();
         commands.extend(written.captures_iter(&source).map(|found| match found.get(1) {
             Some(command) => command.as_str().to_owned(),
             None => format!("metawatch {}", &found[2]),
