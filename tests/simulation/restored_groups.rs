@@ -208,3 +208,21 @@ fn outage_after_domain_rename_pages_only_once() {
     sites.lose(1);
     sites.expect_pages(&[EDGE_IS_LOST]);
 }
+
+/// Up to 0.8.0, a saved META_101 without a severity is a warning. So the critical alert must state its
+/// severity for older watchers, and their warning must be followed by a critical event.
+#[test]
+fn lost_site_warning_from_older_watcher_pages() {
+    let mut sites = Sites::new([HUB, EDGE]);
+    sites.lose(1);
+    sites.expect_pages(&[EDGE_IS_LOST]);
+    let critical = serde_json::to_string(&sites.watcher.replicated_state(std::iter::empty())).unwrap();
+    let warning = critical.replace(r#","severity":"critical""#, "");
+    assert_ne!(warning, critical);
+
+    let runs = sites.watcher.history().save_runs(true, at(sites.second));
+    (sites.watcher, sites.pages) = (new_watcher(), BTreeMap::new());
+    sites.watcher.adopt(serde_json::from_str(&warning).unwrap(), at(sites.second));
+    sites.watcher.history().restore_runs(runs.unwrap(), at(sites.second));
+    sites.expect_pages(&[EDGE_IS_LOST]);
+}

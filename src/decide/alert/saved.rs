@@ -43,7 +43,7 @@ pub struct SavedAlert {
     fired: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     basis: Option<Grounds>,
-    /// The worst severity so far; absent if it is the default severity of the check.
+    /// The worst severity so far; absent if it is the [`implied_severity`] of the check.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     severity: Option<Severity>,
     #[serde(default)]
@@ -122,8 +122,9 @@ impl SavedAlert {
             told_ns: alert.last_event_at.wall_ns(),
             fired: alert.fired,
             basis: alert.grounds,
-            severity: Some(alert.worst)
-                .filter(|worst| alert.fired && usual_severity(alert.identity.check) != Some(*worst)),
+            severity: Some(alert.worst).filter(|worst| {
+                alert.fired && check::by_code(alert.identity.check).map(implied_severity) != Some(*worst)
+            }),
             flaps: alert.flaps,
             end_is_told: alert.resolution_published,
             domain: Some(alert.domain.clone()),
@@ -205,7 +206,11 @@ impl SavedAlert {
             since: at(self.since_ns),
             fired: self.fired,
             grounds: self.basis,
-            worst: if self.fired { self.severity.unwrap_or(check.severity) } else { Severity::Warning },
+            worst: if self.fired {
+                self.severity.unwrap_or(implied_severity(check))
+            } else {
+                Severity::Warning
+            },
             flaps: self.flaps,
             verdict: Verdict::Unknown,
             subject_name: self.name,
@@ -232,8 +237,10 @@ impl SavedAlert {
     }
 }
 
-fn usual_severity(check: &str) -> Option<Severity> {
-    check::by_code(check).map(|check| check.severity)
+/// Returns the severity of a saved alert that states none. This is part of the stored format, in which
+/// META_101 is a warning. Reading such a warning as critical would skip the event that pages subscribers.
+fn implied_severity(check: &check::Check) -> Severity {
+    if check.code == code::META_101 { Severity::Warning } else { check.severity }
 }
 
 /// Derives a group's JetStream domain from its key. The keys `default` and `default-…` mean that it has no

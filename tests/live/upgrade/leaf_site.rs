@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use metawatch::check::Severity;
 use metawatch::event::heartbeat::Status;
 use serde_json::json;
 use tokio::time::sleep;
@@ -91,6 +92,7 @@ async fn lost_site_warning_becomes_page_after_upgrade() {
         upgraded.push((watcher, start_forwarder(&cluster, new, host, &receivers)));
         assert_not_resolved(&pagerduty, &format!("the forwarder on {host}")).await;
     }
+    watch.expect("a critical event", |it| it.check == "META_101" && it.severity == Severity::Critical).await;
     let alert = alertmanager.wait("META_101", "critical", true).await.unwrap();
     assert_eq!(alert["labels"]["group"], "edge", "{alert:#}");
     eventually(async || (changes(&pagerduty).await == ["trigger"], json!(watch.story()))).await;
@@ -102,7 +104,12 @@ async fn lost_site_warning_becomes_page_after_upgrade() {
     LEAF.iter().for_each(|name| cluster.boot(name).unwrap());
     eventually(async || (changes(&pagerduty).await.len() > 1, json!(watch.story()))).await;
     sleep(SETTLE).await;
-    assert_eq!(changes(&pagerduty).await, ["trigger", "resolve"], "{}", watch.story());
+    // The restarted site also pages with META_108, unless it has a leader by the time that it responds.
+    let paged_on_return =
+        watch.seen().iter().any(|it| it.event.check == "META_108" && it.event.severity == Severity::Critical);
+    let (actions, pages) = (changes(&pagerduty).await, 1 + usize::from(paged_on_return));
+    let counts = ["trigger", "resolve"].map(|action| actions.iter().filter(|it| *it == action).count());
+    assert_eq!(counts, [pages, pages], "{}", watch.story());
     for severity in ["critical", "warning"] {
         alertmanager.wait("META_101", severity, false).await;
     }
