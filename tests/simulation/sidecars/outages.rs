@@ -28,7 +28,7 @@ const KNOWN_FAILURES: &[KnownFailure] = &[
         report: "impact: None",
         exception: "a notification can lack its impact",
     },
-    KnownFailure { seeds: &[203], report: "history:", exception: "can lack the end of an incident" },
+    KnownFailure { seeds: &[288], report: "history:", exception: "can lack the end of an incident" },
 ];
 
 /// A period in which one server was down.
