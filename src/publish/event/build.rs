@@ -217,6 +217,10 @@ struct Labels {
 }
 
 impl Labels {
+    /// In a larger group, a long name is elided without looking at the others. Comparing all names for every
+    /// event would take quadratic time when a faulty leader lists thousands of offline peers.
+    const COMPARED_PEERS_MAX: usize = 256;
+
     fn new(
         system: Option<&str>,
         group: &GroupView,
@@ -225,11 +229,11 @@ impl Labels {
     ) -> Self {
         let attribution = result.and_then(|result| result.attribution.as_ref());
         let places = attribution.into_iter().flat_map(|it| it.names().iter().chain(clusters::all(group)));
+        let comparable = if group.peers.len() <= Self::COMPARED_PEERS_MAX { &group.peers[..] } else { &[] };
         Self {
             system: system_label(system, group, peer),
             server: peer.map(PeerView::label),
-            group_peers: group
-                .peers
+            group_peers: comparable
                 .iter()
                 .filter_map(|peer| peer.name.as_ref())
                 .map(Name::to_string)
