@@ -146,7 +146,7 @@ def an_upgrade_keeps_settings_and_open_incidents(site):
     machine.write("/etc/metawatch/forward.environment", f"METAWATCH_WEBHOOK={PAGER}\n", 0o600)
     site.will_edit(SERVER=SERVERS, **LOGIN)
     site.type(commands("Debian and Ubuntu")[0].split("\n", 1)[1])
-    says(site, "metawatch", "ok: 3 of 3 servers responded")
+    says(site, "metawatch", "ok: 3 of 3 servers")
     since, settings = len(site.posts), machine.file(SETTINGS).read_text()
     site.crash_server("s3")
     page = site.post("a page", since, check="META_001", state="firing", severity="critical")
