@@ -183,12 +183,12 @@ fn summary(items: &[Item]) -> String {
         (has("watchers", Outcome::Note), "no watcher is active, so you will not be alerted"),
         (
             has("group", Outcome::Note) || has("group", Outcome::Warning),
-            "the servers have a problem: run metawatch check",
+            "the servers have a problem (run metawatch check)",
         ),
-        (has("test", Outcome::Ok), "doctor cannot see your receivers: check that the test alert arrived"),
+        (has("test", Outcome::Ok), "check that the test alert arrived, because doctor cannot see your receivers"),
         (
             count(Outcome::Failed) == 0 && !has("test", Outcome::Ok),
-            "alert delivery was not tested: add --test-alert",
+            "alert delivery was not tested (add --test-alert)",
         ),
     ];
     let limits = limits.into_iter().filter(|(applies, _)| *applies);

@@ -43,8 +43,8 @@ fn describe(result: CheckResult, report: &GateReport, names: bool) -> CheckResul
         None => counted(report.asset_count, "asset"),
     };
     let words = match report.reasons.first() {
-        Some(reason) => format!("stops are blocked: {reason}"),
-        None => format!("stops are blocked by {assets}"),
+        Some(reason) => format!("restarts are blocked: {reason}"),
+        None => format!("restarts are blocked by {assets}"),
     };
     let lasts = "`metawatch ok-to-stop --any` has been refusing for at least 10 minutes".to_owned();
     let of_assets = named.iter().map(|(name, why)| format!("{name}: {why}"));

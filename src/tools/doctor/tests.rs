@@ -306,8 +306,8 @@ fn peer_names_are_shortened_only_if_line_overflows() {
 #[test]
 fn summary_states_outcome_and_what_was_not_tested() {
     let (in_order, untested) =
-        ("the configuration is valid", "alert delivery was not tested: add --test-alert");
-    let unseen = "doctor cannot see your receivers: check that the test alert arrived";
+        ("the configuration is valid", "alert delivery was not tested (add --test-alert)");
+    let unseen = "check that the test alert arrived, because doctor cannot see your receivers";
     for (topic, outcome, code, last) in [
         ("watchers", Outcome::Ok, 0, &[in_order, untested][..]),
         (
@@ -316,7 +316,7 @@ fn summary_states_outcome_and_what_was_not_tested() {
             0,
             &[in_order, "no watcher is active, so you will not be alerted", untested],
         ),
-        ("group", Outcome::Note, 0, &[in_order, "the servers have a problem: run metawatch check", untested]),
+        ("group", Outcome::Note, 0, &[in_order, "the servers have a problem (run metawatch check)", untested]),
         ("test", Outcome::Ok, 0, &[in_order, unseen]),
         ("connection", Outcome::Failed, 1, &["1 failed"]),
     ] {

@@ -366,7 +366,7 @@ impl Notification {
         let identity = AlertIdentity::new(QUIET, Severity::Critical, "", None, system.as_deref());
         let body = serde_json::to_string(&document).unwrap_or_default();
         let mut notification =
-            Self::new(id, incident, state, identity, "no heartbeats arrive from metawatch", &body, now);
+            Self::new(id, incident, state, identity, "no heartbeats from metawatch", &body, now);
         notification.annotations.insert("description".into(), QUIET_ADVICE.to_owned());
         Self { since, system, ..notification }
     }

@@ -24,7 +24,7 @@ use crate::shell::clock::Clock;
 /// The name of the service.
 const NAME: &str = "metawatch";
 const DESCRIPTION: &str =
-    "Watches the JetStream meta group: view, alerts, check, history, impact, ok-to-stop";
+    "Monitors NATS JetStream clusters: view, alerts, check, history, impact, ok-to-stop";
 /// The queue group, which ensures that only one of several watchers responds.
 pub(super) const QUEUE: &str = "q";
 
