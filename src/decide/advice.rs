@@ -35,16 +35,16 @@ pub struct Advice {
 impl Advice {
     /// Adds connection and credential flags to the command, if it is a `nats` CLI command.
     #[must_use]
-    pub fn with_login(mut self, login: &str) -> Self {
+    pub fn with_login(mut self, flags: &str) -> Self {
         if let Some(rest) = self.command.as_deref().and_then(|command| command.strip_prefix("nats ")) {
             // If the command already has its own `--server`, drop that flag from the connection flags.
-            let login = match login.split_once("--server ").filter(|_| rest.starts_with("--server ")) {
+            let flags = match flags.split_once("--server ").filter(|_| rest.starts_with("--server ")) {
                 Some((before, after)) => {
                     format!("{before}{}", after.split_once(' ').map_or("", |(_, after)| after))
                 }
-                None => login.to_owned(),
+                None => flags.to_owned(),
             };
-            let words = ["nats", login.trim_end(), rest].into_iter().filter(|words| !words.is_empty());
+            let words = ["nats", flags.trim_end(), rest].into_iter().filter(|words| !words.is_empty());
             self.command = Some(words.collect::<Vec<_>>().join(" "));
         }
         self

@@ -33,7 +33,7 @@ pub(super) fn describe_replica(server: &str, state: ReplicaState) -> String {
         ReplicaState::Stopped => "has stopped its Raft node for it, possibly after a failed write",
         ReplicaState::Full => "is at its storage limit",
         ReplicaState::Behind => "is behind",
-        ReplicaState::Holes => "is missing messages that another replica has",
+        ReplicaState::Gap => "is missing messages that another replica has",
         ReplicaState::Lagging => "is not keeping up with the leader",
         ReplicaState::Leaderless => return "it has no leader".to_owned(),
     };

@@ -67,7 +67,8 @@ pub(crate) enum ReplicaState {
     Behind,
     /// The replica has a gap: it has the last sequence, but is missing earlier messages. The servers don't
     /// repair that.
-    Holes,
+    #[serde(rename = "holes")]
+    Gap,
     /// The replica has the same data as the others, but the asset has no leader.
     Leaderless,
     /// The replica does not follow the leader, or the leader does not show it as keeping up.
@@ -175,7 +176,7 @@ impl ReplicaState {
     /// Whether the replica can vote.
     pub(crate) fn votes(self) -> bool {
         match self {
-            Self::InSync | Self::Behind | Self::Holes | Self::Leaderless | Self::Lagging => true,
+            Self::InSync | Self::Behind | Self::Gap | Self::Leaderless | Self::Lagging => true,
             Self::Offline
             | Self::Missing
             | Self::NoRaftNode
@@ -197,7 +198,7 @@ impl ReplicaState {
 
     /// Whether this is a fault that catching up will not fix.
     pub(crate) fn is_broken(self) -> bool {
-        matches!(self, Self::Missing | Self::NoRaftNode | Self::Holes) || self.cannot_write()
+        matches!(self, Self::Missing | Self::NoRaftNode | Self::Gap) || self.cannot_write()
     }
 }
 
@@ -309,13 +310,13 @@ impl<'a> Evidence<'a> {
                 let stored = self.asset.replicas.iter().map(|replica| replica.messages).max().unwrap_or(0);
                 (ReplicaState::Behind, (target - own.sequence).min(stored))
             }
-            Some(missing) => (ReplicaState::Holes, missing),
+            Some(missing) => (ReplicaState::Gap, missing),
             None if leader.is_none() => (ReplicaState::Leaderless, 0),
             None if keeps_up => (ReplicaState::InSync, 0),
             None => (ReplicaState::Lagging, 0),
         };
-        // A gap (`Holes`) takes precedence over `Full`, because the gap remains after space is freed.
-        let is_full = state.votes() && state != ReplicaState::Holes && self.is_full(peer);
+        // `Gap` takes precedence over `Full`, because the gap remains after space is freed.
+        let is_full = state.votes() && state != ReplicaState::Gap && self.is_full(peer);
         let observed = self.earlier.observers.get(&peer).zip(self.before.raft_group.as_ref());
         JudgedReplica {
             state: if is_full { ReplicaState::Full } else { state },

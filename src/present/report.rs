@@ -148,10 +148,10 @@ impl CheckReport {
 
     /// Adds these connection and authentication flags to the suggested `nats` CLI commands.
     #[must_use]
-    pub fn with_login(mut self, login: &str) -> Self {
+    pub fn with_login(mut self, flags: &str) -> Self {
         for finding in &mut self.findings {
             let advice = std::mem::take(&mut finding.advice);
-            finding.advice = advice.into_iter().map(|advice| advice.with_login(login)).collect();
+            finding.advice = advice.into_iter().map(|advice| advice.with_login(flags)).collect();
         }
         self
     }

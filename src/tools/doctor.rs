@@ -185,7 +185,10 @@ fn summary(items: &[Item]) -> String {
             has("group", Outcome::Note) || has("group", Outcome::Warning),
             "the servers have a problem (run metawatch check)",
         ),
-        (has("test", Outcome::Ok), "check that the test alert arrived, because doctor cannot see your receivers"),
+        (
+            has("test", Outcome::Ok),
+            "check that the test alert arrived, because doctor cannot see your receivers",
+        ),
         (
             count(Outcome::Failed) == 0 && !has("test", Outcome::Ok),
             "alert delivery was not tested (add --test-alert)",

@@ -262,9 +262,9 @@ impl Forward {
 
     /// Handles a received alert event. `raw` is its original payload.
     pub(crate) fn handle_event(&mut self, event: &AlertEvent, raw: &str, now: Stamp) -> Vec<Line> {
-        // After an incident resolves, a second resolved event reports that the replicas have caught up.
-        // Ignore it if the incident is open: a watcher that is partitioned again may publish it while the
-        // peer is offline for everyone else.
+        // If a peer recovers before its replicas have caught up, a second resolved event reports the catch-up.
+        // Ignore that event if the incident is open: a watcher that is partitioned again may publish it while
+        // the peer is offline for everyone else.
         let is_open = self.incidents.state_of(&event.incident).is_some_and(|state| state != State::Resolved);
         if is_open && Details::of_payload(raw.as_bytes()).recovered_at.is_some() {
             return Vec::new();

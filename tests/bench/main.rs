@@ -50,18 +50,18 @@ commands:
   disks    from a broken disk or a one-way cut to the pager, for a follower and the leader on four versions; needs root;
            about 5 minutes
   network [N …] cuts hosts, pairs and single directions by dropping packets, among so many hosts [default: 3 5], and
-           counts the pages; needs root, ip, nft and Alertmanager; takes --seed, --fault, and a folder for the logs in
+           counts the pages; needs root, ip, nft and Alertmanager; takes --seed, --fault, and a directory for the logs in
            --record; about 40 minutes a round for each size
   network LAYOUT …  fails clusters, gateway links and hosts of a supercluster such as 3+3+3 or 3+2, and checks that the
            first notification names the fault; alternates between nats-server 2.12 and 2.15; needs root, ip and nft;
-           takes --seed, --fault, --jobs, --against, and a folder in --record; about 2 minutes a trial
+           takes --seed, --fault, --jobs, --against, and a directory in --record; about 2 minutes a trial
   topologies  fails peers, sites and links of eight topologies on nats-server 2.12 and 2.15, and checks that a page
-           names each outage and resolves; needs root, ip and nft; takes --version, --jobs, a folder in --record, and
+           names each outage and resolves; needs root, ip and nft; takes --version, --jobs, a directory in --record, and
            rows in --fault, as in leaf-domain/crash-edge,freeze; about 2 minutes a row
   stops    50 stops behind `ok-to-stop --keep-messages` on each of 2.10, 2.12, 2.14 and 2.15, after random crashes, moves,
            scaling, removals and damaged stores: what an application loses, how long it waits, and whether `impact` is
-           right; takes --seed, --fault, and a folder for the evidence in --record; about 20 minutes
-  stops --busy  three servers with 42 busy streams and changing limits on each of 2.10, 2.12 and 2.15: how often the gate opens in
+           right; takes --seed, --fault, and a directory for the evidence in --record; about 20 minutes
+  stops --busy  three servers with 42 busy streams and changing limits on each of 2.10, 2.12 and 2.15: how often it says OK in
            15 minutes, false alerts, and what --rounds rolls by lame duck mode and SIGKILL lose; about 25 minutes
   inventory what it costs with 10,000 streams and consumers, and with 100,000 simulated ones; about 4 minutes
   churn    rolling restarts, crashes, elections and new streams for a while, or one hardship under which nobody is

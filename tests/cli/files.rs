@@ -214,7 +214,7 @@ fn utf16(text: &str) -> Vec<u8> {
 }
 
 #[test]
-fn reads_replies_in_other_encodings_and_layouts() {
+fn reads_reencoded_or_reformatted_replies() {
     let replies = one_offline("s3");
     let plain = check(&["check", "--from", "-"], &lines(&replies), 2, &["s3 is offline"], &[]);
     let list = serde_json::to_string_pretty(&replies).expect("JSON");
@@ -238,7 +238,7 @@ fn reads_replies_in_other_encodings_and_layouts() {
 }
 
 #[test]
-fn reads_recording_in_other_encodings_and_layouts() {
+fn reads_utf16_or_pretty_printed_recording() {
     let plain = check(&["replay", "-"], &timeline(), 0, &[], &[]);
     let epochs = events(&timeline());
     let pretty = |epoch: &Value| format!("{}\n", serde_json::to_string_pretty(epoch).expect("JSON"));

@@ -88,7 +88,7 @@ impl Surface {
     /// Writes the interface lines to a file named `list`, in the directory of the release given by
     /// `$RELEASE`.
     pub(crate) fn write(&self, list: &str) {
-        let release = std::env::var("RELEASE").expect("RELEASE names a folder of tests/data/releases");
+        let release = std::env::var("RELEASE").expect("RELEASE names a directory in tests/data/releases");
         let text: String = self.0.iter().map(|line| format!("{line}\n")).collect();
         std::fs::write(path(&format!("releases/{release}/{list}")), text).unwrap();
     }
@@ -147,7 +147,7 @@ fn cli_stays_compatible_with_earlier_releases() {
 
 #[test]
 #[ignore = "writes a list for a release: see tests/data/releases/README.md"]
-fn list_the_surface_of_commands() {
+fn write_release_snapshot_of_commands() {
     surface_of_commands(&released_program()).write("commands.txt");
 }
 

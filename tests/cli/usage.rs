@@ -249,7 +249,7 @@ fn secret_given_as_path_is_redacted() {
 
 #[test]
 fn credential_files_must_be_small_utf8_or_utf16() {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let [context, seed] = ["context.json", "seed"].map(|name| dir.path().join(name));
     let text = serde_json::json!({"url": "127.0.0.1:1", "nkey": seed}).to_string();
     let key = nkeys::KeyPair::new_user().seed().expect("a seed") + "\r\n";

@@ -138,7 +138,7 @@ fn play(both: &mut PipelinePair, what: &str, line: &Line) {
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn reply_cache_changes_no_alert_in_recorded_outages() {
+fn same_alerts_without_reply_cache_in_recorded_outages() {
     let mut unchanged = 0;
     for Recording { name, lines, .. } in recordings::all() {
         // Play the recording as it is, and again without STATSZ, whose replies keep changing even while the
@@ -339,7 +339,7 @@ fn check_history(seed: u64) -> usize {
 /// `SEEDS=2000` to test more sequences.
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn reply_cache_changes_no_alert_under_random_faults() {
+fn same_alerts_without_reply_cache_under_random_faults() {
     let seeds = std::env::var("SEEDS").ok().and_then(|seeds| seeds.parse().ok());
     let seeds = seeds.unwrap_or(crate::support::tries(2, 8));
     let mut unchanged = 0;

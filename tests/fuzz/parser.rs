@@ -30,7 +30,7 @@ fn write_samples() {
     let samples = &CHOSEN.1;
     let Some(corpus) = env::var_os("FUZZ_CORPUS").map(PathBuf::from) else { return };
     for (number, sample) in samples.iter().enumerate() {
-        fs::write(corpus.join(format!("sample-{number}")), sample).expect("a folder for the corpus");
+        fs::write(corpus.join(format!("sample-{number}")), sample).expect("a directory for the corpus");
     }
 }
 

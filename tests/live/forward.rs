@@ -125,7 +125,7 @@ async fn get(address: &str, path: &str) -> Option<(String, String)> {
 /// An Alertmanager. The process is killed on drop.
 pub(super) struct Alertmanager {
     _child: Child,
-    _folder: TempDir,
+    _directory: TempDir,
     pub(super) address: String,
 }
 
@@ -157,7 +157,7 @@ impl Alertmanager {
             ready = tokio::time::timeout(LONG, is_ready) => ready.is_ok(),
             _ = child.wait() => false,
         };
-        starts.then_some(Self { _child: child, _folder: dir, address })
+        starts.then_some(Self { _child: child, _directory: dir, address })
     }
 
     /// Returns the active alerts.

@@ -184,7 +184,7 @@ async fn start_with_files_of(release: &str, cluster: &Cluster) {
 
 #[tokio::test]
 #[ignore = "writes a list for a release: see tests/data/releases/README.md"]
-async fn list_the_surface_of_watchers() {
+async fn write_release_snapshot_of_watchers() {
     let with_page = std::env::var("RELEASE").unwrap() != "ae79cf5";
     surface_of_watchers(&released_program(), with_page, |_, second| second == 12).await.write("watchers.txt");
 }

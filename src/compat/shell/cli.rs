@@ -200,7 +200,7 @@ mod tests {
 
     #[test]
     fn legacy_cli_api_gives_same_check_output() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let (from, out) = (dir.path().join("replies"), dir.path().join("verdict"));
         let FakeReply::Payload(reply) = jsz("s1", Some("s1"), &["s3"]) else { panic!("no reply") };
         std::fs::write(&from, reply).expect("a file");

@@ -6,14 +6,14 @@ use crate::shell::failure::Failure;
 use crate::shell::nats::config::ConnectConfig;
 use crate::tools::doctor::Item;
 
-/// Checks everything that `metawatch run` would use with these options. Passes each finding to `tell` as soon
-/// as it is known.
+/// Checks everything that `metawatch run` would use with these options. Passes each finding to `report` as
+/// soon as it is known.
 ///
 /// Fails only if the connection for polling cannot be opened. Every other problem is reported as a finding.
 pub async fn examine(
     config: &ConnectConfig,
     options: &RunOptions,
-    tell: &mut dyn FnMut(Item),
+    report: &mut dyn FnMut(Item),
 ) -> Result<(), Failure> {
-    examine_users(config, options, tell).await.map(drop)
+    examine_users(config, options, report).await.map(drop)
 }

@@ -139,13 +139,13 @@ fn suggested_commands_include_connection_flags() {
     assert_eq!(advice.command.as_deref(), Some("nats --context prod server list"));
     assert_eq!(instruct("x").with_login("--context prod"), instruct("x"));
     assert_eq!(list().with_login(""), list());
-    for (login, wanted) in [
+    for (flags, wanted) in [
         ("--context prod", "nats --context prod --server B list"),
         ("--context prod --server A", "nats --context prod --server B list"),
         ("--server A --creds /c", "nats --creds /c --server B list"),
         ("--server A", "nats --server B list"),
     ] {
-        assert_eq!(run("", "nats --server B list").with_login(login).command.as_deref(), Some(wanted));
+        assert_eq!(run("", "nats --server B list").with_login(flags).command.as_deref(), Some(wanted));
     }
     let mut steps = [run_metawatch("", "impact"), list()];
     steps.iter_mut().for_each(|step| step.add_own_flags("--context prod"));

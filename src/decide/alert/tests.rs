@@ -31,7 +31,7 @@ fn merge_adopts_other_watchers_incident() {
 }
 
 #[test]
-fn merged_alert_lists_duplicate_incident_ids() {
+fn merging_incidents_of_two_watchers_keeps_both_ids() {
     let (own, other) = (alert("A", 1, "firing"), alert("B", 2, "firing"));
     check_merge(Some(own.clone()), other.clone(), ("A", 1, State::Firing, &["B"]));
     let named_already = Alert { merged: vec!["B".into(), "C".into()], ..own };
@@ -66,7 +66,7 @@ fn merged_alert_never_reuses_event_sequence() {
 }
 
 #[test]
-fn other_watchers_resolved_incident_leaves_ours_open() {
+fn resolution_by_other_watcher_keeps_own_incident_open() {
     check_merge(Some(alert("A", 1, "firing")), alert("B", 2, "resolved"), ("A", 1, State::Firing, &[]));
 }
 
@@ -157,8 +157,8 @@ fn flood_of_fake_groups_does_not_delay_real_alert() {
     let reported = step(&mut table, &broken);
     let real =
         Identity { check: "META_001", group: Name::new("default"), peer: Some(PeerId::of_server("s2")) };
-    assert!(reported.contains(&real), "it is told in the same epoch");
-    // The flood doesn't delay the real alert's resolution either.
+    assert!(reported.contains(&real), "the real alert fires in the same epoch");
+    // The real alert also resolves on time while the invented alerts keep the table full.
     let ended = (0..3).any(|_| step(&mut table, &calm).contains(&real));
     assert!(ended && !table.active().any(|alert| alert.identity == real));
 }

@@ -59,8 +59,8 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     // a fault only if it persists. A leader that is the only peer has no others to hear from.
     let alone = group.size == Some(1);
     let short = group.short.filter(|streak| alone || (lasts(*streak) && streak.duration() >= SHORT_MIN));
-    // If conflicting peer lists arrive under the leader's name, ignore their count of online peers as long as
-    // a quorum of peers reports following that leader.
+    // Two replies can both carry the leader's name and list different peers. Neither list can then be trusted to
+    // show a lost quorum, as long as a quorum of peers reports following that leader.
     let short = short.filter(|_| !(group.led && context.history.has_conflicting_leader_replies(group)));
     // Use the same count of online peers that alerts show, which includes the findings of META_001.
     let online = super::impact_of(group, results.iter().map(|it| &it.finding)).online;

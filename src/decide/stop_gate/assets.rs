@@ -154,7 +154,7 @@ impl<'a> RemainingReplicas<'a> {
         let is_outlived = !staying.is_empty() || asset.is_origin;
         let is_at_stake = asset.has_messages || (asset.sequence > 0 && is_outlived);
         let stops_last_complete_replica = !has_copy
-            && states().any(|state| state == ReplicaState::Holes)
+            && states().any(|state| state == ReplicaState::Gap)
             && going.iter().any(|(_, own)| is_complete(own));
         let cannot_store = |own: &JudgedReplica| own.state == ReplicaState::Full || own.state.cannot_write();
         let is_a_repair = !going.is_empty()
@@ -163,11 +163,11 @@ impl<'a> RemainingReplicas<'a> {
         let in_sync = || staying.iter().filter(|(_, own)| own.state == ReplicaState::InSync);
         let (has_one_in_sync, needed) = (in_sync().next().is_some(), quorum(size.max(asset.voters)));
         let voting = staying.iter().filter(|(_, own)| {
-            own.keeps_up && [ReplicaState::InSync, ReplicaState::Holes].contains(&own.state)
+            own.keeps_up && [ReplicaState::InSync, ReplicaState::Gap].contains(&own.state)
         });
         let stops_only_replicas_with_gaps = has_one_in_sync
             && voting.count() >= if going.is_empty() { size.max(needed) } else { needed }
-            && going.iter().all(|(_, own)| own.state == ReplicaState::Holes);
+            && going.iter().all(|(_, own)| own.state == ReplicaState::Gap);
         let fullest = going.iter().map(|(peer, _)| *peer).find(|other| {
             has_one_in_sync && in_sync().all(|(peer, _)| asset.comparison.shortfall(*peer, *other).is_some())
         });
@@ -234,7 +234,7 @@ impl<'a> RemainingReplicas<'a> {
     fn keeps_a_gap(&self) -> bool {
         self.is_touched
             && !self.stops_only_replicas_with_gaps
-            && self.staying.iter().any(|(_, own)| own.state == ReplicaState::Holes)
+            && self.staying.iter().any(|(_, own)| own.state == ReplicaState::Gap)
     }
 
     /// Whether the stop leaves replicas in sync, but none that can become leader.
@@ -262,7 +262,7 @@ impl<'a> RemainingReplicas<'a> {
             asset: AffectedAsset::new(asset.key, &evidence.snapshots.earlier.accounts, size, online),
             quorum: RemainingQuorum { group: evidence.group.key.clone(), in_sync, needed, because },
             loses_messages,
-            has_gap: asset.members(|state| state == ReplicaState::Holes).next().is_some(),
+            has_gap: asset.members(|state| state == ReplicaState::Gap).next().is_some(),
             may_have_holes: self.fullest.is_some(),
             broken: replication::AssetCondition::of(asset).is_broken()
                 || asset.members(|state| state == ReplicaState::Full).next().is_some(),
@@ -296,7 +296,7 @@ impl<'a> RemainingReplicas<'a> {
             (ReplicaState::Behind, _) => {
                 format!("{name} is at sequence {} of {}", own.sequence, self.asset.target)
             }
-            (ReplicaState::Holes, _) => {
+            (ReplicaState::Gap, _) => {
                 format!("{name} is missing {} that another replica has", counted(own.missing, "message"))
             }
             (ReplicaState::Missing, health) => {

@@ -243,7 +243,7 @@ impl<'a> InventoryBuilder<'a> {
         // Keep reporting a known gap for as long as the replica has fewer messages. The gap cannot always be
         // proven again, because a consumer's leader may move to the incomplete replica. After a server
         // restart, require new proof, because the replica may have been rebuilt.
-        let with_gaps = earlier.flaws.iter().filter(|(_, state)| **state == ReplicaState::Holes);
+        let with_gaps = earlier.flaws.iter().filter(|(_, state)| **state == ReplicaState::Gap);
         for (peer, state) in with_gaps.filter(|(peer, _)| asset.may_be_short(**peer)) {
             let has_stayed =
                 self.snapshot.servers.get(peer).is_some_and(|it| self.refresh.has_stayed(*peer, &it.run));

@@ -63,7 +63,7 @@ impl AssetCondition {
 
     /// Whether a replica has a gap: it has the stream's last sequence, but is missing earlier messages.
     pub(crate) fn has_gap(&self) -> bool {
-        self.flaws.values().any(|state| *state == ReplicaState::Holes)
+        self.flaws.values().any(|state| *state == ReplicaState::Gap)
     }
 
     /// Whether the asset has a fault that catching up will not fix.

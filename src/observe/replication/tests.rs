@@ -1,6 +1,6 @@
 use serde_json::{Value, json};
 
-use super::ReplicaState::{Behind, Holes, InSync, Lagging, Leaderless, Missing, Offline};
+use super::ReplicaState::{Behind, Gap, InSync, Lagging, Leaderless, Missing, Offline};
 use super::*;
 use crate::base::rules::Rules;
 use crate::observe::asset_snapshot::TargetServer;
@@ -54,17 +54,11 @@ fn gap_requires_another_replica_to_have_the_messages() {
         (1..).zip(all).for_each(|(at, it)| cluster.store(at, "S", it))
     };
     let cases: [(&str, Edit, _, Edit, _); 13] = [
-        ("a block is lost", plain, [complete, complete, [1, 1000, 700]], plain, [InSync, InSync, Holes]),
-        ("on the leader", plain, [[1, 1000, 700], complete, complete], plain, [Holes, InSync, InSync]),
-        ("on two", plain, [complete, [1, 1000, 700], [1, 1000, 700]], plain, [InSync, Holes, Holes]),
-        ("the first block", plain, [complete, complete, [301, 1000, 700]], plain, [InSync, InSync, Holes]),
-        (
-            "far from max_age",
-            for_a_day,
-            [complete, complete, [301, 1000, 700]],
-            plain,
-            [InSync, InSync, Holes],
-        ),
+        ("a block is lost", plain, [complete, complete, [1, 1000, 700]], plain, [InSync, InSync, Gap]),
+        ("on the leader", plain, [[1, 1000, 700], complete, complete], plain, [Gap, InSync, InSync]),
+        ("on two", plain, [complete, [1, 1000, 700], [1, 1000, 700]], plain, [InSync, Gap, Gap]),
+        ("the first block", plain, [complete, complete, [301, 1000, 700]], plain, [InSync, InSync, Gap]),
+        ("far from max_age", for_a_day, [complete, complete, [301, 1000, 700]], plain, [InSync, InSync, Gap]),
         ("max_age was raised", for_a_day, [trimmed, trimmed, [301, 1000, 700]], plain, [InSync; 3]),
         ("a clock is ahead", expiring, [complete, complete, [301, 1000, 700]], plain, [InSync; 3]),
         (
@@ -72,9 +66,9 @@ fn gap_requires_another_replica_to_have_the_messages() {
             expiring,
             [complete, complete, [11, 1000, 690]],
             plain,
-            [InSync, InSync, Holes],
+            [InSync, InSync, Gap],
         ),
-        ("a block of a queue", queue, [complete, complete, [1, 1000, 700]], plain, [InSync, InSync, Holes]),
+        ("a block of a queue", queue, [complete, complete, [1, 1000, 700]], plain, [InSync, InSync, Gap]),
         (
             "a queue keeps acked messages",
             |cluster| {
@@ -100,7 +94,7 @@ fn gap_requires_another_replica_to_have_the_messages() {
                 (1..=2).for_each(|server| cluster.store(server, "S", [1, 3000, 3000]));
                 cluster.store(3, "S", [1, 3020, 2720]);
             },
-            [InSync, InSync, Holes],
+            [InSync, InSync, Gap],
         ),
         ("it is behind", plain, [complete, complete, [1, 700, 700]], plain, [InSync, InSync, Behind]),
     ];

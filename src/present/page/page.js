@@ -199,7 +199,7 @@
         el('p', { class: 'soft small' }, prose(`Based on the stream list from ${ago(impact.age_ms)} ago. Run \`metawatch impact\` to list everything that is affected.`)))];
     const progress = one => el('label', {}, one.summary,
       el('progress', { max: 100, value: one.state !== 'unknown' && String(one.percent) }));
-    // META_109 tells a loss.
+    // META_109 reports lost messages.
     const behind = one => one.catch_up.filter(peer => !peer.lost_messages || peer.streams > 0 || peer.lacking > 0);
     const cards = (status.assets || []).filter(one => one.summary || behind(one).length).map(one => el('article', { class: 'card' },
       status.counts.groups > 1 && el('h3', {}, 'Meta group ', el('span', { class: 'name' }, one.group)),

@@ -282,7 +282,7 @@ fn peer_status(
     }
 }
 
-fn incident(alert: &Alert, assessment: &Assessment<'_>, login: &str) -> IncidentStatus {
+fn incident(alert: &Alert, assessment: &Assessment<'_>, connection_flags: &str) -> IncidentStatus {
     let Identity { check, group, peer } = &alert.identity;
     let shown = assessment.of_alert(alert);
     let finding = shown.map(|(_, assessed)| assessed.finding);
@@ -290,7 +290,7 @@ fn incident(alert: &Alert, assessment: &Assessment<'_>, login: &str) -> Incident
         shown.map(|(group, assessed)| FindingReport::new(assessed, group, group.impact(), assessment));
     let view = peer.and_then(|id| assessment.group(group)?.view.peer(id));
     let advice = reported.iter().flat_map(|reported| &reported.advice);
-    let advice = advice.map(|advice| advice.clone().with_login(login)).collect();
+    let advice = advice.map(|advice| advice.clone().with_login(connection_flags)).collect();
     let mut incident = ActiveIncident::of(alert);
     if let Some(name) = view.and_then(|peer| peer.name.as_ref()) {
         incident.name = text(name);

@@ -20,7 +20,7 @@ impl SystemStatus {
         alerts: &[OpenAlert],
         assessment: &Assessment<'_>,
         rules: &Rules,
-        login: &str,
+        connection_flags: &str,
     ) {
         let mut title = None;
         for alert in alerts {
@@ -43,7 +43,7 @@ impl SystemStatus {
                 title =
                     Some(printable(alert.explanation.page.as_ref().unwrap_or(&finding.summary)).into_owned());
             }
-            self.incidents.insert(place, incident(alert, finding, login));
+            self.incidents.insert(place, incident(alert, finding, connection_flags));
         }
         self.groups.sort_by_key(|group| Reverse(group.status));
         if let Some(title) = title {
@@ -52,7 +52,7 @@ impl SystemStatus {
     }
 }
 
-fn incident(alert: &OpenAlert, finding: FindingReport, login: &str) -> IncidentStatus {
+fn incident(alert: &OpenAlert, finding: FindingReport, connection_flags: &str) -> IncidentStatus {
     let OpenAlert { check, group, peer, name, state, severity, since, incident, seq, .. } = alert.clone();
     IncidentStatus {
         incident: ActiveIncident { check, group, peer, name, state, severity, incident, seq, since },
@@ -63,7 +63,7 @@ fn incident(alert: &OpenAlert, finding: FindingReport, login: &str) -> IncidentS
         cause: finding.cause,
         evidence: None,
         diagnosis: finding.diagnosis,
-        advice: finding.advice.into_iter().map(|advice| advice.with_login(login)).collect(),
+        advice: finding.advice.into_iter().map(|advice| advice.with_login(connection_flags)).collect(),
         flaps: 0,
     }
 }

@@ -195,8 +195,8 @@ pub fn status(view: &ClusterView, findings: &[Finding], table: &AlertTable) -> S
     if table.active().next().is_some() {
         return Status::Alerting;
     }
-    let is_well = findings.iter().all(|finding| finding.verdict.is_well());
-    if is_well { Status::Ok } else { Status::Unknown }
+    let is_healthy = findings.iter().all(|finding| finding.verdict.is_well());
+    if is_healthy { Status::Ok } else { Status::Unknown }
 }
 
 /// Whether there is positive evidence that nothing is critical: all open alerts are confirmed warnings.

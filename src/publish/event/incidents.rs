@@ -90,8 +90,8 @@ pub struct Incidents {
     unfollowed: u64,
     /// How much longer than usual to wait for a heartbeat, to allow for a takeover by another watcher.
     pub(crate) extra_wait: Duration,
-    /// The poll interval that a watcher gave in its reply to a history request. A long interval extends the
-    /// wait for the first heartbeat.
+    /// The poll interval that a watcher gave in its reply on `<prefix>.history`. If it is long, the forwarder
+    /// waits longer for the first heartbeat.
     pub(crate) announced_interval: Duration,
 }
 
@@ -304,7 +304,7 @@ impl Incidents {
         };
         match incident.state {
             State::Resolved => event.seq > incident.seq + 1,
-            // A heartbeat may have told us of this `seq` before the event arrived. The start still counts as
+            // A heartbeat may have listed this `seq` before the event arrived. The start still counts as
             // missed if we never received the preceding event.
             State::Suspected | State::Firing => event.seq == incident.seq && event.seq > heard + 1,
         }

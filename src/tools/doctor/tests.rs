@@ -316,7 +316,12 @@ fn summary_states_outcome_and_what_was_not_tested() {
             0,
             &[in_order, "no watcher is active, so you will not be alerted", untested],
         ),
-        ("group", Outcome::Note, 0, &[in_order, "the servers have a problem (run metawatch check)", untested]),
+        (
+            "group",
+            Outcome::Note,
+            0,
+            &[in_order, "the servers have a problem (run metawatch check)", untested],
+        ),
         ("test", Outcome::Ok, 0, &[in_order, unseen]),
         ("connection", Outcome::Failed, 1, &["1 failed"]),
     ] {

@@ -40,17 +40,17 @@ impl Receiver {
         relevance: Relevance,
         now: Stamp,
     ) {
-        let is_end = notification.state == State::Resolved;
+        let is_resolution = notification.state == State::Resolved;
         let open = self.open_summary(&self.queue_key(notification));
         let is_wanted = match self.audience {
             _ if self.wants_only_pages() => {
                 relevance.is_about_a_page
-                    && (is_end || notification.is_reminder || open != Some(notification.summary()))
+                    && (is_resolution || notification.is_reminder || open != Some(notification.summary()))
             }
             ReceiverAudience::Chat => relevance.is_wanted && !relevance.is_part_of_lost_quorum,
             ReceiverAudience::Program | ReceiverAudience::Pager => relevance.is_wanted,
         };
-        if is_wanted || (is_end && open.is_some()) {
+        if is_wanted || (is_resolution && open.is_some()) {
             self.enqueue(notification, now);
         }
     }
@@ -73,9 +73,9 @@ impl Receiver {
     /// the incident won't be open then.
     fn open_summary(&self, lane: &str) -> Option<&str> {
         let waiting = self.backlog.queue()?.last(lane).map(|last| (last.is_end, &last.summary));
-        let (is_end, summary) =
+        let (is_resolution, summary) =
             waiting.or_else(|| self.accepted.get(lane).map(|it| (it.is_end, &it.summary)))?;
-        (!is_end).then_some(summary)
+        (!is_resolution).then_some(summary)
     }
 
     /// Returns the key that identifies a notification's incident at the receiver. At PagerDuty, all lost
@@ -114,13 +114,13 @@ impl Receiver {
 
     fn enqueue_as(&mut self, priority: Priority, notification: &Notification, now: Stamp) {
         let (lane, wants_only_pages) = (self.queue_key(notification), self.wants_only_pages());
-        let is_end = notification.state == State::Resolved;
+        let is_resolution = notification.state == State::Resolved;
         let keeps_pages = wants_only_pages || self.audience == ReceiverAudience::Program;
         let ReceiverBacklog::Events(queue) = &mut self.backlog else { return };
         let delivery = Delivery {
             id: notification.id.clone(),
-            is_end,
-            ends_page_about: (is_end && keeps_pages).then(|| AlertSubject::of(&notification.identity)),
+            is_end: is_resolution,
+            ends_page_about: (is_resolution && keeps_pages).then(|| AlertSubject::of(&notification.identity)),
             is_warning: !notification.identity.is_critical(),
             body: notification.body_with_incident(&lane),
             summary: notification.summary().to_owned(),
@@ -135,7 +135,8 @@ impl Receiver {
         // Replace the incident's queued events in two cases. PagerDuty only needs the latest event. And at
         // any receiver that gets only pages, a queued resolution would close the page of an alert that has
         // fired again.
-        let supersedes_resolution = !is_end && queue.last(&delivery.lane).is_some_and(|last| last.is_end);
+        let supersedes_resolution =
+            !is_resolution && queue.last(&delivery.lane).is_some_and(|last| last.is_end);
         if self.audience == ReceiverAudience::Pager || (wants_only_pages && supersedes_resolution) {
             queue.replace(delivery, now);
         } else {

@@ -18,8 +18,8 @@ use crate::watcher::daemon::Line;
 
 mod chat;
 mod delivery_log;
-mod gaps;
 mod healing;
+mod missed_events;
 mod only_critical;
 mod partitions;
 mod ping;

@@ -64,7 +64,7 @@ pub enum Wake {
     /// A server announced a shutdown or a new leader, so the next epoch should start early.
     Urgent,
     /// The polling connection has reconnected. Carries the reconnects and permissions errors that the daemon
-    /// hasn't been told of yet.
+    /// hasn't received yet.
     Connected(Vec<LinkNews>),
     /// Messages between watchers have arrived, including our own.
     Peers(Vec<PeerMessage>),
@@ -130,7 +130,7 @@ pub struct EpochEnd {
     pub generation: u64,
     /// The connected server's `max_payload`, in bytes.
     pub max_payload: usize,
-    /// The polling connection's reconnects and permissions errors that the daemon hasn't been told of yet.
+    /// The polling connection's reconnects and permissions errors that the daemon hasn't received yet.
     pub news: Vec<LinkNews>,
 }
 

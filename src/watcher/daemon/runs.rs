@@ -18,7 +18,7 @@ const CONFIRMED_EVERY: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug, Default)]
 pub(super) struct KeptRuns {
     shared: Option<SavedRuns>,
-    /// The server restart records as of the last epoch in which a server responded.
+    /// Each server's ID and recent restarts, as of the last epoch in which a server responded.
     newest: Option<SavedRuns>,
     confirmed: Option<Stamp>,
 }

@@ -140,7 +140,7 @@ fn peer_with_write_error_does_not_count_for_quorum() {
 }
 
 #[test]
-fn former_leader_with_broken_disk_may_stop() {
+fn allows_stopping_former_leader_with_broken_disk() {
     let mut system = System { entry: 0, ..system(1) };
     system.domains[0].servers[2].failure = Some((Failure::BrokenDisk, CALLED_AT - 30_000));
     let codes = ["s1", "s2", "s3"].map(|name| ok_to_stop(&mut system.clone(), &stop(name))["code"].take());

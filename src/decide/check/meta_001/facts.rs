@@ -126,7 +126,8 @@ pub(super) enum Fact {
     // use them.
     /// The peer has responded in this epoch, even if the response is unreadable.
     RespondsToJsz,
-    /// The peer reports JetStream as disabled. Unlike [`JetStreamDisabled`], it need not belong to the group.
+    /// The peer reports JetStream as disabled. Unlike [`JetStreamDisabled`], this also holds for a server
+    /// that is no longer in the group.
     RespondsAsDisabled,
     /// The peer has responded to `STATSZ` in this epoch.
     RespondsToStatsz,
@@ -168,7 +169,7 @@ pub(super) enum Fact {
     LeaderRepliesConflict,
 }
 
-/// The facts that are evidence against the peer itself, with their names in events.
+/// The facts that show a peer to be offline, each with the [`Witness`] that events list for it.
 const EVIDENCE: [(Fact, Witness); 10] = [
     (FlaggedOffline, Witness::Flag),
     (LeaderLostContact, Witness::Contact),

@@ -1,6 +1,6 @@
 //! Consumers that are ahead of their stream. A consumer keeps its position when its stream loses its last
-//! messages, and then skips the new messages that reuse those sequences. That shows a loss which no earlier
-//! inventory saw.
+//! messages, and then skips the new messages that reuse those sequences. Such a consumer reveals the loss
+//! even if we never saw the stream before it happened.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -61,8 +61,7 @@ fn compare(setup: impl Fn(&mut FakeCluster), before: impl FnMut(&mut FakeCluster
     let targets = TargetServer::all_of(&view::merge(&epoch, &mut history, &Rules::default()).groups[0]);
     let [earlier, later] = take_snapshots(&cluster, &targets, before);
     let stream = judge(&earlier, &later).next().unwrap();
-    let has_gap =
-        |at: &u8| stream.replicas[&PeerId::of_server(&format!("s{at}"))].state == ReplicaState::Holes;
+    let has_gap = |at: &u8| stream.replicas[&PeerId::of_server(&format!("s{at}"))].state == ReplicaState::Gap;
     Compared {
         with_gaps: (1..=3).filter(has_gap).collect(),
         difference: stream.comparison.difference,

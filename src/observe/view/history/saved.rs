@@ -345,8 +345,8 @@ impl SavedServer {
             stopped: false,
             member: !self.no_member,
             member_run: self.member_run.clone().unwrap_or_else(|| self.run.clone()),
-            // The server's version is not saved. A restart during the takeover therefore cannot be told from
-            // an upgrade, and is not reported.
+            // The server's version is not saved. A restart during the takeover therefore looks like an
+            // upgrade, and is not reported.
             runs: RunHistory::default(),
         }
     }

@@ -86,8 +86,8 @@ impl State {
         // earlier if a response was lost. Require a longer loss if the leader heard from the peer during the
         // silence, because the silence then doesn't show when the peer failed.
         let least = if silence.leader_heard_until().is_some() { SILENCE_MIN } else { DISCONNECTED_MIN };
-        // Measure up to when the request was sent. A request without a route is dropped at once, and the peer
-        // may have reconnected while the epoch waited for others.
+        // Count the peer's silence only until this poll's request was sent. A request without a route is dropped
+        // at once, and the peer may have reconnected while the poll waited for other servers' replies.
         let asked_for = silence.streak().map_or(Duration::ZERO, |streak| opened.since(streak.since));
         let is_brief = closed.since(since) < least || asked_for < RECONNECT_MAX;
         *self = if is_brief { Self::BrieflyLost(since) } else { Self::Lost(since, epochs.saturating_add(1)) };

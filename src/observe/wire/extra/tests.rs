@@ -37,7 +37,7 @@ fn new_jsz_usage_field_reaches_peer_view() {
 }
 
 #[test]
-fn invalid_usage_number_does_not_affect_other_fields() {
+fn invalid_number_in_jsz_leaves_other_fields_intact() {
     let mut templates = Templates::default();
     templates.decode_jsz(REPLY.as_bytes()).unwrap();
     for (value, example, flaw) in [

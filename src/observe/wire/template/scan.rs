@@ -76,7 +76,7 @@ impl Place {
     }
 }
 
-/// The fixed text of a template, and the placeholders in it.
+/// A reply split into the JSON text that stays the same between polls, and placeholders for its values.
 type Form = (Box<[u8]>, Box<[Placeholder]>);
 
 /// Splits a payload into fixed text and placeholders. Returns `None` for an error reply, and for JSON that

@@ -3,7 +3,7 @@
 use crate::base::stamp::Stamp;
 use crate::observe::epoch::BYTES_MAX;
 
-/// The raw payloads that arrived in time for one epoch. Like the epoch, they are limited to [`BYTES_MAX`].
+/// The raw payloads that arrived in time for one epoch. Together they are limited to [`BYTES_MAX`].
 #[derive(Clone, Debug, Default)]
 pub struct Capture {
     /// The name of the server that the collector was connected to.

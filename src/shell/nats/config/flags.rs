@@ -13,8 +13,8 @@ const HEADING: &str = "Connection";
 
 /// How to reach the servers, as given on the command line.
 ///
-/// Every flag also has variables; they are looked up in [`super::ConnectConfig::resolve`] and not by the
-/// command line parser, which knows one variable a flag, and could not tell it from the flag.
+/// Every flag also has environment variables, which [`super::ConnectConfig::resolve`] looks up. The argument
+/// parser can't do that, because it supports one variable per flag, and can't distinguish the two.
 #[derive(Clone, Debug, Default)]
 #[cfg_attr(feature = "cli", derive(clap::Args))]
 pub struct ConnectFlags {

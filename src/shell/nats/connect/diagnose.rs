@@ -110,13 +110,13 @@ pub(super) fn rejected(server: Option<&ServerAddr>, auth: &Auth, role: Connectio
 
 /// Like [`rejected`], but quotes the server's `error` instead of "Authorization Violation".
 fn rejected_with(server: Option<&ServerAddr>, auth: &Auth, role: ConnectionRole, error: &str) -> Failure {
-    let login = format!(
+    let how_to_authenticate = format!(
         "authenticate as a user in {}, with --creds FILE, --user and --password, --nkey FILE, --token, or \
          --context NAME",
         role.account()
     );
     let (what, hint) = match auth {
-        Auth::Nothing => ("a connection without credentials", login.as_str()),
+        Auth::Nothing => ("a connection without credentials", how_to_authenticate.as_str()),
         Auth::Token(_) => (
             "the token",
             "check the token, or add --password if you passed a user name, which is otherwise sent as a \

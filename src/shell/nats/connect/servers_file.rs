@@ -57,13 +57,13 @@ impl ServersFile {
     /// Reads the server addresses that an earlier process saved for this connection. Returns `None` if no
     /// state file is configured. An unusable servers file counts as empty, and is replaced once servers are
     /// known.
-    pub(super) async fn open(config: &ConnectConfig, login: &CredentialSource) -> Option<Self> {
+    pub(super) async fn open(config: &ConnectConfig, credentials: &CredentialSource) -> Option<Self> {
         let path = path_of(config.state_file.as_deref()?, config.role);
         let given = urls(&config.servers);
         let remembered = match in_background(read, &path).await {
-            Ok(content) => {
-                content.usable(&given, &login.checksum().await, Clock::new().now()).map_err(str::to_owned)
-            }
+            Ok(content) => content
+                .usable(&given, &credentials.checksum().await, Clock::new().now())
+                .map_err(str::to_owned),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(KnownSystem::default()),
             Err(error) => Err(format!("it cannot be read ({})", reason(&error))),
         };
@@ -71,7 +71,7 @@ impl ServersFile {
             |why: &String| tracing::info!("ignoring the saved server list {}, because {why}", path.display());
         let remembered = remembered.inspect_err(ignored).unwrap_or_default();
         let (latest, changes) = watch::channel(None);
-        tokio::spawn(write_changes(path, given, login.clone(), changes));
+        tokio::spawn(write_changes(path, given, credentials.clone(), changes));
         Some(Self { remembered, latest })
     }
 
@@ -86,11 +86,11 @@ impl ServersFile {
 
 impl Content {
     /// Returns the saved cluster and addresses, or the reason why they can't be trusted.
-    fn usable(self, given: &[String], login: &str, now: Stamp) -> Result<KnownSystem, &'static str> {
+    fn usable(self, given: &[String], checksum: &str, now: Stamp) -> Result<KnownSystem, &'static str> {
         let is_old = |time: &str| parse_wall_ns(time).is_none_or(|ns| between(ns, now.wall_ns()) > VALID_FOR);
         if self.given != given {
             Err("the configured servers changed")
-        } else if self.login.is_some_and(|saved| saved != login) {
+        } else if self.login.is_some_and(|saved| saved != checksum) {
             Err("the credentials changed")
         } else if self.saved_at.as_deref().is_some_and(is_old) {
             Err("it is more than a week old")
@@ -128,12 +128,12 @@ fn write(path: &Path, content: &Content) -> io::Result<()> {
 async fn write_changes(
     path: PathBuf,
     given: Vec<String>,
-    login: CredentialSource,
+    credentials: CredentialSource,
     mut changes: watch::Receiver<Option<(Option<String>, Vec<String>)>>,
 ) {
     while !matches!(timeout(RENEWED_EVERY, changes.changed()).await, Ok(Err(_))) {
         let Some((cluster, advertised)) = changes.borrow_and_update().clone() else { continue };
-        let (login, saved_at) = (Some(login.checksum().await), Some(Clock::new().now().to_string()));
+        let (login, saved_at) = (Some(credentials.checksum().await), Some(Clock::new().now().to_string()));
         let (file, content) =
             (path.clone(), Content { given: given.clone(), advertised, cluster, login, saved_at });
         if let Ok(Err(error)) = spawn_blocking(move || write(&file, &content)).await {
@@ -152,7 +152,7 @@ mod tests {
     use super::*;
     use crate::shell::nats::config::{Auth, ConnectFlags, Env, SecretSource};
 
-    fn login(token: &str) -> CredentialSource {
+    fn with_token(token: &str) -> CredentialSource {
         CredentialSource { auth: Auth::Token(SecretSource::Text(token.to_owned().into())), token: None }
     }
 
@@ -164,7 +164,7 @@ mod tests {
             let flags = ConnectFlags { server: Some(given.into()), ..ConnectFlags::default() };
             let config =
                 ConnectConfig::resolve(&flags, &Env::default()).unwrap().with_state_file(Some(&state));
-            urls(&ServersFile::open(&config, &login(token)).await.unwrap().remembered.addresses)
+            urls(&ServersFile::open(&config, &with_token(token)).await.unwrap().remembered.addresses)
         };
         assert!(remembered("a", "old").await.is_empty());
         let (path, now) = (path_of(&state, ConnectionRole::Watching), Clock::new().now());
@@ -174,7 +174,7 @@ mod tests {
             given: vec!["nats://a:4222".to_owned()],
             advertised: ["tls://b:4222", "http://no server"].map(str::to_owned).to_vec(),
             cluster: Some("c".to_owned()),
-            login: Some(login("old").checksum().await),
+            login: Some(with_token("old").checksum().await),
             saved_at: days_ago(6),
         };
         write(&path, &content).unwrap();
@@ -207,7 +207,7 @@ mod tests {
             let known = content().usable(&given, &admin, saved_at.plus(RENEWED_EVERY)).unwrap();
             assert_eq!((known.cluster.as_deref(), known.addresses.len()), (Some("c1"), 2));
             assert_eq!(urls(&known.addresses), advertised);
-            assert!(content().usable(&given, &login("other").checksum().await, saved_at).is_err());
+            assert!(content().usable(&given, &with_token("other").checksum().await, saved_at).is_err());
             assert!(content().usable(&given, &admin, saved_at.plus(2 * VALID_FOR)).is_err());
         }
     }

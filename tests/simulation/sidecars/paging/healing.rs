@@ -112,7 +112,7 @@ fn healthy_leaf_does_not_hide_disabled_jetstream() {
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn missing_permissions_open_page_even_after_state_loss() {
+fn denied_watchers_page_even_after_state_loss() {
     let watchers = on_all_hosts(|host| Fault::WatcherDies(host, StateFile::Lost), 0, 2_000);
     let forwarders = on_all_hosts(|host| Fault::ForwarderDies(host, StateFile::Lost), 0, 2_000);
     let blind = on_all_hosts(Fault::WatcherDenied, 0, 100_000);

@@ -129,7 +129,7 @@ fn each_missed_event_triggers_one_history_query() {
 }
 
 #[test]
-fn missed_alert_does_not_page_if_it_resolves_soon() {
+fn alert_missed_by_forwarder_is_skipped_if_it_resolves_soon() {
     let update = AlertEvent { timestamp: wall(33), ..event("a", 3, State::Firing) };
     for way in ["published", "after heartbeats", "from the history"] {
         let mut harness = Harness::new(&BOTH);
