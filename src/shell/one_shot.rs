@@ -282,8 +282,11 @@ impl<'a> OneShotObserver<'a> {
                 More::No => break,
                 more @ (More::ForALeader | More::ForCertainty) if !reported => {
                     reported = true;
-                    let why =
-                        if more == More::ForALeader { "no leader yet" } else { "a peer may be offline" };
+                    let why = if more == More::ForALeader {
+                        "no meta leader is responding"
+                    } else {
+                        "a peer may be offline"
+                    };
                     let limit = certain_within(step).min(self.deadline).as_secs_f32();
                     progress(&format!("{why}, confirming (up to {limit} s)…"));
                 }

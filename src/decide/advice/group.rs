@@ -109,7 +109,7 @@ pub(super) fn with_partition_step(group: &GroupView, mut steps: Vec<Advice>) -> 
 
 /// Warns against removing peers, because a removal cannot be committed without a quorum.
 fn do_not_remove_peers() -> Advice {
-    instruct("do not remove peers now. Without a quorum, a removal has no effect and makes recovery harder")
+    instruct("do not remove peers now. Without a quorum, a removal does not help and makes recovery harder")
 }
 
 /// Advises lowering the quorum as a last resort (nats-server, `server/raft.go`, `RescueQuorum`).

@@ -2,6 +2,7 @@
 
 use super::style::{Style, Tone};
 use super::{FINDINGS_MAX, FindingReport, Report, Status};
+use crate::base::code;
 use crate::base::name::{NAMES_LISTED_MAX, ShortNames, printable};
 pub use crate::compat::present::text_page as page;
 use crate::decide::advice::Advice;
@@ -74,8 +75,8 @@ pub(crate) fn render_with_names(
     text
 }
 
-/// Returns the `because` and `detail` lines of a finding. The summary of a lost quorum already gives the
-/// reasons, so its `because` line lists the missing peers (`parts`) instead.
+/// Returns the `because` and `detail` lines of a finding. The summary of META_006 already gives the reasons,
+/// so they aren't repeated, and the `because` line of a lost quorum lists the missing peers (`parts`) instead.
 fn reasons(finding: &FindingReport, parts: &[&FindingReport], names: &ShortNames) -> String {
     let mut lines = Vec::new();
     if finding.is_lost_quorum() {
@@ -88,7 +89,7 @@ fn reasons(finding: &FindingReport, parts: &[&FindingReport], names: &ShortNames
         }
         // Join with semicolons, because a summary can contain commas.
         lines.extend((!listed.is_empty()).then(|| ("because", listed.join("; "))));
-    } else {
+    } else if finding.check != code::META_006 {
         lines.extend(finding.cause.iter().flat_map(|cause| &cause.because).map(|it| ("because", it.clone())));
     }
     let details = finding.diagnosis.iter().map(|it| ("detail", format!("{} ({})", it.in_words(), it.asked)));

@@ -250,3 +250,12 @@ fn server_reply_overrides_cause_in_watcher_alert() {
     command.adopt(&alerts);
     assert!(command.last.unwrap().step.findings.iter().all(|finding| finding.verdict.is_well()));
 }
+
+#[test]
+fn unreachable_leader_gives_each_reason_once() {
+    let system = System::after(&[(20, "s1 silent")]);
+    let report = table::problems(&system.watcher.assessment());
+    let output = text::render(Report { check: &report, assets: AssetOverview::NONE }, Style::new(false));
+    let (_, finding) = output.split_once("\nMETA_006").expect(&output);
+    assert_eq!(finding.matches("still report s1 as leader").count(), 1, "{output}");
+}

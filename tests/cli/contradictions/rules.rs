@@ -229,7 +229,9 @@ fn advice_uses_peer_id_as_name(statement: &Statement, _: Option<&Truth>) -> Opti
     let id = statement.id.as_ref().filter(|_| statement.name.is_none())?;
     let named = statement.advice.iter().filter(|advice| !has_match(advice, &PEER_REMOVE));
     let forms = [
+        format!("named {id}"),
         format!("start {id}"),
+        format!("process of {id}"),
         format!("whether {id} is running"),
         format!("log of {id}"),
         format!("logs on {id}"),
