@@ -274,8 +274,14 @@ class Operator:
             await self.application.insist(f"STREAM.CREATE.{name}", {"name": name, "num_replicas": 3})
             await until(f"{name} accepts a message", partial(accepts_message, name))
 
-    async def emptied_recent_streams(self) -> list[str]:
-        return [it for it in RECENT if not (await self.application.insist(f"STREAM.INFO.{it}"))["state"]["messages"]]
+    async def delete_emptied_recent_streams(self) -> list[str]:
+        """Returns their names. `ok-to-stop` would rightly refuse while s1 has a message that their leaders lack."""
+        await self.application.writes_again()
+        emptied = [it for it in RECENT if not (await self.application.insist(f"STREAM.INFO.{it}"))["state"]["messages"]]
+        self.notes.append(f"{len(emptied)} of {len(RECENT)} recent streams were emptied")
+        for name in emptied:
+            await self.application.ask(f"STREAM.DELETE.{name}")
+        return emptied
 
     async def entries_since_snapshot(self) -> int:
         ask = """nats request '$SYS.REQ.SERVER.PING.JSZ' '{"server_name":"s1"}' --raw"""
@@ -285,14 +291,14 @@ class Operator:
         # `cp` fails if the running server removes a file meanwhile.
         await self.servers.insist("rm -rf saved && cp -a s1/jetstream saved")
 
-    async def refill_from_survivor(self) -> None:
+    async def refill_from_survivor(self, unprotected: tuple[str, ...] = ()) -> None:
         # The second wait is for a survivor that has restarted, which takes no snapshot until it has a route.
         for name in ("s2", "s3"):
             await asyncio.sleep(SNAPSHOT_WAIT)
             await self.servers.start(name)
-        await self.repair_interest_streams()
-        if emptied := await self.emptied_recent_streams():
+        if emptied := [it for it in await self.delete_emptied_recent_streams() if it not in unprotected]:
             raise Failed(f"emptied despite the wait for a meta snapshot: {emptied}")
+        await self.repair_interest_streams()
 
     async def repair_interest_streams(self) -> None:
         """Copies them from s1 again, because they could not be protected without a quorum."""
@@ -393,12 +399,7 @@ async def recover_before_a_snapshot(operator: Operator) -> None:
         raise Failed("the recent streams are already in a meta snapshot")
     for name in ("s2", "s3"):
         await operator.servers.start(name)
-    await operator.application.writes_again()
-    emptied = await operator.emptied_recent_streams()
-    operator.notes.append(f"{len(emptied)} of {len(RECENT)} recent streams were emptied")
-    # `ok-to-stop` rightly refuses while s1 has a message that the stream's leader lacks.
-    for name in emptied:
-        await operator.application.ask(f"STREAM.DELETE.{name}")
+    await operator.delete_emptied_recent_streams()
     await operator.repair_interest_streams()
 
 
@@ -423,7 +424,9 @@ async def recover_from_an_empty_group(operator: Operator) -> None:
     servers.routes = ALL
     shutil.copytree(servers.folder / "saved", servers.store("s1") / "jetstream")
     await servers.start("s1")
-    await operator.refill_from_survivor()
+    # Without a leader, the restarted s1 cannot know that the last entry of its meta log was committed. Its snapshot
+    # therefore lacks the stream that was created last, which is the limit that the manual states.
+    await operator.refill_from_survivor(unprotected=RECENT[-1:])
 
 
 async def rebuild_a_replica(operator: Operator) -> None:
