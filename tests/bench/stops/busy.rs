@@ -86,7 +86,7 @@ pub(crate) async fn run(versions: &[&str], plan: &Plan<'_>) -> io::Result<()> {
     let runs = versions.iter().zip(&mut tallies).map(|(version, tally)| run_version(version, plan, tally));
     let ends = join_all(runs).await;
     print_line(
-        "| server | single calls OK | after the stops | `--wait 30s` OK | after a restart | slowest | refused for a real hole | other alerts | allowed stops | messages lost | limit changes |",
+        "| server | single calls OK | after the stops | `--wait 30s` OK | after a restart | slowest | refused for a real gap | other alerts | allowed stops | messages lost | limit changes |",
     )?;
     print_line("|---|---|---|---|---|---|---|---|---|---|---|")?;
     for (version, tally) in versions.iter().zip(&tallies) {
