@@ -16,6 +16,7 @@ use crate::cluster::LONG;
 use crate::cluster::application::{Application, assets};
 use crate::cluster::sidecar::Sidecar;
 use crate::fixtures::accounts::with_accounts;
+use crate::fixtures::commands::eventually;
 use crate::fixtures::http::free_address;
 use crate::samples::Samples;
 
@@ -71,15 +72,20 @@ async fn commands_show(url: &str, assets: &Value) {
         "view --format json",
         "check --no-impact",
     ];
-    let responses = futures_util::future::join_all(asked.map(|words| printed(url, words))).await;
-    for text in &responses[..3] {
+    let has_summary = |text: &String| {
         let impact = text.lines().nth(1).and_then(|line| line.strip_prefix("  impact  "));
-        assert_eq!(impact.map(str::trim_start), Some(words), "{text}");
-    }
-    for json in &responses[3..5] {
-        assert_eq!(json.parse::<Value>().unwrap()["assets"][0]["impact"]["streams"], *streams, "{json}");
-    }
-    assert!(responses[5].starts_with("CRITICAL") && !responses[5].contains(words), "{}", responses[5]);
+        impact.map(str::trim_start) == Some(words)
+    };
+    let has_streams =
+        |json: &String| json.parse::<Value>().unwrap()["assets"][0]["impact"]["streams"] == *streams;
+    // A stream or consumer that lost its leader is rightly reported as unavailable while a slow election lasts.
+    eventually(async || {
+        let responses = futures_util::future::join_all(asked.map(|words| printed(url, words))).await;
+        assert!(responses[5].starts_with("CRITICAL") && !responses[5].contains(words), "{}", responses[5]);
+        let agree = responses[..3].iter().all(has_summary) && responses[3..5].iter().all(has_streams);
+        (agree, json!({"expected": assets, "printed": responses}))
+    })
+    .await;
     let mut watch = command(url, "view --watch --format json").stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(watch.stdout.take().unwrap()).lines();
     let shown = async { while !lines.next_line().await.unwrap().unwrap().contains(words) {} };
@@ -117,13 +123,13 @@ async fn reserve_watcher_shows_full_status() {
     let shows_outage = |status: &Value| {
         let records = status["history"]["incidents"].as_array();
         status["status"] == "CRITICAL"
+            && ["streams", "consumers"].iter().all(|it| status["assets"][0]["impact"][it]["no_margin"] == 4)
             && records
                 .is_some_and(|all| all.iter().any(|one| one["fired"] == true && one["impact"].is_object()))
     };
     let (reserve, outage) =
         status_of(&addresses, |status| is(status, "reserve") && shows_outage(status)).await;
     let (assets, offline) = (&outage["assets"][0], format!("{lost} crashed."));
-    assert_eq!(assets["impact"]["streams"]["no_margin"], 4, "{outage:#}");
     let page = get(reserve, "/").await.unwrap();
     let title = page.split("<pre>").nth(1).and_then(|text| text.lines().next()).unwrap();
     assert!(title.starts_with("CRITICAL  ") && title.contains(&offline), "without scripts: {title}");
