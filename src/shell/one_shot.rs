@@ -283,7 +283,7 @@ impl<'a> OneShotObserver<'a> {
                 more @ (More::ForALeader | More::ForCertainty) if !reported => {
                     reported = true;
                     let why = if more == More::ForALeader {
-                        "no meta leader is responding"
+                        "a meta leader may be missing"
                     } else {
                         "a peer may be offline"
                     };
