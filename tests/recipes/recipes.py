@@ -274,10 +274,21 @@ class Operator:
             await self.application.insist(f"STREAM.CREATE.{name}", {"name": name, "num_replicas": 3})
             await until(f"{name} accepts a message", partial(accepts_message, name))
 
+    async def messages_on_leader(self, name: str) -> int:
+        """Waits for a leader, because without one, any replica answers with its own count."""
+        info: dict[str, Any] = {}
+
+        async def has_leader() -> bool:
+            info.update(await self.application.insist(f"STREAM.INFO.{name}"))
+            return bool(info["cluster"].get("leader"))
+
+        await until(f"{name} has a leader", has_leader)
+        return int(info["state"]["messages"])
+
     async def delete_emptied_recent_streams(self) -> list[str]:
         """Returns their names. `ok-to-stop` would rightly refuse while s1 has a message that their leaders lack."""
         await self.application.writes_again()
-        emptied = [it for it in RECENT if not (await self.application.insist(f"STREAM.INFO.{it}"))["state"]["messages"]]
+        emptied = [it for it in RECENT if not await self.messages_on_leader(it)]
         self.notes.append(f"{len(emptied)} of {len(RECENT)} recent streams were emptied")
         for name in emptied:
             await self.application.ask(f"STREAM.DELETE.{name}")
