@@ -133,15 +133,14 @@ async fn freeze(system: &System<'_>) -> io::Result<Outage> {
     let (topology, host) = (system.topology, system.link_carrier().await?);
     system.signal(Program::Server, host, "STOP").await?;
     let began = Instant::now();
-    // A leaf site is unreachable until its servers fail over from the frozen server, so check whether they
+    let mut down =
+        Vec::from_iter(topology.peers_in(topology.root()).contains(&host).then_some(Down::Peer(host)));
+    // A leaf domain is unreachable until its servers fail over from the frozen server, so check whether they
     // have.
     sleep(PAGE_WITHIN - Duration::from_secs(3)).await;
     let reachable = system.reachable_from(topology.hosts_except(&[host])[0]).await?;
-    let is_dark = |site: &Site| topology.hosts_in(site).iter().all(|host| !reachable.contains(host));
-    let dark = |link| topology.sites_with_peers().filter(move |site| site.link == link && is_dark(site));
-    let frozen =
-        if dark(Link::ExtendingLeaf).next().is_some() { Down::LinkCarrier(host) } else { Down::Peer(host) };
-    let mut down = Vec::from_iter(topology.peers_in(topology.root()).contains(&host).then_some(frozen));
-    down.extend(dark(Link::LeafDomain).map(Down::Site));
+    let domains = topology.sites_with_peers().filter(|site| site.link == Link::LeafDomain);
+    let dark = domains.filter(|site| topology.hosts_in(site).iter().all(|host| !reachable.contains(host)));
+    down.extend(dark.map(Down::Site));
     Ok(Outage { began, lasts: OUTAGE, expected: Expected::Pages(down) })
 }

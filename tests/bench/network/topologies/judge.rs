@@ -24,9 +24,6 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 pub(super) enum Down {
     /// The peer on this host.
     Peer(usize),
-    /// The peer on this host, whose failure has cut other peers off from the first site. Every forwarder may
-    /// be on their side, where the whole site looks unreachable, so a page may name that site instead.
-    LinkCarrier(usize),
     /// A whole site. Pages that name each of its peers are accepted too.
     Site(&'static Site),
     /// All the servers whose addresses metawatch knows are down. This is the only case in which
@@ -37,7 +34,7 @@ pub(super) enum Down {
 impl Down {
     fn name(&self, topology: &Topology) -> String {
         match self {
-            Self::Peer(host) | Self::LinkCarrier(host) => topology.server_name(*host),
+            Self::Peer(host) => topology.server_name(*host),
             Self::Site(site) => site.name.to_owned(),
             Self::AllKnownServers => topology.root().name.to_owned(),
         }
@@ -49,7 +46,6 @@ impl Down {
         words.any(|word| word == name)
             || match self {
                 Self::Peer(_) => false,
-                Self::LinkCarrier(_) => Self::Site(topology.root()).is_named_by(pages, topology),
                 Self::Site(site) => topology
                     .peers_in(site)
                     .into_iter()
