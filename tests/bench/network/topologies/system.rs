@@ -139,11 +139,9 @@ impl<'a> System<'a> {
         command.current_dir(self.directory).stdout(log.try_clone()?).stderr(log).spawn()
     }
 
-    /// Returns a metawatch command that connects as the user from `user.conf`, with the host's own server
-    /// first in `--server`.
+    /// Returns a metawatch command that connects as the user from `user.conf`.
     fn metawatch(&self, host: usize, name: &str, arguments: &[&str]) -> io::Result<Command> {
-        let mut servers = self.topology.watchers();
-        servers.sort_by_key(|server| *server != host);
+        let servers = self.topology.server_list(host);
         let urls: Vec<_> =
             servers.into_iter().map(|server| format!("nats://{}:4222", address(server))).collect();
         let mut command = self.hosts.command(host, tools::metawatch()?);

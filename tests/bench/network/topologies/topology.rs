@@ -108,13 +108,23 @@ impl Topology {
         format!("{}{number}", site.name)
     }
 
-    /// Returns the hosts that run a watcher. metawatch is configured with the addresses of these hosts only.
+    /// Returns the hosts that run a watcher.
     pub(super) fn watchers(&self) -> Vec<usize> {
         self.sites
             .iter()
             .filter(|site| site.link != LeafDomain)
             .flat_map(|site| self.hosts_in(site))
             .collect()
+    }
+
+    /// Returns the hosts that metawatch on `host` lists in `--server`, with its own first. A hub lists no leaf
+    /// nodes, or its forwarder could follow the heartbeats to the leaves' side of a partition.
+    pub(super) fn server_list(&self, host: usize) -> Vec<usize> {
+        let is_leaf = |host| self.locate(host).0.link == ExtendingLeaf;
+        let mut servers = self.watchers();
+        servers.retain(|&server| is_leaf(host) || !is_leaf(server));
+        servers.sort_by_key(|&server| server != host);
+        servers
     }
 
     /// Returns the two hosts that run a forwarder. If the watchers span several clusters, the forwarders are
