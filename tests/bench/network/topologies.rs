@@ -103,8 +103,7 @@ pub(crate) async fn run(plan: &Plan<'_>) -> io::Result<()> {
 async fn run_row(row: &Row<'_>, record: Option<&Path>) -> io::Result<Outcome> {
     let directory = tempfile::Builder::new().prefix("metawatch-").tempdir()?;
     let logs = record.unwrap_or(directory.path()).join(row.version).join(&row.name);
-    let server = nats_server(Some(row.version))?;
-    let mut system = System::start(row.topology, &server, directory.path(), &logs).await?;
+    let mut system = System::start(row.topology, row.version, directory.path(), &logs).await?;
     let outage = row.fault.inject(&mut system).await?;
     judge::judge(&mut system, &outage).await
 }

@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use metawatch::shell::demo::binary::nats_server;
 use serde_json::{Value, json};
 use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
@@ -55,7 +56,7 @@ pub(super) struct System<'a> {
     pub(super) topology: &'static Topology,
     pub(super) receivers: Receivers,
     hosts: Hosts,
-    nats_server: &'a Path,
+    nats_server: PathBuf,
     directory: &'a Path,
     logs: &'a Path,
     processes: BTreeMap<(Program, usize), Child>,
@@ -64,18 +65,18 @@ pub(super) struct System<'a> {
 impl<'a> System<'a> {
     pub(super) async fn start(
         topology: &'static Topology,
-        nats_server: &'a Path,
+        version: &str,
         directory: &'a Path,
         logs: &'a Path,
     ) -> io::Result<Self> {
         fs::create_dir_all(logs)?;
-        let all = topology.hosts();
+        let (all, nats_server) = (topology.hosts(), nats_server(Some(version))?);
         let hosts = Hosts::start(all.len()).await?;
         let receivers = Receivers::start(&logs.join("receivers.log")).await?;
         let mut system =
             Self { topology, receivers, hosts, nats_server, directory, logs, processes: BTreeMap::new() };
         for &host in &all {
-            fs::write(directory.join(format!("{host}.conf")), topology.configuration(host))?;
+            fs::write(directory.join(format!("{host}.conf")), topology.configuration(host, version))?;
         }
         // Start the sites one at a time, hub first, because leaf nodes connect to their preferred hub server
         // only if it is already listening.
@@ -118,7 +119,7 @@ impl<'a> System<'a> {
         let name = program.name(self.topology, host);
         let mut command = match program {
             Program::Server => {
-                let mut command = self.hosts.command(host, self.nats_server);
+                let mut command = self.hosts.command(host, &self.nats_server);
                 command.arg(format!("--config={host}.conf"));
                 command
             }

@@ -134,12 +134,12 @@ impl Topology {
         [watchers[0], watchers[watchers.len() - 1]]
     }
 
-    pub(super) fn configuration(&self, host: usize) -> String {
+    pub(super) fn configuration(&self, host: usize, version: &str) -> String {
         let ((site, number), name, own) = (self.locate(host), self.server_name(host), address(host));
         let mut lines = vec![
             format!("server_name: {name}\nlame_duck_grace_period: 2s\nlame_duck_duration: 30s"),
             accounts(),
-            self.link_configuration(site, &own),
+            self.link_configuration(site, &own, version),
         ];
         let domain = match site.link {
             LeafDomain => format!(", domain: {}", site.name),
@@ -156,17 +156,18 @@ impl Topology {
         lines.join("\n")
     }
 
-    fn link_configuration(&self, site: &Site, own: &str) -> String {
+    fn link_configuration(&self, site: &Site, own: &str, version: &str) -> String {
         if self.sites.iter().any(|site| site.link == Gateway) {
             let remote =
                 |site: &Site| format!("{{ name: {}, urls: {} }}", site.name, self.urls(site, "", 7222));
             let remotes = self.sites.iter().map(remote).collect::<Vec<_>>().join(", ");
             format!("gateway {{ name: {}, listen: \"{own}:7222\", gateways: [{remotes}] }}", site.name)
         } else if site.link != Root {
+            let compression = if hangs_with_compression(version) { "compression: off, " } else { "" };
             // All leaf nodes prefer the same hub server, which is the worst case when that server fails.
             let remotes = [("SYS", "admin:admin@"), ("APP", "app:APP_PASSWORD@")].map(|(account, user)| {
                 let urls = self.urls(self.root(), user, 7422);
-                format!("{{ account: {account}, no_randomize: true, urls: {urls} }}")
+                format!("{{ account: {account}, no_randomize: true, {compression}urls: {urls} }}")
             });
             format!("leafnodes {{ remotes: [{}] }}", remotes.join(", "))
         } else if self.sites.len() > 1 {
@@ -180,4 +181,10 @@ impl Topology {
         let url = |host| format!("\"nats://{credentials}{}:{port}\"", address(host));
         format!("[{}]", self.hosts_in(site).into_iter().map(url).collect::<Vec<_>>().join(", "))
     }
+}
+
+/// Whether the manual says to turn off leaf node compression on this version of nats-server. After a write
+/// times out, these versions can loop forever on an empty buffer (`server/client.go`, flushOutbound).
+fn hangs_with_compression(version: &str) -> bool {
+    version.split('.').map_while(|number| number.parse::<u32>().ok()).lt([2, 15, 1])
 }
